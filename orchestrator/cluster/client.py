@@ -54,8 +54,8 @@ def this_machine(clock: Clock, env: Mapping[str, str] | None = None) -> Machine:
     )
 
 
-def _no_external_host(place: str) -> Host:
-    raise BadUsage(f"cannot reach {place} from here", remedy="use a local directory")
+def _no_external_host(location: str) -> Host:
+    raise BadUsage(f"cannot reach {location} from here", remedy="use a local directory")
 
 
 @dataclass(eq=False, repr=False)
@@ -71,7 +71,7 @@ class NodeHosts:
     def __post_init__(self) -> None:
         self._nodes: dict[str, tuple[Node, Machine]] = {}
         self._answers: dict[tuple[str, ...], tuple[float, str]] = {}
-        self._asking: dict[tuple[str, ...], threading.Lock] = {}
+        self._query_locks: dict[tuple[str, ...], threading.Lock] = {}
         self._invalidated: Counter[str] = Counter()
         self._mutex = threading.Lock()
 
@@ -102,24 +102,25 @@ class NodeHosts:
                 self._nodes[node.name] = (node, host)
 
     def places(self) -> dict[str, tuple[str, str]]:
+        """Return the address and the provider of each known host, by node name."""
         with self._mutex:
             nodes = [node for node, _ in self._nodes.values()]
         return {n.name: (network_address(n), provider_of(n)) for n in nodes}
 
-    def ask(self, host: Host, node: str, query: Query, words: tuple[str, ...], stdin: Path | None = None) -> str:
+    def ask(self, host: Host, node: str, query: Query, args: tuple[str, ...], stdin: Path | None = None) -> str:
         """Run a query, or reuse a fresh answer. Threads with the same query wait for one answer."""
         if query not in DEFINED:
             raise ValueError(f"{query.name} is not a defined query")
-        key = (node, query.name, str(stdin), *words)
+        key = (node, query.name, str(stdin), *args)
         with self._mutex:
-            one_at_a_time = self._asking.setdefault(key, threading.Lock())
-        with one_at_a_time:
+            query_lock = self._query_locks.setdefault(key, threading.Lock())
+        with query_lock:
             with self._mutex:
                 at, known = self._answers.get(key, (0.0, ""))
                 if known and self.clock.now() - at < FRESH_S:
                     return known
                 invalidated = self._invalidated[node]
-            argv = command_line(query.script, words)
+            argv = command_line(query.script, args)
             done = check_result(host, host.run(argv, timeout_s=query.timeout_s, stdin=stdin or b"", repeatable=True))
             answer = done.stdout.decode(errors="replace")
             with self._mutex:
@@ -150,8 +151,8 @@ class ReadClient(KubeMaintenance, KubeAddons):
             self._saved_nodes.save(nodes)
         return nodes
 
-    def ask(self, node: str, query: Query, *words: str, stdin: Path | None = None) -> str:
-        return self._machines.ask(self._host(node), node, query, words, stdin)
+    def ask(self, node: str, query: Query, *args: str, stdin: Path | None = None) -> str:
+        return self._machines.ask(self._host(node), node, query, args, stdin)
 
     def read_url(self, url: str) -> WebAnswer:
         return web.read(url, self._clock.wall())
@@ -182,10 +183,10 @@ class ReadClient(KubeMaintenance, KubeAddons):
         return ReadOnlyView(self._store(url, node, open_store))
 
     def _store(self, url: str, node: str, open_store: OpenStore) -> Store:
-        def host(place: str) -> Host:
-            if place.startswith("sftp://"):
-                return self._machines.external_host(place)
-            return self._host(node if place == "node" else place)
+        def host(location: str) -> Host:
+            if location.startswith("sftp://"):
+                return self._machines.external_host(location)
+            return self._host(node if location == "node" else location)
 
         return open_store(url, host=host)
 
@@ -248,7 +249,8 @@ class WriteClient(ReadClient, ApiWriter):
         waiting: Callable[[Exception, float], None] | None = None,
     ) -> Completed:
         self._machines.invalidate_cache(node)
-        machine, unit = self._machines.machine(self, node), detached.Unit(job.plan, job.step)
+        machine = self._machines.machine(self, node)
+        unit = detached.Unit(job.plan, job.step)
         state, rc = detached.state(machine, unit)
         host = self._host(node)
         if not once and (state in ("late", "vanished") or (state == "ended" and (rc or restart))):

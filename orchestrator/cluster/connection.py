@@ -218,7 +218,8 @@ class Connection:
 
     def location_of(self, node: Node) -> locate.Location:
         """Return how the node's host is reached: directly, if this process runs there and may work there."""
-        ssh, attended = self.settings.ssh, self._ask_secret is not None
+        ssh = self.settings.ssh
+        attended = self._ask_secret is not None
         if is_this_machine(node) and may_work_here(
             root=os.geteuid() == 0, ssh=ssh, attended=attended, has_sudo=lambda: self.local_host().has_sudo()
         ):
@@ -271,27 +272,30 @@ class Connection:
         if run.meta.get("window") and not self.settings.window:
             self.settings = replace(self.settings, window=run.meta["window"])
         steps = [step.read(StepParams) for step in run.plan.steps()]
-        without_api = any(s.params.without_api for s in steps)
+        without_api = any(step.params.without_api for step in steps)
         try:
             self._open_session(without_api=without_api, had_server=run.meta.get("server") != "")
         except ApiUnreachable as err:  # there is no kubeconfig
             err.remedy, err.with_flags = _kubeconfig_of(run)
             raise
         self.session.answered = True  # it did when the run started, so it is expected to come back
-        server, here = run.meta.get("server"), self.session.server
-        if not is_of_cluster(run, self.session) and not (server == here and run_kind(run.plan.kind).changes_ca):
-            which = f"the cluster at {server}, but this context points to {here}"
-            if server == here:
+        server = run.meta.get("server")
+        current_server = self.session.server
+        if not is_of_cluster(run, self.session) and not (
+            server == current_server and run_kind(run.plan.kind).changes_ca
+        ):
+            which = f"the cluster at {server}, but this context points to {current_server}"
+            if server == current_server:
                 which = f"a different cluster at {server}: its CA differs from that of this context"
             remedy, flags = _kubeconfig_of(run)
             raise BadUsage(f"run {run.run} belongs to {which}", remedy=remedy, with_flags=flags)
         self.origin = run
-        places = {s.node: (s.params.address, s.params.provider) for s in steps if s.params.address}
+        addresses = {step.node: (step.params.address, step.params.provider) for step in steps if step.params.address}
         if without_api:
-            places = {**run.meta.get(runs.HOSTS, {}), **places}
+            addresses = {**run.meta.get(runs.HOSTS, {}), **addresses}
         self.machines.add_nodes(saved_other_hosts(self.session))
         boot_ids = {node.name: node.boot_id for node in saved_nodes(self.session)}
-        nodes = [Node.at(name, address, provider) for name, (address, provider) in places.items()]
+        nodes = [Node.at(name, address, provider) for name, (address, provider) in addresses.items()]
         self.machines.add_nodes([replace(node, boot_id=boot_ids.get(node.name, "")) for node in nodes])
 
     def _open_session(self, *, without_api: bool, had_server: bool) -> None:
@@ -308,6 +312,7 @@ class Connection:
 
 def _kubeconfig_of(run: Contents) -> tuple[str, tuple[str, ...]]:
     """Return the hint on how to reach a run's cluster, and the flags for it. There are no flags for several files."""
-    files, context = list(run.meta.get("kubeconfig") or []), run.meta.get("context") or ""
+    files = list(run.meta.get("kubeconfig") or [])
+    context = run.meta.get("context") or ""
     flags = ("--kubeconfig", files[0], "--context", context) if len(files) == 1 else ()
     return reaching(files, context), flags

@@ -92,7 +92,7 @@ class ClusterReader(KubeReader, CheckSource, Protocol):
     def deschedulers(self) -> tuple[str, ...]:
         """Return `namespace/name` of each active descheduler, as far as the user may list them."""
 
-    def ask(self, node: str, query: Query, *words: str, stdin: Path | None = None) -> str:
+    def ask(self, node: str, query: Query, *args: str, stdin: Path | None = None) -> str:
         """Run a query on the node's host, with a file of this machine as input. The answer may be two seconds old."""
 
     def layout(self, node: str) -> HostLayout:

@@ -37,8 +37,8 @@ class _Spec(Wire):
 
     replicas: int = 1
     suspend: bool = False
-    job_template: _Templated | None = None
-    template: _Templated | None = None
+    job_template: _WithSpec | None = None
+    template: _WithSpec | None = None
     containers: list[_Container] | None = None
 
     def images(self) -> list[str]:
@@ -46,7 +46,7 @@ class _Spec(Wire):
         return inner.spec.images() if inner else [container.image for container in self.containers or ()]
 
 
-class _Templated(Wire):
+class _WithSpec(Wire):
     metadata: wire.ObjectMeta = msgspec.field(default_factory=wire.ObjectMeta)
     spec: _Spec = msgspec.field(default_factory=_Spec)
 
@@ -80,13 +80,14 @@ class KubeAddons(ApiReader):
         return WebAnswer(answer.body, server_time(answer.headers, self._clock.wall()))
 
     def load_balancers(self) -> tuple[LoadBalancer, ...]:
-        found = []
+        balancers = []
         for service in self._in("", "/api/v1", "services", wire.ServiceObject):
             if service.spec.type == "LoadBalancer" and not _is_served_by_kube_vip(service):
-                meta, local = service.metadata, service.spec.external_traffic_policy == "Local"
+                meta = service.metadata
+                local = service.spec.external_traffic_policy == "Local"
                 nodes = self._endpoint_nodes(meta.namespace, meta.name) if local else None
-                found.append(LoadBalancer(f"{meta.namespace}/{meta.name}", local, nodes))
-        return tuple(found)
+                balancers.append(LoadBalancer(f"{meta.namespace}/{meta.name}", local, nodes))
+        return tuple(balancers)
 
     def _endpoint_nodes(self, namespace: str, service: str) -> frozenset[str] | None:
         path = f"/apis/discovery.k8s.io/v1/namespaces/{quote(namespace)}/endpointslices"
@@ -101,17 +102,17 @@ class KubeAddons(ApiReader):
     def deschedulers(self) -> tuple[str, ...]:
         # Source: descheduler, `charts/descheduler/values.yaml`: a CronJob by default, or a Deployment. The release may
         # have any name, so it is recognized by its image.
-        found = []
+        names = []
         for path in ("/apis/apps/v1/deployments", "/apis/batch/v1/cronjobs"):
             try:
-                controllers, _ = self._list(path, _Templated, {}, f"list {path.rpartition('/')[2]}")
+                controllers, _ = self._list(path, _WithSpec, {}, f"list {path.rpartition('/')[2]}")
             except (ApiForbidden, ApiNotFound):
                 continue
             for each in controllers:
                 is_active = each.spec.replicas > 0 and not each.spec.suspend
                 if is_active and any("descheduler" in image for image in each.spec.images()):
-                    found.append(f"{each.metadata.namespace}/{each.metadata.name}")
-        return tuple(found)
+                    names.append(f"{each.metadata.namespace}/{each.metadata.name}")
+        return tuple(names)
 
 
 def _is_served_by_kube_vip(service: wire.ServiceObject) -> bool:

@@ -52,10 +52,10 @@ class Refusal:
 def _is_over_quota(message: str) -> bool:
     """Return whether a ResourceQuota is exceeded even without the new pod, as after its limits were lowered."""
     # Source: apiserver, `admission/plugin/resourcequota/controller.go`: "used: cpu=2,pods=3, limited: cpu=1,pods=3".
-    found = re.search(r"used: (\S+), limited: (\S+)", message)
-    if found is None:
+    match = re.search(r"used: (\S+), limited: (\S+)", message)
+    if match is None:
         return False
-    used, limits = (dict(re.findall(r"([^,=]+)=([^,]+)", amounts)) for amounts in found.groups())
+    used, limits = (dict(re.findall(r"([^,=]+)=([^,]+)", amounts)) for amounts in match.groups())
     return any(quantity(amount) > quantity(limits.get(resource, amount)) for resource, amount in used.items())
 
 

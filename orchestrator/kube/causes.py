@@ -33,17 +33,17 @@ def find_causes(reader: KubeReader, unready: Iterable[Pod], waiting: Iterable[Po
     unready, those other pods are missing, so their controllers are inspected. Each object without a message in its
     status costs one request for events. A user who cannot read events gets only the messages of conditions.
     """
-    found: dict[str, Cause] = {}
+    by_message: dict[str, Cause] = {}
     starting = [pod for pod in unready if pod.deleting_since is None]
     for pod in starting[:MAX_CAUSES]:
-        if says := pod.waiting_message or newest_warning(reader, pod.namespace, pod.uid):
-            found.setdefault(says, Cause(pod.name, says))
+        if message := pod.waiting_message or newest_warning(reader, pod.namespace, pod.uid):
+            by_message.setdefault(message, Cause(pod.name, message))
     if not starting:
         owners = {(pod.namespace, pod.controller) for pod in waiting if pod.controller}
         for namespace, owner in islice(sorted(owners, key=lambda each: each[1].name), MAX_CAUSES):
-            if says := newest_warning(reader, namespace, owner.uid):
-                found.setdefault(says, Cause(f"{owner.kind} {owner.name}", says))
-    return tuple(found.values())
+            if message := newest_warning(reader, namespace, owner.uid):
+                by_message.setdefault(message, Cause(f"{owner.kind} {owner.name}", message))
+    return tuple(by_message.values())
 
 
 def why_short(reader: KubeReader, workload: Workload) -> str:
@@ -63,20 +63,20 @@ def pods_in(reader: KubeReader, namespace: str, labels: Mapping[str, str] | None
 
 def find_warnings(reader: KubeReader, pods: Iterable[Pod]) -> tuple[Cause, ...]:
     """Return the newest event about each of the first pods, if the event is a warning."""
-    said = ((pod, newest_warning(reader, pod.namespace, pod.uid)) for pod in islice(pods, MAX_CAUSES))
-    return tuple(Cause(pod.name, says) for pod, says in said if says)
+    warnings = ((pod, newest_warning(reader, pod.namespace, pod.uid)) for pod in islice(pods, MAX_CAUSES))
+    return tuple(Cause(pod.name, message) for pod, message in warnings if message)
 
 
 def remedies(causes: Iterable[Cause]) -> list[str]:
     """Return the hints for these causes."""
     # Source: core/v1 `topologySpreadConstraints[].nodeTaintsPolicy`: the default is Ignore, so a cordoned node counts
     # as an empty domain that has to be filled first.
-    found = dict.fromkeys("topology spread" in cause.says for cause in causes)
+    general = "fix the cause that Kubernetes reports above, then resume"
     spread = (
         "set `nodeTaintsPolicy: Honor` in the topologySpreadConstraints of these pods, so that a cordoned node does"
         " not count as empty; then resume"
     )
-    return [spread if each else "fix the cause that Kubernetes reports above, then resume" for each in found]
+    return list(dict.fromkeys(spread if "topology spread" in cause.says else general for cause in causes))
 
 
 def newest_warning(reader: KubeReader, namespace: str, uid: str) -> str:

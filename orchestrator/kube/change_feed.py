@@ -58,7 +58,8 @@ class ChangeFeed(Generic[T]):
     def take_changes(self) -> tuple[dict[str, T | None], int]:
         """Return the changes since the last call, with None for deleted objects, and the version that they reach."""
         with self._lock:
-            changes, self._changes = self._changes, {}
+            changes = self._changes
+            self._changes = {}
             return changes, self.version
 
     def catch_up(self, read_version: Callable[[], str], patience_s: float) -> bool:
@@ -112,7 +113,8 @@ class ChangeFeed(Generic[T]):
 
     def _receive(self, watch: Watch[int], timeout_s: int) -> Iterator[int]:
         """Record the events of one request, and yield the version after each."""
-        resource, began = self._resource, self._clock.now()
+        resource = self._resource
+        began = self._clock.now()
         query = {"resourceVersion": str(self.version)}
         for event in watch.events(resource.path, query, timeout_s=timeout_s, silence_s=LATE_S):
             is_bookmark = event.type == "BOOKMARK"

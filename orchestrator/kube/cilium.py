@@ -51,15 +51,15 @@ class CiliumPolicy(Wire):
 
 def selectors(policies: Iterable[CiliumPolicy]) -> tuple[PolicySelector, ...] | None:
     """Return the policies' conditions on labels, for all namespaces; None if a policy may depend on any label."""
-    found: list[PolicySelector] = []
+    conditions: list[PolicySelector] = []
     for policy in policies:
         name = f"{policy.metadata.namespace}/{policy.metadata.name}".removeprefix("/")
         for part in _mappings([policy.spec, policy.specs]):
             if not _OPAQUE_RULES.isdisjoint(part):
                 return None
             selector = SelectorObject(part.get("matchLabels"), part.get("matchExpressions")).fact()
-            found += (PolicySelector(name, "", each, kind="Cilium's policy") for each in _conditions(selector))
-    return tuple(found)
+            conditions += (PolicySelector(name, "", each, kind="Cilium's policy") for each in _conditions(selector))
+    return tuple(conditions)
 
 
 def _mappings(value: object) -> Iterator[dict[str, Any]]:

@@ -73,7 +73,7 @@ F = TypeVar("F")
 #: The timeout of one request. An eviction can take 11 s when many pods share a PDB.
 REQUEST_TIMEOUT_S = 30.0
 #: The largest share of the retry period that one attempt may take.
-ATTEMPT = 0.8
+_ATTEMPT_SHARE = 0.8
 #: Results are reused for this long, unless this process has changed something since.
 FRESH_S = 1.0
 #: The same for PDBs, which this process never changes. Where their numbers matter, they come from a watch.
@@ -111,7 +111,7 @@ class ApiReader:
         self._sink = sink
         self._retry_timeout_s = retry_timeout_s
         self._chunk_size = chunk_size
-        self._readings: dict[str, tuple[float, Any]] = {}
+        self._cache: dict[str, tuple[float, Any]] = {}
         self._budgets: tuple[float, tuple[Budget, ...] | None] = (0.0, None)
         self._recent = RecentReads(clock.now)
         self._recent_lock = threading.Lock()
@@ -163,22 +163,22 @@ class ApiReader:
         """Read resources in all namespaces, through the view if there is one."""
         if view := self._view:
             return view.read(kinds, self._moment)
-        found: list[T] = []
+        objects: list[T] = []
         for kind in kinds:
             facts, version = self.list_resource(kind, kind.convert)
             self._longest_list = max(self._longest_list, len(facts))
-            found += (fact for fact in facts if fact is not None)
-        return tuple(found), version
+            objects += (fact for fact in facts if fact is not None)
+        return tuple(objects), version
 
-    def _all_or_fresh(self, kind: Resource[T]) -> tuple[T, ...]:
+    def _all_cached(self, kind: Resource[T]) -> tuple[T, ...]:
         """Like `_all`, but reuse a result for `FRESH_S`."""
         if self._moment is not None:
             return self._all(kind)
-        fresh = self._fresh(kind.plural, tuple)
+        fresh = self._cached(kind.plural, tuple)
         return self._remember(kind.plural, self._all(kind)) if fresh is None else fresh
 
     def node(self, name: str) -> Node:
-        if fresh := self._fresh(f"node/{name}", Node):
+        if fresh := self._cached(f"node/{name}", Node):
             return fresh
         what = f"read node {name}"
         answer = self._get(f"/api/v1/nodes/{quote(name)}", {}, what)
@@ -188,21 +188,22 @@ class ApiReader:
         if self._view and not selector:
             return self._all(resources.NODES)
         kind = wire.NodeObject
-        found, _ = self._list_as(kind.fact, "/api/v1/nodes", kind, _selecting(selector), "list nodes")
-        return tuple(sorted(found, key=lambda n: n.name))
+        nodes, _ = self._list_as(kind.fact, "/api/v1/nodes", kind, _label_query(selector), "list nodes")
+        return tuple(sorted(nodes, key=lambda n: n.name))
 
     def schedulable(self, most: int) -> tuple[Node, ...]:
         # Source: `pkg/registry/core/node/strategy.go`: the field selector `spec.unschedulable`.
-        what, query = "list schedulable nodes", {"fieldSelector": "spec.unschedulable=false", "limit": str(most)}
+        what = "list schedulable nodes"
+        query = {"fieldSelector": "spec.unschedulable=false", "limit": str(most)}
         page = self._parse(decoder(wire.ListObject[wire.NodeObject]), self._get("/api/v1/nodes", query, what), what)
         return tuple(n.fact() for n in page.items or ())
 
     def pods_on(self, node: str, selector: str = "") -> PodList:
         # Source: the API server has an index for `spec.nodeName`: 10 ms with 30,000 pods.
         key = f"pods/{node}/{selector}"
-        if fresh := self._fresh(key, PodList):
+        if fresh := self._cached(key, PodList):
             return fresh
-        items, version = self._list("/api/v1/pods", PodObject, _on_node(node, selector), f"list the pods of {node}")
+        items, version = self._list("/api/v1/pods", PodObject, _node_query(node, selector), f"list the pods of {node}")
         return self._remember(key, PodList(tuple(p.fact() for p in items), version))
 
     def pods(self) -> tuple[Pod, ...]:
@@ -221,17 +222,17 @@ class ApiReader:
 
     def deployments(self, namespace: str) -> tuple[Deployment, ...]:
         if not namespace:
-            return self._all_or_fresh(resources.DEPLOYMENTS)
+            return self._all_cached(resources.DEPLOYMENTS)
         return tuple(d.fact() for d in self._in(namespace, "/apis/apps/v1", "deployments", wire.DeploymentObject))
 
     def services(self, namespace: str) -> tuple[Service, ...]:
         if not namespace:
-            return self._all_or_fresh(resources.SERVICES)
-        found = (service.fact() for service in self._in(namespace, "/api/v1", "services", wire.ServiceObject))
-        return tuple(service for service in found if service.selector)
+            return self._all_cached(resources.SERVICES)
+        services = (service.fact() for service in self._in(namespace, "/api/v1", "services", wire.ServiceObject))
+        return tuple(service for service in services if service.selector)
 
     def policies(self) -> tuple[PolicySelector, ...]:
-        standard = tuple(selector for policy in self._all_or_fresh(resources.POLICIES) for selector in policy)
+        standard = tuple(selector for policy in self._all_cached(resources.POLICIES) for selector in policy)
         return standard + (self._cilium_selectors() or ())
 
     def _cilium_selectors(self) -> tuple[PolicySelector, ...] | None:
@@ -240,10 +241,12 @@ class ApiReader:
             config = self.document(cilium.CONFIG_PATH, decoder(cilium.ConfigObject), accept="application/json")
             if not config.allows_relabeling:
                 return None
-            found = [each for kind in cilium.POLICIES for each in self._in("", cilium.API, kind, cilium.CiliumPolicy)]
+            policies = [
+                each for kind in cilium.POLICIES for each in self._in("", cilium.API, kind, cilium.CiliumPolicy)
+            ]
         except (ApiForbidden, ApiNotFound):
             return None
-        return cilium.selectors(found)
+        return cilium.selectors(policies)
 
     def policy_engines(self) -> tuple[str, ...]:
         served = discovery.discover(self, roots=("/apis",)).types
@@ -275,15 +278,14 @@ class ApiReader:
 
     def api_server_addresses(self) -> tuple[str, ...]:
         # Source: each API server keeps its `--advertise-address` in the EndpointSlice default/kubernetes while it runs.
-        path, query = (
-            "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices",
-            "kubernetes.io/service-name=kubernetes",
-        )
+        path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
+        query = "kubernetes.io/service-name=kubernetes"
         slices, _ = self._list(path, wire.EndpointSliceObject, {"labelSelector": query}, "list the API servers")
-        return tuple(sorted({a for each in slices for end in each.endpoints or () for a in end.addresses or ()}))
+        endpoints = [endpoint for each in slices for endpoint in each.endpoints or ()]
+        return tuple(sorted({address for endpoint in endpoints for address in endpoint.addresses or ()}))
 
     def volumes(self) -> tuple[PersistentVolume, ...]:
-        return self._all_or_fresh(resources.VOLUMES)
+        return self._all_cached(resources.VOLUMES)
 
     def last_replicas(self) -> Mapping[str, tuple[str, ...]]:
         try:
@@ -306,36 +308,37 @@ class ApiReader:
             yield from self._in("", api, f"{which}webhookconfigurations", wirescheduling.WebhooksObject)
 
     def namespaces(self) -> Mapping[str, Mapping[str, str]]:
-        return dict(self._all_or_fresh(resources.NAMESPACES))
+        return dict(self._all_cached(resources.NAMESPACES))
 
     def autoscaled(self) -> bool:
         path = f"/api/v1/namespaces/kube-system/configmaps/{AUTOSCALER_STATUS}"
         return self._get(path, {}, f"read the ConfigMap {AUTOSCALER_STATUS}", accepted=404).status != 404
 
     def check_relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord) -> Refusal | None:
-        body = {"metadata": _relabeled(pod, labels, record)}
-        return self._check("PATCH", evictions.pod_path(pod), body, STRATEGIC_MERGE_PATCH)
+        body = {"metadata": _relabel_patch(pod, labels, record)}
+        return self._dry_run("PATCH", evictions.pod_path(pod), body, STRATEGIC_MERGE_PATCH)
 
     def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None:
-        if (found := self._controller(namespace, controller, kind)) is None:
+        if (owner := self._controller(namespace, controller, kind)) is None:
             return None
-        pod = found.new_pod(kind, resources.WORKLOAD_VERSIONS[kind])
-        return self._check("POST", f"/api/v1/namespaces/{quote(namespace)}/pods", pod, "application/json")
+        pod = owner.new_pod(kind, resources.WORKLOAD_VERSIONS[kind])
+        return self._dry_run("POST", f"/api/v1/namespaces/{quote(namespace)}/pods", pod, "application/json")
 
     def creation_failure(self, namespace: str, replica_set: str) -> Refusal | None:
-        found = self._controller(namespace, replica_set, "ReplicaSet")
-        return read_refusal(found.status.failure) if found and found.status.failure else None
+        owner = self._controller(namespace, replica_set, "ReplicaSet")
+        return read_refusal(owner.status.failure) if owner and owner.status.failure else None
 
     def _controller(self, namespace: str, name: str, kind: str) -> wire.ControllerObject | None:
         """Read a controller with the verb `list`, because the generated roles do not grant `get`."""
-        query, what = {"fieldSelector": f"metadata.name={name}"}, f"read {kind.lower()} {namespace}/{name}"
+        query = {"fieldSelector": f"metadata.name={name}"}
+        what = f"read {kind.lower()} {namespace}/{name}"
         try:
-            found, _ = self._list(resources.workloads_path(kind, namespace), wire.ControllerObject, query, what)
+            matches, _ = self._list(resources.workloads_path(kind, namespace), wire.ControllerObject, query, what)
         except ApiForbidden:
             return None
-        return found[0] if found else None
+        return matches[0] if matches else None
 
-    def _check(self, method: str, path: str, body: object, content_type: str) -> Refusal | None:
+    def _dry_run(self, method: str, path: str, body: object, content_type: str) -> Refusal | None:
         """Send a change once, with `dryRun=All`: the API server runs admission, and stores nothing."""
         try:
             answer = self._session.send(
@@ -366,14 +369,15 @@ class ApiReader:
     def _in(self, namespace: str, api: str, resource: str, kind: type[T]) -> list[T]:
         """List the objects of a namespace; "" for all."""
         path = f"{api}/namespaces/{quote(namespace)}/{resource}" if namespace else f"{api}/{resource}"
-        if (fresh := self._fresh(path, list)) is not None:
+        if (fresh := self._cached(path, list)) is not None:
             return fresh
         what = f"list {resource} in {namespace}" if namespace else f"list {resource}"
         return self._remember(path, self._list(path, kind, {}, what)[0])
 
     def warning(self, namespace: str, uid: str) -> str:
         # Source: `pkg/registry/core/event/strategy.go`: the field selector `involvedObject.uid`.
-        path, query = f"/api/v1/namespaces/{quote(namespace)}/events", {"fieldSelector": f"involvedObject.uid={uid}"}
+        path = f"/api/v1/namespaces/{quote(namespace)}/events"
+        query = {"fieldSelector": f"involvedObject.uid={uid}"}
         events, _ = self._list(path, wire.EventObject, query, f"list events in {namespace}")
         newest = max(events, key=lambda event: event.order, default=None)
         return newest.message if newest and newest.type == "Warning" else ""
@@ -392,7 +396,7 @@ class ApiReader:
         if self._covers_many_watched_pods(budget):
             return _covered(budget, self.pods())
         path = f"/api/v1/namespaces/{quote(budget.namespace)}/pods"
-        query = _selecting(str(budget.selector))
+        query = _label_query(str(budget.selector))
         return tuple(p.fact() for p in self._list(path, PodObject, query, f"list the pods of PDB {budget.key}")[0])
 
     def _covers_many_watched_pods(self, budget: Budget) -> bool:
@@ -404,14 +408,14 @@ class ApiReader:
     def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:
         api, kind, ours = wireevictions.API, wireevictions.EvictionObject, wireevictions.REQUESTER
         try:
-            requests, _ = self._list(f"{api}/evictionrequests", kind, _selecting(ours), "list eviction requests")
+            requests, _ = self._list(f"{api}/evictionrequests", kind, _label_query(ours), "list eviction requests")
         except ApiNotFound:
             return None
-        evicting, _ = self._list(f"{api}/evictions", kind, _selecting(ours), "list evictions")
+        evicting, _ = self._list(f"{api}/evictions", kind, _label_query(ours), "list evictions")
         return tuple(wireevictions.facts(requests, evicting, node))
 
     def watch_pods(self, node: str, since: PodList, selector: str = "") -> AbstractContextManager[Iterator[PodChange]]:
-        query = _on_node(node, selector) if node else _selecting(selector)
+        query = _node_query(node, selector) if node else _label_query(selector)
         what = f"list the pods of {node or 'all nodes'}"
         return watch.pods(self._session, since, query, lambda: self._list("/api/v1/pods", PodObject, query, what))
 
@@ -422,17 +426,17 @@ class ApiReader:
         self, path: str, kind: type[watch.O], selector: str = ""
     ) -> AbstractContextManager[Iterator[watch.Change[watch.O]]]:
         """List and watch all objects of a kind. Unlike the other watches, this one reports its gaps."""
-        query = _selecting(selector)
+        query = _label_query(selector)
         return watch.objects(
             self._session, path, query, kind, lambda: self._list(path, kind, query, f"list {path.rpartition('/')[2]}")
         )
 
-    def _fresh(self, key: str, kind: type[T]) -> T | None:
-        at, value = self._readings.get(key, (0.0, None))
+    def _cached(self, key: str, kind: type[T]) -> T | None:
+        at, value = self._cache.get(key, (0.0, None))
         return value if isinstance(value, kind) and self._clock.now() - at < FRESH_S else None
 
     def _remember(self, key: str, value: T) -> T:
-        self._readings[key] = (self._clock.now(), value)
+        self._cache[key] = (self._clock.now(), value)
         return value
 
     def _get(self, path: str, query: dict[str, str], what: str, **request: Any) -> Response:
@@ -457,7 +461,8 @@ class ApiReader:
             except ApiError as err:
                 if err.status != watch.GONE or "continue" not in paging:
                     raise
-                items, paging = [], {}
+                items = []
+                paging = {}
                 continue
             items += map(convert, page.items or ())
             if not page.metadata.continue_:
@@ -477,7 +482,7 @@ class ApiReader:
         """Send one request, and raise an error unless it succeeds, or has the status `accepted`."""
         accepted = request.pop("accepted", None)
         # If one of several API servers hangs, this leaves time to try another one.
-        timeout_s = min(request.pop("timeout_s", REQUEST_TIMEOUT_S), ATTEMPT * self._retry_timeout_s)
+        timeout_s = min(request.pop("timeout_s", REQUEST_TIMEOUT_S), _ATTEMPT_SHARE * self._retry_timeout_s)
         answer = self._session.send(method, path, timeout_s=timeout_s, **request)
         if answer.status < 300 or answer.status == accepted:
             self._startup.answered()
@@ -491,10 +496,10 @@ class ApiReader:
 class _ChangeRequests(ApiReader):
     """The requests of `ApiWriter` and `ApiDryRun`."""
 
-    def _removal(
+    def _remove_pod(
         self, pod: Pod, *, grace_s: int | None, timeout_s: float, evict: bool, dry_run: bool
     ) -> EvictionAnswer:
-        self._readings.clear()
+        self._cache.clear()
         if not dry_run:
             self._forget_recent_reads()
         method, path, body = evictions.request(pod, grace_s=grace_s, evict=evict, dry_run=dry_run)
@@ -508,7 +513,7 @@ class _ChangeRequests(ApiReader):
         return result
 
     def would_evict(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
-        return self._removal(pod, grace_s=grace_s, timeout_s=timeout_s, evict=True, dry_run=True)
+        return self._remove_pod(pod, grace_s=grace_s, timeout_s=timeout_s, evict=True, dry_run=True)
 
     def _patch_node(self, node: Node, spec: dict[str, Any], record: str | None, *, dry_run: bool) -> Response:
         """Cordon or uncordon a node, unless it has changed since it was read.
@@ -538,20 +543,21 @@ class ApiWriter(_ChangeRequests):
     """Reads and changes a cluster."""
 
     def cordon(self, node: Node, record: CordonRecord) -> Node:
-        return self._schedule(node, {"unschedulable": True}, wire.write_cordon(record))
+        return self._set_scheduling(node, {"unschedulable": True}, wire.write_cordon(record))
 
     def uncordon(self, node: Node) -> Node:
-        return self._schedule(node, {"unschedulable": None}, None)
+        return self._set_scheduling(node, {"unschedulable": None}, None)
 
     def delete_node(self, node: Node) -> None:
         # Source: API conventions, `DeleteOptions.preconditions`: 409 if the object has another UID.
-        path, body = f"/api/v1/nodes/{quote(node.name)}", {"preconditions": {"uid": node.uid}}
+        path = f"/api/v1/nodes/{quote(node.name)}"
+        body = {"preconditions": {"uid": node.uid}}
 
         def attempt() -> None:
             with contextlib.suppress(ApiNotFound, ApiConflict):
                 self._attempt("DELETE", path, f"delete node {node.name}", body=body)
 
-        self._readings.clear()
+        self._cache.clear()
         self._retried(retry.API_WRITE, attempt)
 
     def exclude_from_balancers(self, node: Node, exclusion: BalancerExclusion | None) -> None:
@@ -560,33 +566,34 @@ class ApiWriter(_ChangeRequests):
             "labels": {EXCLUDE_FROM_BALANCERS: "true" if exclusion else None},
             "annotations": {EXCLUSION_ANNOTATION: msgspec.json.encode(exclusion).decode() if exclusion else None},
         }
-        path, what = f"/api/v1/nodes/{quote(node.name)}", f"change the labels of node {node.name}"
+        path = f"/api/v1/nodes/{quote(node.name)}"
+        what = f"change the labels of node {node.name}"
         request = {"body": {"metadata": metadata}, "content_type": MERGE_PATCH}
         self._retried(retry.API_WRITE, lambda: self._attempt("PATCH", path, what, **request))
-        self._readings.pop(f"node/{node.name}", None)
+        self._cache.pop(f"node/{node.name}", None)
 
     def add_taint(self, node: Node, taint: Taint) -> None:
-        self._taint(node, taint, [taint])
+        self._replace_taints(node, taint, [taint])
 
     def remove_taint(self, node: Node, taint: Taint) -> None:
-        self._taint(node, taint, [])
+        self._replace_taints(node, taint, [])
 
-    def _taint(self, node: Node, old: Taint, new: list[Taint]) -> None:
+    def _replace_taints(self, node: Node, old: Taint, new: list[Taint]) -> None:
         """Replace the taints with the key and the effect of `old`."""
         # Source: core/v1 NodeSpec: a patch replaces the whole list, so it has to carry the node's resource version.
         # The node lifecycle controller changes taints, too: after a conflict, read the node and patch it again.
         path = f"/api/v1/nodes/{quote(node.name)}"
 
         def attempt() -> None:
-            self._readings.clear()
+            self._cache.clear()
             latest = self.node(node.name)
-            kept = [t for t in latest.taints if (t.key, t.effect) != (old.key, old.effect)]
+            other_taints = [t for t in latest.taints if (t.key, t.effect) != (old.key, old.effect)]
             metadata = {"resourceVersion": latest.resource_version, "uid": node.uid}
-            body = {"metadata": metadata, "spec": {"taints": [wire.write_taint(t) for t in (*kept, *new)]}}
+            body = {"metadata": metadata, "spec": {"taints": [wire.write_taint(t) for t in (*other_taints, *new)]}}
             self._attempt("PATCH", path, f"change the taints of node {node.name}", body=body, content_type=MERGE_PATCH)
 
         self._retried(retry.API_WRITE, attempt)
-        self._readings.clear()
+        self._cache.clear()
 
     def set_conditions(self, node: Node, conditions: Mapping[str, NodeCondition]) -> None:
         # Source: core/v1 NodeStatus: a strategic merge patch merges the list by type.
@@ -597,10 +604,10 @@ class ApiWriter(_ChangeRequests):
             retry.API_WRITE,
             lambda: self._attempt("PATCH", path, what, body=body, content_type=STRATEGIC_MERGE_PATCH),
         )
-        self._readings.pop(f"node/{node.name}", None)
+        self._cache.pop(f"node/{node.name}", None)
 
     def relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord | None) -> Pod | None:
-        return self._patch_pod(pod, _relabeled(pod, labels, record))
+        return self._patch_pod(pod, _relabel_patch(pod, labels, record))
 
     def note_replacement(self, pod: Pod, old: Pod) -> bool:
         """Record on `pod` that it replaces `old`. Return False if `pod` is gone.
@@ -613,7 +620,8 @@ class ApiWriter(_ChangeRequests):
     def _patch_pod(self, pod: Pod, metadata: Mapping[str, Any]) -> Pod | None:
         """Change the metadata of a pod. Return None if it is gone."""
         # Source: API conventions, `metadata.uid`: it never changes, so a patch for another pod of this name is invalid.
-        path, what = evictions.pod_path(pod), f"change the labels of pod {pod.key}"
+        path = evictions.pod_path(pod)
+        what = f"change the labels of pod {pod.key}"
         body = {"metadata": metadata}
 
         def attempt() -> Response | None:
@@ -626,32 +634,33 @@ class ApiWriter(_ChangeRequests):
                     return None
                 raise
 
-        self._readings.clear()
+        self._cache.clear()
         self._forget_recent_reads()
         answer = self._retried(retry.API_WRITE, attempt)
         return self._parse(_POD, answer, what).fact() if answer else None
 
-    def _schedule(self, node: Node, spec: dict[str, Any], record: str | None) -> Node:
+    def _set_scheduling(self, node: Node, spec: dict[str, Any], record: str | None) -> Node:
         """Patch the node, with the resource version that was read.
 
         Kubelets update their node every few minutes. After a conflict, read the node and patch it again, unless someone
         else has cordoned or uncordoned it. If the node is already in the desired state, an earlier patch succeeded and
         its response was lost.
         """
-        latest, aim = node, (node.uid, spec["unschedulable"] is True, wire.read_cordon(record))
+        latest = node
+        desired = (node.uid, spec["unschedulable"] is True, wire.read_cordon(record))
 
         def attempt() -> Node | ApiConflict:
             nonlocal latest
             try:
                 answer = self._patch_node(latest, spec, record, dry_run=False)
             except ApiConflict as err:
-                self._readings.clear()
-                now = self.node(node.name)
-                if (now.uid, now.unschedulable, now.cordon) == aim:
-                    return now
-                if (now.uid, now.unschedulable, now.cordon) != (node.uid, node.unschedulable, node.cordon):
+                self._cache.clear()
+                current = self.node(node.name)
+                if (current.uid, current.unschedulable, current.cordon) == desired:
+                    return current
+                if (current.uid, current.unschedulable, current.cordon) != (node.uid, node.unschedulable, node.cordon):
                     return err
-                latest = now
+                latest = current
                 raise
             return self._parse(_NODE, answer, f"patch node {node.name}").fact()
 
@@ -663,29 +672,30 @@ class ApiWriter(_ChangeRequests):
 
     def _forget_scheduling(self, node: Node) -> None:
         """Drop cached results that the cordon or uncordon of `node` changes. Lists of pods stay valid."""
-        self._readings = {key: reading for key, reading in tuple(self._readings.items()) if key.startswith("pods/")}
+        self._cache = {key: reading for key, reading in tuple(self._cache.items()) if key.startswith("pods/")}
         if node.unschedulable:
             self._recent.forget(NODES)
         else:
             self._forget_recent_reads()
 
     def evict(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
-        return self._removal(pod, grace_s=grace_s, timeout_s=timeout_s, evict=True, dry_run=False)
+        return self._remove_pod(pod, grace_s=grace_s, timeout_s=timeout_s, evict=True, dry_run=False)
 
     def delete(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
-        return self._removal(pod, grace_s=grace_s, timeout_s=timeout_s, evict=False, dry_run=False)
+        return self._remove_pod(pod, grace_s=grace_s, timeout_s=timeout_s, evict=False, dry_run=False)
 
     def request_eviction(self, pod: Pod) -> None:
-        path, body = wireevictions.path(pod.namespace), wireevictions.body(pod)
+        path = wireevictions.path(pod.namespace)
+        body = wireevictions.body(pod)
         what = f"request the eviction of pod {pod.key}"
-        self._readings.clear()
+        self._cache.clear()
         self._forget_recent_reads()
         self._retried(retry.API_WRITE, lambda: self._attempt("POST", path, what, body=body, accepted=409))
 
     def withdraw(self, request: EvictionRequest) -> None:
         path = wireevictions.path(request.namespace, request.name)
         what = f"withdraw eviction request {request.namespace}/{request.name}"
-        self._readings.clear()
+        self._cache.clear()
         self._retried(retry.API_WRITE, lambda: self._attempt("DELETE", path, what, accepted=404))
 
 
@@ -699,10 +709,10 @@ class ApiDryRun(_ChangeRequests):
         self._patch_node(node, {"unschedulable": None}, None, dry_run=True)
 
     def would_delete(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
-        return self._removal(pod, grace_s=grace_s, timeout_s=timeout_s, evict=False, dry_run=True)
+        return self._remove_pod(pod, grace_s=grace_s, timeout_s=timeout_s, evict=False, dry_run=True)
 
 
-def _relabeled(pod: Pod, labels: Mapping[str, str | None], record: MoveRecord | None) -> dict[str, Any]:
+def _relabel_patch(pod: Pod, labels: Mapping[str, str | None], record: MoveRecord | None) -> dict[str, Any]:
     """Return the metadata of a patch that sets or removes labels of `pod`, and records the move.
 
     A pod that leaves its ReplicaSet keeps it as a non-controlling owner. Otherwise other tools treat it as an orphan
@@ -725,9 +735,9 @@ def _covered(budget: Budget, pods: tuple[Pod, ...]) -> tuple[Pod, ...]:
     return tuple(neighbors if budget.selector == Selector() else filter(budget.covers, neighbors))
 
 
-def _selecting(selector: str) -> dict[str, str]:
+def _label_query(selector: str) -> dict[str, str]:
     return {"labelSelector": selector} if selector else {}
 
 
-def _on_node(node: str, selector: str) -> dict[str, str]:
-    return {"fieldSelector": f"spec.nodeName={node}", **_selecting(selector)}
+def _node_query(node: str, selector: str) -> dict[str, str]:
+    return {"fieldSelector": f"spec.nodeName={node}", **_label_query(selector)}

@@ -19,7 +19,7 @@ T = TypeVar("T")
 AGGREGATED = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 #: Kinds that two groups serve from the same objects -> the group that is kept.
 #: Source: kube-apiserver, `DefaultStorageFactory`, cohabitating resources. The others are gone since Kubernetes 1.22.
-_TWICE = {("events.k8s.io", "events"): ""}
+_DUPLICATES = {("events.k8s.io", "events"): ""}
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,8 +49,12 @@ class ResourceType:
     def path(self, namespace: str = "", name: str = "") -> str:
         """Return the path of all objects, of those in a namespace, or of one object."""
         parts = [f"/apis/{self.api_version}" if self.group else f"/api/{self.version}"]
-        parts += ["namespaces", quote(namespace, safe="")] if namespace else []
-        return "/".join([*parts, self.name, *([quote(name, safe="")] if name else [])])
+        if namespace:
+            parts += ["namespaces", quote(namespace, safe="")]
+        parts.append(self.name)
+        if name:
+            parts.append(quote(name, safe=""))
+        return "/".join(parts)
 
     def is_called(self, text: str) -> bool:
         """Whether `text` refers to this kind: `deploy`, `Deployment`, `deployments.apps`, `deployments.v1.apps`."""
@@ -124,15 +128,16 @@ def discover(reader: DocumentReader, roots: Iterable[str] = ("/api", "/apis")) -
             )
         for group in answer.items or ():
             for version in group.versions or ():  # the preferred one first
-                for known in _types(group.metadata.name, version):
-                    preferred = types.setdefault((known.group, known.name), known)
-                    versions = (*preferred.versions, known.version)
-                    types[known.group, known.name] = replace(preferred, versions=versions)
+                for served in _types(group.metadata.name, version):
+                    preferred = types.setdefault((served.group, served.name), served)
+                    versions = (*preferred.versions, served.version)
+                    types[served.group, served.name] = replace(preferred, versions=versions)
                 if version.freshness == "Stale":
                     failed[f"{group.metadata.name}/{version.version}"] = "its API server is not responding"
-    return Discovery(
-        tuple(known for key, known in sorted(types.items()) if (_TWICE.get(key), key[1]) not in types), failed
-    )
+    for (duplicate_group, name), preferred_group in _DUPLICATES.items():
+        if (preferred_group, name) in types:
+            types.pop((duplicate_group, name), None)
+    return Discovery(tuple(types[key] for key in sorted(types)), failed)
 
 
 def _types(group: str, version: _Version) -> Iterator[ResourceType]:

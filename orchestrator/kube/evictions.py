@@ -58,32 +58,35 @@ def read(  # noqa: PLR0911  a table with one row for each outcome
         return Evicted()
     status_object = read_status(body)
     text = message(status_object, status)
-    after = retry_after(headers, status_object)
-    causes = (
-        {c.reason: c.message for c in (status_object.details.causes or ())}
-        if status_object and status_object.details
-        else {}
-    )
+    retry_after_s = retry_after(headers, status_object)
+    causes = _causes(status_object)
     match status:
         case 404:
-            return _missing(status_object, text)
+            return _read_not_found(status_object, text)
         case 409:
-            return Gone() if "precondition" in text.lower() and "uid" in text.lower() else TryLater(text, after)
+            return Gone() if "precondition" in text.lower() and "uid" in text.lower() else TryLater(text, retry_after_s)
         case 429 if BUDGET_CAUSE in causes:
             name = _BUDGET_NAME.search(causes[BUDGET_CAUSE])
-            return BudgetExhausted(causes[BUDGET_CAUSE], name[1] if name else "", after)
+            return BudgetExhausted(causes[BUDGET_CAUSE], name[1] if name else "", retry_after_s)
         case 429 if status_object is None:
-            return TryLater("the API server is throttling requests", after, overloaded=True)
+            return TryLater("the API server is throttling requests", retry_after_s, overloaded=True)
         case 403 if NAMESPACE_CAUSE in causes:
-            return TryLater(f"namespace {pod.namespace} is terminating", after)
+            return TryLater(f"namespace {pod.namespace} is terminating", retry_after_s)
         case 403 if _UNSEEN_EVICTIONS in text:
-            return TryLater(text, after)
+            return TryLater(text, retry_after_s)
         case 500 if SEVERAL_BUDGETS in text:
-            return TryLater(text, after, overlapping=True)
+            return TryLater(text, retry_after_s, overlapping=True)
         case 429 | 500 | 502 | 503 | 504:
-            return TryLater(text, after)
+            return TryLater(text, retry_after_s)
         case _:
             return Denied(text, _remedy(status, text, pod))
+
+
+def _causes(status_object: Status | None) -> dict[str, str]:
+    """Return the message of each cause, by its reason."""
+    if status_object is None or status_object.details is None:
+        return {}
+    return {cause.reason: cause.message for cause in status_object.details.causes or ()}
 
 
 def _remedy(status: int, text: str, pod: Pod) -> str:
@@ -96,7 +99,7 @@ def _remedy(status: int, text: str, pod: Pod) -> str:
     return f"inspect the pod: {suggest.kubectl('get pod -n', pod.namespace, pod.name, '-o', 'yaml')}"
 
 
-def _missing(status_object: Status | None, text: str) -> EvictionAnswer:
+def _read_not_found(status_object: Status | None, text: str) -> EvictionAnswer:
     """Interpret a 404: either the pod is gone, or there is no eviction API."""
     if status_object and status_object.details and status_object.details.kind == "pods":
         return Gone()

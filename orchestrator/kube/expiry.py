@@ -8,7 +8,7 @@ import json
 from orchestrator.kube.pem import load_certificates
 
 #: The year 10000, the first that `datetime` cannot represent. An `exp` in milliseconds is later.
-_NO_YEAR = 253402300800.0
+_YEAR_10000 = 253402300800.0
 
 
 def of_certificate(encoded: bytes) -> float | None:
@@ -29,4 +29,4 @@ def of_token(token: str) -> float | None:
         expires = float(json.loads(base64.urlsafe_b64decode(claims + "=" * (-len(claims) % 4)))["exp"])
     except (IndexError, ValueError, KeyError, TypeError):
         return None
-    return expires if 0 < expires < _NO_YEAR else None
+    return expires if 0 < expires < _YEAR_10000 else None

@@ -23,12 +23,12 @@ from orchestrator.kube.wire import Status, read_status
 
 MESSAGE_LIMIT = 256
 #: Source: etcd, `rpctypes.ErrGRPCNoSpace`. API servers pass it on with status 500. It does not clear by itself.
-_FULL = "mvcc: database space exceeded"
+_ETCD_FULL = "mvcc: database space exceeded"
 #: The response of a TLS server to plain HTTP. Source: Go, `net/http`.
-_PLAIN = b"Client sent an HTTP request to an HTTPS server"
+_HTTP_TO_HTTPS = b"Client sent an HTTP request to an HTTPS server"
 #: From a gateway, or from a server that is starting or stopping, or whose etcd or webhook does not respond.
 _UNAVAILABLE = (500, 502, 503, 504)
-_KINDS: Mapping[int, tuple[type[ApiError], str]] = {
+_ERRORS_BY_STATUS: Mapping[int, tuple[type[ApiError], str]] = {
     401: (ApiUnauthorized, "they are invalid, revoked or expired: log in again, or get a new kubeconfig"),
     404: (ApiNotFound, "check the name and the context"),
     409: (ApiConflict, "another client changed the object at the same time; run the command again"),
@@ -46,20 +46,21 @@ RENEWAL_BY_RESTART = "k3s and RKE2 renew them when their service restarts"
 def from_response(status: int, headers: Mapping[str, str], body: bytes, what: str, choice: Choice) -> ApiError:
     """Return the error for a failed response. `what` is the request in words, such as `read node n1`."""
     status_object = read_status(body)
-    kind, remedy = _classify(status)
-    if status_object and _FULL in status_object.message:
-        kind, remedy = ApiError, f"free up space in etcd, then run: {suggest.orchestrator('etcd disarm')}"
+    error_type, remedy = _classify(status)
+    if status_object and _ETCD_FULL in status_object.message:
+        error_type = ApiError
+        remedy = f"free up space in etcd, then run: {suggest.orchestrator('etcd disarm')}"
     text = f"cannot {what}: {message(status_object, status)}"
-    if status == 400 and _PLAIN in body:
+    if status == 400 and _HTTP_TO_HTTPS in body:
         remedy = f"in the kubeconfig, put https:// in front of the server of cluster {choice.cluster}"
     if status == 401:
         text = f"the cluster rejected the credentials of context {choice.context or 'in-cluster'}"
-    return kind(
+    return error_type(
         text,
         remedy=remedy,
         status=status,
         reason=status_object.reason if status_object else "",
-        retry_after_s=retry_after(headers, status_object) if kind.retryable else None,
+        retry_after_s=retry_after(headers, status_object) if error_type.retryable else None,
     )
 
 
@@ -69,7 +70,7 @@ def _classify(status: int) -> tuple[type[ApiError], str]:
         return ApiForbidden, missing_permission_remedy()
     if status in _UNAVAILABLE:
         return ApiUnreachable, outage_remedy()
-    return _KINDS.get(status, (ApiError, "see the API server's message above"))
+    return _ERRORS_BY_STATUS.get(status, (ApiError, "see the API server's message above"))
 
 
 def missing_permission_remedy() -> str:

@@ -50,13 +50,13 @@ class Identities:
         self.user = choice.login or User()
         self._lock = threading.Lock()
         self._files: dict[str, bytes] = {}
-        self._given: UserIdentity | None = None
+        self._from_plugin: UserIdentity | None = None
         self._expires = math.inf
 
     @property
     def ca_pem(self) -> bytes:
         """The server's CA certificates; b"" to use the system's trust store."""
-        return self.server.certificate_authority_data or self._file(self.server.certificate_authority)
+        return self.server.certificate_authority_data or self._read_file(self.server.certificate_authority)
 
     def current(self) -> UserIdentity:
         """Return the credentials to send now."""
@@ -65,19 +65,19 @@ class Identities:
         if not self.server.server.startswith("https://"):
             return UserIdentity()
         with self._lock:
-            own = self._own()
-            if not self.user.plugin or own != UserIdentity():
-                return own
-            if not self._given or time.time() >= self._expires:
-                self._given = self._ask(self.user.plugin)
-            return self._given
+            configured = self._from_kubeconfig()
+            if not self.user.plugin or configured != UserIdentity():
+                return configured
+            if not self._from_plugin or time.time() >= self._expires:
+                self._from_plugin = self._run_plugin(self.user.plugin)
+            return self._from_plugin
 
     def renewed(self, refused: UserIdentity) -> bool:
         """Return whether newer credentials than the rejected ones exist. This runs the plugin again."""
         with self._lock:
-            if self.user.plugin and self._given is refused:
-                self._given = self._ask(self.user.plugin)
-            elif not self._given:
+            if self.user.plugin and self._from_plugin is refused:
+                self._from_plugin = self._run_plugin(self.user.plugin)
+            elif not self._from_plugin:
                 self._read_again()
         return self.current() != refused
 
@@ -88,28 +88,26 @@ class Identities:
         """
         with self._lock, contextlib.suppress(BadUsage):  # another program is writing the file
             cluster = kubeconfig.again(self._choice).server if self._choice.files else None
-            known, listed = (
-                self.server.certificate_authority_data,
-                cluster.certificate_authority_data if cluster else b"",
-            )
+            known = self.server.certificate_authority_data
+            listed = cluster.certificate_authority_data if cluster else b""
             if known != listed and set(_CERTIFICATE.findall(known)) & set(_CERTIFICATE.findall(listed)):
                 self.server = msgspec.structs.replace(self.server, certificate_authority_data=listed)
                 return True
         return False
 
-    def _own(self) -> UserIdentity:
+    def _from_kubeconfig(self) -> UserIdentity:
         """Return the credentials in the kubeconfig and in the files that it refers to."""
         user = self.user
         identity = UserIdentity(
-            self._provided(user.auth_provider) if user.auth_provider else self._token(),
-            f"{user.username}:{user.password}" if user.username or user.password else "",
-            user.client_certificate_data or self._file(user.client_certificate),
-            user.client_key_data or self._file(user.client_key),
+            token=self._provider_token(user.auth_provider) if user.auth_provider else self._token(),
+            basic=f"{user.username}:{user.password}" if user.username or user.password else "",
+            certificate=user.client_certificate_data or self._read_file(user.client_certificate),
+            key=user.client_key_data or self._read_file(user.client_key),
         )
         if identity.token and identity.basic:
-            raise self._unclear("has both a token and a password, but only one can be sent")
+            raise self._invalid_user("has both a token and a password, but only one can be sent")
         if bool(identity.certificate) != bool(identity.key):
-            raise self._unclear("needs both client-certificate and client-key, but has only one")
+            raise self._invalid_user("needs both client-certificate and client-key, but has only one")
         return identity
 
     def _token(self) -> str:
@@ -119,14 +117,15 @@ class Identities:
                 token = Path(path).read_text(encoding="utf-8-sig").strip()
                 why = "the file is empty"
             except (OSError, UnicodeDecodeError) as err:
-                token, why = "", (isinstance(err, OSError) and err.strerror) or "the file is not UTF-8 text"
+                token = ""
+                why = err.strerror if isinstance(err, OSError) and err.strerror else "the file is not UTF-8 text"
             self._files[path] = token.encode() or self._files.get(path, b"")
             if not self._files[path] and not self.user.token:
                 raise self._unloadable(f"{path}: {why}")
             return self._files[path].decode() or self.user.token
         return self.user.token
 
-    def _file(self, path: str) -> bytes:
+    def _read_file(self, path: str) -> bytes:
         """Read a file. If it can no longer be read, return its last content."""
         if not path:
             return b""
@@ -137,20 +136,22 @@ class Identities:
                 raise self._unloadable(f"{path}: {err.strerror}") from err
         return self._files[path]
 
-    def _ask(self, plugin: Plugin) -> UserIdentity:
+    def _run_plugin(self, plugin: Plugin) -> UserIdentity:
         """Run the plugin. A failure after a success may be temporary: no network, or an expired login."""
         try:
-            given = plugins.run(plugin, self.server, self.ca_pem, self._choice.context)
+            credential = plugins.run(plugin, self.server, self.ca_pem, self._choice.context)
         except ApiUnauthorized as err:
-            if self._given:
+            if self._from_plugin:
                 raise ApiUnreachable(str(err), remedy=err.remedy) from err
             raise
-        certificate = given.client_certificate_data.encode()
-        stated = given.expiration_timestamp.timestamp() if given.expiration_timestamp else math.inf
+        certificate = credential.client_certificate_data.encode()
+        stated = credential.expiration_timestamp.timestamp() if credential.expiration_timestamp else math.inf
         self._expires = min(stated, expiry.of_certificate(certificate) or math.inf)
-        return UserIdentity(given.token, "", certificate, given.client_key_data.encode())
+        return UserIdentity(
+            token=credential.token, basic="", certificate=certificate, key=credential.client_key_data.encode()
+        )
 
-    def _provided(self, provider: Provider) -> str:
+    def _provider_token(self, provider: Provider) -> str:
         """Return the token of an `auth-provider`. kubectl refreshes it in the kubeconfig."""
         # Source: client-go `plugin/pkg/client/auth`: only the provider oidc is left.
         if provider.name != "oidc":
@@ -158,6 +159,7 @@ class Identities:
                 f'context {self._choice.context}: auth-provider "{provider.name}" is no longer supported',
                 remedy="get a new kubeconfig from your cloud provider's CLI; it will use a credential plugin",
             )
+        # Check the token before and after each way to renew it; None stands for the last check.
         for renew in (self._read_again, self._refresh_with_kubectl, None):
             token = (self.user.auth_provider or provider).config.get("id-token", "")
             if token and time.time() < (expiry.of_token(token) or math.inf):
@@ -171,10 +173,10 @@ class Identities:
 
     def _refresh_with_kubectl(self) -> None:
         """Let kubectl refresh the token. A refresh token works only once, so only one program may redeem it."""
-        ask = ["kubectl", "--context", self._choice.context, "--request-timeout=10s", "get", "--raw=/version"]
+        argv = ["kubectl", "--context", self._choice.context, "--request-timeout=10s", "get", "--raw=/version"]
         environ = os.environ | {"KUBECONFIG": os.pathsep.join(map(str, self._choice.files))}
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
-            child_process.run(ask, env=environ, stdin=subprocess.DEVNULL, capture_output=True, timeout=30.0)
+            child_process.run(argv, env=environ, stdin=subprocess.DEVNULL, capture_output=True, timeout=30.0)
         self._read_again()
 
     def _read_again(self) -> None:
@@ -186,7 +188,7 @@ class Identities:
         if choice.login and choice.server and choice.server.server == self.server.server:
             self.user = choice.login
 
-    def _unclear(self, why: str) -> BadUsage:
+    def _invalid_user(self, why: str) -> BadUsage:
         return BadUsage(
             f"context {self._choice.context}: user {self._choice.user} {why}",
             remedy=f"fix that user in {', '.join(map(str, self._choice.files))}",

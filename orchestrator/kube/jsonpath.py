@@ -19,6 +19,7 @@ _Selector = Callable[[Any], Iterable[Any]]
 
 _QUOTED = r"""(?:"[^"]*"|'[^']*')"""
 _NAME = r"(?:\\.|[^\s.,\[\]$@{}\\])+"
+#: One step. In order: `..`, `[?(FILTER)]`, `[0]`, `[1:3]`, `.*` or `[*]`, `['name']`, `.name`.
 _PART = re.compile(
     rf"""
     (?P<descent>\.(?=\.))
@@ -31,6 +32,7 @@ _PART = re.compile(
     """,
     re.VERBOSE,
 )
+#: A filter: `@.path`, optionally followed by an operator and an operand.
 _COMPARISON = re.compile(r"\s*@(?P<left>[^!<>=]*?)\s*(?:(?P<sign>[!<>=]+)\s*(?P<right>.+?)\s*)?")
 _SIGNS: Mapping[str, Callable[[Any, Any], bool]] = {
     "==": operator.eq,
@@ -64,7 +66,7 @@ class JsonPath:
         """Return the selected values. Missing keys select nothing."""
         values = [document]
         for part in self.parts:
-            values = [found for value in values for found in part.select(value)]
+            values = [selected for value in values for selected in part.select(value)]
         return values
 
 
@@ -75,36 +77,36 @@ def parse(text: str) -> JsonPath:
         raise ValueError(f"a JSONPath may have at most {MAX_CHARACTERS} characters")
     inner = text[1:-1] if text.startswith("{") and text.endswith("}") else text
     path = "." + inner.strip().removeprefix("$").removeprefix(".")
-    return _path(path)
+    return _parse_path(path)
 
 
-def _path(text: str) -> JsonPath:
+def _parse_path(text: str) -> JsonPath:
     parts: list[PathPart] = []
-    at = 0
-    while at < len(text):
-        found = _PART.match(text, at)
-        if found is None:
-            raise ValueError(f"invalid JSONPath at `{text[at:]}`")
+    position = 0
+    while position < len(text):
+        match = _PART.match(text, position)
+        if match is None:
+            raise ValueError(f"invalid JSONPath at `{text[position:]}`")
         # As in kubectl, the dots in a quoted name separate names.
-        parts += _path(f".{found['quoted']}").parts if found["quoted"] else [_part(found)]
-        at = found.end()
+        parts += _parse_path(f".{match['quoted']}").parts if match["quoted"] else [_parse_part(match)]
+        position = match.end()
     return JsonPath(text, tuple(parts))
 
 
-def _part(found: re.Match[str]) -> PathPart:
-    if found["descent"]:
+def _parse_part(match: re.Match[str]) -> PathPart:
+    if match["descent"]:
         return PathPart(_descendants, is_recursive=True)
-    if found["filter"]:
-        return _parse_filter(found["filter"])
-    if found["index"]:
-        index = int(found["index"])
+    if match["filter"]:
+        return _parse_filter(match["filter"])
+    if match["index"]:
+        index = int(match["index"])
         return PathPart(partial(_items, slice(index, index + 1 or None)), needs_list=True)
-    if found["slice"]:
-        start, end = (int(bound) if bound else None for bound in found["slice"].split(":"))
+    if match["slice"]:
+        start, end = (int(bound) if bound else None for bound in match["slice"].split(":"))
         return PathPart(partial(_items, slice(start, end)), needs_list=True)
-    if found["all"]:
+    if match["all"]:
         return PathPart(_children)
-    name = found["name"].replace("\\", "")
+    name = match["name"].replace("\\", "")
     return PathPart(partial(_field, name), name=name)
 
 
@@ -129,13 +131,14 @@ def _descendants(value: Any) -> Iterator[Any]:
 
 
 def _parse_filter(text: str) -> PathPart:
-    found = _COMPARISON.fullmatch(text)
-    if found is None or (found["sign"] and found["sign"] not in _SIGNS):
+    match = _COMPARISON.fullmatch(text)
+    if match is None or (match["sign"] and match["sign"] not in _SIGNS):
         raise ValueError(f'invalid JSONPath filter `{text}`: write one such as `@.type=="Ready"`')
-    left = _path(found["left"])
-    if not found["sign"]:
+    left = _parse_path(match["left"])
+    if not match["sign"]:
         return _filter(left.find, left)
-    compare, right = _SIGNS[found["sign"]], _parse_operand(found["right"])
+    compare = _SIGNS[match["sign"]]
+    right = _parse_operand(match["right"])
 
     def matches(item: Any) -> bool:
         pairs = ((a, b) for a in left.find(item) for b in right.find(item))
@@ -151,7 +154,7 @@ def _filter(matches: Callable[[Any], object], *operands: JsonPath) -> PathPart:
 def _parse_operand(text: str) -> JsonPath:
     """Parse the right side of a comparison. A literal becomes a path that always selects it."""
     if text.startswith("@"):
-        return _path(text[1:])
+        return _parse_path(text[1:])
     value: object
     if re.fullmatch(_QUOTED, text):
         value = text[1:-1]

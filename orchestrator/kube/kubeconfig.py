@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import difflib
 import json
 import os
 from collections.abc import Iterable, Sequence
@@ -11,7 +10,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from orchestrator.addresses import join_host_port
 from orchestrator.errors import ApiUnreachable, BadUsage, OrchestratorError
+from orchestrator.spelling import closest
 
 if TYPE_CHECKING:
     from orchestrator.kube.kubeconfig_file import Cluster, Context, KubeconfigFile, User
@@ -61,25 +62,27 @@ def choose(kubeconfig: str | None, context: str | None) -> Choice:
     if kubeconfig and not existing:
         raise BadUsage(f"kubeconfig {wanted[0]} does not exist", remedy="pass an existing file to --kubeconfig")
     if not any(file.current_context or file.clusters or file.users or file.contexts for file in existing.values()):
-        return _pod(wanted, existing)
+        return _in_cluster_choice(wanted, existing)
     known = _contexts(existing.values())
     name = context or next((file.current_context for file in existing.values() if file.current_context), "")
     if not name:
-        raise BadUsage("the kubeconfig has no current context", remedy=f"pass --context, one of: {_listed(known)}")
-    if name not in known:
-        close = difflib.get_close_matches(name, known, n=1)
-        hint = f"did you mean {close[0]}? " if close else ""
-        places = ", ".join(str(p) for p in existing)
         raise BadUsage(
-            f"context {name!r} not found in {places}", remedy=f"{hint}pass --context, one of: {_listed(known)}"
+            "the kubeconfig has no current context", remedy=f"pass --context, one of: {_format_names(known)}"
+        )
+    if name not in known:
+        similar = closest(name, known)
+        hint = f"did you mean {similar}? " if similar else ""
+        searched = ", ".join(str(p) for p in existing)
+        raise BadUsage(
+            f"context {name!r} not found in {searched}", remedy=f"{hint}pass --context, one of: {_format_names(known)}"
         )
     # Journals, schedules and hints must not name the temporary file, unless a script has added entries to it.
-    lasting = {
+    permanent = {
         path: file
         for path, file in existing.items()
         if path.name != CONTEXT_FILE or file.clusters or file.users or file.contexts
     }
-    choice = _chosen(lasting, name, known[name])
+    choice = _resolve_context(permanent, name, known[name])
     _refuse_two_clusters(existing, choice)
     return choice
 
@@ -88,7 +91,7 @@ def again(choice: Choice) -> Choice:
     """Read the context from its files again: the user may have logged in since."""
     existing = _read(choice.files)
     known = _contexts(existing.values())
-    return _chosen(existing, choice.context, known[choice.context]) if choice.context in known else choice
+    return _resolve_context(existing, choice.context, known[choice.context]) if choice.context in known else choice
 
 
 def is_only_context(choice: Choice) -> bool:
@@ -118,28 +121,40 @@ def reaching(files: Sequence[str], context: str) -> str:
     return f"{where} --context {context}"
 
 
-def _chosen(existing: dict[Path, KubeconfigFile], name: str, context: Context) -> Choice:
+def _resolve_context(existing: dict[Path, KubeconfigFile], name: str, context: Context) -> Choice:
     clusters = (entry for file in existing.values() for entry in file.clusters)
     users = (entry for file in existing.values() for entry in file.users)
     server = next((entry.cluster for entry in clusters if entry.name == context.cluster), None)
     login = next((entry.user for entry in users if entry.name == context.user), None)
     renews = bool(login and login.plugin)
-    return Choice(tuple(existing), name, context.cluster, context.user, renews, server, login, context.namespace)
+    return Choice(
+        files=tuple(existing),
+        context=name,
+        cluster=context.cluster,
+        user=context.user,
+        renews=renews,
+        server=server,
+        login=login,
+        namespace=context.namespace,
+    )
 
 
 def _refuse_two_clusters(existing: dict[Path, KubeconfigFile], choice: Choice) -> None:
     """Raise BadUsage if an earlier file shadows the context's cluster with a different cluster of the same name."""
     # Source: kubeadm, `kubeconfig.go`: each cluster is called `kubernetes`, each context `kubernetes-admin@kubernetes`.
     # kubectl silently uses the first file's cluster for all of them.
-    holders = [path for path, file in existing.items() if any(c.name == choice.context for c in file.contexts)]
-    for path in holders:
-        meant = _chosen({path: existing[path]}, choice.context, _contexts([existing[path]])[choice.context]).server
-        if meant and choice.server and not _same_cluster(meant, choice.server):
+    defining_files = [path for path, file in existing.items() if any(c.name == choice.context for c in file.contexts)]
+    for path in defining_files:
+        intended = _resolve_context(
+            {path: existing[path]}, choice.context, _contexts([existing[path]])[choice.context]
+        ).server
+        if intended and choice.server and not _same_cluster(intended, choice.server):
             first = next(p for p, file in existing.items() if any(c.name == choice.cluster for c in file.clusters))
             raise BadUsage(
-                f"context {choice.context} is ambiguous: its cluster is {meant.server} in {path}, but {first} comes "
+                f"context {choice.context} is ambiguous: its cluster is {intended.server} in {path}, but {first} comes "
                 f"first in KUBECONFIG and defines cluster {choice.cluster} as {choice.server.server}",
-                remedy="use one file: " + " or ".join(f"--kubeconfig {p} --context {choice.context}" for p in holders),
+                remedy="use one file: "
+                + " or ".join(f"--kubeconfig {p} --context {choice.context}" for p in defining_files),
             )
 
 
@@ -157,16 +172,17 @@ def _read_ca(cluster: Cluster) -> bytes:
     return b""
 
 
-def _pod(wanted: Iterable[Path], existing: Iterable[Path]) -> Choice:
+def _in_cluster_choice(wanted: Iterable[Path], existing: Iterable[Path]) -> Choice:
     """Return the cluster of this pod, if there is no kubeconfig."""
     from orchestrator.kube.kubeconfig_file import Cluster, User  # noqa: PLC0415  as below
 
     if host := os.environ.get("KUBERNETES_SERVICE_HOST"):
-        address = f"[{host}]" if ":" in host else host
-        server = f"https://{address}:{os.environ.get('KUBERNETES_SERVICE_PORT', '443')}"
-        cluster = Cluster(server=server, certificate_authority=str(SERVICE_ACCOUNT / "ca.crt"))
+        address = join_host_port(host, os.environ.get("KUBERNETES_SERVICE_PORT", "443"))
+        cluster = Cluster(server=f"https://{address}", certificate_authority=str(SERVICE_ACCOUNT / "ca.crt"))
         login = User(token_file=str(SERVICE_ACCOUNT / "token"))
-        return Choice((), "", "in-cluster", "service account", True, cluster, login)  # noqa: FBT003  in field order
+        return Choice(
+            files=(), context="", cluster="in-cluster", user="service account", renews=True, server=cluster, login=login
+        )
     empty = f"the kubeconfig {', '.join(map(str, existing))} is empty"
     missing = f"no kubeconfig found ({', '.join(map(str, wanted)) or 'KUBECONFIG lists no file'})"
     hint = "; use $HOME instead of ~ in KUBECONFIG" if any(str(path).startswith("~") for path in wanted) else ""
@@ -176,7 +192,7 @@ def _pod(wanted: Iterable[Path], existing: Iterable[Path]) -> Choice:
     )
 
 
-def _listed(known: dict[str, Context]) -> str:
+def _format_names(known: dict[str, Context]) -> str:
     return ", ".join(sorted(known)) or "none"
 
 

@@ -106,7 +106,7 @@ class KubeconfigFile(_Kebab):
 def read(path: Path) -> KubeconfigFile | None:
     """Read a file; None if it does not exist."""
     try:
-        content = path.read_bytes() if path.is_file() else _stream(path)
+        content = path.read_bytes() if path.is_file() else _read_pipe(path)
     except FileNotFoundError:
         return None
     except OSError as err:
@@ -118,7 +118,7 @@ def read(path: Path) -> KubeconfigFile | None:
 def _parse(path: Path, directory: Path, content: bytes) -> KubeconfigFile:
     """Parse the content of a file. It is cached, because a fleet reads its kubeconfig once for each cluster."""
     try:
-        raw = _cleaned(_loaded(content)) or {}
+        raw = _normalize(_load_yaml(content)) or {}
         file = convert(raw, KubeconfigFile, strict=False)
     except yaml.MarkedYAMLError as err:
         line = err.problem_mark.line + 1 if err.problem_mark else "unknown"
@@ -130,23 +130,23 @@ def _parse(path: Path, directory: Path, content: bytes) -> KubeconfigFile:
         raise _unreadable(path, f"not a kubeconfig: {err}") from err
     if file.kind != "Config":
         raise _unreadable(path, f"not a kubeconfig: its kind is {file.kind}")
-    if wrong := next(_wrong_case(raw), ""):
-        raise _unreadable(path, f"{wrong}: field names are case-sensitive")
+    if miscased := next(_wrong_case(raw), ""):
+        raise _unreadable(path, f"{miscased}: field names are case-sensitive")
     for kind in (file.clusters, file.users, file.contexts):
         names = [entry.name for entry in kind]
-        if twice := next((name for name in names if names.count(name) > 1), ""):
-            raise _unreadable(path, f'two entries of the same kind are named "{twice}"')
-    _resolve(file, directory)
+        if duplicate := next((name for name in names if names.count(name) > 1), ""):
+            raise _unreadable(path, f'two entries of the same kind are named "{duplicate}"')
+    _resolve_paths(file, directory)
     return file
 
 
 @functools.cache
-def _stream(path: Path) -> bytes:
+def _read_pipe(path: Path) -> bytes:
     """Read a pipe, such as `--kubeconfig <(sops -d prod.yaml)`, only once, and cache the content."""
     return path.read_bytes()
 
 
-def _loaded(raw: bytes) -> Any:
+def _load_yaml(raw: bytes) -> Any:
     """Parse the first document. Only booleans and null are converted: a token may look like a number."""
     base: type[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # kubeconfigs of hundreds of clusters are common
     known = {
@@ -160,14 +160,14 @@ def _loaded(raw: bytes) -> Any:
         loader.dispose()
 
 
-def _cleaned(value: Any) -> Any:
+def _normalize(value: Any) -> Any:
     """Remove null values, which count as missing, and line breaks within base64."""
     if isinstance(value, list):
-        return [_cleaned(item) for item in value]
+        return [_normalize(item) for item in value]
     if not isinstance(value, dict):
         return value
     return {
-        key: "".join(item.split()) if str(key).endswith("-data") and isinstance(item, str) else _cleaned(item)
+        key: "".join(item.split()) if str(key).endswith("-data") and isinstance(item, str) else _normalize(item)
         for key, item in value.items()
         if item is not None
     }
@@ -190,7 +190,7 @@ def _fields(kind: type[msgspec.Struct]) -> dict[str, str]:
     return {field.encode_name.lower(): field.encode_name for field in msgspec.structs.fields(kind)}
 
 
-def _resolve(file: KubeconfigFile, base: Path) -> None:
+def _resolve_paths(file: KubeconfigFile, base: Path) -> None:
     """Make paths absolute. Source: `GetAuthInfoFileReferences`: only a command with a slash is a path; `~` stays."""
     for cluster in (entry.cluster for entry in file.clusters):
         if cluster.server and "://" not in cluster.server:  # Source: client-go `rest/url_utils.go`

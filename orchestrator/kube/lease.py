@@ -47,7 +47,8 @@ class LeaseObject(Wire):
 
     def fact(self) -> LeaseRecord:
         """Convert to the type of the engine."""
-        spec, annotations = self.spec, self.metadata.annotations or {}
+        spec = self.spec
+        annotations = self.metadata.annotations or {}
         return LeaseRecord(
             holder=spec.holder_identity,
             run=annotations.get(RUN_ANNOTATION, ""),
@@ -81,11 +82,11 @@ class KubeLeases:
 
     def create(self, record: LeaseRecord) -> LeaseRecord:
         """Create the record, and return it as stored. Raise ApiConflict if there is one."""
-        return self._lease("POST", _PATH, _object(record), "take the run lock")
+        return self._lease("POST", _PATH, _manifest(record), "take the run lock")
 
     def replace(self, record: LeaseRecord) -> LeaseRecord:
         """Replace the record if it has not changed, and return it as stored."""
-        return self._lease("PUT", f"{_PATH}/{NAME}", _object(record), "renew the run lock")
+        return self._lease("PUT", f"{_PATH}/{NAME}", _manifest(record), "renew the run lock")
 
     def delete(self, record: LeaseRecord) -> None:
         """Delete the record if it has not changed."""
@@ -131,10 +132,10 @@ class KubeLeases:
         return decode_answer(kind, sent, what, self._session.server, ApiUnreachable)
 
 
-def _object(record: LeaseRecord) -> dict[str, Any]:
+def _manifest(record: LeaseRecord) -> dict[str, Any]:
     """Return the Lease object. Source: `MicroTime` is RFC 3339 with exactly six decimal places."""
-    shown = {TITLE_ANNOTATION: record.title, PROGRESS_ANNOTATION: record.progress}
-    annotations = {RUN_ANNOTATION: record.run, **{key: text for key, text in shown.items() if text}}
+    optional = {TITLE_ANNOTATION: record.title, PROGRESS_ANNOTATION: record.progress}
+    annotations = {RUN_ANNOTATION: record.run, **{key: text for key, text in optional.items() if text}}
     metadata: dict[str, Any] = {"name": NAME, "namespace": NAMESPACE, "annotations": annotations}
     if record.resource_version:
         metadata |= {"resourceVersion": record.resource_version, "uid": record.uid}
@@ -144,12 +145,12 @@ def _object(record: LeaseRecord) -> dict[str, Any]:
         "metadata": metadata,
         "spec": {
             "holderIdentity": record.holder,
-            "acquireTime": _micro(record.acquired),
-            "renewTime": _micro(record.renewed),
+            "acquireTime": _micro_time(record.acquired),
+            "renewTime": _micro_time(record.renewed),
             "leaseDurationSeconds": record.duration_s,
         },
     }
 
 
-def _micro(at: float) -> str:
+def _micro_time(at: float) -> str:
     return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")

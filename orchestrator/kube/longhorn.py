@@ -14,7 +14,7 @@ from orchestrator.kube.wire import ObjectMeta, Wire
 
 API = "/apis/longhorn.io/v1beta2"
 #: The default policy. The others move the replicas themselves, or allow the drain once the volume is detached.
-_BLOCKS = "block-if-contains-last-replica"
+_BLOCKING_POLICY = "block-if-contains-last-replica"
 
 
 class SettingObject(Wire):
@@ -98,26 +98,26 @@ def shortfalls(
             nodes_of[replica.spec.volume_name].append(replica.spec.node)
     for volume in volumes:
         name, spec = volume.metadata.name, volume.spec
-        kept = [node for node in nodes_of[name] if node not in removed]
-        if kept == nodes_of[name]:
+        surviving = [node for node in nodes_of[name] if node not in removed]
+        if surviving == nodes_of[name]:
             continue
         candidates = {node.metadata.name for node in staying if node.accepts(spec)}
         may_share = {"enabled": True, "disabled": False}.get(spec.replica_soft_anti_affinity, soft)
-        possible = len(kept) + len(candidates.difference(kept))
+        possible = len(surviving) + len(candidates.difference(surviving))
         if possible < spec.number_of_replicas and not (may_share and candidates):
             yield f"{name} ({possible} of {spec.number_of_replicas})"
 
 
 def last_replicas(settings: Iterable[SettingObject], replicas: Iterable[ReplicaObject]) -> dict[str, tuple[str, ...]]:
     """Return node -> the volumes that have no healthy replica elsewhere, if Longhorn's policy blocks its drain then."""
-    if any(each.metadata.name == "node-drain-policy" and each.value not in ("", _BLOCKS) for each in settings):
+    if any(each.metadata.name == "node-drain-policy" and each.value not in ("", _BLOCKING_POLICY) for each in settings):
         return {}
     nodes_of: dict[str, set[str]] = defaultdict(set)
     for spec in (replica.spec for replica in replicas):
         if spec.healthy_at and not spec.failed_at:
             nodes_of[spec.volume_name].add(spec.node)
-    found: dict[str, tuple[str, ...]] = defaultdict(tuple)
+    volumes_by_node: dict[str, tuple[str, ...]] = defaultdict(tuple)
     for volume, nodes in sorted(nodes_of.items()):
         if len(nodes) == 1:
-            found[nodes.pop()] += (volume,)
-    return dict(found)
+            volumes_by_node[nodes.pop()] += (volume,)
+    return dict(volumes_by_node)

@@ -18,16 +18,16 @@ from orchestrator.kube.model import Answer, FieldManagerUse, LeaseRenewal
 from orchestrator.kube.wire import ListObject, Wire, read_status
 
 #: The timeout of the request that checks whether the API server is up.
-GLANCE_S = 5.0
+PING_TIMEOUT_S = 5.0
 #: The timeout of a request to a kubelet. The API server itself waits 30 s for a connection.
 KUBELET_S = 10.0
 #: Errors that mean that nothing is there. Any other, such as a refused connection, comes from a running machine.
-_SILENCE = ("i/o timeout", "no route to host", "host is down", "network is unreachable", "did not respond")
+_UNREACHABLE_ERRORS = ("i/o timeout", "no route to host", "host is down", "network is unreachable", "did not respond")
 #: The error of a proxy through which API servers reach kubelets. It gives no reason, so it is not a sign of life.
 #: Source: k3s, `pkg/daemons/control/tunnel.go`: 502 if the agent has no tunnel to this server; RKE2 has the same.
 NO_TUNNEL = "proxy error from "
 #: Errors of Go's `crypto/tls` and `crypto/x509`. A kubelet has no serving certificate until its CSR is approved.
-_CERTIFICATE = ("tls: ", "x509: ")
+_TLS_ERRORS = ("tls: ", "x509: ")
 _KUBE_SYSTEM = "/api/v1/namespaces/kube-system"
 #: Component -> the ConfigMap with its configuration, and the key in it.
 _COMPONENTS = {"kubelet": ("kubelet-config", "kubelet"), "kube-proxy": ("kube-proxy", "config.conf")}
@@ -91,11 +91,11 @@ class KubeMaintenance(ApiReader):
 
     def kubelet_lease(self, node: str) -> LeaseRenewal | None:
         # Source: kubelets renew a Lease of the node's name in `kube-node-lease` every 10 s.
-        return self._renewed("kube-node-lease", node)
+        return self._lease_renewal("kube-node-lease", node)
 
     def ask_kubelet(self, node: str) -> Answer:
         failure = self.kubelet_failure(node)
-        alive = not any(words in failure for words in (*_SILENCE, NO_TUNNEL))
+        alive = not any(text in failure for text in (*_UNREACHABLE_ERRORS, NO_TUNNEL))
         return Answer(alive=alive, text=failure or "its kubelet responds to the API server")
 
     def kubelet_failure(self, node: str) -> str:
@@ -107,7 +107,7 @@ class KubeMaintenance(ApiReader):
         except ApiUnreachable:
             return f"its kubelet did not respond to the API server within {KUBELET_S:g}s"
         status = read_status(answer.body)
-        if status is None or any(words in status.message for words in _CERTIFICATE):
+        if status is None or any(text in status.message for text in _TLS_ERRORS):
             return ""
         err = self._startup.failure(answer, f"reach the kubelet of {node}")
         if not isinstance(err, ApiUnreachable):
@@ -124,9 +124,9 @@ class KubeMaintenance(ApiReader):
     def leader_lease(self, component: str) -> LeaseRenewal | None:
         # Source: leader election of kube-controller-manager and kube-scheduler: a Lease of their name in kube-system,
         # renewed every 2 s; another one takes over after 15 s.
-        return self._renewed("kube-system", component)
+        return self._lease_renewal("kube-system", component)
 
-    def _renewed(self, namespace: str, name: str) -> LeaseRenewal | None:
+    def _lease_renewal(self, namespace: str, name: str) -> LeaseRenewal | None:
         what = f"read the lease {namespace}/{name}"
         path = f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/{quote(name)}"
         try:
@@ -143,7 +143,7 @@ class KubeMaintenance(ApiReader):
         """
 
         def ask() -> None:
-            self._attempt("GET", "/api/v1/nodes", "list nodes", query={"limit": "1"}, timeout_s=GLANCE_S)
+            self._attempt("GET", "/api/v1/nodes", "list nodes", query={"limit": "1"}, timeout_s=PING_TIMEOUT_S)
 
         try:
             ask()
@@ -152,16 +152,16 @@ class KubeMaintenance(ApiReader):
 
     def kubeadm_configuration(self) -> str:
         # Source: kubeadm keeps it in the ConfigMap kube-system/kubeadm-config.
-        return self._setting("kubeadm-config", "ClusterConfiguration")
+        return self._config_map_value("kubeadm-config", "ClusterConfiguration")
 
     def component_configuration(self, component: str) -> str | None:
         # Source: kubeadm keeps them in kube-system/kubelet-config and kube-system/kube-proxy.
         try:
-            return self._setting(*_COMPONENTS[component])
+            return self._config_map_value(*_COMPONENTS[component])
         except ApiForbidden:
             return None
 
-    def _setting(self, name: str, key: str) -> str:
+    def _config_map_value(self, name: str, key: str) -> str:
         what = f"read the ConfigMap {name}"
         try:
             answer = self._get(f"{_KUBE_SYSTEM}/configmaps/{name}", {}, what)
@@ -197,14 +197,18 @@ class KubeMaintenance(ApiReader):
             parts = version.split("/")
             groups.setdefault(parts[0], []).append(parts)
         try:
-            uses = [entry for group, group_versions in groups.items() for entry in self._written(group, group_versions)]
+            uses = [
+                entry
+                for group, group_versions in groups.items()
+                for entry in self._managed_field_entries(group, group_versions)
+            ]
         except ApiForbidden:
             return None
         counts = Counter((api, manager) for api, manager, _ in uses)
         examples = {(api, manager): example for api, manager, example in reversed(uses)}
         return tuple(FieldManagerUse(*key, count, examples[key]) for key, count in sorted(counts.items()))
 
-    def _written(self, group: str, versions: list[list[str]]) -> Iterator[tuple[str, str, str]]:
+    def _managed_field_entries(self, group: str, versions: list[list[str]]) -> Iterator[tuple[str, str, str]]:
         """Yield API version with resource, manager and object for each managedFields entry in these versions."""
         what = f"read the resources of {group}"
         try:
@@ -213,15 +217,15 @@ class KubeMaintenance(ApiReader):
             return
         preferred = self._parse(_GROUP, answer, what).preferred_version.group_version
         for resource in self._parse(_RESOURCES, self._get(f"/apis/{preferred}", {}, what), what).resources:
-            gone = {f"{group}/{version}" for _, version, *name in versions if name in ([], [resource.name])}
-            if not gone or "list" not in resource.verbs or "/" in resource.name:
+            wanted_versions = {f"{group}/{version}" for _, version, *name in versions if name in ([], [resource.name])}
+            if not wanted_versions or "list" not in resource.verbs or "/" in resource.name:
                 continue
             path = f"/apis/{preferred}/{resource.name}"
             for item in self._list(path, _Object, {}, f"list {resource.name}.{group}", accept=_METADATA)[0]:
                 meta = item.metadata
                 key = f"{meta.namespace}/{meta.name}" if meta.namespace else meta.name
                 for entry in meta.managed_fields or ():
-                    if entry.api_version in gone:
+                    if entry.api_version in wanted_versions:
                         yield f"{entry.api_version}/{resource.name}", entry.manager, key
 
 

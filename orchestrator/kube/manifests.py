@@ -9,23 +9,38 @@ from typing import Any
 
 #: Metadata that only the server writes. Source: Kubernetes API conventions, "Metadata".
 _METADATA = (
-    "creationTimestamp", "deletionGracePeriodSeconds", "deletionTimestamp", "generation", "managedFields",
-    "resourceVersion", "selfLink", "uid",
-)  # fmt: skip
+    "creationTimestamp",
+    "deletionGracePeriodSeconds",
+    "deletionTimestamp",
+    "generation",
+    "managedFields",
+    "resourceVersion",
+    "selfLink",
+    "uid",
+)
 #: The annotation of `kubectl apply`, which deletes fields that are only listed here.
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 #: Annotations that kubectl, controllers and the scheduler write again, and those that let a provisioner delete a disk.
 _ANNOTATIONS = (
-    LAST_APPLIED, "deployment.kubernetes.io/revision", "kubernetes.io/service-account.uid",
-    "pv.kubernetes.io/bind-completed", "pv.kubernetes.io/bound-by-controller", "pv.kubernetes.io/provisioned-by",
-    "volume.beta.kubernetes.io/storage-provisioner", "volume.kubernetes.io/provisioner-deletion-secret-name",
-    "volume.kubernetes.io/provisioner-deletion-secret-namespace", "volume.kubernetes.io/selected-node",
+    LAST_APPLIED,
+    "deployment.kubernetes.io/revision",
+    "kubernetes.io/service-account.uid",
+    "pv.kubernetes.io/bind-completed",
+    "pv.kubernetes.io/bound-by-controller",
+    "pv.kubernetes.io/provisioned-by",
+    "volume.beta.kubernetes.io/storage-provisioner",
+    "volume.kubernetes.io/provisioner-deletion-secret-name",
+    "volume.kubernetes.io/provisioner-deletion-secret-namespace",
+    "volume.kubernetes.io/selected-node",
     "volume.kubernetes.io/storage-provisioner",
-)  # fmt: skip
+)
 #: Labels that the Job controller writes, from the UID of the Job.
 _JOB_LABELS = (
-    "batch.kubernetes.io/controller-uid", "batch.kubernetes.io/job-name", "controller-uid", "job-name",
-)  # fmt: skip
+    "batch.kubernetes.io/controller-uid",
+    "batch.kubernetes.io/job-name",
+    "controller-uid",
+    "job-name",
+)
 _TOKEN = "kubernetes.io/service-account-token"  # noqa: S105  a type of Secret
 _OWNER = ("apiVersion", "kind", "name")
 _RETAIN = "Retain"
@@ -36,7 +51,7 @@ _STATE_FIELD = re.compile("handleID|container(id|ID)|(node|ownerNode)(Name|ID)?|
 #: Kinds with such state and no such field. Source: `cilium.io/v2` and `v2alpha1`.
 _STATE_KINDS = {"CiliumEndpointSlice", "CiliumIdentity"}
 _OF_RANCHER = re.compile(r".+\.node-password\.(k3s|rke2)|(k3s|rke2)-serving")
-_FIRST = ("Namespace", "ServiceAccount", "Secret", "ConfigMap", "PersistentVolumeClaim", "Role", "RoleBinding")
+_APPLY_ORDER = ("Namespace", "ServiceAccount", "Secret", "ConfigMap", "PersistentVolumeClaim", "Role", "RoleBinding")
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,43 +71,43 @@ def applicable(stored: Mapping[str, Any]) -> Applicable:
     Fields that a user may have written are kept: finalizers, node ports, a PVC's volume name. Owner references are
     removed: their UIDs no longer exist, so the garbage collector would delete the object.
     """
-    known = stored.get("metadata") or {}
-    made: dict[str, Any] = _copy(
-        {**stored, "metadata": {key: value for key, value in known.items() if key not in _METADATA}}
+    stored_metadata = stored.get("metadata") or {}
+    manifest: dict[str, Any] = _copy(
+        {**stored, "metadata": {key: value for key, value in stored_metadata.items() if key not in _METADATA}}
     )
     notes = []
-    made.pop("status", None)
-    metadata = made["metadata"]
+    manifest.pop("status", None)
+    metadata = manifest["metadata"]
     owners = metadata.pop("ownerReferences", None) or []
     if owners:
         names = ", ".join(f"{owner.get('kind')} {owner.get('name')}" for owner in owners)
         notes.append(f"its owner reference was removed; {names} may recreate it")
     facts = {
         "ownerReferences": [_without_uid(owner) for owner in owners],
-        "managedFields": _appliers(known),
+        "managedFields": _appliers(stored_metadata),
         "lastApplied": (metadata.get("annotations") or {}).get(LAST_APPLIED),
     }
     _remove(metadata, "annotations", _ANNOTATIONS)
-    kind = (_group(made), made.get("kind"))
-    if kind in _KINDS:
-        more, kind_notes = _KINDS[kind](made, stored)
-        facts |= more
+    kind = (_group(manifest), manifest.get("kind"))
+    if kind in _CLEANERS:
+        kind_facts, kind_notes = _CLEANERS[kind](manifest, stored)
+        facts |= kind_facts
         notes += kind_notes
     if metadata.get("finalizers"):
         notes.append(f"it has finalizers ({', '.join(metadata['finalizers'])}), so their controllers must be running")
-    template = _map(made, "spec", "template", "metadata")
+    template = _map_at(manifest, "spec", "template", "metadata")
     if "creationTimestamp" in template and template["creationTimestamp"] is None:
         del template["creationTimestamp"]
-    return Applicable(made, {name: value for name, value in facts.items() if value}, tuple(notes))
+    return Applicable(manifest, {name: value for name, value in facts.items() if value}, tuple(notes))
 
 
 def created_again(stored: Mapping[str, Any]) -> bool:
     """Whether a controller or the API server recreates the object, judging by the object alone."""
     owners = stored["metadata"].get("ownerReferences") or ()
     kind = (_group(stored), stored.get("kind"))
-    if any(_is_running(owner) or (owner.get("controller") and kind not in _IRREPLACEABLE) for owner in owners):
+    if any(_is_node_or_pod(owner) or (owner.get("controller") and kind not in _IRREPLACEABLE) for owner in owners):
         return True
-    return kind in _CREATED and _CREATED[kind](stored)
+    return kind in _IS_GENERATED and _IS_GENERATED[kind](stored)
 
 
 def is_runtime_state(manifest: Mapping[str, Any], owners: Sequence[Mapping[str, Any]]) -> bool:
@@ -101,15 +116,15 @@ def is_runtime_state(manifest: Mapping[str, Any], owners: Sequence[Mapping[str, 
     Nothing marks such objects. They belong to a pod or a node, or a field of their `spec` refers to one, as in Calico's
     IPAMBlock and IPAMHandle, Whereabouts' IPPool, TopoLVM's LogicalVolume and Longhorn's Replica.
     """
-    spec = _map(dict(manifest), "spec")
+    spec = _map_at(dict(manifest), "spec")
     named = any(isinstance(value, str) and value and _STATE_FIELD.fullmatch(key) for key, value in spec.items())
-    return named or "allocations" in spec or manifest["kind"] in _STATE_KINDS or any(map(_is_running, owners))
+    return named or "allocations" in spec or manifest["kind"] in _STATE_KINDS or any(map(_is_node_or_pod, owners))
 
 
 def in_order(objects: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
     """Sort objects so that dependencies come first: namespace, accounts, configuration and volumes. Pods are last."""
-    places = {kind: number for number, kind in enumerate(_FIRST)} | {"Pod": len(_FIRST) + 1}
-    return sorted(objects, key=lambda stored: places.get(stored["kind"], len(_FIRST)))
+    positions = {kind: number for number, kind in enumerate(_APPLY_ORDER)} | {"Pod": len(_APPLY_ORDER) + 1}
+    return sorted(objects, key=lambda stored: positions.get(stored["kind"], len(_APPLY_ORDER)))
 
 
 def _copy(value: Any) -> Any:
@@ -119,7 +134,7 @@ def _copy(value: Any) -> Any:
     return [_copy(item) if isinstance(item, dict | list) else item for item in value]
 
 
-def _is_running(owner: Mapping[str, Any]) -> bool:
+def _is_node_or_pod(owner: Mapping[str, Any]) -> bool:
     """Whether an owner is a node or a pod. Objects that they own describe them, such as Cilium's CiliumEndpoint."""
     return owner.get("kind") in ("Node", "Pod")
 
@@ -140,10 +155,10 @@ def _appliers(metadata: Mapping[str, Any]) -> list[dict[str, Any]]:
     return sorted(entries, key=lambda entry: str(entry.get("manager")))
 
 
-def _sets(stored: Mapping[str, Any], field: str) -> bool:
+def _is_set_by_client(stored: Mapping[str, Any], field: str) -> bool:
     """Whether a client has set a field of the `spec`. The server owns no fields."""
-    entries = _map(dict(stored), "metadata").get("managedFields") or ()
-    return any(f"f:{field}" in _map(entry, "fieldsV1", "f:spec") for entry in entries)
+    entries = _map_at(dict(stored), "metadata").get("managedFields") or ()
+    return any(f"f:{field}" in _map_at(entry, "fieldsV1", "f:spec") for entry in entries)
 
 
 def _group(stored: Mapping[str, Any]) -> str:
@@ -162,9 +177,9 @@ def _remove(parent: dict[str, Any], key: str, names: tuple[str, ...]) -> None:
         del parent[key]
 
 
-def _map(made: dict[str, Any], *path: str) -> dict[str, Any]:
+def _map_at(manifest: dict[str, Any], *path: str) -> dict[str, Any]:
     """Return the map at a path, or an empty one."""
-    value: Any = made
+    value: Any = manifest
     for key in path:
         value = value.get(key) if isinstance(value, dict) else None
     return value if isinstance(value, dict) else {}
@@ -172,67 +187,67 @@ def _map(made: dict[str, Any], *path: str) -> dict[str, Any]:
 
 # ---- the fields of each kind: these functions remove them from the first object, and return facts and notes ----------
 
-_Found = tuple[dict[str, Any], list[str]]
+_FactsAndNotes = tuple[dict[str, Any], list[str]]
 
 
-def _namespace(made: dict[str, Any], _: Mapping[str, Any]) -> _Found:
+def _clean_namespace(manifest: dict[str, Any], _: Mapping[str, Any]) -> _FactsAndNotes:
     """Remove the finalizers of the server."""
-    made.pop("spec", None)
+    manifest.pop("spec", None)
     return {}, []
 
 
-def _service(made: dict[str, Any], stored: Mapping[str, Any]) -> _Found:
+def _clean_service(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _FactsAndNotes:
     """Remove the address that the server chose. Node ports stay, because load balancers are configured with them.
 
     An address that a user chose is kept, because kubelets, firewalls and mirrors are configured with it.
     """
-    spec = _map(made, "spec")
+    spec = _map_at(manifest, "spec")
     address = spec.get("clusterIP")
-    if "uid" not in _map(dict(stored), "metadata") or address in (None, "None"):
+    if "uid" not in _map_at(dict(stored), "metadata") or address in (None, "None"):
         return {}, []
-    if _sets(stored, "clusterIP"):
+    if _is_set_by_client(stored, "clusterIP"):
         return {}, []
     for name in ("clusterIP", "clusterIPs"):
         spec.pop(name, None)
     return {}, [f"its cluster IP {address} was removed; a new one is assigned when it is applied"] if address else []
 
 
-def _job(made: dict[str, Any], stored: Mapping[str, Any]) -> _Found:
+def _clean_job(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _FactsAndNotes:
     """Remove the selector, which the server generates from the UID. It is only valid with `manualSelector`."""
-    spec = _map(made, "spec")
+    spec = _map_at(manifest, "spec")
     if not spec.get("manualSelector"):
         spec.pop("selector", None)
-        for metadata in (_map(made, "metadata"), _map(made, "spec", "template", "metadata")):
+        for metadata in (_map_at(manifest, "metadata"), _map_at(manifest, "spec", "template", "metadata")):
             _remove(metadata, "labels", _JOB_LABELS)
-    conditions = _map(dict(stored), "status").get("conditions") or ()
+    conditions = _map_at(dict(stored), "status").get("conditions") or ()
     final = [each for each in conditions if each["type"] in ("Complete", "Failed") and each["status"] == "True"]
     return {"finished": bool(final)}, ["it runs again when it is applied"]
 
 
-def _pod(made: dict[str, Any], stored: Mapping[str, Any]) -> _Found:
+def _clean_pod(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _FactsAndNotes:
     """Remove the node, and the containers of `kubectl debug`, which a new Pod may not have."""
     # Source: Kubernetes 1.36, `pkg/apis/core/validation`, ValidatePodCreate.
     for name in ("nodeName", "ephemeralContainers"):
-        _map(made, "spec").pop(name, None)
-    return {"finished": _map(dict(stored), "status").get("phase") in ("Succeeded", "Failed")}, []
+        _map_at(manifest, "spec").pop(name, None)
+    return {"finished": _map_at(dict(stored), "status").get("phase") in ("Succeeded", "Failed")}, []
 
 
-def _claim(made: dict[str, Any], _: Mapping[str, Any]) -> _Found:
+def _clean_claim(manifest: dict[str, Any], _: Mapping[str, Any]) -> _FactsAndNotes:
     """Keep the volume name: with a new volume, the data would be missing without an error."""
-    _map(made, "metadata").pop("finalizers", None)
-    name = _map(made, "spec").get("volumeName")
+    _map_at(manifest, "metadata").pop("finalizers", None)
+    name = _map_at(manifest, "spec").get("volumeName")
     note = f"it binds to volume {name} and its data; remove volumeName to get a new, empty volume"
     return {}, [note] if name else []
 
 
-def _volume(made: dict[str, Any], _: Mapping[str, Any]) -> _Found:
+def _clean_volume(manifest: dict[str, Any], _: Mapping[str, Any]) -> _FactsAndNotes:
     """Protect the disk from deletion, because another cluster may use it. A new PVC of the same name binds to it."""
     # Source: sig-storage-lib-external-provisioner, shouldDelete: the policy, the annotation and the finalizer let a
     # provisioner delete the disk of a volume that it never created.
-    spec = _map(made, "spec")
+    spec = _map_at(manifest, "spec")
     for name in ("resourceVersion", "uid"):
-        _map(spec, "claimRef").pop(name, None)
-    _map(made, "metadata").pop("finalizers", None)
+        _map_at(spec, "claimRef").pop(name, None)
+    _map_at(manifest, "metadata").pop("finalizers", None)
     policy = spec.get("persistentVolumeReclaimPolicy", _RETAIN)
     if policy == _RETAIN:
         return {}, []
@@ -240,23 +255,23 @@ def _volume(made: dict[str, Any], _: Mapping[str, Any]) -> _Found:
     return {"reclaimPolicy": policy}, [f"its reclaim policy was changed from {policy} to Retain, to keep the disk"]
 
 
-def _secret(made: dict[str, Any], _: Mapping[str, Any]) -> _Found:
+def _clean_secret(manifest: dict[str, Any], _: Mapping[str, Any]) -> _FactsAndNotes:
     """Remove the token of a service account. The server deletes a token for another UID, and fills an empty Secret."""
-    if made.get("type") != _TOKEN:
+    if manifest.get("type") != _TOKEN:
         return {}, []
-    made.pop("data", None)
+    manifest.pop("data", None)
     return {}, ["its token was removed; a new one is issued when it is applied"]
 
 
 #: API group (`v1` for the core group) and kind -> the function for its fields.
-_KINDS: Mapping[tuple[str, object], Callable[[dict[str, Any], Mapping[str, Any]], _Found]] = {
-    ("v1", "Namespace"): _namespace,
-    ("v1", "Service"): _service,
-    ("batch", "Job"): _job,
-    ("v1", "Pod"): _pod,
-    ("v1", "PersistentVolumeClaim"): _claim,
-    ("v1", "PersistentVolume"): _volume,
-    ("v1", "Secret"): _secret,
+_CLEANERS: Mapping[tuple[str, object], Callable[[dict[str, Any], Mapping[str, Any]], _FactsAndNotes]] = {
+    ("v1", "Namespace"): _clean_namespace,
+    ("v1", "Service"): _clean_service,
+    ("batch", "Job"): _clean_job,
+    ("v1", "Pod"): _clean_pod,
+    ("v1", "PersistentVolumeClaim"): _clean_claim,
+    ("v1", "PersistentVolume"): _clean_volume,
+    ("v1", "Secret"): _clean_secret,
 }
 
 
@@ -267,11 +282,11 @@ def _always(_: Mapping[str, Any]) -> bool:
     return True
 
 
-def _marked(place: str, key: str, *values: str) -> Callable[[Mapping[str, Any]], bool]:
+def _marked(section: str, key: str, *values: str) -> Callable[[Mapping[str, Any]], bool]:
     """Return a function that looks for a label or an annotation, with one of the values if there are any."""
 
     def created(stored: Mapping[str, Any]) -> bool:
-        marks = stored["metadata"].get(place) or {}
+        marks = stored["metadata"].get(section) or {}
         return key in marks and (not values or marks[key] in values)
 
     return created
@@ -287,39 +302,37 @@ def _named(*names: str, namespace: str = "") -> Callable[[Mapping[str, Any]], bo
     return created
 
 
-def _config_map(stored: Mapping[str, Any]) -> bool:
-    return _named("kube-root-ca.crt")(stored) or _named(
-        "extension-apiserver-authentication", "kube-apiserver-legacy-service-account-token-tracking",
-        namespace="kube-system",
-    )(stored)  # fmt: skip
+def _is_generated_config_map(stored: Mapping[str, Any]) -> bool:
+    of_api_server = ("extension-apiserver-authentication", "kube-apiserver-legacy-service-account-token-tracking")
+    return _named("kube-root-ca.crt")(stored) or _named(*of_api_server, namespace="kube-system")(stored)
 
 
-def _account(stored: Mapping[str, Any]) -> bool:
+def _is_default_account(stored: Mapping[str, Any]) -> bool:
     """Keep a default ServiceAccount that a user has changed, because it may have image pull secrets."""
     changed = stored.keys() - {"apiVersion", "kind", "metadata", "secrets"}
     metadata = stored["metadata"]
     return metadata["name"] == "default" and not (changed or metadata.get("labels") or metadata.get("annotations"))
 
 
-def _token(stored: Mapping[str, Any]) -> bool:
+def _is_generated_token(stored: Mapping[str, Any]) -> bool:
     """Keep token Secrets that a user created. Kubernetes only fills them in."""
     # Source: Kubernetes 1.23, `pkg/controller/serviceaccount/tokens_controller.go`: the name is ACCOUNT-token-xxxxx.
     metadata = stored["metadata"]
     account = (metadata.get("annotations") or {}).get("kubernetes.io/service-account.name", "")
     name, dash, suffix = metadata["name"].rpartition("-")
-    own = stored.get("type") == _TOKEN and bool(dash) and name == f"{account}-token" and len(suffix) == 5
-    return own or stored.get("type") == "bootstrap.kubernetes.io/token"
+    is_generated = stored.get("type") == _TOKEN and bool(dash) and name == f"{account}-token" and len(suffix) == 5
+    return is_generated or stored.get("type") == "bootstrap.kubernetes.io/token"
 
 
-def _own_secret(stored: Mapping[str, Any]) -> bool:
+def _is_generated_secret(stored: Mapping[str, Any]) -> bool:
     """Recognize tokens, and Secrets that tie k3s and RKE2 to their machines and would lock other nodes out."""
     # Source: k3s, `pkg/nodepassword` and `pkg/cluster/https.go`. Both Secrets are recreated.
     metadata = stored["metadata"]
-    own = metadata.get("namespace") == "kube-system" and _OF_RANCHER.fullmatch(metadata["name"])
-    return bool(own) or _token(stored)
+    is_rancher_secret = metadata.get("namespace") == "kube-system" and _OF_RANCHER.fullmatch(metadata["name"])
+    return bool(is_rancher_secret) or _is_generated_token(stored)
 
 
-def _endpoints(stored: Mapping[str, Any]) -> bool:
+def _is_generated_endpoints(stored: Mapping[str, Any]) -> bool:
     """Recognize Endpoints of Services with selectors: by their label since 1.33, and before that by their pods."""
     addresses = [
         address
@@ -332,18 +345,18 @@ def _endpoints(stored: Mapping[str, Any]) -> bool:
     return labelled or of_pods or _API_SERVER(stored)
 
 
-def _trust_bundle(stored: Mapping[str, Any]) -> bool:
+def _is_api_server_bundle(stored: Mapping[str, Any]) -> bool:
     """Recognize the API server's CA."""
     # Source: Kubernetes, `pkg/controller/certificates/clustertrustbundlepublisher`.
-    return str(_map(dict(stored), "spec").get("signerName")) == "kubernetes.io/kube-apiserver-serving"
+    return str(_map_at(dict(stored), "spec").get("signerName")) == "kubernetes.io/kube-apiserver-serving"
 
 
-def _slice(stored: Mapping[str, Any]) -> bool:
+def _is_generated_slice(stored: Mapping[str, Any]) -> bool:
     controllers = ("endpointslice-controller.k8s.io", "endpointslicemirroring-controller.k8s.io")
     return _marked("labels", "endpointslice.kubernetes.io/managed-by", *controllers)(stored) or _API_SERVER(stored)
 
 
-def _bootstrap_rbac(stored: Mapping[str, Any]) -> bool:
+def _is_default_rbac(stored: Mapping[str, Any]) -> bool:
     """Keep roles that a user has changed. The API server adds missing rules to them, and removes none."""
     managers = {entry.get("manager") for entry in stored["metadata"].get("managedFields") or ()}
     unchanged = managers <= {"kube-apiserver", "clusterrole-aggregation-controller"}
@@ -356,22 +369,22 @@ _API_SERVER = _named("kubernetes", namespace="default")
 _FLOW_CONTROL = _marked("annotations", "apf.kubernetes.io/autoupdate-spec", "true")
 
 #: API group (`v1` for the core group) and kind -> the function that recognizes what Kubernetes creates.
-_CREATED: Mapping[tuple[str, object], Callable[[Mapping[str, Any]], bool]] = {
+_IS_GENERATED: Mapping[tuple[str, object], Callable[[Mapping[str, Any]], bool]] = {
     ("v1", "ComponentStatus"): _always,
-    ("v1", "ConfigMap"): _config_map,
-    ("v1", "Endpoints"): _endpoints,
+    ("v1", "ConfigMap"): _is_generated_config_map,
+    ("v1", "Endpoints"): _is_generated_endpoints,
     ("v1", "Event"): _always,
     ("v1", "Node"): _always,
     ("v1", "Pod"): _marked("annotations", "kubernetes.io/config.mirror"),
-    ("v1", "Secret"): _own_secret,
+    ("v1", "Secret"): _is_generated_secret,
     ("v1", "Service"): _API_SERVER,
-    ("v1", "ServiceAccount"): _account,
+    ("v1", "ServiceAccount"): _is_default_account,
     ("apiregistration.k8s.io", "APIService"): _marked("labels", "kube-aggregator.kubernetes.io/automanaged"),
     ("apps", "DaemonSet"): _SERVICE_LB,
     ("certificates.k8s.io", "CertificateSigningRequest"): _always,
-    ("certificates.k8s.io", "ClusterTrustBundle"): _trust_bundle,
+    ("certificates.k8s.io", "ClusterTrustBundle"): _is_api_server_bundle,
     ("coordination.k8s.io", "Lease"): _always,
-    ("discovery.k8s.io", "EndpointSlice"): _slice,
+    ("discovery.k8s.io", "EndpointSlice"): _is_generated_slice,
     ("events.k8s.io", "Event"): _always,
     ("flowcontrol.apiserver.k8s.io", "FlowSchema"): _FLOW_CONTROL,
     ("flowcontrol.apiserver.k8s.io", "PriorityLevelConfiguration"): _FLOW_CONTROL,
@@ -379,10 +392,10 @@ _CREATED: Mapping[tuple[str, object], Callable[[Mapping[str, Any]], bool]] = {
     ("k3s.cattle.io", "ETCDSnapshotFile"): _always,
     ("networking.k8s.io", "IPAddress"): _marked("labels", "ipaddress.kubernetes.io/managed-by"),
     ("networking.k8s.io", "ServiceCIDR"): _named("kubernetes"),
-    ("rbac.authorization.k8s.io", "ClusterRole"): _bootstrap_rbac,
-    ("rbac.authorization.k8s.io", "ClusterRoleBinding"): _bootstrap_rbac,
-    ("rbac.authorization.k8s.io", "Role"): _bootstrap_rbac,
-    ("rbac.authorization.k8s.io", "RoleBinding"): _bootstrap_rbac,
+    ("rbac.authorization.k8s.io", "ClusterRole"): _is_default_rbac,
+    ("rbac.authorization.k8s.io", "ClusterRoleBinding"): _is_default_rbac,
+    ("rbac.authorization.k8s.io", "Role"): _is_default_rbac,
+    ("rbac.authorization.k8s.io", "RoleBinding"): _is_default_rbac,
     ("scheduling.k8s.io", "PriorityClass"): _named("system-cluster-critical", "system-node-critical"),
     ("storage.k8s.io", "CSINode"): _always,
     ("storage.k8s.io", "VolumeAttachment"): _always,

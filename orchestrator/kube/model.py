@@ -59,7 +59,7 @@ class Toleration:
     def covers(self, taint: Taint) -> bool:
         """Return whether the toleration matches `taint`."""
         # Source: core/v1 `Toleration.ToleratesTaint`: an empty operator is Equal; Exists ignores the value.
-        if self.effect not in ("", taint.effect) or (self.key or taint.key) != taint.key:
+        if self.effect not in ("", taint.effect) or self.key not in ("", taint.key):
             return False
         return self.operator == "Exists" or (self.key != "" and self.value == taint.value)
 
@@ -104,7 +104,7 @@ class EmptyDirContent(Enum):
 
 @dataclass(frozen=True, slots=True)
 class EmptyDirMount:
-    """A place where a container can write to an emptyDir volume."""
+    """A path at which a container can write to an emptyDir volume."""
 
     path: str
     content: EmptyDirContent
@@ -327,11 +327,14 @@ class Node:
     @property
     def problems(self) -> dict[str, str]:
         """Condition -> a description, for each condition that keeps pods off the node."""
-        found = {} if self.ready else {"Ready": "is not Ready" + (f" ({why})" if (why := self.why_not_ready) else "")}
+        problems = {}
+        if not self.ready:
+            why = self.why_not_ready
+            problems["Ready"] = f"is not Ready ({why})" if why else "is not Ready"
         for name in ("DiskPressure", "MemoryPressure", "PIDPressure", "NetworkUnavailable"):
             if name in self.conditions and self.conditions[name].status == "True":
-                found[name] = f"reports {name}"
-        return found
+                problems[name] = f"reports {name}"
+        return problems
 
     @property
     def lost(self) -> bool:

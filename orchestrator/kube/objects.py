@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_ANY = dict[str, Any]
-_DECODER = decoder(_ANY)
-_PAGES = decoder(ListObject[_ANY])
+_JsonObject = dict[str, Any]
+_DECODER = decoder(_JsonObject)
+_PAGES = decoder(ListObject[_JsonObject])
 #: The limit of the first page, when object sizes are still unknown. One object can exceed 1 MB.
 _FIRST_PAGE = 20
 #: The size of the other pages. Decoded, a page takes up to ten times as much memory.
@@ -32,22 +32,26 @@ _EXISTS = "AlreadyExists"
 class ApiObjects(ApiReader):
     """Reads and writes objects by the paths of the API."""
 
-    def listed(self, path: str, selector: str = "") -> list[_ANY]:
+    def listed(self, path: str, selector: str = "") -> list[_JsonObject]:
         """List objects, page by page. Items of a list have no `kind`."""
         query = {"labelSelector": selector} if selector else {}
-        return self._list(path, _ANY, query, f"list {path.rpartition('/')[2]}")[0]
+        return self._list(path, _JsonObject, query, f"list {path.rpartition('/')[2]}")[0]
 
-    def pages(self, path: str, query: Mapping[str, str]) -> Iterator[list[_ANY]]:
+    def pages(self, path: str, query: Mapping[str, str]) -> Iterator[list[_JsonObject]]:
         """List objects and yield them page by page, for lists that do not fit in memory."""
         # Source: API concepts, "Retrieving large results sets in chunks": if the list expires in between, the response
         # is 410 with a token for the remaining objects in their current state.
         what = f"list {path.rpartition('/')[2]}"
-        limit, token = _FIRST_PAGE, ""
+        limit = _FIRST_PAGE
+        token = ""
         while True:
-            paging = {"limit": str(limit), **({"continue": token} if token else {})}
+            paging = {"limit": str(limit)}
+            if token:
+                paging["continue"] = token
             answer = self._get(path, {**query, **paging}, what, accepted=GONE if token else None)
             page = self._parse(_PAGES, answer, what)
-            items, expired = page.items or [], answer.status == GONE
+            items = page.items or []
+            expired = answer.status == GONE
             if expired and page.metadata.continue_ in ("", token):
                 raise self._session.failure(answer, what)
             yield items
@@ -57,7 +61,7 @@ class ApiObjects(ApiReader):
             if items:
                 limit = max(1, min(CHUNK_SIZE, _PAGE_BYTES * len(items) // len(answer.body)))
 
-    def found(self, path: str) -> _ANY | None:
+    def found(self, path: str) -> _JsonObject | None:
         """Read one object. Return None if it does not exist."""
         try:
             return self._json("GET", path)
@@ -68,7 +72,7 @@ class ApiObjects(ApiReader):
         """Read plain text, such as the log of a pod, without retries."""
         return self._attempt("GET", path, f"read {path}", query=query, accept="*/*").body.decode(errors="replace")
 
-    def created(self, path: str, body: _ANY) -> bool:
+    def created(self, path: str, body: _JsonObject) -> bool:
         """Create an object. Return False if one of that name exists."""
 
         def attempt() -> bool:
@@ -87,7 +91,7 @@ class ApiObjects(ApiReader):
         namespace = self.found("/api/v1/namespaces/kube-system")
         return str(namespace["metadata"]["uid"]) if namespace else ""
 
-    def merge(self, path: str, body: _ANY) -> None:
+    def merge(self, path: str, body: _JsonObject) -> None:
         """Change fields of an object. Source: RFC 7386, JSON Merge Patch: a list replaces the whole list."""
         self._json("PATCH", path, body=body, content_type=MERGE_PATCH)
 
@@ -104,7 +108,9 @@ class ApiObjects(ApiReader):
         first. `manifest` may contain only the fields to set, and `manager` is the field manager. The object may exist
         even if `exists` is false.
         """
-        query = {"fieldManager": manager, "fieldValidation": "Strict", **({"dryRun": "All"} if dry_run else {})}
+        query = {"fieldManager": manager, "fieldValidation": "Strict"}
+        if dry_run:
+            query["dryRun"] = "All"
         what = f"write {path}"
         if not exists:
             try:
@@ -141,7 +147,7 @@ class ApiObjects(ApiReader):
             raise answer
         return answer
 
-    def _json(self, method: str, path: str, **request: Any) -> _ANY:
+    def _json(self, method: str, path: str, **request: Any) -> _JsonObject:
         what = f"{'read' if method == 'GET' else 'write'} {path}"
         answer = self._retried(retry.API_READ, lambda: self._attempt(method, path, what, **request))
         return self._parse(_DECODER, answer, what)

@@ -53,7 +53,8 @@ class OpenApiDocument(msgspec.Struct, frozen=True):
 
     def schema_of(self, group: str, kind: str) -> KindSchema:
         """Return the schema of a kind. If there is none, the result allows anything."""
-        schemas, wanted = self.components.schemas, _GroupVersionKind(group, kind)
+        schemas = self.components.schemas
+        wanted = _GroupVersionKind(group, kind)
         return KindSchema(kind, next((each for each in schemas.values() if wanted in each.kinds), _ANYTHING), schemas)
 
 

@@ -56,11 +56,9 @@ EVENTS = rules("", "events", "list", optional=True)
 #: To forecast what happens to workloads, in addition to nodes, pods and PDBs.
 FORECAST = (
     *(replace(rule, optional=True) for rule in CONTROLLERS),
-    *(
-        rule
-        for kind in ("services", "persistentvolumes", "namespaces")
-        for rule in rules("", kind, "list", optional=True)
-    ),
+    *rules("", "services", "list", optional=True),
+    *rules("", "persistentvolumes", "list", optional=True),
+    *rules("", "namespaces", "list", optional=True),
     *rules("admissionregistration.k8s.io", "mutatingwebhookconfigurations", "list", optional=True),
     *rules("admissionregistration.k8s.io", "validatingwebhookconfigurations", "list", optional=True),
     *rules("networking.k8s.io", "networkpolicies", "list", optional=True),
@@ -168,9 +166,9 @@ def of_playbook(steps: Iterable[Sequence[str]]) -> tuple[Rule, ...]:
     `steps` contains each step's command line, without the program name.
     """
     wanted: list[Rule] = []
-    for words in steps:
-        given = {"", *words, *(word.partition("=")[0] for word in words)}
-        wanted += [rule for rule in permissions().get(words[0], ()) if rule.flag in given]
+    for args in steps:
+        given = {"", *args, *(arg.partition("=")[0] for arg in args)}
+        wanted += [rule for rule in permissions().get(args[0], ()) if rule.flag in given]
     return tuple(dict.fromkeys((*LEASE, *wanted)))
 
 
@@ -184,7 +182,7 @@ def manifests(command: str) -> list[dict[str, Any]]:
     wanted = of_playbook([(name, *flags)]) if flags else [rule for rule in permissions()[name] if not rule.flag]
     role = f"orchestrator-{re.sub('[^a-z]+', '-', command.lower())}"
     namespaces = sorted({rule.namespace for rule in wanted})
-    return [_role(role, space, [r for r in wanted if r.namespace == space]) for space in namespaces]
+    return [_role(role, namespace, [r for r in wanted if r.namespace == namespace]) for namespace in namespaces]
 
 
 def _role(name: str, namespace: str, wanted: Iterable[Rule]) -> dict[str, Any]:
@@ -213,9 +211,9 @@ def policy_rules(wanted: Iterable[Rule]) -> list[dict[str, Any]]:
     return [
         {
             "apiGroups": [group],
-            "resources": together,
+            "resources": resource_names,
             **({"resourceNames": [name]} if name else {}),
             "verbs": sorted(granted, key=_VERBS.index),
         }
-        for (group, name, granted), together in resources.items()
+        for (group, name, granted), resource_names in resources.items()
     ]

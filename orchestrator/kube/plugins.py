@@ -75,14 +75,18 @@ def run(plugin: Plugin, cluster: Cluster, ca: bytes, context: str) -> PluginCred
                 stderr=None if attended else subprocess.PIPE,
             )
     except (OSError, ValueError) as err:
-        why = (isinstance(err, OSError) and err.strerror) or "its kubeconfig entry contains invalid characters"
+        why = "its kubeconfig entry contains invalid characters"
+        if isinstance(err, OSError) and err.strerror:
+            why = err.strerror
         raise _failed(context, f"{plugin.command}: {why}", plugin.install_hint) from err
     output = (done.stderr or b"").decode(errors="replace")
     for variable in plugin.env:
-        output = output.replace(variable.value, "...") if _SECRET.search(variable.name) and variable.value else output
+        if variable.value and _SECRET.search(variable.name):
+            output = output.replace(variable.value, "...")
     if done.returncode:
-        last = " ".join(output.split()[-40:])[-512:]
-        raise _failed(context, f"{plugin.command} exited with code {done.returncode}{last and f': {last}'}")
+        tail = " ".join(output.split()[-40:])[-512:]
+        detail = f": {tail}" if tail else ""
+        raise _failed(context, f"{plugin.command} exited with code {done.returncode}{detail}")
     sys.stderr.write(output)
     return _read(done.stdout, plugin, context)
 
@@ -126,12 +130,12 @@ def _read(output: bytes, plugin: Plugin, context: str) -> PluginCredential:
     if answer.api_version != plugin.api_version:
         version = answer.api_version or "none"
         raise _failed(context, f"{plugin.command} returned apiVersion {version}, not {plugin.api_version}")
-    given = answer.status or PluginCredential()
-    if bool(given.client_certificate_data) != bool(given.client_key_data):
+    credential = answer.status or PluginCredential()
+    if bool(credential.client_certificate_data) != bool(credential.client_key_data):
         raise _failed(context, f"{plugin.command} returned a certificate or a key, but not both")
-    if not given.token and not given.client_key_data:
+    if not credential.token and not credential.client_key_data:
         raise _failed(context, f"{plugin.command} returned neither a token nor a certificate")
-    return given
+    return credential
 
 
 def _failed(context: str, why: str, remedy: str = "") -> ApiUnauthorized:

@@ -10,7 +10,7 @@ from orchestrator.text import names
 
 ISTIO = "Istio"
 CILIUM = "Cilium"
-#: Cilium with settings and policies that `kube.cilium` can judge for each pod.
+#: Cilium with settings and policies that `kube.cilium` can evaluate for each pod.
 CILIUM_SOCKET_LB = "Cilium with socket load balancing"
 #: Cilium's other kinds that select pods, or override its settings. They matter only if there is an object.
 CILIUM_OVERRIDES = ("ciliumegressgatewaypolicies", "ciliumlocalredirectpolicies", "ciliumnodeconfigs")
@@ -32,7 +32,7 @@ _POLICY_RESOURCES = re.compile(r"network-?policies$|securitygrouppolicies$|^egre
 
 def identity_engine(group: str) -> str:
     """Return the name of the mesh or network plugin that serves this API group; "" for other groups."""
-    return next((name for own, name in _IDENTITY_GROUPS.items() if f".{group}".endswith(f".{own}")), "")
+    return next((name for domain, name in _IDENTITY_GROUPS.items() if f".{group}".endswith(f".{domain}")), "")
 
 
 def is_foreign_policy(group: str, resource: str) -> bool:

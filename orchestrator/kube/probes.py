@@ -67,9 +67,9 @@ class ApiProbes(ApiObjects):
     def delete(self, owner: str) -> None:
         for path in (_PODS, _SERVICES):
             with suppress(ApiForbidden):  # then this user has not created any
-                found = [each["metadata"] for each in self.listed(path, PROBE_LABEL)]
-                created = {each["uid"]: datetime.fromisoformat(each["creationTimestamp"]) for each in found}
-                for metadata in found:
+                probes = [each["metadata"] for each in self.listed(path, PROBE_LABEL)]
+                created = {each["uid"]: datetime.fromisoformat(each["creationTimestamp"]) for each in probes}
+                for metadata in probes:
                     # This machine's clock may be wrong, so the newest object tells the time.
                     age_s = (max(created.values()) - created[metadata["uid"]]).total_seconds()
                     if metadata["labels"][PROBE_LABEL] == owner or age_s > LIFETIME_S:

@@ -58,7 +58,8 @@ def _app(labels: Mapping[str, str]) -> str:
 
 def known_content(volume: str, labels: Mapping[str, str]) -> EmptyDirContent | None:
     """Return what a pod with these labels keeps in an emptyDir volume; None if the volume is not listed."""
-    app, products = _app(labels), _products()
+    app = _app(labels)
+    products = _products()
     component = f"{app}/{labels.get('app.kubernetes.io/component', '')}"
     tables = {EmptyDirContent.SCRATCH: products.scratch, EmptyDirContent.REPLICATED: products.replicated}
     for content, table in tables.items():
@@ -75,7 +76,8 @@ def read_trait_overrides(annotations: Mapping[str, str]) -> tuple[tuple[str, boo
 
 def has_trait(pod: Pod, trait: Trait) -> bool:
     """Return whether the pod has the trait, by its annotation or else by the kind of its controller."""
-    owner, kinds = pod.controller, _products().traits[trait]
+    owner = pod.controller
+    kinds = _products().traits[trait]
     by_kind = owner is not None and (
         owner.kind in kinds or f"{owner.kind}.{owner.api_version.partition('/')[0]}" in kinds
     )

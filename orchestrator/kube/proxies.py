@@ -17,7 +17,8 @@ def of_environment(url: str, environ: Mapping[str, str]) -> str:
     parts = urlsplit(url)
     name = f"{parts.scheme}_proxy"
     proxy = environ.get(name.upper()) or environ.get(name) or ""
-    host, port = (parts.hostname or "").rstrip(), parts.port or _PORTS.get(parts.scheme, 0)
+    host = (parts.hostname or "").rstrip()
+    port = parts.port or _PORTS.get(parts.scheme, 0)
     if not proxy or is_loopback(host):
         return ""
     rules = (environ.get("NO_PROXY") or environ.get("no_proxy") or "").lower().split(",")
@@ -52,13 +53,14 @@ def _bypasses_proxy(rule: str, host: str, port: int) -> bool:
             return bool(address) and address in ipaddress.ip_network(rule, strict=False)
         except ValueError:
             return False
-    name, colon, only = rule.rpartition(":")
+    name, colon, rule_port = rule.rpartition(":")
     if not colon or parse_ip(rule):  # an IPv6 address has colons of its own
-        name, only = rule, ""
-    if only not in ("", str(port)):
+        name = rule
+        rule_port = ""
+    if rule_port not in ("", str(port)):
         return False
-    meant = parse_ip(name.strip("[]"))
-    if address or meant:
-        return address == meant
+    rule_address = parse_ip(name.strip("[]"))
+    if address or rule_address:
+        return address == rule_address
     name = name.removeprefix("*")
     return host.endswith(name if name.startswith(".") else f".{name}") or host == name

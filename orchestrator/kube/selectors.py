@@ -11,6 +11,7 @@ from orchestrator.errors import BadUsage
 _KEY = r"[A-Za-z0-9][-A-Za-z0-9_./]*"
 _VALUE = r"[-A-Za-z0-9_.]*"
 # Source: API concepts, "Labels and selectors": requirements joined by commas.
+#: `!key`, `key`, `key=value`, `key!=value`, `key in (a,b)` or `key notin (a,b)`.
 _REQUIREMENT = re.compile(
     rf"\s*(?:!(?P<absent>{_KEY})|(?P<key>{_KEY})(?:\s*(?P<sign>==?|!=)\s*(?P<value>{_VALUE})"
     rf"|\s+(?P<word>in|notin)\s+\((?P<values>{_VALUE}(?:\s*,\s*{_VALUE})*)\))?)\s*"
@@ -79,15 +80,15 @@ class Selector:
 def parse_selector(flag: str, text: str) -> Selector:
     """Parse a flag's value as the API server would. Raise BadUsage if it is not a label selector."""
     requirements = []
-    for part in re.split(r",(?![^(]*\))", text) if text else ():
-        found = _REQUIREMENT.fullmatch(part)
-        if found is None:
+    for part in re.split(r",(?![^(]*\))", text) if text else ():  # at commas outside of parentheses
+        match = _REQUIREMENT.fullmatch(part)
+        if match is None:
             raise BadUsage(
                 f"{flag}={text} is not a label selector",
                 remedy=f"for example {flag}=role=web or {flag}='zone in (a,b)'",
             )
-        listed = found["value"] if found["sign"] else found["values"]
+        listed = match["value"] if match["sign"] else match["values"]
         values = () if listed is None else tuple(value.strip() for value in listed.split(","))
-        operator = "DoesNotExist" if found["absent"] else _OPERATORS[found["sign"] or found["word"]]
-        requirements.append(Requirement(found["absent"] or found["key"], operator, values))
+        operator = "DoesNotExist" if match["absent"] else _OPERATORS[match["sign"] or match["word"]]
+        requirements.append(Requirement(match["absent"] or match["key"], operator, values))
     return Selector(expressions=tuple(requirements))

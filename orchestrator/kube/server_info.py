@@ -77,6 +77,13 @@ class _ServerContainer(Wire):
     args: tuple[str, ...] = ()
     env: tuple[_Variable, ...] = ()
 
+    def settings(self) -> dict[str, str]:
+        flags = {}
+        for arg in (*self.command, *self.args):
+            name, _, value = arg.partition("=")
+            flags[name] = value
+        return flags | {variable.name: variable.value for variable in self.env}
+
 
 class _ServerSpec(Wire):
     containers: tuple[_ServerContainer, ...] = ()
@@ -100,7 +107,8 @@ class ServerInfo:
 
     def server(self) -> ServerAnswer:
         """Return the version, the response time, and the difference of the clocks."""
-        begun, at = self._clock.now(), self._clock.wall()
+        begun = self._clock.now()
+        at = self._clock.wall()
         answer = self._request("GET", "/version", "read the server's version")
         took_s = self._clock.now() - begun
         version = decode_answer(
@@ -117,14 +125,11 @@ class ServerInfo:
 
     def server_settings(self, component: str = "kube-apiserver") -> list[dict[str, str]]:
         """Return the flags, with their dashes, and the variables of each static pod of a control plane component."""
-        what, query = f"list the pods of {component}", {"labelSelector": f"component={component}"}
+        what = f"list the pods of {component}"
+        query = {"labelSelector": f"component={component}"}
         answer = self._request("GET", "/api/v1/namespaces/kube-system/pods", what, query=query)
         pods = decode_answer(decoder(_ServerPods), answer.body, what, self._session.server).items
-        return [
-            dict(word.partition("=")[::2] for word in (*c.command, *c.args)) | {v.name: v.value for v in c.env}
-            for pod in pods
-            for c in pod.spec.containers
-        ]
+        return [container.settings() for pod in pods for container in pod.spec.containers]
 
     def etcd_answers(self) -> bool | None:
         """Return the result of the API server's own etcd check; None if it cannot be read."""
@@ -147,7 +152,8 @@ class ServerInfo:
 
     def credentials(self) -> Credentials:
         """Return the kind of the credentials, and when they expire."""
-        identity, renews = self._session.identities.current(), self._session.choice.renews
+        identity = self._session.identities.current()
+        renews = self._session.choice.renews
         if identity.certificate:
             return Credentials("client certificate", expiry.of_certificate(identity.certificate), renews=renews)
         if identity.token:

@@ -43,7 +43,7 @@ _ATTEMPT_SHARE, _MIN_ATTEMPT_S = 0.8, 2.0
 #: What a load balancer responds if no API server is behind it.
 _GATEWAY_ERRORS = (502, 503, 504)
 #: Characters that are valid in the name of a header. Source: client-go `headerKeyEscape`, which also escapes `%`.
-_ESCAPED_NOT = "!#$&'*+-.^_`|~"
+_HEADER_NAME_SAFE = "!#$&'*+-.^_`|~"
 #: What to strip from error texts: urllib3's object and preamble, error numbers, OpenSSL's code and its line in Python.
 _NOISE = re.compile(
     r"^(SOCKS)?HTTPS?Connection\([^)]*\): |Failed to establish a new connection: "
@@ -51,7 +51,7 @@ _NOISE = re.compile(
 )
 _CLOSED = "the API server closed the connection"
 #: Patterns in the errors of OpenSSL, http.client, urllib3 and the operating system, and what they mean.
-_PLAIN = {
+_PLAIN_MESSAGES = {
     r"^wrong version number$": "the server does not use TLS",
     r"^PEM lib$": "one of them is not in PEM format",
     r"^Connection refused$": "connection refused",
@@ -86,10 +86,12 @@ class WatchStream:
         rest = b""
         try:
             for chunk in self._response.stream(65536, decode_content=True):
-                *whole, rest = (rest + chunk).split(b"\n")
-                yield from whole
+                *complete_lines, rest = (rest + chunk).split(b"\n")
+                yield from complete_lines
         except (urllib3.exceptions.HTTPError, OSError, ValueError) as err:
-            raise ApiUnreachable(f"the watch was interrupted: {_short(err)}", remedy="it will be reopened") from err
+            raise ApiUnreachable(
+                f"the watch was interrupted: {_root_cause(err)}", remedy="it will be reopened"
+            ) from err
 
     def close(self) -> None:
         """End the stream, from any thread."""
@@ -114,7 +116,7 @@ class Session:
         self._first_request_at: float | None = None
         self._responded = False  # an API server has sent a response, with any status
         self._lock = threading.Lock()
-        self._proven: tuple[bytes, ...] = ()
+        self._tls_material: tuple[bytes, ...] = ()
         self._client: ApiClient | None = None
 
     @property
@@ -154,8 +156,8 @@ class Session:
             transport.client(unverified, self.proxy, UserIdentity(), b"") as client,
             client.call_api("GET", f"{self.server}/version", _request_timeout=timeout_s).response as answer,
         ):
-            shown = answer.connection.sock
-            return shown.getpeercert(binary_form=True) if shown else b""
+            tls_socket = answer.connection.sock
+            return tls_socket.getpeercert(binary_form=True) if tls_socket else b""
         return b""
 
     def send(
@@ -206,7 +208,7 @@ class Session:
             return math.inf
         return self._first_request_at + FIRST_CONTACT_S - self._clock.now()
 
-    def _limited(self, timeout_s: float) -> float:
+    def _limit_timeout(self, timeout_s: float) -> float:
         """Return the timeout for a request, shortened if the server has never responded."""
         if self._first_request_at is None:
             self._first_request_at = self._clock.now()
@@ -214,7 +216,7 @@ class Session:
 
     def stream(self, path: str, *, query: Mapping[str, str], read_timeout_s: float) -> WatchStream:
         """Send a GET, and return the response as a stream."""
-        answer = self._request("GET", path, query, {}, timeout_s=read_timeout_s, whole=False)
+        answer = self._request("GET", path, query, {}, timeout_s=read_timeout_s, read_body=False)
         if answer.status != 200:
             raise self.failure(Response(answer.status, answer.headers, answer.read()), f"watch {path}")
         self._responded = True
@@ -246,20 +248,21 @@ class Session:
         body: object = None,
         *,
         timeout_s: float,
-        whole: bool = True,
+        read_body: bool = True,
     ) -> RESTResponse:
-        """Send a request. `whole` also reads the body."""
-        timeout_s = self._limited(timeout_s)
+        """Send a request. Without `read_body`, the caller streams the response."""
+        timeout_s = self._limit_timeout(timeout_s)
         if self.offline:
             raise self.offline
         url = f"{self.server}{path}" + (f"?{urlencode(query)}" if query else "")
         timeouts = min(CONNECT_TIMEOUT_S, timeout_s), timeout_s
 
         def attempt(identity: UserIdentity) -> RESTResponse:
-            client, sent = self._connected(identity), self._headers(headers, identity)
+            client = self._client_for(identity)
+            sent = self._headers(headers, identity)
             try:
                 answer = client.call_api(method, url, sent, body, _request_timeout=timeouts)
-                if whole:
+                if read_body:
                     answer.read()
             except transport.FAILURES as err:
                 raise self._connection_error(err, method, path, timeout_s) from err
@@ -285,42 +288,47 @@ class Session:
     def _headers(self, headers: Mapping[str, str], identity: UserIdentity) -> urllib3.HTTPHeaderDict:
         """Add the credentials, and the user to impersonate."""
         # Source: client-go `transport/round_trippers.go`: one header for each group and each extra value.
-        usual = {"User-Agent": "orchestrator", "Accept": "application/json"}
-        user, result = self.identities.user, urllib3.HTTPHeaderDict({**usual, **headers})
+        defaults = {"User-Agent": "orchestrator", "Accept": "application/json"}
+        user = self.identities.user
+        result = urllib3.HTTPHeaderDict({**defaults, **headers})
         if identity.authorization:
             result["Authorization"] = identity.authorization
         if user.as_user:
             groups = [("Group", group) for group in user.as_groups]
             extra = [
-                (f"Extra-{quote(k, safe=_ESCAPED_NOT)}", v) for k, values in user.as_user_extra.items() for v in values
+                (f"Extra-{quote(k, safe=_HEADER_NAME_SAFE)}", v)
+                for k, values in user.as_user_extra.items()
+                for v in values
             ]
             for name, value in (("User", user.as_user), ("Uid", user.as_uid), *groups, *extra):
                 if value:
                     result.add(f"Impersonate-{name}", value.encode().decode("latin-1"))  # Go sends UTF-8 as it is
         return result
 
-    def _connected(self, identity: UserIdentity) -> ApiClient:
+    def _client_for(self, identity: UserIdentity) -> ApiClient:
         """Return the client for these credentials. Create a new one if a certificate has changed."""
         with self._lock:
-            proven = (identity.certificate, identity.key, self.identities.ca_pem)
-            if self._client is None or proven != self._proven:
+            ca_pem = self.identities.ca_pem
+            tls_material = (identity.certificate, identity.key, ca_pem)
+            if self._client is None or tls_material != self._tls_material:
                 try:
-                    client = transport.client(self.identities.server, self.proxy, identity, proven[2])
+                    client = transport.client(self.identities.server, self.proxy, identity, ca_pem)
                 except (OSError, ValueError) as err:
                     if self._client:  # the files are being rewritten; the old ones remain valid for a while
                         return self._client
                     raise ApiUnauthorized(
-                        f"context {self.choice.context}: cannot load the certificates or the key: {_short(err)}",
+                        f"context {self.choice.context}: cannot load the certificates or the key: {_root_cause(err)}",
                         remedy="fix certificate-authority, client-certificate and client-key in the kubeconfig, or get"
                         " a new kubeconfig",
                     ) from err
                 if self._client:
                     self._client.close()
-                self._client, self._proven = client, proven
+                self._client = client
+                self._tls_material = tls_material
             return self._client
 
     def _connection_error(self, err: Exception, method: str, path: str, timeout_s: float) -> ApiError:
-        text = _short(err)
+        text = _root_cause(err)
         if "certificate verify failed" in text:
             why = text.partition("certificate verify failed: ")[2] or text
             return ApiUnauthorized(
@@ -341,9 +349,9 @@ class Session:
 def connect(path: str | None, context: str | None, clock: Clock | None = None) -> Session:
     """Return a session for the context. Run its credential plugin, but send no request."""
     choice = kubeconfig.choose(path, context)
-    for wrong, remedy in _problems(choice):
-        otherwise = f"fix {', '.join(str(p) for p in choice.files)}, or get a new kubeconfig"
-        raise BadUsage(f"context {choice.context}: {wrong}", remedy=remedy or otherwise)
+    for problem, remedy in _problems(choice):
+        default_remedy = f"fix {', '.join(str(p) for p in choice.files)}, or get a new kubeconfig"
+        raise BadUsage(f"context {choice.context}: {problem}", remedy=remedy or default_remedy)
     session = Session(choice, clock)
     _ = session.identities.ca_pem, session.identities.current()  # fail fast if they are unusable
     if choice.server and choice.server.insecure_skip_tls_verify:
@@ -377,17 +385,20 @@ def unconnected(path: str | None, context: str | None, why: OrchestratorError, c
     try:
         session = Session(kubeconfig.choose(path, context), clock)
     except ApiUnreachable as err:
-        session, why = Session(kubeconfig.Choice((), "", "", ""), clock), err
+        session = Session(kubeconfig.Choice((), "", "", ""), clock)
+        why = err
     session.offline = why
     return session
 
 
-def _short(err: BaseException) -> str:
+def _root_cause(err: BaseException) -> str:
     """Return the innermost cause of a connection error, in one line."""
     # Source: urllib3 puts a cause into `reason`, or into `args` after a text. On ApiException see `transport.FAILURES`.
-    inner = (isinstance(err, ApiException) and err.__context__) or err
+    inner = err
+    if isinstance(err, ApiException) and err.__context__:
+        inner = err.__context__
     while causes := [c for c in (getattr(inner, "reason", None), *inner.args) if isinstance(c, BaseException)]:
         inner = causes[0]
     text = _NOISE.sub("", " ".join(str(inner).split()))[:256]
-    plain = next((meaning for pattern, meaning in _PLAIN.items() if re.search(pattern, text)), text)
+    plain = next((meaning for pattern, meaning in _PLAIN_MESSAGES.items() if re.search(pattern, text)), text)
     return plain or type(inner).__name__

@@ -36,7 +36,8 @@ class _Index(Generic[K, T]):
             if new is not None and (group := self._key(new)) is not None:
                 members_of(group)[name] = new
         index = _Index(self._key)
-        index._members, index.groups = self._members | changed, self.groups.copy()
+        index._members = self._members | changed
+        index.groups = self.groups.copy()
         for group, members in changed.items():
             if members:
                 index.groups[group] = tuple(members.values())
@@ -55,7 +56,8 @@ class Snapshot(tuple[T, ...]):  # noqa: SLOT001  a tuple cannot have slots
     def of(cls, by_name: dict[str, T]) -> Self:
         """Return a snapshot of these objects. The dictionary must not change afterward."""
         snapshot = cls(by_name.values())
-        snapshot.by_name, snapshot._indexes = by_name, {}
+        snapshot.by_name = by_name
+        snapshot._indexes = {}
         return snapshot
 
     def updated(self, changes: Mapping[str, T | None], *, sort: bool = False) -> Self:

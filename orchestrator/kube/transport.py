@@ -32,25 +32,30 @@ def client(cluster: Cluster, proxy: str, identity: UserIdentity, ca: bytes) -> A
     if not verify:
         urllib3.disable_warnings(urllib3.exceptions.InsecureRequestWarning)  # `session.connect` warns once
     settings = Configuration(
-        host=cluster.server, tls_server_name=cluster.tls_server_name, verify_ssl=verify, proxy=proxy, no_proxy="",
-        connection_pool_maxsize=POOL_SIZE, retries=False,
-    )  # fmt: skip
+        host=cluster.server,
+        tls_server_name=cluster.tls_server_name,
+        verify_ssl=verify,
+        proxy=proxy,
+        no_proxy="",
+        connection_pool_maxsize=POOL_SIZE,
+        retries=False,
+    )
     settings.keep_alive = True
-    through = parse_url(proxy)
-    if through.scheme in ("socks5", "socks5h"):
-        settings.proxy = through._replace(scheme="socks5h").url  # as in Go, the proxy resolves names
+    proxy_url = parse_url(proxy)
+    if proxy_url.scheme in ("socks5", "socks5h"):
+        settings.proxy = proxy_url._replace(scheme="socks5h").url  # as in Go, the proxy resolves names
     elif proxy:
-        login = through.auth_decoded_joined
+        login = proxy_url.auth_decoded_joined
         settings.proxy_headers = make_headers(proxy_basic_auth=login, proxy_basic_auth_encoding="utf-8")
-    if through.scheme == "https":
-        settings.proxy_ssl_context = _context(UserIdentity(), ca)
+    if proxy_url.scheme == "https":
+        settings.proxy_ssl_context = _tls_context(UserIdentity(), ca)
         settings.proxy_ssl_context.load_default_certs()
     configured = ApiClient(settings)
-    configured.rest_client.pool_manager.connection_pool_kw["ssl_context"] = _context(identity, ca, verify=verify)
+    configured.rest_client.pool_manager.connection_pool_kw["ssl_context"] = _tls_context(identity, ca, verify=verify)
     return configured
 
 
-def _context(identity: UserIdentity, ca: bytes, *, verify: bool = True) -> ssl.SSLContext:
+def _tls_context(identity: UserIdentity, ca: bytes, *, verify: bool = True) -> ssl.SSLContext:
     """Source: client-go `transport/transport.go`, TLSConfigFor; Go accepts any given certificate as a CA."""
     required = ssl.CERT_REQUIRED if verify else ssl.CERT_NONE
     context = create_urllib3_context(cert_reqs=required, verify_flags=ssl.VERIFY_X509_PARTIAL_CHAIN)

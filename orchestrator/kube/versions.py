@@ -77,7 +77,14 @@ def parse(text: str) -> Version | None:
     if match is None:
         return None
     stage = _STAGES.index(match[4] or "")
-    return Version(int(match[1]), int(match[2]), int(match[3] or 0), stage, int(match[5] or 0), match[6] or "")
+    return Version(
+        major=int(match[1]),
+        minor=int(match[2]),
+        patch=int(match[3] or 0),
+        stage=stage,
+        number=int(match[5] or 0),
+        vendor=match[6] or "",
+    )
 
 
 def kubelet_skew(kubelet: str, server: str) -> Skew:
@@ -85,7 +92,8 @@ def kubelet_skew(kubelet: str, server: str) -> Skew:
 
     A kubelet may be up to three minor versions older, or two before 1.25, but not newer.
     """
-    kubelet_version, server_version = parse(kubelet), parse(server)
+    kubelet_version = parse(kubelet)
+    server_version = parse(server)
     if kubelet_version is None or server_version is None:
         return Skew.UNKNOWN
     if kubelet_version.line > server_version.line:
@@ -135,7 +143,8 @@ def violations(parts: Iterable[Component]) -> tuple[Violation, ...]:
     servers = [part.version for part in everything if part.component == "kube-apiserver"]
     if not servers:
         return ()
-    oldest, newest = min(servers), max(servers)
+    oldest = min(servers)
+    newest = max(servers)
     all_violations = (_violation(part, oldest, newest) for part in everything)
     proxies = (_proxy_kubelet_skew(part, everything) for part in everything if part.component == "kube-proxy")
     return tuple(v for v in (*all_violations, *proxies) if v is not None)
@@ -169,7 +178,8 @@ def _proxy_kubelet_skew(proxy: Component, parts: Iterable[Component]) -> Violati
     if kubelet is None:
         return None
     lag = _kubelet_lag(min(kubelet, proxy.version))
-    low, high = _older(kubelet, lag), _older(kubelet, -lag)
+    low = _older(kubelet, lag)
+    high = _older(kubelet, -lag)
     if low <= proxy.version.line <= high:
         return None
     return Violation(proxy, f"kube-proxy must be within {lag} minor versions of its node's kubelet", _range(low, high))
@@ -179,8 +189,8 @@ def _kubelet_lag(version: Version) -> int:
     return KUBELET_MAY_LAG if version.minor >= LAG_SINCE_MINOR else KUBELET_MAY_LAG - 1
 
 
-def _lags(mine: Version, theirs: Version, allowed: int) -> bool:
-    return mine.major < theirs.major or theirs.minor - mine.minor > allowed
+def _lags(version: Version, server: Version, allowed: int) -> bool:
+    return version.major < server.major or server.minor - version.minor > allowed
 
 
 def _older(version: Version, minors: int) -> tuple[int, int]:
@@ -225,13 +235,13 @@ def target(wanted: str, offered: Iterable[Version]) -> Version:
             f"{wanted!r} is not a Kubernetes version", remedy="use a minor or patch version, such as 1.37 or 1.37.2"
         )
     exact = re.fullmatch(r"v?\d+\.\d+", wanted) is None
-    fitting = [v for v in known if (v == named if exact else v.line == named.line and v.released)]
-    if not fitting:
+    matching = [v for v in known if (v == named if exact else v.line == named.line and v.released)]
+    if not matching:
         raise Refused(
             f"Kubernetes {wanted.removeprefix('v')} is not available in the nodes' package repositories",
             remedy=f"available: {', '.join(map(str, known)) or 'none'}; check that the nodes can reach the repository",
         )
-    return fitting[-1]
+    return matching[-1]
 
 
 def downgrade(current: Version, to: Version) -> Refused:
@@ -260,7 +270,7 @@ def upgrade_path(
     if to == current and kubelet == current:
         return ()
     newest = _newest(v for v in offered if v.released)
-    stops = [_stop(minor, to, newest) for minor in range(current.minor + 1, to.minor)]
+    stops = [_intermediate_release(minor, to, newest) for minor in range(current.minor + 1, to.minor)]
     stops += [to]
     if _lags(kubelet, stops[0], _kubelet_lag(kubelet)):
         stops = [current, *stops]  # workers catch up first, or the skew would become too large
@@ -271,7 +281,7 @@ def _newest(offered: Iterable[Version]) -> Mapping[tuple[int, int], Version]:
     return {v.line: v for v in sorted(offered)}
 
 
-def _stop(minor: int, to: Version, newest: Mapping[tuple[int, int], Version]) -> Version:
+def _intermediate_release(minor: int, to: Version, newest: Mapping[tuple[int, int], Version]) -> Version:
     release = newest.get((to.major, minor))
     if release is None:
         raise Refused(
@@ -283,10 +293,10 @@ def _stop(minor: int, to: Version, newest: Mapping[tuple[int, int], Version]) ->
 
 def _with_workers(stops: list[Version], kubelet: Version, workers: WorkerOrder) -> Iterator[Stage]:
     """Upgrade workers as requested, and before they would be too old for the next step."""
-    for stop, following in zip(stops, [*stops[1:], None], strict=True):
-        follow = (
-            workers is WorkerOrder.EACH_HOP or following is None or _lags(kubelet, following, _kubelet_lag(kubelet))
+    for stop, next_stop in zip(stops, [*stops[1:], None], strict=True):
+        includes_workers = (
+            workers is WorkerOrder.EACH_HOP or next_stop is None or _lags(kubelet, next_stop, _kubelet_lag(kubelet))
         )
-        if follow:
+        if includes_workers:
             kubelet = stop
-        yield Stage(stop, follow)
+        yield Stage(stop, includes_workers)

@@ -139,7 +139,8 @@ class ClusterView:
                 return
             began = next(self._moments)
             if tracked.feed.catch_up(lambda: self._lister.current_version(resource), tracked.list_s):
-                tracked.proven_at, tracked.failures = began, 0
+                tracked.proven_at = began
+                tracked.failures = 0
             elif not tracked.feed.closed:
                 tracked.failures += 1
                 tracked.feed.close()
@@ -173,13 +174,16 @@ class ClusterView:
         tracked.invalidate()
 
         def convert(obj: Any) -> tuple[str, T | None]:
-            name, fact = resource.name_of(obj.metadata), resource.convert(obj)
+            name = resource.name_of(obj.metadata)
+            fact = resource.convert(obj)
             old = known.by_name.get(name)
             return name, old if old == fact else fact  # so that the cluster is not in memory twice
 
-        moment, began = next(self._moments), self._clock.now()
+        moment = next(self._moments)
+        began = self._clock.now()
         listed, tracked.version = self._lister.list_resource(resource, convert)
-        tracked.proven_at, tracked.list_s = moment, self._clock.now() - began
+        tracked.proven_at = moment
+        tracked.list_s = self._clock.now() - began
         pays_off = len(listed) >= self.limits.resource and tracked.failures < MAX_FAILURES
         if pays_off and tracked.version.isdecimal() and not self._closed:
             tracked.feed = ChangeFeed(self._session, self._clock, resource, int(tracked.version))

@@ -32,14 +32,16 @@ class StatusCondition:
     def problem(self, manifest: Mapping[str, Any]) -> str:
         """Return why the object does not meet the condition; "" if it does."""
         listed = _CONDITIONS.find(manifest)
-        named = (each for each in listed if isinstance(each, dict) and _same(each.get("type"), self.name))
+        named = (
+            each for each in listed if isinstance(each, dict) and _equals_ignoring_case(each.get("type"), self.name)
+        )
         condition = next(named, None)
         if condition is None:
             return f"it has no condition {self.name}"
         observed = condition.get("observedGeneration", manifest["status"].get("observedGeneration"))
         if isinstance(observed, int) and observed < manifest["metadata"].get("generation", 0):
             return "its controller has not seen the latest change yet"
-        if _same(condition.get("status"), self.status):
+        if _equals_ignoring_case(condition.get("status"), self.status):
             return ""
         why = condition.get("message") or condition.get("reason")
         return f"{condition['type']} is {condition.get('status')}" + (f" ({why})" if why else "")
@@ -54,16 +56,16 @@ class FieldValue:
 
     def problem(self, manifest: Mapping[str, Any]) -> str:
         """Return why the object does not have the value; "" if it does. Raise AmbiguousPath."""
-        found = self.path.find(manifest)
-        if not found:
+        values = self.path.find(manifest)
+        if not values:
             return f"{self.path.text} is not set"
-        if len(found) > 1:
+        if len(values) > 1:
             raise AmbiguousPath(f"{self.path.text} matches more than one value")
         if self.value is None:
             return ""
-        if isinstance(found[0], dict | list):
+        if isinstance(values[0], dict | list):
             raise AmbiguousPath(f"{self.path.text} is an object or a list, not a value")
-        actual = plain(found[0])
+        actual = plain(values[0])
         return "" if actual == self.value else f"{self.path.text} is {actual or 'empty'}, not {self.value}"
 
 
@@ -100,7 +102,7 @@ def plain(value: Any) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value).strip()
 
 
-def _same(value: Any, text: str) -> bool:
+def _equals_ignoring_case(value: Any, text: str) -> bool:
     return isinstance(value, str) and value.casefold() == text.casefold()
 
 

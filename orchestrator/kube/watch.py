@@ -83,9 +83,9 @@ class Watch(Generic[T]):
         self, path: str, query: Mapping[str, str], *, timeout_s: int = WATCH_S, silence_s: float = SILENCE_S
     ) -> Iterator[WatchEvent]:
         """Yield the events of one connection. Raise Expired if the response or an event has the status 410."""
-        asked = {**query, "watch": "1", "allowWatchBookmarks": "true", "timeoutSeconds": str(timeout_s)}
+        watch_query = {**query, "watch": "1", "allowWatchBookmarks": "true", "timeoutSeconds": str(timeout_s)}
         try:
-            stream = self._session.stream(path, query=asked, read_timeout_s=timeout_s + silence_s)
+            stream = self._session.stream(path, query=watch_query, read_timeout_s=timeout_s + silence_s)
         except ApiError as err:
             if err.status == GONE:
                 raise Expired from err
@@ -178,11 +178,11 @@ def pods(
     return Watch(follow, session)
 
 
-def _differences(known: dict[str, Pod], now: dict[str, Pod]) -> Iterator[PodChange]:
+def _differences(known: dict[str, Pod], current: dict[str, Pod]) -> Iterator[PodChange]:
     """Yield what has changed since `known`, and update it."""
-    for uid in known.keys() - now.keys():
+    for uid in known.keys() - current.keys():
         yield PodChange(known.pop(uid), gone=True)
-    for uid, pod in now.items():
+    for uid, pod in current.items():
         if known.get(uid) != pod:
             known[uid] = pod
             yield PodChange(pod, gone=False)
@@ -196,10 +196,10 @@ def budgets(session: Session, relist: Callable[[], tuple[Sequence[Budget], str]]
         for change in _changes(watch, BUDGETS, {}, BudgetObject, relist):
             match change:
                 case Listed(objects):
-                    now = {budget.key: budget for budget in objects}
-                    yield from (replace(known[key], selector=None) for key in known.keys() - now.keys())
-                    yield from now.values()
-                    known = now
+                    current = {budget.key: budget for budget in objects}
+                    yield from (replace(known[key], selector=None) for key in known.keys() - current.keys())
+                    yield from current.values()
+                    known = current
                 case Changed(obj, deleted):
                     budget = replace(obj.fact(), selector=None) if deleted else obj.fact()
                     known[budget.key] = budget
@@ -224,7 +224,9 @@ def _changes(
     a lost connection continues where it left off. With "", each connection starts with a list.
     """
     # Source: API concepts, "Efficient detection of changes": after 410, list again; bookmarks update the version.
-    decoded, version, attempt = decoder(kind), since, 0
+    object_decoder = decoder(kind)
+    version = since
+    attempt = 0
     while not watch.closed:
         try:
             if not version:
@@ -232,7 +234,7 @@ def _changes(
                 yield Listed(tuple(items))
             for event in watch.events(path, {**query, "resourceVersion": version}):
                 attempt = 0
-                obj = watch.decode(decoded, event.object)
+                obj = watch.decode(object_decoder, event.object)
                 version = obj.metadata.resource_version or version
                 if event.type != "BOOKMARK":
                     yield Changed(obj, deleted=event.type == "DELETED")
@@ -242,8 +244,8 @@ def _changes(
             attempt = watch.pause(attempt)
         except ApiError as err:
             version = version if since else ""
-            silent = isinstance(err.__cause__, ReadTimeoutError)
-            yield Gap(str(err), WATCH_S + SILENCE_S if silent else 0.0)
+            timed_out = isinstance(err.__cause__, ReadTimeoutError)
+            yield Gap(str(err), WATCH_S + SILENCE_S if timed_out else 0.0)
             attempt = watch.pause(attempt, err)
         else:
             watch.pause(0)

@@ -308,10 +308,10 @@ class WorkloadSpec(Wire):
         rules = self.pod_failure_policy.rules if self.pod_failure_policy else None
         evicted = ConditionPattern("DisruptionTarget")
         action = next((rule.action for rule in rules or () if evicted in (rule.on_pod_conditions or ())), "Count")
-        early = self.pod_replacement_policy != "Failed" and self.pod_failure_policy is None
+        replaces_early = self.pod_replacement_policy != "Failed" and self.pod_failure_policy is None
         if self.backoff_limit_per_index == 0:
-            return JobRules(0, "backoffLimitPerIndex: 0", action, early)
-        return JobRules(self.backoff_limit - failed, f"backoffLimit: {self.backoff_limit}", action, early)
+            return JobRules(0, "backoffLimitPerIndex: 0", action, replaces_early)
+        return JobRules(self.backoff_limit - failed, f"backoffLimit: {self.backoff_limit}", action, replaces_early)
 
 
 class WorkloadStatus(Wire):
@@ -354,18 +354,30 @@ class WorkloadObject(Wire):
             case _:
                 wanted, ready = spec.replicas, status.ready_replicas
         annotations = meta.annotations or {}
-        created, lock = epoch(meta.creation_timestamp) or 0.0, annotations.get(KURED_LOCK, "")
+        created = epoch(meta.creation_timestamp) or 0.0
+        lock = annotations.get(KURED_LOCK, "")
         pods = status.replicas or status.current_number_scheduled
         rolling = spec.update_strategy.rolling_update if spec.update_strategy else None
         return Workload(
-            kind, meta.namespace, meta.name, meta.uid, meta.controller(), wanted, ready, lock, status.failure, created,
-            pods, spec.template.spec.node_name if spec.template else "",
-            spec.job_rules(status.failed) if kind == "Job" else None, spec.pod_selector(kind),
+            kind=kind,
+            namespace=meta.namespace,
+            name=meta.name,
+            uid=meta.uid,
+            controller=meta.controller(),
+            wanted=wanted,
+            ready=ready,
+            kured_lock=lock,
+            failure=status.failure,
+            created=created,
+            pods=pods,
+            node=spec.template.spec.node_name if spec.template else "",
+            job=spec.job_rules(status.failed) if kind == "Job" else None,
+            selector=spec.pod_selector(kind),
             ordered=kind == "StatefulSet" and spec.pod_management_policy == "OrderedReady",
             # Source: apps/v1, `DeprecatedTemplateGeneration`: the API server counts a DaemonSet's templates there.
             revision=status.update_revision or annotations.get("deprecated.daemonset.template.generation", ""),
             partition=rolling.partition if rolling else 0,
-        )  # fmt: skip
+        )
 
 
 class RollingUpdate(Wire):
@@ -419,9 +431,15 @@ class DeploymentObject(Wire):
         """Convert to the model."""
         meta, spec = self.metadata, self.spec
         return Deployment(
-            meta.namespace, meta.name, spec.replicas, self.status.replicas, spec.strategy.type, spec.max_surge,
-            float(spec.min_ready_seconds), spec.max_unavailable,
-        )  # fmt: skip
+            namespace=meta.namespace,
+            name=meta.name,
+            replicas=spec.replicas,
+            pods=self.status.replicas,
+            strategy=spec.strategy.type,
+            max_surge=spec.max_surge,
+            min_ready_s=float(spec.min_ready_seconds),
+            max_unavailable=spec.max_unavailable,
+        )
 
 
 class ServicePort(Wire):
@@ -454,7 +472,12 @@ class ServiceObject(Wire):
         meta, spec = self.metadata, self.spec
         local = "Local" in (spec.external_traffic_policy, spec.internal_traffic_policy)
         return Service(
-            spec.selector or {}, local, spec.cluster_ip == "None", meta.namespace, meta.name, spec.is_internal_tcp
+            selector=spec.selector or {},
+            local=local,
+            headless=spec.cluster_ip == "None",
+            namespace=meta.namespace,
+            name=meta.name,
+            internal_tcp=spec.is_internal_tcp,
         )
 
 
@@ -514,8 +537,12 @@ class ControllerObject(Wire):
         """Return the pod that it would create. Source: `pkg/controller/controller_utils.go`, GetPodFromTemplate."""
         meta = self.metadata
         owner = {"apiVersion": api_version, "kind": kind, "name": meta.name, "uid": meta.uid, "controller": True}
-        given = self.spec.template.get("metadata", {})
-        copied = {field: given[field] for field in ("labels", "annotations", "finalizers") if field in given}
+        template_metadata = self.spec.template.get("metadata", {})
+        copied = {
+            field: template_metadata[field]
+            for field in ("labels", "annotations", "finalizers")
+            if field in template_metadata
+        }
         metadata = {**copied, "generateName": f"{meta.name}-", "ownerReferences": [owner]}
         return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": self._pod_spec()}
 

@@ -82,12 +82,12 @@ class EvictionObject(Wire):
 
 def facts(requests: Iterable[EvictionObject], evictions: Iterable[EvictionObject], node: str) -> list[EvictionRequest]:
     """Return the requests for the pods on `node`, each with its active responder."""
-    active = {
-        eviction.spec.target.pod.uid: responder
-        for eviction in evictions
-        for responder in eviction.status.responders or ()
-        if any((t.name, t.state) == (responder.name, "Active") for t in eviction.status.target_responders or ())
-    }
+    active: dict[str, ResponderObject] = {}  # by the pod's UID
+    for eviction in evictions:
+        active_names = {each.name for each in eviction.status.target_responders or () if each.state == "Active"}
+        for responder in eviction.status.responders or ():
+            if responder.name in active_names:
+                active[eviction.spec.target.pod.uid] = responder
     return [
         _fact(request, active.get(request.spec.target.pod.uid) or ResponderObject(name=""))
         for request in requests
@@ -96,13 +96,13 @@ def facts(requests: Iterable[EvictionObject], evictions: Iterable[EvictionObject
 
 
 def _fact(request: EvictionObject, responder: ResponderObject) -> EvictionRequest:
-    true = {c.type: c for c in request.status.conditions or () if c.status == "True" and c.reason != _CANCELED}
+    conditions = {c.type: c for c in request.status.conditions or () if c.status == "True" and c.reason != _CANCELED}
     return EvictionRequest(
-        request.metadata.namespace,
-        request.metadata.name,
-        request.spec.target.pod.uid,
-        evicted="TargetEvicted" in true,
-        failure=(true["Failed"].message or true["Failed"].reason) if "Failed" in true else "",
+        namespace=request.metadata.namespace,
+        name=request.metadata.name,
+        pod_uid=request.spec.target.pod.uid,
+        evicted="TargetEvicted" in conditions,
+        failure=(conditions["Failed"].message or conditions["Failed"].reason) if "Failed" in conditions else "",
         responder=responder.name,
         says=responder.message,
         heard_at=epoch(responder.heartbeat_time or responder.start_time) or 0.0,

@@ -143,13 +143,13 @@ class PodSpec(Wire):
 
     def storage(self) -> tuple[PodStorage, ...]:
         """Return the volumes that the pod can write to."""
-        found = [(volume.name, storage) for volume in self.volumes or () if (storage := volume.storage())]
-        if not found:
+        volumes = [(volume.name, storage) for volume in self.volumes or () if (storage := volume.storage())]
+        if not volumes:
             return ()
         mounts = [mount for container in self.all_containers for mount in container.mounts]
         written = {mount.name for mount in mounts if not mount.read_only}
-        only_read = {mount.name for mount in mounts} - written
-        return tuple(storage for name, storage in found if name not in only_read)
+        read_only = {mount.name for mount in mounts} - written
+        return tuple(storage for name, storage in volumes if name not in read_only)
 
     def scheduling(self) -> Scheduling:
         """Return the pod's scheduling constraints."""
@@ -162,9 +162,14 @@ class PodSpec(Wire):
             if port.host_port
         )
         return read_scheduling(
-            bytes(self.affinity), bytes(self.topology_spread_constraints), ports, self.scheduler_name,
-            self.priority or 0, preempts=self.preemption_policy != "Never", devices=bool(self.resource_claims),
-        )  # fmt: skip
+            bytes(self.affinity),
+            bytes(self.topology_spread_constraints),
+            ports,
+            self.scheduler_name,
+            self.priority or 0,
+            preempts=self.preemption_policy != "Never",
+            devices=bool(self.resource_claims),
+        )
 
 
 class WaitingState(Wire):
@@ -256,7 +261,7 @@ class PodObject(Wire):
         meta, status = self.metadata, self.status
         ready = next((c for c in status.conditions or () if c.type == "Ready"), None)
         grace = float(meta.deletion_grace_period_seconds or 0)
-        own_grace = self.spec.termination_grace_period_seconds
+        spec_grace = self.spec.termination_grace_period_seconds
         reason, message = self._waiting()
         return Pod(
             namespace=meta.namespace,
@@ -271,7 +276,7 @@ class PodObject(Wire):
             # deletionTimestamp is the end of the grace period, not its start.
             deleting_since=None if meta.deletion_timestamp is None else meta.deletion_timestamp.timestamp() - grace,
             deletion_grace_s=grace,
-            grace_s=30.0 if own_grace is None else float(own_grace),
+            grace_s=30.0 if spec_grace is None else float(spec_grace),
             mirror="kubernetes.io/config.mirror" in (meta.annotations or {}),
             empty_dir=any(v.empty_dir is not None for v in self.spec.volumes or ()),
             empty_dir_mounts=self._empty_dir_mounts(),
@@ -312,7 +317,8 @@ class PodObject(Wire):
             return ()
         mounts = (mount for container in self.spec.containers or () for mount in container.mounts)
         written = {mount.mount_path: mount.name for mount in mounts if mount.name in volumes and not mount.read_only}
-        labels, annotations = self.metadata.labels or {}, self.metadata.annotations or {}
+        labels = self.metadata.labels or {}
+        annotations = self.metadata.annotations or {}
         users = Counter(name for each in self.spec.all_containers for name in {mount.name for mount in each.mounts})
         return tuple(
             EmptyDirMount(path, content_of(name, path, labels, annotations, shared=users[name] > 1))
@@ -322,8 +328,8 @@ class PodObject(Wire):
     def _move(self) -> MoveRecord | None:
         """Return how the pod left its ReplicaSet. The record is void if the pod has its labels again."""
         move = read_move((self.metadata.annotations or {}).get(MOVE_ANNOTATION))
-        back = move and move.labels.items() <= (self.metadata.labels or {}).items()
-        return None if back else move
+        has_labels_again = move and move.labels.items() <= (self.metadata.labels or {}).items()
+        return None if has_labels_again else move
 
     def _endpoints(self) -> tuple[tuple[str, int], ...]:
         if self.spec.host_network:
@@ -339,7 +345,8 @@ class PodObject(Wire):
         status = self.status
         containers = status.all_containers
         waiting = [(c, c.state.waiting) for c in containers if c.state and c.state.waiting and c.state.waiting.reason]
-        for container, why in sorted(waiting, key=lambda each: each[1].reason == "PodInitializing"):
+        if waiting:
+            container, why = min(waiting, key=lambda each: each[1].reason == "PodInitializing")  # others first
             ended = container.last_state.terminated if container.last_state else None
             crashed = ended and why.reason == "CrashLoopBackOff"
             return why.reason, str(ended) if crashed else why.message
@@ -383,6 +390,6 @@ def _add(to: dict[str, float], amounts: Mapping[str, float]) -> None:
 
 
 @lru_cache(maxsize=4096)
-def _tolerations(found: tuple[TolerationObject, ...]) -> tuple[Toleration, ...]:
+def _tolerations(tolerations: tuple[TolerationObject, ...]) -> tuple[Toleration, ...]:
     """Convert tolerations. Cached, since most pods have the same few."""
-    return tuple(Toleration(t.key, t.operator, t.value, t.effect, t.toleration_seconds) for t in found)
+    return tuple(Toleration(t.key, t.operator, t.value, t.effect, t.toleration_seconds) for t in tolerations)

@@ -16,10 +16,10 @@ NULL = b"null"
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
 #: Source: kube-scheduler, `plugins/volumezone`: labels of a volume that its nodes need, with `__` between values.
-_PLACES = {
-    f"{domain}/{place}": f"topology.kubernetes.io/{place}"
+_TOPOLOGY_LABELS = {
+    f"{domain}/{level}": f"topology.kubernetes.io/{level}"
     for domain in ("topology.kubernetes.io", "failure-domain.beta.kubernetes.io")
-    for place in ("zone", "region")
+    for level in ("zone", "region")
 }
 
 
@@ -33,6 +33,12 @@ class NodeTerm(Wire):
     match_expressions: list[NodeRequirement] | None = None
     match_fields: list[NodeRequirement] | None = None
 
+    def requirements(self) -> tuple[Requirement, ...]:
+        """Return the requirements on a node's labels and on its name."""
+        on_labels = [Requirement(r.key, r.operator, tuple(r.values or ())) for r in self.match_expressions or ()]
+        on_name = [Requirement(NODE_NAME, r.operator, tuple(r.values or ())) for r in self.match_fields or ()]
+        return (*on_labels, *on_name)
+
 
 class NodeSelectorObject(Wire):
     node_selector_terms: list[NodeTerm] | None = None
@@ -40,13 +46,7 @@ class NodeSelectorObject(Wire):
     def fact(self) -> tuple[Selector, ...]:
         """Convert to the model."""
         # Source: k8s.io/component-helpers, `nodeaffinity`: an empty term matches no node; the only field is the name.
-        terms = (
-            (
-                *(Requirement(r.key, r.operator, tuple(r.values or ())) for r in term.match_expressions or ()),
-                *(Requirement(NODE_NAME, r.operator, tuple(r.values or ())) for r in term.match_fields or ()),
-            )
-            for term in self.node_selector_terms or ()
-        )
+        terms = (term.requirements() for term in self.node_selector_terms or ())
         return tuple(Selector(expressions=term) for term in terms if term)
 
 
@@ -65,7 +65,9 @@ class PodTermObject(Wire):
     def fact(self) -> PodTerm:
         """Convert to the model."""
         namespaces = tuple(self.namespaces or ())
-        return PodTerm(self.topology_key, _fact(self.label_selector), namespaces, _fact(self.namespace_selector))
+        return PodTerm(
+            self.topology_key, _selector(self.label_selector), namespaces, _selector(self.namespace_selector)
+        )
 
 
 class WeightedPodTerm(Wire):
@@ -99,7 +101,7 @@ class SpreadObject(Wire):
 
     def term(self) -> PodTerm:
         """Return the pods that the constraint counts. They need each label of `matchLabelKeys`."""
-        selector = _fact(self.label_selector)
+        selector = _selector(self.label_selector)
         if selector is None:
             return PodTerm(self.topology_key, None)
         keys = (Requirement(key, "Exists") for key in self.match_label_keys or ())
@@ -108,11 +110,11 @@ class SpreadObject(Wire):
     def fact(self) -> Spread:
         """Convert to the model."""
         return Spread(
-            self.topology_key,
-            self.max_skew,
-            _fact(self.label_selector),
-            tuple(self.match_label_keys or ()),
-            self.min_domains or 1,
+            topology_key=self.topology_key,
+            max_skew=self.max_skew,
+            selector=_selector(self.label_selector),
+            label_keys=tuple(self.match_label_keys or ()),
+            min_domains=self.min_domains or 1,
             honors_affinity=self.node_affinity_policy != "Ignore",
             honors_taints=self.node_taints_policy == "Honor",
         )
@@ -120,25 +122,31 @@ class SpreadObject(Wire):
 
 @lru_cache(maxsize=4096)
 def read_scheduling(
-    affinity: bytes, spread: bytes, ports: tuple[HostPort, ...], scheduler: str, priority: int, *, preempts: bool,
+    affinity: bytes,
+    spread: bytes,
+    ports: tuple[HostPort, ...],
+    scheduler: str,
+    priority: int,
+    *,
+    preempts: bool,
     devices: bool,
-) -> Scheduling:  # fmt: skip
+) -> Scheduling:
     """Return a pod's constraints. The first two arguments are JSON. Cached, since a workload's pods share them."""
     rules = decoder(Affinity).decode(affinity) if affinity != NULL else Affinity()
     constraints = decoder(list[SpreadObject]).decode(spread) if spread != NULL else []
     nodes = rules.node_affinity.required if rules.node_affinity else None
     avoided = rules.pod_anti_affinity.preferred if rules.pod_anti_affinity else None
     return Scheduling(
-        nodes.fact() if nodes else None,
-        rules.pod_affinity.fact() if rules.pod_affinity else (),
-        rules.pod_anti_affinity.fact() if rules.pod_anti_affinity else (),
-        tuple(each.fact() for each in constraints if each.when_unsatisfiable == "DoNotSchedule"),
-        ports,
-        scheduler or NO_RULES.scheduler,
-        priority,
-        preempts,
-        devices,
-        (*(each.term() for each in constraints), *(each.pod_affinity_term.fact() for each in avoided or ())),
+        node_terms=nodes.fact() if nodes else None,
+        affinity=rules.pod_affinity.fact() if rules.pod_affinity else (),
+        anti_affinity=rules.pod_anti_affinity.fact() if rules.pod_anti_affinity else (),
+        spread=tuple(each.fact() for each in constraints if each.when_unsatisfiable == "DoNotSchedule"),
+        ports=ports,
+        scheduler=scheduler or NO_RULES.scheduler,
+        priority=priority,
+        preempts=preempts,
+        devices=devices,
+        apart=(*(each.term() for each in constraints), *(each.pod_affinity_term.fact() for each in avoided or ())),
     )
 
 
@@ -180,15 +188,20 @@ class VolumeObject(Wire):
 
     def fact(self) -> PersistentVolume:
         """Convert to the model."""
-        spec, labels = self.spec, self.metadata.labels or {}
+        spec = self.spec
+        labels = self.metadata.labels or {}
         nodes = spec.node_affinity.required if spec.node_affinity else None
         claim = spec.claim_ref if self.status.phase != "Released" else None
-        places = (Requirement(_PLACES[key], "In", tuple(labels[key].split("__"))) for key in labels if key in _PLACES)
+        topology = (
+            Requirement(_TOPOLOGY_LABELS[key], "In", tuple(labels[key].split("__")))
+            for key in labels
+            if key in _TOPOLOGY_LABELS
+        )
         return PersistentVolume(
             self.metadata.name,
             f"{claim.namespace}/{claim.name}" if claim else "",
             nodes.fact() if nodes else None,
-            tuple(places),
+            tuple(topology),
             shared=is_shared(spec.access_modes),
             directory=bool(spec.local or spec.host_path),
             # Source: `pkg/volume/csi`, GetVolumeName, and GetUniqueVolumeName in `pkg/volume/util`.
@@ -211,7 +224,7 @@ class AdmissionRule(Wire):
             (self.api_groups, ("", "*")),
             (self.resources, ("pods", "pods/*", "*", "*/*")),
         )
-        return self.scope != "Cluster" and all({*have}.intersection(one or ()) for one, have in wanted)
+        return self.scope != "Cluster" and all({*matching}.intersection(listed or ()) for listed, matching in wanted)
 
 
 class WebhookClient(Wire):
@@ -242,11 +255,11 @@ class WebhooksObject(Wire):
         """Return the webhooks in the cluster that admit new pods."""
         return [
             Webhook(
-                hook.name,
-                service.namespace,
-                service.name,
-                _fact(hook.namespace_selector) or Selector(),
-                _fact(hook.object_selector) or Selector(),
+                name=hook.name,
+                namespace=service.namespace,
+                service=service.name,
+                namespaces=_selector(hook.namespace_selector) or Selector(),
+                pods=_selector(hook.object_selector) or Selector(),
                 conditional=bool(hook.match_conditions),
                 required=hook.failure_policy == "Fail",
             )
@@ -260,5 +273,5 @@ class NamedObject(Wire):
     metadata: ObjectMeta
 
 
-def _fact(selector: SelectorObject | None) -> Selector | None:
+def _selector(selector: SelectorObject | None) -> Selector | None:
     return selector.fact() if selector else None

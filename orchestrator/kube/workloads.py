@@ -22,7 +22,7 @@ LISTED = frozenset(
     }
 )
 #: These count as applications even without pods. A Job without pods has finished.
-_STANDING = frozenset({"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController"})
+_LONG_RUNNING = frozenset({"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController"})
 #: Controllers with interchangeable pods.
 _REPLICATING = frozenset({("ReplicaSet", "apps"), ("StatefulSet", "apps"), ("ReplicationController", "")})
 #: The suffix of the label with the hash in a ReplicaSet's name, for Deployments and Argo Rollouts.
@@ -30,7 +30,7 @@ _HASH_LABEL = "pod-template-hash"
 #: How long creating pods may take. A controller creates about 20 per second.
 CREATION_S = 60.0
 #: How many owners of owners to follow. The API allows cycles.
-_DEPTH = 8
+_MAX_OWNER_DEPTH = 8
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -80,7 +80,7 @@ class Application:
         A rollout has the desired number of pods at almost any moment, but a large number of pods is created gradually.
         The controller's own count has to be too low as well, because it was read later than the pods.
         """
-        if self.workload is None or self.identity.kind not in _STANDING or self.wanted is None:
+        if self.workload is None or self.identity.kind not in _LONG_RUNNING or self.wanted is None:
             return 0
         short = self.wanted - max(self.pods, self.workload.pods)
         started = self.ready == self.pods and now - self.newest > CREATION_S
@@ -97,7 +97,7 @@ class Owners:
 
     def __init__(self, workloads: Iterable[Workload]) -> None:
         self._by_uid = {w.uid: w for w in workloads}
-        self._tops: dict[tuple[str, str], ApplicationKey] = {}
+        self._root_owners: dict[tuple[str, str], ApplicationKey] = {}
 
     def missing(self, owner: OwnerRef) -> bool:
         """Return whether `owner` does not exist. False for kinds that are not listed.
@@ -112,12 +112,12 @@ class Owners:
         if pod.controller is None:
             return ApplicationKey(pod.namespace, "Pod", pod.name)
         key = (pod.namespace, pod.controller.uid or pod.controller.name)
-        if (known := self._tops.get(key)) is None:
-            known = self._tops[key] = self._top(pod.namespace, pod.controller)
+        if (known := self._root_owners.get(key)) is None:
+            known = self._root_owners[key] = self._root_owner(pod.namespace, pod.controller)
         return known
 
-    def _top(self, namespace: str, owner: OwnerRef) -> ApplicationKey:
-        for _ in range(_DEPTH):
+    def _root_owner(self, namespace: str, owner: OwnerRef) -> ApplicationKey:
+        for _ in range(_MAX_OWNER_DEPTH):
             workload = self._by_uid.get(owner.uid)
             if workload is None or workload.controller is None:
                 break
@@ -132,23 +132,28 @@ def applications(
     listed = tuple(workloads)
     owners = owners or Owners(listed)
     by_name = {ApplicationKey(w.namespace, w.kind, w.name): w for w in listed}
-    found: dict[ApplicationKey, list[Pod]] = {
-        ApplicationKey(w.namespace, w.kind, w.name): [] for w in listed if w.controller is None and w.kind in _STANDING
+    pods_by_application: dict[ApplicationKey, list[Pod]] = {
+        ApplicationKey(w.namespace, w.kind, w.name): []
+        for w in listed
+        if w.controller is None and w.kind in _LONG_RUNNING
     }
     for pod in pods:
         if not pod.mirror and not pod.finished:
-            found.setdefault(owners.identity(pod), []).append(pod)
-    return tuple(_application(identity, members, by_name.get(identity)) for identity, members in sorted(found.items()))
+            pods_by_application.setdefault(owners.identity(pod), []).append(pod)
+    return tuple(
+        _application(identity, members, by_name.get(identity))
+        for identity, members in sorted(pods_by_application.items())
+    )
 
 
 def _application(identity: ApplicationKey, pods: list[Pod], workload: Workload | None) -> Application:
     nodes = Counter(p.node for p in pods if p.node)
     return Application(
-        identity,
-        len(pods),
-        sum(p.ready for p in pods),
-        workload.wanted if workload else None,
-        tuple(sorted(nodes.items())),
-        workload,
-        max((*(p.created for p in pods), workload.created if workload else 0.0)),
+        identity=identity,
+        pods=len(pods),
+        ready=sum(p.ready for p in pods),
+        wanted=workload.wanted if workload else None,
+        nodes=tuple(sorted(nodes.items())),
+        workload=workload,
+        newest=max((*(p.created for p in pods), workload.created if workload else 0.0)),
     )
