@@ -37,8 +37,8 @@ class _Spec(Wire):
 
     replicas: int = 1
     suspend: bool = False
-    job_template: _WithSpec | None = None
-    template: _WithSpec | None = None
+    job_template: _Templated | None = None
+    template: _Templated | None = None
     containers: list[_Container] | None = None
 
     def images(self) -> list[str]:
@@ -46,7 +46,7 @@ class _Spec(Wire):
         return inner.spec.images() if inner else [container.image for container in self.containers or ()]
 
 
-class _WithSpec(Wire):
+class _Templated(Wire):
     metadata: wire.ObjectMeta = msgspec.field(default_factory=wire.ObjectMeta)
     spec: _Spec = msgspec.field(default_factory=_Spec)
 
@@ -105,7 +105,7 @@ class KubeAddons(ApiReader):
         names = []
         for path in ("/apis/apps/v1/deployments", "/apis/batch/v1/cronjobs"):
             try:
-                controllers, _ = self._list(path, _WithSpec, {}, f"list {path.rpartition('/')[2]}")
+                controllers, _ = self._list(path, _Templated, {}, f"list {path.rpartition('/')[2]}")
             except (ApiForbidden, ApiNotFound):
                 continue
             for each in controllers:

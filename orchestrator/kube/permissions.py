@@ -211,9 +211,9 @@ def policy_rules(wanted: Iterable[Rule]) -> list[dict[str, Any]]:
     return [
         {
             "apiGroups": [group],
-            "resources": resource_names,
+            "resources": plurals,
             **({"resourceNames": [name]} if name else {}),
             "verbs": sorted(granted, key=_VERBS.index),
         }
-        for (group, name, granted), resource_names in resources.items()
+        for (group, name, granted), plurals in resources.items()
     ]

@@ -91,11 +91,11 @@ class ClusterView:
         self._moments = itertools.count(1)  # not a clock, which can return the same time twice
         self._tracked: dict[Resource[Any], _Tracked] = {}
         self._stored: dict[Resources[Any], _Stored] = {}
-        self._closed = False
+        self._closed = threading.Event()
 
     def close(self) -> None:
         """Stop all watches."""
-        self._closed = True
+        self._closed.set()
         for tracked in self._tracked.copy().values():
             if feed := tracked.feed:
                 feed.close()
@@ -185,9 +185,9 @@ class ClusterView:
         tracked.proven_at = moment
         tracked.list_s = self._clock.now() - began
         pays_off = len(listed) >= self.limits.resource and tracked.failures < MAX_FAILURES
-        if pays_off and tracked.version.isdecimal() and not self._closed:
+        if pays_off and tracked.version.isdecimal() and not self._closed.is_set():
             tracked.feed = ChangeFeed(self._session, self._clock, resource, int(tracked.version))
-            if self._closed:  # `close` ran in the meantime, and may have missed this feed
+            if self._closed.is_set():  # `close` ran in the meantime, and may have missed this feed
                 tracked.feed.close()
         deleted = dict.fromkeys(tracked.names.difference(name for name, _ in listed))
         return deleted | {name: fact for name, fact in listed if fact is not known.by_name.get(name)}
