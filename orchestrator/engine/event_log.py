@@ -113,8 +113,8 @@ def read(directory: Path) -> tuple[dict[str, Any], ...]:
         lines = (directory / FILE).read_bytes().splitlines()
     except OSError:
         return ()
-    found = []
+    events = []
     for line in lines:
         with contextlib.suppress(ValueError):  # an incomplete line
-            found.append(json.loads(line))
-    return tuple(found)
+            events.append(json.loads(line))
+    return tuple(events)

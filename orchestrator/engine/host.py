@@ -1,6 +1,6 @@
 """The interface of a host: run commands, read and write files.
 
-`hosts/` has the implementations, for SSH, containers and this machine. `tests/contract/hosts.py` tests all of them.
+`transport/` has the implementations, for SSH, containers and this machine. `tests/contract/hosts.py` tests them all.
 Everything runs as root unless `sudo=False` is given. All methods raise HostError.
 """
 

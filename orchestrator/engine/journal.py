@@ -121,7 +121,8 @@ def _parse(records: list[Record]) -> Contents:
     head = records[0]
     if head["format"] != FORMAT:
         raise ValueError(f"its format is {head['format']}, this version reads {FORMAT}")
-    meta, last = dict(head["meta"]), ""
+    meta = dict(head["meta"])
+    last = ""
     history: dict[str, StoredFacts] = {}
     done: set[str] = set()
     began: dict[str, float] = {}
@@ -145,7 +146,16 @@ def _parse(records: list[Record]) -> Contents:
         elif kind != "command":
             raise ValueError(f'unknown record "{kind}"')
     plan = Plan.from_json(head["plan"])
-    return Contents(head["run"], plan, meta, float(head["at"]), History(history), frozenset(done), durations, last)
+    return Contents(
+        run=head["run"],
+        plan=plan,
+        meta=meta,
+        started=float(head["at"]),
+        history=History(history),
+        done=frozenset(done),
+        durations=durations,
+        last=last,
+    )
 
 
 def empty(directory: Path) -> bool:
@@ -205,7 +215,9 @@ class Journal:
             directory.mkdir(mode=0o700)
             journal = cls(directory, wall=wall, write=write)
         try:
-            journal.run, journal.plan, journal.meta = run, plan, dict(meta)
+            journal.run = run
+            journal.plan = plan
+            journal.meta = dict(meta)
             journal.mark("plan", format=FORMAT, run=run, plan=plan.to_json(), meta=dict(meta))
             with _writable(run):
                 fsync_directory(directory)
@@ -230,8 +242,11 @@ class Journal:
             with _writable(directory.name):
                 journal._remove_incomplete_line()
             contents = read(directory)
-            journal.run, journal.plan, journal.meta = contents.run, contents.plan, contents.meta
-            journal._history, journal._done = dict(contents.history), set(contents.done)
+            journal.run = contents.run
+            journal.plan = contents.plan
+            journal.meta = contents.meta
+            journal._history = dict(contents.history)
+            journal._done = set(contents.done)
         except BaseException:
             journal.close()
             raise
@@ -246,7 +261,8 @@ class Journal:
     def close(self) -> None:
         """Close the file and unlock the run. Later writes fail, even if the file descriptor is in use again."""
         with self._mutex:
-            fd, self._fd = self._fd, -1
+            fd = self._fd
+            self._fd = -1
         os.close(fd)
         child_process.unlock(self._lock)
 

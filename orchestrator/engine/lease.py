@@ -120,14 +120,16 @@ class Lease:
         self._valid_s = self.duration_s - min(MARGIN_S, self.duration_s / 5)
         self._mutex = threading.Lock()
         self._released = threading.Event()
+        # When the last successful write was sent, on the monotonic clock and on the wall clock.
         self._confirmed = self._confirmed_wall = 0.0
         self._why_lost = ""
-        self._failing = self._unanswered = False
-        self._since = self.clock.wall()
+        self._failing = False  # the latest renewal failed
+        self._unanswered = False  # the lease was lost because the API server did not respond
+        self._started_wall = self.clock.wall()
 
     def __enter__(self) -> Self:
-        self._take()
-        self.start_thread(self._keep)
+        self._acquire()
+        self.start_thread(self._keep_renewing)
         return self
 
     def __exit__(self, *_error: object) -> None:
@@ -184,13 +186,13 @@ class Lease:
         # Source: Linux clock_gettime(2): CLOCK_MONOTONIC stands still while the machine is suspended.
         return max(self.clock.now() - self._confirmed, self.clock.wall() - self._confirmed_wall)
 
-    def _take(self) -> None:
+    def _acquire(self) -> None:
         """Create the lease, or take it over from a run that no longer renews it."""
         while not self._write():
             old = retry.call(retry.API_READ, self.store.read, clock=self.clock)
             if old is None:
                 continue
-            if old.run != self.run and not self.unattended(old.run) and not self._expires(old):
+            if old.run != self.run and not self.unattended(old.run) and not self._wait_for_expiry(old):
                 continue
             if self._write(old):
                 if old.run != self.run:
@@ -201,7 +203,8 @@ class Lease:
         """Create the record, or replace `old`. Return False if another run was faster."""
 
         def attempt() -> bool:
-            self._confirmed, self._confirmed_wall = self.clock.now(), self.clock.wall()
+            self._confirmed = self.clock.now()
+            self._confirmed_wall = self.clock.wall()
             try:
                 if old is None:
                     self._record = self.store.create(self._new_record())
@@ -220,10 +223,19 @@ class Lease:
     def _new_record(self, old: LeaseRecord | None = None) -> LeaseRecord:
         """Return a record of this run, as the next version of `old`."""
         now = self.clock.wall()
-        version, uid = (old.resource_version, old.uid) if old else ("", "")
-        return LeaseRecord(self.holder, self.run, now, now, self.duration_s, version, uid, self.title, self.progress)
+        return LeaseRecord(
+            holder=self.holder,
+            run=self.run,
+            acquired=now,
+            renewed=now,
+            duration_s=self.duration_s,
+            resource_version=old.resource_version if old else "",
+            uid=old.uid if old else "",
+            title=self.title,
+            progress=self.progress,
+        )
 
-    def _expires(self, record: LeaseRecord) -> bool:
+    def _wait_for_expiry(self, record: LeaseRecord) -> bool:
         """Watch the lease of another run for its duration. Return True if nobody renews it, False if it is deleted."""
         # The clocks of two machines differ, so the times in the record do not suffice. It does no harm if the watch
         # breaks or cannot start: a record that has changed cannot be replaced.
@@ -243,7 +255,7 @@ class Lease:
             self.clock.sleep(min(1.0, max(0.0, end - self.clock.now())))
         return True
 
-    def _keep(self) -> None:
+    def _keep_renewing(self) -> None:
         """Renew the lease until it is released or lost, and watch for other runs in between."""
         # Without a response, this continues until the run ends: kubeadm waits up to 5 minutes for an API server that it
         # replaced. `guard` limits the wait before the next change.
@@ -271,7 +283,7 @@ class Lease:
 
     def _is_lost(self, record: LeaseRecord | None) -> bool:
         """Compare the stored record with this run, and return whether the lease is lost."""
-        if self.turns_back and (record is None or record.renewed < self._since):
+        if self.turns_back and (record is None or record.renewed < self._started_wall):
             return False
         if record is None:
             self._lose(DELETED)
@@ -297,7 +309,8 @@ class Lease:
         with self._mutex:
             if self._released.is_set() or self._why_lost:
                 return
-            now, wall = self.clock.now(), self.clock.wall()
+            now = self.clock.now()
+            wall = self.clock.wall()
             try:
                 self._record = self.store.replace(
                     replace(self._record, renewed=wall, title=self.title, progress=self.progress)
@@ -312,7 +325,8 @@ class Lease:
                 if not self._why_lost:
                     raise
             if not self._why_lost:
-                self._confirmed, self._confirmed_wall = now, wall
+                self._confirmed = now
+                self._confirmed_wall = wall
 
     def _delete(self) -> None:
         with self._mutex:
@@ -333,7 +347,8 @@ class Lease:
 
     def _lose(self, why: str, *, unanswered: bool = False) -> None:
         if not self._why_lost:
-            self._why_lost, self._unanswered = why, unanswered
+            self._why_lost = why
+            self._unanswered = unanswered
             if not self._released.is_set():
                 self._emit("lease.lost", why=why)
 

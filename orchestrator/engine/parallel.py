@@ -76,6 +76,7 @@ class Workers:
 
     def __init__(self, size: int) -> None:
         self._size = size
+        # Each entry starts with how many submitted functions it completes: 1 for a result, 0 for an iterator's item.
         self._arrived: queue.SimpleQueue[tuple[int, Any]] = queue.SimpleQueue()
         self._work: queue.SimpleQueue[tuple[str, Callable[[], Any]] | None] = queue.SimpleQueue()
         self._threads = 0

@@ -180,11 +180,12 @@ class Plan:
                     f'step {step.id}: unknown action "{step.action}"',
                     remedy="use the version of orchestrator that started the run",
                 )
-        waves = (
-            Wave(tuple(Lane(lane.node, tuple(s.read(kinds[s.action]) for s in lane.steps)) for lane in wave.lanes))
-            for wave in self.waves
-        )
-        return replace(self, waves=tuple(waves))
+
+        def read_lane(lane: Lane) -> Lane:
+            return Lane(lane.node, tuple(step.read(kinds[step.action]) for step in lane.steps))
+
+        waves = tuple(Wave(tuple(map(read_lane, wave.lanes))) for wave in self.waves)
+        return replace(self, waves=waves)
 
     def nodes(self) -> tuple[str, ...]:
         """Return the names of the nodes, in the order of the plan."""
@@ -208,15 +209,16 @@ class Plan:
                     f"the plan has format {raw['format']}, this version reads {FORMAT}",
                     remedy="use the version of orchestrator that started the run",
                 )
-            waves = tuple(
-                Wave(tuple(Lane(lane["node"], tuple(Step(**s) for s in lane["steps"])) for lane in wave["lanes"]))
-                for wave in raw["waves"]
-            )
+            waves = tuple(Wave(tuple(map(_lane_from_json, wave["lanes"]))) for wave in raw["waves"])
             return cls(raw["kind"], raw["title"], waves)
         except (ValueError, KeyError, TypeError) as err:
             raise FactUnreadable(
                 f"the stored plan is invalid: {err}", remedy="the journal is damaged; start a new run"
             ) from err
+
+
+def _lane_from_json(lane: Mapping[str, Any]) -> Lane:
+    return Lane(lane["node"], tuple(Step(**step) for step in lane["steps"]))
 
 
 class PlanBuilder:

@@ -111,8 +111,8 @@ def _error(state: tenacity.RetryCallState) -> BaseException | None:
 
 
 def _pause_s(policy: Policy, state: tenacity.RetryCallState) -> float:
-    asked: float | None = getattr(_error(state), "retry_after_s", None)
-    if asked is not None:
-        return asked + random.uniform(0, RETRY_AFTER_EXCESS) * asked  # noqa: S311  no security here
-    grown = tenacity.wait_exponential(policy.first_s, policy.max_s, policy.factor)
-    return random.uniform(MIN_PART, 1) * grown(state)  # noqa: S311
+    retry_after_s: float | None = getattr(_error(state), "retry_after_s", None)
+    if retry_after_s is not None:
+        return retry_after_s + random.uniform(0, RETRY_AFTER_EXCESS) * retry_after_s  # noqa: S311  no security here
+    backoff = tenacity.wait_exponential(policy.first_s, policy.max_s, policy.factor)
+    return random.uniform(MIN_PART, 1) * backoff(state)  # noqa: S311

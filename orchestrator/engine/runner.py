@@ -56,6 +56,7 @@ CHECK_S = 0.5
 #: A step that only waits reports the same reason again after this long. The console drops a reason that follows
 #: another too closely, and would otherwise show the outdated one for the rest of the wait.
 REPEAT_S = 10.0
+#: The events that include the step's position in the plan.
 _POSITIONED = frozenset({"step.started", "step.finished", "step.skipped"})
 
 #: The reason shown for a step that depends on what an earlier step finds.
@@ -148,39 +149,53 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
     """
     plan = with_typed_params(plan, actions)
     run = _Run(
-        plan,
-        writer,
-        actions,
-        journal,
-        clock,
-        sink,
-        stop,
-        resumed,
-        closed,
-        check_hold,
-        obsolete,
-        would_undo,
-        _positions(plan),
+        plan=plan,
+        writer=writer,
+        actions=actions,
+        journal=journal,
+        clock=clock,
+        sink=sink,
+        stop=stop,
+        resumed=resumed,
+        closed=closed,
+        check_hold=check_hold,
+        obsolete=obsolete,
+        would_undo=would_undo,
+        positions=_positions(plan),
     )
-    began, refused = clock.now(), resumed
+    began = clock.now()
+    got_lock = False
     run.emit(
-        "run.started", title=plan.title, nodes=list(plan.nodes()), resumed=resumed, waves=len(plan.waves),
-        steps=_count_steps(plan, journal.done), cluster=cluster, node_count=len(_nodes_taken_out(plan)),
+        "run.started",
+        title=plan.title,
+        nodes=list(plan.nodes()),
+        resumed=resumed,
+        waves=len(plan.waves),
+        steps=_count_steps(plan, journal.done),
+        cluster=cluster,
+        node_count=len(_nodes_taken_out(plan)),
         stops_api=any(step.params.LOCK != "api" or step.params.without_api for step in plan.steps()),
-    )  # fmt: skip
+    )
     turns_back = any(step.params.turns_back for step in plan.steps())
     try:
         with Lease(
-            leases, holder, journal.run, clock, sink,
-            start_thread=start_thread, turns_back=turns_back, unattended=unattended, title=display_title(plan.title),
-        ) as run.lease:  # fmt: skip
-            refused = False
+            leases,
+            holder,
+            journal.run,
+            clock,
+            sink,
+            start_thread=start_thread,
+            turns_back=turns_back,
+            unattended=unattended,
+            title=display_title(plan.title),
+        ) as run.lease:
+            got_lock = True
             if resumed:
                 journal.mark("resumed", machine=runs.machine())
             run.carry_out()
             journal.mark("ended", outcome="finished")
     except Exception as err:
-        run.record_stop(err, refused=refused)
+        run.record_stop(err, refused=resumed and not got_lock)
         raise
     run.emit("run.finished", outcome="finished", took_s=round(clock.now() - began, 3))
 
@@ -190,7 +205,8 @@ def _count_steps(plan: Plan, done: Collection[str]) -> dict[str, dict[str, int]]
     counts = {node: {"all": 0, "left": 0} for node in plan.nodes()}
     for step in plan.steps():
         counts[step.node]["all"] += 1
-        counts[step.node]["left"] += step.id not in done
+        if step.id not in done:
+            counts[step.node]["left"] += 1
     return counts
 
 
@@ -207,8 +223,13 @@ def _progress(plan: Plan) -> dict[int, str]:
     """
     order = _nodes_taken_out(plan)
     if order:
-        outs = ([order[s.node] for lane in wave.lanes for s in lane.steps if s.params.takes_out] for wave in plan.waves)
-        return {number: f"node {max(out)} of {len(order)}" for number, out in enumerate(outs, start=1) if out}
+        progress = {}
+        for number, wave in enumerate(plan.waves, start=1):
+            steps = (step for lane in wave.lanes for step in lane.steps)
+            node_numbers = [order[step.node] for step in steps if step.params.takes_out]
+            if node_numbers:
+                progress[number] = f"node {max(node_numbers)} of {len(order)}"
+        return progress
     noun = "node" if all(step.params.ON_NODE for step in plan.steps()) else "step"
     last_waves = {lane.node: number for number, wave in enumerate(plan.waves, start=1) for lane in wave.lanes}
     reached = enumerate(sorted(last_waves.values()), start=1)
@@ -217,7 +238,8 @@ def _progress(plan: Plan) -> dict[int, str]:
 
 def _positions(plan: Plan) -> dict[str, dict[str, int]]:
     """Return step ID -> the event fields that say where the step is in the plan."""
-    totals, node_numbers = Counter(step.node for step in plan.steps()), _nodes_taken_out(plan)
+    totals = Counter(step.node for step in plan.steps())
+    node_numbers = _nodes_taken_out(plan)
     seen: Counter[str] = Counter()
     positions = {}
     for lane in (lane for wave in plan.waves for lane in wave.lanes):
@@ -307,37 +329,37 @@ class _Run:
         progress = _progress(self.plan)
         if self.resumed:
             self._verify_again()
-        for number, wave in enumerate(self.plan.waves, start=1):
+        for wave_number, wave in enumerate(self.plan.waves, start=1):
             steps = {step.id for lane in wave.lanes for step in lane.steps}
             if all(map(self.journal.is_done, steps)):
                 continue
-            self.emit("wave.started", wave=number)
-            self.lease.progress = progress.get(number, self.lease.progress)
-            self._run_lanes(number, wave)
+            self.emit("wave.started", wave=wave_number)
+            self.lease.progress = progress.get(wave_number, self.lease.progress)
+            self._run_lanes(wave_number, wave)
             self._raise_failure()
             if not all(map(self.journal.is_done, steps)):
                 raise self._interrupted("stopped on request between two steps")
-            self.emit("wave.finished", wave=number)
+            self.emit("wave.finished", wave=wave_number)
 
     def _verify_again(self) -> None:
         """Repeat the check that precedes the next wave, unless that wave has begun. The result may be days old."""
         done = self.journal.done
-        for number, (before, wave) in enumerate(pairwise(self.plan.waves), start=1):
+        for wave_number, (previous_wave, wave) in enumerate(pairwise(self.plan.waves), start=1):
             if all(step.id in done for lane in wave.lanes for step in lane.steps):
                 continue
             if not any(self._has_begun(lane) for lane in wave.lanes):
-                for step in (step for lane in before.lanes for step in lane.steps):
+                for step in (step for lane in previous_wave.lanes for step in lane.steps):
                     if step.params.VERIFIES and step.params.precondition and step.id in done:
-                        self._run_steps(number, Lane(step.node, (step,)), [step])
+                        self._run_steps(wave_number, Lane(step.node, (step,)), [step])
                 self._raise_failure()
             return
 
-    def _run_lanes(self, number: int, wave: Wave) -> None:
+    def _run_lanes(self, wave_number: int, wave: Wave) -> None:
         if len(wave.lanes) == 1:
-            self._run_lane(number, wave.lanes[0])
+            self._run_lane(wave_number, wave.lanes[0])
             return
         with ThreadPoolExecutor(min(LANES, len(wave.lanes)), "lane") as pool:
-            lanes = [pool.submit(self._run_lane, number, lane) for lane in wave.lanes]
+            lanes = [pool.submit(self._run_lane, wave_number, lane) for lane in wave.lanes]
         for lane in lanes:
             lane.result()
 
@@ -354,7 +376,7 @@ class _Run:
             first.error.with_flags = tuple(dict.fromkeys(flag for err in errors for flag in err.with_flags))
         raise first.error
 
-    def _run_lane(self, number: int, lane: Lane) -> None:
+    def _run_lane(self, wave_number: int, lane: Lane) -> None:
         """Carry out the steps that are left, until one fails or the run stops."""
         # Finished steps are not checked again, or a node that is back in service would be drained twice. Exception: if
         # the first step after a resume is blocked, somebody undid an earlier step, and the lane starts again.
@@ -365,9 +387,9 @@ class _Run:
             for step in todo:
                 self._skip(step, why)
         else:
-            self._run_steps(number, lane, todo)
+            self._run_steps(wave_number, lane, todo)
 
-    def _run_steps(self, number: int, lane: Lane, todo: list[Step[Any]]) -> None:
+    def _run_steps(self, wave_number: int, lane: Lane, todo: list[Step[Any]]) -> None:
         may_repeat = self.resumed
         while todo and not self.stop.soft and self._may_continue(lane):
             step = todo.pop(0)
@@ -379,7 +401,7 @@ class _Run:
                     if not todo:
                         raise Refused(blocked.why, remedy=blocked.remedy, with_flags=blocked.with_flags)
             except BaseException as err:
-                self._add_failure(_Failure(err, step, number, self._out_of_service(lane)))
+                self._add_failure(_Failure(err, step, wave_number, self._out_of_service(lane)))
                 if not isinstance(err, Exception):
                     raise
                 return
@@ -467,17 +489,24 @@ class _Run:
         only_waits = isinstance(action, Wait)
         guard = partial(self._guard, deadline, finish_first=not only_waits)
         context = StepContext(
-            self.journal.run, step, deadline, self.clock, partial(self.emit_step, step), guard,
+            run=self.journal.run,
+            step=step,
+            deadline=deadline,
+            clock=self.clock,
+            emit=partial(self.emit_step, step),
+            guard=guard,
             before=self.journal.history[step.id],
             waiting=partial(self._guard, deadline, finish_first=False),
             stopping=lambda: self.stop.soft,
             terminated=lambda: self.stop.terminated,
-            history=lambda: self.journal.history, note=self.journal.note,
-        )  # fmt: skip
+            history=lambda: self.journal.history,
+            note=self.journal.note,
+        )
         self._apply(action, facts, context)
         if isinstance(action, RunOnce):
             return Done(action.result(facts, step))
-        last_why, reported_at = "", began
+        last_why = ""
+        reported_at = began
 
         def check() -> Decision:
             nonlocal last_why, reported_at
@@ -488,7 +517,8 @@ class _Run:
                 raise Refused(decision.why, remedy=decision.remedy, with_flags=decision.with_flags)
             overdue = only_waits and self.clock.now() - reported_at >= REPEAT_S
             if isinstance(decision, Needed) and (decision.why != last_why or overdue):
-                last_why, reported_at = decision.why, self.clock.now()
+                last_why = decision.why
+                reported_at = self.clock.now()
                 self.emit_step(step, "step.waiting", why=last_why)
             if isinstance(decision, Needed) and decision.again and (deadline is None or self.clock.now() < deadline):
                 self._apply(action, latest, context)
@@ -538,11 +568,9 @@ class _Run:
 
     def _resume_hint(self, advice: str) -> str:
         """Return a hint. Once a step has started, the command line prints how to resume and undo the run itself."""
-        return (
-            advice
-            if self.journal.history.has_started
-            else f"{advice}: {suggest.orchestrator('resume', self.journal.run)}"
-        )
+        if self.journal.history.has_started:
+            return advice
+        return f"{advice}: {suggest.orchestrator('resume', self.journal.run)}"
 
 
 @dataclass(frozen=True, slots=True)

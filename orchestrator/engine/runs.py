@@ -161,7 +161,17 @@ def _summary(path: Path) -> RunSummary | None:
     over = not running and (contents.ended or not contents.history.has_started)
     playbook, step = contents.meta.get(PLAYBOOK) or ("", "")
     rollout, cluster = contents.meta.get(ROLLOUT) or ("", "")
-    return RunSummary(path.name, state, contents.started, contents.plan.title, over, playbook, step, rollout, cluster)
+    return RunSummary(
+        id=path.name,
+        state=state,
+        started=contents.started,
+        title=contents.plan.title,
+        over=over,
+        playbook=playbook,
+        step=step,
+        rollout=rollout,
+        cluster=cluster,
+    )
 
 
 def journals(listed: Iterable[RunSummary] | None = None) -> Iterator[Contents]:
@@ -173,8 +183,8 @@ def journals(listed: Iterable[RunSummary] | None = None) -> Iterator[Contents]:
 
 def journals_of(kind: str, server: str) -> list[Contents]:
     """Return the readable journals of a cluster's runs of one kind, newest first."""
-    found = (run for run in _read_kind(kind) if run.plan.kind == kind and run.meta.get("server") == server)
-    return sorted(found, key=lambda run: (run.started, run.run), reverse=True)
+    matching = (run for run in _read_kind(kind) if run.plan.kind == kind and run.meta.get("server") == server)
+    return sorted(matching, key=lambda run: (run.started, run.run), reverse=True)
 
 
 def _read_kind(kind: str) -> Iterator[Contents]:
@@ -226,9 +236,12 @@ def last(*, releases: bool = True) -> RunSummary | None:
     runs = listing()
     open_runs = {run.id for run in runs if run.open}
     runs = tuple(run for run in runs if run.playbook not in open_runs)  # resuming the playbook resumes its command
-    others = [run for run in runs if kind_of(run.id) != "release"]
-    candidates = (run for run in (runs if releases else others) if kind_of(run.id) != ROLLOUT_KIND)
-    return next((run for run in candidates if run.open), others[0] if others else None)
+    without_undos = [run for run in runs if kind_of(run.id) != "release"]
+    candidates = runs if releases else without_undos
+    for run in candidates:
+        if run.open and kind_of(run.id) != ROLLOUT_KIND:
+            return run
+    return without_undos[0] if without_undos else None
 
 
 def unfinished(plan: Plan) -> str:
@@ -301,7 +314,8 @@ def owner_process_dead(run: str) -> bool:
 def retain(kept: int = KEPT) -> None:
     """Remove completed runs, except the newest `kept`. Those of an unfinished rollout stay, as do all other runs."""
     listed = listing()
-    rolling = {run.rollout for run in listed if run.open and kind_of(run.id) == ROLLOUT_KIND}
-    needed = {run.id for run in listed if run.rollout in rolling}
-    for run in [run for run in listed if run.over and needed.isdisjoint((run.id, run.playbook))][kept:]:
+    open_rollouts = {run.rollout for run in listed if run.open and kind_of(run.id) == ROLLOUT_KIND}
+    needed = {run.id for run in listed if run.rollout in open_rollouts}
+    removable = [run for run in listed if run.over and needed.isdisjoint((run.id, run.playbook))]
+    for run in removable[kept:]:
         shutil.rmtree(directory(run.id), ignore_errors=True)

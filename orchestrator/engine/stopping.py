@@ -48,12 +48,15 @@ def stopping(log: Callable[[Stop], None]) -> Iterator[Stop]:
     systemd sends it to both. Source: systemd.kill(5), KillMode.
     """
     stop = Stop()
-    is_child = bool(runs.playbook_step()[0] or runs.rollout_member()[0])
+    playbook_run, _ = runs.playbook_step()
+    rollout_key, _ = runs.rollout_member()
+    is_child = bool(playbook_run or rollout_key)
 
     def handle(number: int, _frame: object) -> None:
         if number == signal.SIGTERM and stop.terminated and is_child:
             return
-        stop.terminated |= number == signal.SIGTERM
+        if number == signal.SIGTERM:
+            stop.terminated = True
         stop.request()
         log(stop)
 

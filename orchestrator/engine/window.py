@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import os
 import re
 from collections.abc import Iterator, Mapping
@@ -12,20 +11,34 @@ from itertools import product
 from zoneinfo import ZoneInfo, available_timezones
 
 from orchestrator.errors import BadUsage
+from orchestrator.spelling import closest
 from orchestrator.text import elapsed
 
 DAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
-_ALL = frozenset(range(7))
-_GROUPS = {
-    "daily": _ALL, "everyday": _ALL, "weekdays": frozenset(range(5)), "weekday": frozenset(range(5)),
-    "workdays": frozenset(range(5)), "weekend": frozenset((5, 6)), "weekends": frozenset((5, 6)),
-}  # fmt: skip
-_HOUR = r"(\d{1,2})(?:[:.h](\d{2})?)?\s*([ap]m)?"
-_HOURS = re.compile(rf"(?<![\w:]){_HOUR}\s*(?:-|to|until)\s*{_HOUR}(?![\w:])")
+_ALL_DAYS = frozenset(range(7))
+_DAY_GROUPS = {
+    "daily": _ALL_DAYS,
+    "everyday": _ALL_DAYS,
+    "weekdays": frozenset(range(5)),
+    "weekday": frozenset(range(5)),
+    "workdays": frozenset(range(5)),
+    "weekend": frozenset((5, 6)),
+    "weekends": frozenset((5, 6)),
+}
+
+
+def _time_pattern(prefix: str) -> str:
+    """Return a pattern for a time such as `22:00`, `22h30` or `9 pm`. Its group names start with `prefix`."""
+    return rf"(?P<{prefix}_hour>\d\d?)(?:[:.h](?P<{prefix}_minute>\d\d)?)?\s*(?P<{prefix}_am_pm>[ap]m)?"
+
+
+#: A time range, such as `22:00-04:00` or `9 to 11pm`.
+_HOURS = re.compile(rf"(?<![\w:]){_time_pattern('start')}\s*(?:-|to|until)\s*{_time_pattern('end')}(?![\w:])")
 #: Dashes and spaces that editors and web pages put in place of the plain ones.
 _PLAIN = {**dict.fromkeys(range(0x2010, 0x2016), "-"), 0x2212: "-", 0xA0: " ", 0x202F: " "}
 #: An hour that could be on the 12-hour clock. One with a leading zero is not.
 _TWELVE_HOUR = re.compile(r"[1-9]|1[0-2]")
+#: A UTC offset in whole hours, such as `utc+2` or `-05:00`. The groups are the sign and the hours.
 _OFFSET = re.compile(r"(?:utc|gmt)?\s*([-+])\s*(\d{1,2})(?::?00)?")
 _REGIONS = ("africa", "america", "antarctica", "asia", "atlantic", "australia", "europe", "indian", "pacific")
 EXAMPLE = "sat,sun 22:00-04:00 Europe/Berlin"
@@ -76,7 +89,8 @@ class Window:
         for day in (today + timedelta(days=n) for n in range(-1, 16)):
             if day.weekday() in self.days:
                 last = day if self.opens < self.closes else day + timedelta(days=1)
-                start, end = self._at(day, self.opens), self._at(last, self.closes)
+                start = self._at(day, self.opens)
+                end = self._at(last, self.closes)
                 if start < end:  # otherwise, daylight saving time skips it
                     yield start, end
 
@@ -84,7 +98,7 @@ class Window:
         return datetime.combine(day, hour, self.zone).timestamp()
 
     def __str__(self) -> str:
-        days = "daily" if self.days == _ALL else ",".join(DAYS[day] for day in sorted(self.days))
+        days = "daily" if self.days == _ALL_DAYS else ",".join(DAYS[day] for day in sorted(self.days))
         closes = f"{self.closes:%H:%M}" if self.closes != time(0) else "24:00"
         return f"{days} {self.opens:%H:%M}-{closes} {self.zone or 'local'}"
 
@@ -96,20 +110,25 @@ def parse(text: str) -> Window:
     if not hours:
         raise _invalid(text, "the hours are missing, such as 22:00-04:00")
     opens, closes = _times(text, hours)
-    if opens == closes and hours[4] != "24":
+    if opens == closes and hours["end_hour"] != "24":
         raise _invalid(text, "it opens and closes at the same time")
-    days = _days(text, plain[: hours.start()])
-    return Window(days, opens, closes, _zone(text, plain[hours.end() :].strip(" ()")))
+    days = _parse_days(text, plain[: hours.start()])
+    return Window(days, opens, closes, _parse_zone(text, plain[hours.end() :].strip(" ()")))
 
 
 def check(text: str) -> None:
     """Reject a new window that is invalid or ambiguous. `parse` accepts more, so that stored runs can be resumed."""
-    window, hours = parse(text), _HOURS.search(_plain(text).lower())
-    if not hours or hours[3] or hours[6] or window.opens < window.closes:
+    window = parse(text)
+    hours = _HOURS.search(_plain(text).lower())
+    if not hours or _has_am_pm(hours) or window.opens < window.closes:
         return
-    is_24_hour = len(hours[4]) == 2 and (hours[2] or hours[5])
-    if _TWELVE_HOUR.fullmatch(hours[1]) and _TWELVE_HOUR.fullmatch(hours[4]) and not is_24_hour:
+    is_24_hour = len(hours["end_hour"]) == 2 and (hours["start_minute"] or hours["end_minute"])  # such as 11:00-10:00
+    if _TWELVE_HOUR.fullmatch(hours["start_hour"]) and _TWELVE_HOUR.fullmatch(hours["end_hour"]) and not is_24_hour:
         raise _invalid(text, f"`{hours[0].strip()}` is ambiguous: add am and pm, or write both times as HH:MM")
+
+
+def _has_am_pm(hours: re.Match[str]) -> bool:
+    return bool(hours["start_am_pm"] or hours["end_am_pm"])
 
 
 def _plain(text: str) -> str:
@@ -122,11 +141,14 @@ def _times(text: str, hours: re.Match[str]) -> tuple[time, time]:
     If only one time has am or pm, as in `9-11pm`, the shorter reading counts. It lies within the longer one.
     """
 
-    def readings(hour: str, minute: str | None, half: str | None) -> list[time]:
-        lacks_half = not half and (hours[3] or hours[6]) and _TWELVE_HOUR.fullmatch(hour)
-        return [_time(text, hour, minute, each) for each in (("am", "pm") if lacks_half else (half,))]
+    def readings(hour: str, minute: str | None, am_pm: str | None) -> list[time]:
+        if not am_pm and _has_am_pm(hours) and _TWELVE_HOUR.fullmatch(hour):
+            return [_parse_time(text, hour, minute, "am"), _parse_time(text, hour, minute, "pm")]
+        return [_parse_time(text, hour, minute, am_pm)]
 
-    return min(product(readings(*hours.groups()[:3]), readings(*hours.groups()[3:])), key=_length)
+    starts = readings(hours["start_hour"], hours["start_minute"], hours["start_am_pm"])
+    ends = readings(hours["end_hour"], hours["end_minute"], hours["end_am_pm"])
+    return min(product(starts, ends), key=_length)
 
 
 def _length(times: tuple[time, time]) -> timedelta:
@@ -134,40 +156,42 @@ def _length(times: tuple[time, time]) -> timedelta:
     return closes - opens if opens < closes else closes - opens + timedelta(days=1)
 
 
-def _time(text: str, hour: str, minute: str | None, half: str | None) -> time:
+def _parse_time(text: str, hour: str, minute: str | None, am_pm: str | None) -> time:
     value = int(hour)
-    if half:
+    if am_pm:
         if not 1 <= value <= 12:
-            raise _invalid(text, f"{hour}{half} is not a valid time")
-        value = value % 12 + (12 if half == "pm" else 0)
+            raise _invalid(text, f"{hour}{am_pm} is not a valid time")
+        value = value % 12 + (12 if am_pm == "pm" else 0)
     if value > 24 or int(minute or 0) > 59 or (value == 24 and int(minute or 0)):
         raise _invalid(text, f"{hour}:{minute or '00'} is not a valid time")
     return time(value % 24, int(minute or 0))
 
 
-def _days(text: str, words: str) -> frozenset[int]:
+def _parse_days(text: str, day_list: str) -> frozenset[int]:
+    """Parse days and ranges, such as `mon, wed and fri to sun`. `text` is the whole window, for errors."""
     days: set[int] = set()
-    spans = re.sub(r"\s*-\s*|\s+to\s+", "-", words.lower())
+    spans = re.sub(r"\s*-\s*|\s+to\s+", "-", day_list.lower())
     for part in re.split(r"[,;/&+\s]+|\band\b", spans.strip(" ,;:")):
-        if part in _GROUPS:
-            days |= _GROUPS[part]
+        if part in _DAY_GROUPS:
+            days |= _DAY_GROUPS[part]
         elif part:
             first, dash, last = part.partition("-")
-            begin = _day(text, first)
-            end = _day(text, last) if dash else begin
+            begin = _parse_day(text, first)
+            end = _parse_day(text, last) if dash else begin
             days |= {(begin + n) % 7 for n in range((end - begin) % 7 + 1)}
-    return frozenset(days) or _ALL
+    return frozenset(days) or _ALL_DAYS
 
 
-def _day(text: str, name: str) -> int:
+def _parse_day(text: str, name: str) -> int:
     full = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
-    known = next((n for n, day in enumerate(full) if len(name) > 1 and day.startswith(name.rstrip(".s") or name)), None)
-    if known is None:
-        raise _invalid(text, f"`{name}` is not a day: use {', '.join(DAYS)}")
-    return known
+    prefix = name.rstrip(".s") or name  # accepts `sat.` and `saturdays`
+    for number, day in enumerate(full):
+        if len(name) > 1 and day.startswith(prefix):
+            return number
+    raise _invalid(text, f"`{name}` is not a day: use {', '.join(DAYS)}")
 
 
-def _zone(text: str, name: str) -> tzinfo | None:
+def _parse_zone(text: str, name: str) -> tzinfo | None:
     if not name or name.lower() == "local":
         return _local_zone()
     if name.lower() in ("utc", "z", "gmt"):
@@ -187,12 +211,12 @@ def _zone_hint(name: str, zones: Mapping[str, str]) -> str:
         fixed = zones.get(f"etc/gmt{-int(offset[1] + offset[2]):+}")
         return f"{general}; without daylight saving time, use {fixed} (its sign is reversed)" if fixed else general
     region, _, city = name.replace(" ", "_").rpartition("/")
-    if not region and re.fullmatch(r"[a-z]{1,4}[tz]", city):
+    if not region and re.fullmatch(r"[a-z]{1,4}[tz]", city):  # an abbreviation, such as CEST or MESZ
         return general
     regions = region if region in _REGIONS else _REGIONS
     cities = {zone.rpartition("/")[2]: known for zone, known in sorted(zones.items()) if zone.startswith(regions)}
-    close = difflib.get_close_matches(city, cities, n=1, cutoff=0.8)
-    return f"did you mean {cities[close[0]]}?" if close else general
+    match = closest(city, cities, min_similarity=0.8)
+    return f"did you mean {cities[match]}?" if match else general
 
 
 def _local_zone() -> tzinfo | None:

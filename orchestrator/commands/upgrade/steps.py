@@ -94,10 +94,10 @@ class UpgradeWithKubeadm(Converge):
         new_kubelet = set(facts.kubelet.values()) == {str(version)}
         if facts.control_plane:
             outdated = outdated_components(facts, dict.fromkeys(CONTROL_PLANE, str(version)))
-            wrong = [name for name, emulated in facts.emulated.items() if emulated != step.params.emulated]
-            if facts.succeeded and wrong:
-                return _wrong_emulation(step, wrong)
-            outdated = outdated or wrong
+            wrongly_emulating = [name for name, emulated in facts.emulated.items() if emulated != step.params.emulated]
+            if facts.succeeded and wrongly_emulating:
+                return _wrong_emulation(step, wrongly_emulating)
+            outdated = outdated or wrongly_emulating
             # kubeadm changes more than the static pods, so it has to exit successfully. If another run started it,
             # the only evidence is a new kubelet, which is installed afterwards.
             upgraded_before = step.params.mode == "node" and facts.trace == "absent" and new_kubelet
@@ -115,7 +115,7 @@ class UpgradeWithKubeadm(Converge):
                 until=step.params.kubeadm,
                 then=work,
             )
-        return _skew(facts, step, version, work) or Needed(work + _earlier_attempt(facts))
+        return _check_version_skew(facts, step, version, work) or Needed(work + _earlier_attempt(facts))
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         control_plane = facts.control_plane
@@ -143,12 +143,12 @@ class UpgradeWithKubeadm(Converge):
         except (CommandTimedOut, CommandVanished) as err:
             if isinstance(err, CommandTimedOut):
                 err.add_note(f"kubeadm timed out after {elapsed(timeout_s)} (--kubeadm-timeout)")
-            err.add_note(_describe(writer, step.node, "\n".join(lines)))
+            err.add_note(_describe_node_state(writer, step.node, "\n".join(lines)))
             err.remedy = static_pods.recovery_commands(step, run.run, control_plane=control_plane)
             raise
         if done.rc:
             remedy = static_pods.recovery_commands(step, run.run, control_plane=control_plane)
-            raise CommandFailed(_failure(writer, step, done), remedy=remedy, rc=done.rc)
+            raise CommandFailed(_describe_failure(writer, step, done), remedy=remedy, rc=done.rc)
 
 
 def _wrapped_kubeadm(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Params], *, control_plane: bool) -> list[str]:
@@ -189,18 +189,20 @@ def _wrong_emulation(step: Step[UpgradeWithKubeadm.Params], components: Iterable
     )
 
 
-def _failure(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Params], done: Completed) -> str:
+def _describe_failure(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Params], done: Completed) -> str:
     """Describe why kubeadm failed, and what the node runs now."""
-    stdout, stderr = (output.decode(errors="replace") for output in (done.stdout, done.stderr))
+    stdout = done.stdout.decode(errors="replace")
+    stderr = done.stderr.decode(errors="replace")
     lines = [line for line in stderr.splitlines() if line.strip()]
     errors = [line for line in lines if "[ERROR" in line or line.startswith("error:")] or lines[-1:]
-    command, reason = " ".join(kubeadm_command(step)[:3]), " ".join(errors[-3:]).strip()[:600]
-    state = _describe(reader, step.node, f"{stdout}\n{stderr}")
+    command = " ".join(kubeadm_command(step)[:3])
+    reason = " ".join(errors[-3:]).strip()[:600]
+    state = _describe_node_state(reader, step.node, f"{stdout}\n{stderr}")
     log = f"\nfull output: {done.log}" if done.log else ""
     return f"{step.node}: `{command}` failed with exit code {done.rc}: {reason}\n{state}{log}"
 
 
-def _describe(reader: ClusterReader, node: str, output: str) -> str:
+def _describe_node_state(reader: ClusterReader, node: str, output: str) -> str:
     """Describe what kubeadm changed, according to its output, and what the node runs now."""
     progress = parse_progress(output)
     changes = "kubeadm did not replace any manifest\n" if output else ""
@@ -272,7 +274,7 @@ def _server_versions(reader: ClusterReader, control_planes: Iterable[str]) -> di
     return {name: str(packages.host_facts(reader, name).server or "") for name in control_planes}
 
 
-def _skew(
+def _check_version_skew(
     facts: UpgradeWithKubeadm.Facts, step: Step[UpgradeWithKubeadm.Params], version: Version, work: str
 ) -> Blocked | None:
     """Return why the version skew policy blocks the upgrade, if it does."""
@@ -337,7 +339,8 @@ class UpgradeKubelet(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked if the kubelet would be newer than an API server, or the node is not drained."""
-        version, held = packages.target_version(step), packages.held_before(facts, step, history)
+        version = packages.target_version(step)
+        held = packages.held_before(facts, step, history)
         problem = packages.package_problem(facts, tuple(step.params.packages), version, held)
         if not problem and facts.running == str(version) and not facts.replaced:
             return Done(f"{version} is running")

@@ -30,4 +30,5 @@ def _is_from_karpenter(node: Node) -> bool:
 
 def may_add_node(unfit: scheduler.Unfit) -> bool:
     """Return whether a new node could run the pod. It cannot if the pod needs another node's disk."""
-    return {*unfit.reasons} - {*scheduler.CLOSED_NODES} != {scheduler.VOLUME}
+    reasons_on_open_nodes = set(unfit.reasons) - set(scheduler.CLOSED_NODES)
+    return reasons_on_open_nodes != {scheduler.VOLUME}

@@ -21,10 +21,11 @@ SHOWN = 10
 
 def _read_and_forecast(app: Connection, plan: Plan) -> NodeForecast:
     """Forecast a plan. The whole cluster is read only if the plan evicts a pod, or removes a node that it drains."""
-    steps, now = list(plan.steps_of(DrainParams)), app.clock.wall()
-    removed = any(stage.removed for stage in stages_of(plan))
-    judged = (v for step in steps for v in classify_pods(app.reader, step.node, step.params, now).verdicts)
-    if not steps or not (removed or any(verdict.outcome is not PodAction.LEAVE for verdict in judged)):
+    steps = list(plan.steps_of(DrainParams))
+    now = app.clock.wall()
+    removes_nodes = any(stage.removed for stage in stages_of(plan))
+    verdicts = (v for step in steps for v in classify_pods(app.reader, step.node, step.params, now).verdicts)
+    if not steps or not (removes_nodes or any(verdict.outcome is not PodAction.LEAVE for verdict in verdicts)):
         return NodeForecast((), ())
     try:
         return survey_plan(app.reader, plan, now).forecast

@@ -33,7 +33,7 @@ from orchestrator.maintenance.forecast.simulations import Departure, Removal, si
 from orchestrator.output.text import ago
 
 #: Fields of `ClusterFacts` -> what the forecast misses without them.
-_WITHOUT = {
+_FIELD_DESCRIPTIONS = {
     "nodes": "nodes",
     "workloads": "Jobs and other controllers",
     "deployments": "Deployments",
@@ -57,32 +57,35 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     nodes = tuple(dict.fromkeys(node for stage in stages for node in stage.drained))
     selector = parse_selector("--pod-selector", flags.pod_selector)
     pods = [pod for node in nodes for pod in lookup.pods_on[node] if selector.holds(pod.labels)]
-    judged = {pod.key: _judge(lookup, pod, flags) for pod in pods}
+    verdicts = {pod.key: _classify(lookup, pod, flags) for pod in pods}
     rules = MoveRules(lookup, flags)
-    removals = {p.key: _removal(lookup, p, flags, rules) for p in pods if not _stays(judged[p.key])}
+    removals = {p.key: _removal(lookup, p, flags, rules) for p in pods if not _stays(verdicts[p.key])}
     removed = {node for stage in stages for node in stage.removed}
     # A pod that finishes by itself needs none of kubectl's flags.
-    judged |= {
-        key: PodVerdict(judged[key].pod, PodAction.EVICT)
+    verdicts |= {
+        key: PodVerdict(verdicts[key].pod, PodAction.EVICT)
         for key, removal in removals.items()
         if removal is Removal.FINISHES
     }
     impacts = ImpactRules(lookup, flags, rules, removed)
     simulations = list(simulate(lookup, stages, removals, budgets=not flags.disable_eviction))
-    found: _ByApplication = defaultdict(
-        list, agree([_by_application(impacts, simulation, judged) for simulation in simulations])
-    )
+    outcomes = [_by_application(impacts, simulation, verdicts) for simulation in simulations]
+    by_workload: _ByApplication = defaultdict(list, agree(outcomes))
     for pod in pods:
         if pod.key not in removals:
             why = "static pod" if pod.mirror else "DaemonSet pod"
-            found[application(pod)].append(PodImpact(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0, routine=True))
+            by_workload[application(pod)].append(
+                PodImpact(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0, routine=True)
+            )
     for pod in _overdue(lookup, {*nodes}, flags):
         if selector.holds(pod.labels):
             why = f"{pod.name} has been terminating for {ago(facts.now - (pod.deleting_since or 0.0))}"
-            found[application(pod)].append(PodImpact(pod.key, pod.node, Verdict.WAITS, why, _stuck_hint(pod.node)))
+            by_workload[application(pod)].append(
+                PodImpact(pod.key, pod.node, Verdict.WAITS, why, _stuck_hint(pod.node))
+            )
     # A new node has the labels of the old one, and so seems to have its disks.
-    _lose_volumes(Lookup(facts) if any(stage.replaced for stage in stages) else lookup, removed, found)
-    applications = (_application(identity, each, flags.despite) for identity, each in found.items())
+    _lose_volumes(Lookup(facts) if any(stage.replaced for stage in stages) else lookup, removed, by_workload)
+    applications = (_application(identity, each, flags.despite) for identity, each in by_workload.items())
     result = NodeForecast.of(nodes, applications, [*unread_notes(facts), *_unmatched(facts, flags)])
     return replace(result, handlings=handlings(lookup, rules, simulations))
 
@@ -100,11 +103,11 @@ def _stuck_hint(node: str) -> str:
 
 def unread_notes(facts: ClusterFacts) -> list[str]:
     """Describe what could not be read."""
-    missed = [text for name, text in _WITHOUT.items() if name in facts.unread]
+    missed = [text for name, text in _FIELD_DESCRIPTIONS.items() if name in facts.unread]
     return [f"the forecast ignores what could not be read: {', '.join(missed)}"] if missed else []
 
 
-def _judge(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
+def _classify(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
     """Apply kubectl's rules. Whether DaemonSets may be ignored is left to the drain."""
     missing: Mapping[tuple[str, str], str] = defaultdict(str)
     rules = replace(flags.rules(), ignore_daemonsets=True)
@@ -117,12 +120,12 @@ def _overdue(lookup: Lookup, nodes: set[str], flags: DrainParams) -> Iterator[Po
     for pod in on_nodes(lookup.facts.pods, nodes):
         if pod.deleting_since is not None:
             late = lookup.facts.now - pod.deleting_since > pod.deletion_grace_s + _LATE_S
-            if late and not _stays(_judge(lookup, pod, flags)):
+            if late and not _stays(_classify(lookup, pod, flags)):
                 yield pod
 
 
-def _stays(judged: PodVerdict) -> bool:
-    return judged.outcome is PodAction.LEAVE
+def _stays(verdict: PodVerdict) -> bool:
+    return verdict.outcome is PodAction.LEAVE
 
 
 def _removal(lookup: Lookup, pod: Pod, flags: DrainParams, rules: MoveRules) -> Removal:
@@ -152,41 +155,43 @@ def _way_to_move(pod: Pod, flags: DrainParams, rules: MoveRules) -> Removal:
 
 
 def _by_application(
-    impacts: ImpactRules, simulation: Iterable[Departure], judged: Mapping[str, PodVerdict]
+    impacts: ImpactRules, simulation: Iterable[Departure], verdicts: Mapping[str, PodVerdict]
 ) -> _ByApplication:
     departures: dict[ApplicationKey, list[Departure]] = defaultdict(list)
     for departure in simulation:
         departures[application(departure.pod)].append(departure)
     return {
-        identity: [_refused(impact, judged[impact.name]) for impact in impacts.of(identity, own)]
-        for identity, own in departures.items()
+        identity: [_refused(impact, verdicts[impact.name]) for impact in impacts.of(identity, workload_departures)]
+        for identity, workload_departures in departures.items()
     }
 
 
-def _refused(impact: PodImpact, judged: PodVerdict) -> PodImpact:
+def _refused(impact: PodImpact, verdict: PodVerdict) -> PodImpact:
     """Add why the drain refuses the pod by kubectl's rules. `--accept` does not override these."""
-    if judged.outcome is not PodAction.REFUSE:
+    if verdict.outcome is not PodAction.REFUSE:
         return impact
-    impact = replace(impact, refusals=judged.reasons)
-    if blocker := next((reason for reason in judged.reasons if reason.remedy), None):
+    impact = replace(impact, refusals=verdict.reasons)
+    if blocker := next((reason for reason in verdict.reasons if reason.remedy), None):
         return replace(impact, verdict=Verdict.NEVER, why=blocker.text, remedy=blocker.remedy, stops=None)
     return impact
 
 
-def _lose_volumes(lookup: Lookup, removed: set[str], found: _ByApplication) -> None:
+def _lose_volumes(lookup: Lookup, removed: set[str], by_workload: _ByApplication) -> None:
     """Mark the workloads and PVCs whose data is on the disks of nodes that are removed."""
-    users = {volume.name: pod for node in removed for pod in lookup.pods_on[node] for volume in lookup.volumes_of(pod)}
+    if not removed:
+        return
+    pods = [pod for node in removed for pod in lookup.pods_on[node]]
+    users = {volume.name: pod for pod in pods for volume in lookup.volumes_of(pod)}
     # Source: Kubernetes documentation, "Generic ephemeral volumes": the PVC is named POD-VOLUME.
-    ephemeral = {
-        f"{pod.key}-{name}" for node in removed for pod in lookup.pods_on[node] for name in pod.ephemeral_volumes
-    }
-    for volume in lookup.facts.volumes if removed else ():
-        if volume.claim in ephemeral:
+    ephemeral = {f"{pod.key}-{name}" for pod in pods for name in pod.ephemeral_volumes}
+    for volume in lookup.facts.volumes:
+        if not volume.claim or volume.claim in ephemeral:
             continue
         user = users.get(volume.name)
         # Without node affinity, a directory is on the node of the pod that uses it.
-        loose = user.node if user and volume.directory and volume.node_terms is None and not volume.shared else ""
-        if not volume.claim or (node := lookup.disk_of(volume) or loose) not in removed:
+        user_node = user.node if user and volume.directory and volume.node_terms is None and not volume.shared else ""
+        node = lookup.disk_of(volume) or user_node
+        if node not in removed:
             continue
         namespace, _, claim = volume.claim.partition("/")
         identity = application(user) if user else ApplicationKey(namespace, "PersistentVolumeClaim", claim)
@@ -194,7 +199,10 @@ def _lose_volumes(lookup: Lookup, removed: set[str], found: _ByApplication) -> N
         why = f"the data of {what} is on a local disk of {node}, which is being removed"
         remedy = "copy the data to a volume on another node first"
         impact = PodImpact(user.key if user else volume.claim, node, Verdict.LOST, why, remedy, stops=Verdict.LOST)
-        found[identity] = [impact, *(each for each in found[identity] if each.name != impact.name or each.refusals)]
+        by_workload[identity] = [
+            impact,
+            *(each for each in by_workload[identity] if each.name != impact.name or each.refusals),
+        ]
 
 
 def _application(identity: ApplicationKey, impacts: Iterable[PodImpact], despite: Sequence[str]) -> ApplicationForecast:
@@ -202,8 +210,10 @@ def _application(identity: ApplicationKey, impacts: Iterable[PodImpact], despite
     by_pod: dict[str, list[PodImpact]] = defaultdict(list)
     for impact in impacts:
         by_pod[impact.name].append(impact)
-    every = [impact for own in by_pod.values() for impact in own]
+    all_impacts = [impact for pod_impacts in by_pod.values() for impact in pod_impacts]
     named = f"{identity.namespace}/{identity.name}" in despite
-    accepted = named or all(impact.stops in despite for impact in every if impact.stops)
-    each = (replace(worst(own), refusals=own[-1].refusals) for _, own in sorted(by_pod.items()))
-    return ApplicationForecast(identity, tuple(each), accepted)
+    accepted = named or all(impact.stops in despite for impact in all_impacts if impact.stops)
+    worst_impacts = (
+        replace(worst(pod_impacts), refusals=pod_impacts[-1].refusals) for _, pod_impacts in sorted(by_pod.items())
+    )
+    return ApplicationForecast(identity, tuple(worst_impacts), accepted)

@@ -59,7 +59,7 @@ class NodeStage:
     removed: tuple[str, ...] = ()
 
     def among(self, nodes: Container[str]) -> NodeStage:
-        """Return the stage without other nodes than these."""
+        """Return the stage, restricted to these nodes."""
         lists = (self.replaced, self.cordoned, self.drained, self.back, self.removed)
         return NodeStage(*(tuple(node for node in names if node in nodes) for names in lists))
 
@@ -77,7 +77,7 @@ class Verdict(StrEnum):
 
     @property
     def rank(self) -> int:
-        """The place in this order."""
+        """The position in this order; 0 is the worst."""
         return _RANKS[self]
 
     @property
@@ -230,8 +230,10 @@ class ApplicationForecast:
     @property
     def flags(self) -> tuple[str, ...]:
         """The flags that would let a command continue, for `-o json`. Scripts rely on the spelling `--despite`."""
-        kubectl = dict.fromkeys(reason.flag for reason in self.refusals if reason.flag)
-        return (*kubectl, *([f"--despite {self.name}"] if self.stops else []))
+        flags = list(dict.fromkeys(reason.flag for reason in self.refusals if reason.flag))
+        if self.stops:
+            flags.append(f"--despite {self.name}")
+        return tuple(flags)
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,9 +251,8 @@ class NodeForecast:
         cls, nodes: Iterable[str], applications: Iterable[ApplicationForecast], notes: Iterable[str] = ()
     ) -> NodeForecast:
         """Return the forecast, with its workloads in order."""
-        return cls(
-            tuple(nodes), tuple(sorted(applications, key=lambda a: (a.impact.verdict.rank, a.identity))), (*notes,)
-        )
+        worst_first = sorted(applications, key=lambda each: (each.impact.verdict.rank, each.identity))
+        return cls(tuple(nodes), tuple(worst_first), tuple(notes))
 
     @property
     def refused(self) -> bool:

@@ -23,15 +23,16 @@ def handlings(
     lookup: Lookup, rules: MoveRules, simulations: Iterable[Sequence[Departure]]
 ) -> dict[str, dict[str, Handling]]:
     """Return the handling of each pod that leaves, by node and key. A pod moves if it does in any simulation."""
-    tried: dict[tuple[str, str], list[Departure]] = defaultdict(list)
+    departures_by_pod: dict[tuple[str, str], list[Departure]] = defaultdict(list)
     for simulation in simulations:
         for departure in simulation:
-            tried[departure.node, departure.pod.key].append(departure)
-    found: dict[str, dict[str, Handling]] = defaultdict(dict)
+            departures_by_pod[departure.node, departure.pod.key].append(departure)
+    by_node: dict[str, dict[str, Handling]] = defaultdict(dict)
     autoscaled = has_autoscaler(lookup.facts)
-    for (node, key), departures in tried.items():
-        handling, first = _handling(lookup, rules, departures, autoscaled=autoscaled), departures[0]
-        found[node][key] = replace(
+    for (node, key), departures in departures_by_pod.items():
+        handling = _handling(lookup, rules, departures, autoscaled=autoscaled)
+        first = departures[0]
+        by_node[node][key] = replace(
             handling,
             moves_alone=handling.moves_first and first.alone and application(first.pod) in lookup.webhooks,
             goes_down=_goes_down(first, handling),
@@ -39,7 +40,7 @@ def handlings(
                 first.budget and not first.left and opening_condition(lookup, first.pod, first.budget)
             ),
         )
-    return dict(found)
+    return dict(by_node)
 
 
 def _goes_down(departure: Departure, handling: Handling) -> bool:
@@ -65,16 +66,19 @@ def _handling(lookup: Lookup, rules: MoveRules, departures: Sequence[Departure],
     def awaits_node(departure: Departure) -> bool:
         return autoscaled and departure.unfit is not None and may_add_node(departure.unfit)
 
-    pod, removal = departures[0].pod, departures[0].removal
+    pod = departures[0].pod
+    removal = departures[0].removal
     has_room = any(each.unfit is None or awaits_node(each) for each in departures)
     futile = rules.accepts_refusal(pod)
     moves_first = any(each.tries_move and (not each.no_surge or awaits_node(each)) for each in departures)
     mode = rules.mode(pod)
-    required, obstacle = mode is MoveFirst.ALWAYS, None if moves_first else obstacle_of(rules, departures[0])
+    required = mode is MoveFirst.ALWAYS
+    obstacle = None if moves_first else obstacle_of(rules, departures[0])
     abrupt = rules.exits_in_service(pod)
     if mode is MoveFirst.NEVER or removal in (Removal.ASKED, Removal.RETURNS, Removal.INTERRUPTED):
         return Handling(has_room, futile, required=required, obstacle=obstacle, abrupt=abrupt)
-    services, (labels, _) = lookup.services_of(pod), rules.service_labels(pod)
+    services = lookup.services_of(pod)
+    (labels, _) = rules.service_labels(pod)
     # Leaving the Services helps only if other pods take the connections.
     others_serve = moves_first or not any(each.alone for each in departures)
     safe = bool(labels) and rules.may_leave_services(pod, labels, replaced=moves_first)

@@ -34,7 +34,7 @@ _JOB_BACKOFF_S = 10.0
 #: Rules that keep a second pod of a workload off a node.
 _ONE_EACH = frozenset({scheduler.ANTI_AFFINITY, scheduler.PORT, scheduler.VOLUME, scheduler.SPREAD})
 #: The least informative reasons come last.
-_LAST = {why: place for place, why in enumerate((scheduler.SELECTOR, *scheduler.CLOSED_NODES), start=1)}
+_REASON_ORDER = {why: position for position, why in enumerate((scheduler.SELECTOR, *scheduler.CLOSED_NODES), start=1)}
 _ROOM = "uncordon or add a node, or lower the pod's resource requests"
 _REMEDIES = {
     scheduler.SELECTOR: "label another node to match its nodeSelector or node affinity",
@@ -55,14 +55,15 @@ _SHORT = "there is not enough room for all pods, and this workload's may be the 
 
 def no_node(unfit: Unfit) -> tuple[str, str]:
     """Return why a pod cannot be scheduled, and a hint."""
-    reasons = sorted(unfit.reasons, key=lambda why: (_LAST.get(why, 0), -unfit.reasons[why], why))
+    reasons = sorted(unfit.reasons, key=lambda why: (_REASON_ORDER.get(why, 0), -unfit.reasons[why], why))
     listed = ", ".join(f"{why} ({count(unfit.reasons[why], 'node')})" for why in reasons)
     return f"its new pod cannot be scheduled: {listed}", _REMEDIES.get(next(iter(reasons), ""), _ROOM)
 
 
 def why_unpredictable(lookup: Lookup, pod: Pod, unfit: Unfit | None) -> str:
     """Describe why the simulations cannot predict whether the pod fits; "" if they can."""
-    rules, unread = pod.scheduling, lookup.facts.unread
+    rules = pod.scheduling
+    unread = lookup.facts.unread
     selectors = [term.namespace_selector for term in (*rules.affinity, *rules.anti_affinity)]
     reasons = {
         f"it uses the custom scheduler {rules.scheduler}": rules.scheduler != DEFAULT_SCHEDULER,
@@ -108,10 +109,15 @@ def with_side_effects(lookup: Lookup, impact: PodImpact, pod: Pod, *, alone: boo
 
 def _changes_revision(workload: Workload | None, pod: Pod) -> bool:
     # Source: `pkg/controller/statefulset`, newVersionedStatefulSetPod: only ordinals below the partition keep theirs.
-    own, ordinal = pod.labels.get("controller-revision-hash"), pod.name.rpartition("-")[2]
-    if workload is None or workload.kind != "StatefulSet" or not (own and workload.revision and ordinal.isdecimal()):
+    revision = pod.labels.get("controller-revision-hash")
+    ordinal = pod.name.rpartition("-")[2]
+    if (
+        workload is None
+        or workload.kind != "StatefulSet"
+        or not (revision and workload.revision and ordinal.isdecimal())
+    ):
         return False
-    return own != workload.revision and int(ordinal) >= workload.partition
+    return revision != workload.revision and int(ordinal) >= workload.partition
 
 
 def about(seconds: float | None) -> str:
@@ -119,7 +125,7 @@ def about(seconds: float | None) -> str:
     return "until its new pod is Ready" if seconds is None else f"for about {ago(max(1.0, seconds))}"
 
 
-def _named(budget: Budget) -> str:
+def _describe_pdb(budget: Budget) -> str:
     return f"PDB {budget.name} ({budget.rule})"
 
 
@@ -128,7 +134,7 @@ def _interrupt_hint(pod: Pod) -> str:
 
 
 class ImpactRules:
-    """Judges the departures of simulations."""
+    """Works out the impact on each pod that has to leave its node in a simulation."""
 
     def __init__(self, lookup: Lookup, flags: DrainParams, rules: MoveRules, removed: Container[str]) -> None:
         self._lookup = lookup
@@ -144,13 +150,17 @@ class ImpactRules:
         start_s = None if needs_person else self._lookup.start_s(identity)
         return [
             with_side_effects(
-                self._lookup, self._impact(identity, each, len(departures), start_s), each.pod, alone=self._outage(each)
+                self._lookup,
+                self._impact(identity, each, len(departures), start_s),
+                each.pod,
+                alone=self._causes_outage(each),
             )
             for each in departures
         ]
 
     def _impact(self, identity: ApplicationKey, departure: Departure, pods: int, start_s: float | None) -> PodImpact:
-        pod, unfit = departure.pod, departure.unfit
+        pod = departure.pod
+        unfit = departure.unfit
         impact = PodImpact(pod.key, departure.node, Verdict.MOVES, "")
         if unfit:
             impact = replace(impact, pending=True, lacks=unfit.lacks, shut_out=unfit.shut_out)
@@ -158,21 +168,27 @@ class ImpactRules:
             return self._blocked(impact, departure)
         if (identity.kind == "Job" or runs_job(pod)) and (job := self._job(impact, departure, pods)):
             return job
-        if (pinned := departure.removal is Removal.RETURNS) or may_return(pod):
+        pinned = departure.removal is Removal.RETURNS
+        if pinned or may_return(pod):
             why = "its template sets spec.nodeName" if pinned else "it tolerates the cordon"
             return replace(impact, verdict=Verdict.STAYS, why=f"{why}, so its new pod may start on the same node")
         if departure.removal is Removal.DELETED:
             return replace(impact, verdict=Verdict.LOST, why="it has no controller, so nothing would recreate it")
         if why := why_unpredictable(self._lookup, pod, unfit):
-            found = replace(impact, verdict=Verdict.UNKNOWN, why=why)
+            impact = replace(impact, verdict=Verdict.UNKNOWN, why=why)
         else:
-            found = self._unplaced(impact, departure, unfit) if unfit else self._placed(impact, departure, start_s)
-            found = (
-                self._with_webhooks(found, departure)
-                if self._outage(departure)
-                else self._with_requests(found, departure)
-            )
-        return self._with_data(self._with_admission(found, pod), departure)
+            impact = self._rescheduled(impact, departure, start_s)
+        return self._with_data(self._with_admission(impact, pod), departure)
+
+    def _rescheduled(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
+        """Return the impact on a pod whose replacement goes through the scheduler."""
+        if departure.unfit:
+            impact = self._unschedulable(impact, departure, departure.unfit)
+        else:
+            impact = self._scheduled(impact, departure, start_s)
+        if self._causes_outage(departure):
+            return self._with_webhooks(impact, departure)
+        return self._with_requests(impact, departure)
 
     def _with_requests(self, impact: PodImpact, departure: Departure) -> PodImpact:
         """Add that requests may fail while the workload's other pods keep serving."""
@@ -187,12 +203,13 @@ class ImpactRules:
         refusal = self._rules.refusal_of_new_pod(pod)
         if refusal is None or impact.stops:
             return impact
-        says = shorten(refusal.message, SENTENCE)
+        message = shorten(refusal.message, SENTENCE)
         if refusal.by is RefusedBy.KUBERNETES:
-            why, remedy = f"its new pod would be rejected: {says}", "fix its pod template or its namespace"
+            why = f"its new pod would be rejected: {message}"
+            remedy = "fix its pod template or its namespace"
             return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, gap_s=None, stops=Verdict.NEVER)
         return replace(
-            impact, verdict=Verdict.UNKNOWN, why=f"a dry run of its new pod was rejected: {says}", gap_s=None
+            impact, verdict=Verdict.UNKNOWN, why=f"a dry run of its new pod was rejected: {message}", gap_s=None
         )
 
     def _with_data(self, impact: PodImpact, departure: Departure) -> PodImpact:
@@ -222,7 +239,8 @@ class ImpactRules:
 
     def _job(self, impact: PodImpact, departure: Departure, pods: int) -> PodImpact | None:
         """Return the impact on a pod that runs to completion, unless it starts again as other pods do."""
-        age, kind = ago(self._lookup.facts.now - departure.pod.created), application(departure.pod).kind
+        age = ago(self._lookup.facts.now - departure.pod.created)
+        kind = application(departure.pod).kind
         if departure.removal is Removal.FINISHES:
             why = f"the drain waits up to {ago(self._flags.wait_for_jobs_s)} for the {kind}, which has run for {age}"
             return replace(impact, verdict=Verdict.WAITS, why=why)
@@ -236,7 +254,7 @@ class ImpactRules:
             return replace(impact, verdict=Verdict.LOST, why=why, remedy=_LET_FINISH, stops=Verdict.LOST)
         return None
 
-    def _outage(self, departure: Departure) -> bool:
+    def _causes_outage(self, departure: Departure) -> bool:
         """Return whether the pod's workload has no ready pod for a while."""
         stranded = departure.unfit is not None and not self._autoscaled(departure.unfit)
         awaits_node = departure.tries_move and departure.unfit is not None and not stranded
@@ -248,7 +266,7 @@ class ImpactRules:
         in_halves = self._flags.replacement_timeout_s > 0 and not is_deleted
         return departure.together == 1 or stranded or not (in_halves and replicated(departure.pod))
 
-    def _placed(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
+    def _scheduled(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
         pod = departure.pod
         if departure.removal is Removal.ASKED:
             return replace(
@@ -263,7 +281,7 @@ class ImpactRules:
         if not pod.ready:
             return replace(impact, why="no impact: it is already not Ready", gap_s=0.0)
         impact = replace(impact, gap_s=start_s, rounds=departure.rounds)
-        if self._outage(departure):
+        if self._causes_outage(departure):
             how = "deleted (--interrupt)" if departure.removal is Removal.INTERRUPTED else "evicted"
             which = f"its only pod is {how}" if departure.together == 1 else f"all of its Ready pods are {how}"
             return replace(
@@ -276,8 +294,10 @@ class ImpactRules:
             impact, why=f"one pod fewer {about(start_s)}{rounds}{self._why_evicted(departure)}", routine=True
         )
 
-    def _unplaced(self, impact: PodImpact, departure: Departure, unfit: Unfit) -> PodImpact:
-        pod, node, lookup = departure.pod, departure.node, self._lookup
+    def _unschedulable(self, impact: PodImpact, departure: Departure, unfit: Unfit) -> PodImpact:
+        pod = departure.pod
+        node = departure.node
+        lookup = self._lookup
         why, remedy = no_node(unfit)
         is_last = departure.alone and not self._has_peers(pod)
         others = "" if is_last or not pod.ready else "; its other pods keep serving"
@@ -291,7 +311,7 @@ class ImpactRules:
                 impact, verdict=Verdict.WAITS, why=f"the drain waits for the autoscaler to add a node; {why}"
             )
             evicted = replace(down, why=f"until the autoscaler adds a node, {why}{others}")
-            holds_back = departure.alone and pod.ready and not self._outage(departure)
+            holds_back = departure.alone and pod.ready and not self._causes_outage(departure)
             return waits if departure.tries_move or holds_back else evicted
         # A workload with one pod on each node, or in each zone, is designed to lose one for a while.
         obstacles = {*unfit.reasons} - {*scheduler.CLOSED_NODES, scheduler.SELECTOR}
@@ -306,7 +326,8 @@ class ImpactRules:
     def _has_peers(self, pod: Pod) -> bool:
         """Return whether a PDB groups the pod with Ready pods of the same operator on other nodes."""
         # Source: Rook, `design/ceph/ceph-managed-disruptionbudgets.md`: a Deployment for each OSD, and one PDB for all.
-        lookup, operator = self._lookup, self._lookup.operator(pod)
+        lookup = self._lookup
+        operator = self._lookup.operator(pod)
         if not operator or self._flags.disable_eviction:
             return False
         budgets = [budget for budget in lookup.budgets_of(pod) if budget.needed > 0]
@@ -329,7 +350,8 @@ class ImpactRules:
 
     def _with_webhooks(self, impact: PodImpact, departure: Departure) -> PodImpact:
         """Add what follows if the workload, which is down for a while, has to admit new pods."""
-        pod, lookup = departure.pod, self._lookup
+        pod = departure.pod
+        lookup = self._lookup
         webhooks = [each for each in lookup.webhooks.get(application(pod), ()) if each.required]
         if not webhooks:
             return impact
@@ -348,7 +370,9 @@ class ImpactRules:
     # ---- pods that cannot leave --------------------------------------------------------------------------------------
 
     def _blocked(self, impact: PodImpact, departure: Departure) -> PodImpact:
-        pod, budget, unfit = departure.pod, departure.budget, departure.unfit
+        pod = departure.pod
+        budget = departure.budget
+        unfit = departure.unfit
         if budget and (opened := self._opened(replace(impact, verdict=Verdict.WAITS), pod, budget)):
             return opened
         if unfit is None:
@@ -361,22 +385,22 @@ class ImpactRules:
             return replace(
                 impact, verdict=Verdict.WAITS, why=f"the drain waits for the autoscaler to add a node; {why}"
             )
-        why = f"{_named(budget) if budget else '--move-first always'} blocks the eviction, and {why}"
+        why = f"{_describe_pdb(budget) if budget else '--move-first always'} blocks the eviction, and {why}"
         return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
 
     def _opened(self, waits: PodImpact, pod: Pod, budget: Budget) -> PodImpact | None:
         """Return the impact on a pod whose PDB blocks on purpose until an operator or a Job is done; else None."""
-        named = _named(budget)
+        pdb = _describe_pdb(budget)
         if serves_volumes(pod) and (volumes := self._lookup.facts.last_replicas.get(pod.node)):
-            why = f"{named} never allows the eviction: {pod.node} has the last healthy replica of {names(volumes, 3)}"
+            why = f"{pdb} never allows the eviction: {pod.node} has the last healthy replica of {names(volumes, 3)}"
             remedy = "add a replica on another node, or change Longhorn's setting node-drain-policy"
             return replace(waits, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
         if condition := opening_condition(self._lookup, pod, budget):
             if budget.key not in self._on_demand:
                 self._on_demand[budget.key] = opens_on_demand(self._lookup, budget)
-            return replace(waits, why=f"{named} blocks until {condition}", routine=self._on_demand[budget.key])
+            return replace(waits, why=f"{pdb} blocks until {condition}", routine=self._on_demand[budget.key])
         if operator := operator_of(self._lookup, pod, budget):
-            why = f"{named} never allows the eviction, because {operator} has no other instance that could take over"
+            why = f"{pdb} never allows the eviction, because {operator} has no other instance that could take over"
             remedy = f"run a second instance, or {_interrupt_hint(pod)}"
             return replace(waits, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
         return None
@@ -384,57 +408,68 @@ class ImpactRules:
     def _closed(self, impact: PodImpact, departure: Departure, budget: Budget) -> PodImpact:
         """Return the impact on a pod whose PDB has no pod to spare."""
         pod = departure.pod
-        waits, never = (
-            replace(impact, verdict=Verdict.WAITS),
-            replace(impact, verdict=Verdict.NEVER, stops=Verdict.NEVER),
-        )
-        named, shut, covered = _named(budget), closed(budget), self._lookup.selected(budget.selector, budget.namespace)
+        waits = replace(impact, verdict=Verdict.WAITS)
+        never = replace(impact, verdict=Verdict.NEVER, stops=Verdict.NEVER)
+        pdb = _describe_pdb(budget)
+        blockage = closed(budget)
+        covered = self._lookup.selected(budget.selector, budget.namespace)
         workload = self._lookup.workload(pod)
         missing = max(0, (workload.wanted or 0) - len(covered)) if workload and not workload.job else 0
         # With the extra pod of a move, a PDB that needs all pods opens once they are ready.
         surge_opens = departure.tries_move and 0 < budget.needed <= budget.expected and not budget.failed
-        if shut and shut.never and not missing and not surge_opens:
-            why = f"{named}: {shut.why}{self._why_evicted(departure)}"
+        if blockage and blockage.never and not missing and not surge_opens:
+            why = f"{pdb}: {blockage.why}{self._why_evicted(departure)}"
             is_only_pod = pod.controller is not None and len(covered) == 1
             return replace(
-                never, why=why, remedy=f"{shut.remedy}; or {_interrupt_hint(pod)}" if is_only_pod else shut.remedy
+                never,
+                why=why,
+                remedy=f"{blockage.remedy}; or {_interrupt_hint(pod)}" if is_only_pod else blockage.remedy,
             )
         if unready := [other for other in covered if not other.ready]:
-            whom = names([f"{p.name} ({p.waiting_reason})" if p.waiting_reason else p.name for p in unready], 2)
+            unready_names = names(
+                [f"{p.name} ({p.waiting_reason})" if p.waiting_reason else p.name for p in unready], 2
+            )
             remedy = "fix the unready pods" if pod.ready else f"fix the unready pods, or {ALLOW_UNHEALTHY}"
-            return replace(waits, why=f"{named} blocks until more pods are Ready; not Ready: {whom}", remedy=remedy)
+            return replace(
+                waits, why=f"{pdb} blocks until more pods are Ready; not Ready: {unready_names}", remedy=remedy
+            )
         if missing:
-            return replace(waits, why=f"{named} blocks until its {count(missing, 'missing pod')} can be created")
+            return replace(waits, why=f"{pdb} blocks until its {count(missing, 'missing pod')} can be created")
         if budget.allowed > 0:
             return replace(
-                never, why=f"{named} blocks the last evictions, because evicted pods are not replaced", remedy=_REPLACE
+                never, why=f"{pdb} blocks the last evictions, because evicted pods are not replaced", remedy=_REPLACE
             )
-        return replace(waits, why=f"{named} blocks until its status is up to date")
+        return replace(waits, why=f"{pdb} blocks until its status is up to date")
+
+
+def _any_stops(impacts: Sequence[PodImpact]) -> bool:
+    return any(impact.stops for impact in impacts)
+
+
+def _any_pending(impacts: Sequence[PodImpact]) -> bool:
+    return any(impact.pending for impact in impacts)
+
+
+def _outcomes_differ(outcomes: Sequence[Sequence[PodImpact]]) -> bool:
+    return len({(_any_stops(impacts), _any_pending(impacts)) for impacts in outcomes}) > 1
 
 
 def agree(simulations: Sequence[Mapping[ApplicationKey, list[PodImpact]]]) -> dict[ApplicationKey, list[PodImpact]]:
     """Return for each workload the impacts of its worst simulation, or "unknown" if only some simulations go wrong."""
-
-    def trouble(impacts: Sequence[PodImpact]) -> tuple[bool, bool]:
-        return any(impact.stops for impact in impacts), any(impact.pending for impact in impacts)
-
-    unsure = {
-        identity
-        for identity in simulations[0]
-        if len({trouble(simulation[identity]) for simulation in simulations}) > 1
-    }
+    by_workload = {identity: [simulation[identity] for simulation in simulations] for identity in simulations[0]}
+    unsure = {identity for identity, outcomes in by_workload.items() if _outcomes_differ(outcomes)}
     # If each simulation has some workload that goes wrong, one will: nobody knows which, but commands stop.
-    short = all(any(trouble(simulation[identity])[0] for identity in unsure) for simulation in simulations)
-    found = {}
-    for identity in simulations[0]:
-        tried = [simulation[identity] for simulation in simulations]
-        decisive = worst(map(worst, tried))
-        found[identity] = next(impacts for impacts in tried if decisive in impacts)
-        if identity in unsure and not all(trouble(impacts)[0] for impacts in tried):
-            stops = decisive.stops if short else None
-            why = _SHORT if stops else _DEPENDS if any(trouble(impacts)[1] for impacts in tried) else _MAY_MOVE_TWICE
-            found[identity] = [
+    lacks_room = all(any(_any_stops(simulation[identity]) for identity in unsure) for simulation in simulations)
+    agreed = {}
+    for identity, outcomes in by_workload.items():
+        decisive = worst(map(worst, outcomes))
+        agreed[identity] = next(impacts for impacts in outcomes if decisive in impacts)
+        if identity in unsure and not all(map(_any_stops, outcomes)):
+            stops = decisive.stops if lacks_room else None
+            why_unsure = _DEPENDS if any(map(_any_pending, outcomes)) else _MAY_MOVE_TWICE
+            why = _SHORT if stops else why_unsure
+            agreed[identity] = [
                 replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=decisive.remedy, gap_s=None, stops=stops)
-                for impact in found[identity]
+                for impact in agreed[identity]
             ]
-    return found
+    return agreed

@@ -38,8 +38,10 @@ _LONGEST_START_S = 1800.0
 #: Checking this many pods is cheaper than indexing the whole cluster by a label.
 _FEW_PODS = 100
 
-_CLAIM, _IS_CORDONED = attrgetter("claim"), attrgetter("unschedulable")
-_NAME, _IDENTITY = attrgetter("namespace", "name"), attrgetter("namespace", "kind", "name")
+_CLAIM = attrgetter("claim")
+_IS_CORDONED = attrgetter("unschedulable")
+_NAME = attrgetter("namespace", "name")
+_IDENTITY = attrgetter("namespace", "kind", "name")
 
 
 def _is_active(pod: Pod) -> bool:
@@ -72,17 +74,17 @@ def _pod_label(key: str, *, namespaced: bool) -> Callable[[Pod], tuple[str, str]
     return lambda pod: (pod.namespace if namespaced else "", pod.labels[key]) if key in pod.labels else None
 
 
-def _anchors(selector: Selector) -> Iterator[tuple[str, Sequence[str]]]:
+def _required_labels(selector: Selector) -> Iterator[tuple[str, Sequence[str]]]:
     """Yield each label that the selector requires, with the values that it accepts."""
     yield from ((key, (value,)) for key, value in selector.labels.items())
     yield from ((each.key, each.values) for each in selector.expressions if each.operator == "In")
 
 
-def _last(things: Collection[T]) -> T | None:
-    return [*things][-1] if things else None
+def _last(items: Collection[T]) -> T | None:
+    return [*items][-1] if items else None
 
 
-def _length(lists: Iterable[Sized]) -> int:
+def _total_length(lists: Iterable[Sized]) -> int:
     return sum(map(len, lists))
 
 
@@ -92,17 +94,20 @@ def _namespaces(term: PodTerm, owner: Pod) -> Iterable[str]:
 
 
 class BySelector(Generic[T]):
-    """Things that select pods, found by the namespace and the labels of a pod."""
+    """An index of objects that have a pod selector, such as PDBs, to quickly find those that select a pod."""
 
-    def __init__(self, things: Iterable[tuple[str, Selector | None, T]]) -> None:
-        """Index things, each with the namespace in which it selects; "" for all."""
-        self._found: dict[tuple[str, str, str], list[tuple[Selector, T]]] = defaultdict(list)
-        for namespace, selector, thing in things:
+    def __init__(self, items: Iterable[tuple[str, Selector | None, T]]) -> None:
+        """Index items, each given with the namespace in which it selects ("" for all) and its selector."""
+        # Keyed by namespace, label key and label value. Selectors that require no label use "" for the last two.
+        self._buckets: dict[tuple[str, str, str], list[tuple[Selector, T]]] = defaultdict(list)
+        for namespace, selector, item in items:
             if selector is not None:
-                # Many selectors may share a label, such as that of a release: the shortest lists are taken.
-                choices = ([self._found[namespace, key, v] for v in {*values}] for key, values in _anchors(selector))
-                for found in min(choices, key=_length, default=[self._found[namespace, "", ""]]):
-                    found.append((selector, thing))
+                # One required label is enough to find the item. Use the one that the fewest other selectors share.
+                choices = (
+                    [self._buckets[namespace, key, v] for v in {*values}] for key, values in _required_labels(selector)
+                )
+                for bucket in min(choices, key=_total_length, default=[self._buckets[namespace, "", ""]]):
+                    bucket.append((selector, item))
 
     def selecting(self, pod: Pod) -> list[T]:
         """Return those that select the pod."""
@@ -111,14 +116,18 @@ class BySelector(Generic[T]):
     def matching(self, namespace: str, labels: Mapping[str, str]) -> list[T]:
         """Return those that select a pod with these labels."""
         anchors = (("", ""), *labels.items())
-        lists = (self._found.get((where, key, value), ()) for where in (namespace, "") for key, value in anchors)
-        return [thing for found in lists for selector, thing in found if selector.holds(labels)]
+        lists = (self._buckets.get((where, key, value), ()) for where in (namespace, "") for key, value in anchors)
+        return [item for bucket in lists for selector, item in bucket if selector.holds(labels)]
 
 
-def _candidates(selector: Selector, with_label: Callable[[str, str], Collection[T]], every: Collection[T]) -> list[T]:
-    """Return few things, among which are all that the selector selects."""
-    choices = ([with_label(key, value) for value in dict.fromkeys(values)] for key, values in _anchors(selector))
-    return [thing for found in min(choices, key=_length, default=[every]) for thing in found]
+def _candidates(
+    selector: Selector, with_label: Callable[[str, str], Collection[T]], all_items: Collection[T]
+) -> list[T]:
+    """Return a small superset of what the selector matches: the items that have its rarest required label."""
+    choices = (
+        [with_label(key, value) for value in dict.fromkeys(values)] for key, values in _required_labels(selector)
+    )
+    return [item for bucket in min(choices, key=_total_length, default=[all_items]) for item in bucket]
 
 
 class Lazy(Generic[K, T]):
@@ -134,8 +143,8 @@ class Lazy(Generic[K, T]):
         return self._values[key]
 
 
-def _selectors_by_namespace(things: Iterable[T], selector: Callable[[T], Selector | None]) -> Lazy[str, BySelector[T]]:
-    groups = by_namespace(things)
+def _selectors_by_namespace(items: Iterable[T], selector: Callable[[T], Selector | None]) -> Lazy[str, BySelector[T]]:
+    groups = by_namespace(items)
     return Lazy(lambda where: BySelector((where, selector(each), each) for each in groups.get(where, ())))
 
 
@@ -154,27 +163,28 @@ class Tally:
         """Count one for each of the `nodes`. `domain_of` returns None for a node that does not count."""
         self._domain_of = domain_of
         self.counts = Counter(domain for domain in map(domain_of, nodes) if domain is not None)  # none is 0
-        self._levels = Counter(self.counts.values())  # how many domains have each number
+        self._histogram = Counter(self.counts.values())  # how many domains have each number
 
     def copy(self, domain_of: Callable[[str], str | None]) -> Tally:
         """Return a tally with the same numbers, which changes independently."""
         other = Tally(domain_of, ())
-        other.counts, other._levels = self.counts.copy(), self._levels.copy()
+        other.counts = self.counts.copy()
+        other._histogram = self._histogram.copy()
         return other
 
     def add(self, node: str, times: int) -> None:
         """Add to the number of the node's domain."""
         if (domain := self._domain_of(node)) is not None:
-            self._levels[self.counts[domain]] -= 1
+            self._histogram[self.counts[domain]] -= 1
             self.counts[domain] += times
-            self._levels[self.counts[domain]] += 1
+            self._histogram[self.counts[domain]] += 1
             if not self.counts[domain]:
                 del self.counts[domain]
 
     @property
-    def least(self) -> int:
+    def min_count(self) -> int:
         """The smallest of `counts`."""
-        return min(level for level, domains in self._levels.items() if level and domains)
+        return min(level for level, domains in self._histogram.items() if level and domains)
 
 
 class Lookup:
@@ -187,9 +197,9 @@ class Lookup:
     def __init__(self, facts: ClusterFacts) -> None:
         self.facts = facts
         nodes = self.nodes = {node.name: node for node in facts.nodes}
-        placed = by_node(facts.pods)
+        pods_by_node = by_node(facts.pods)
         self.labels: Lazy[str, dict[str, str]] = Lazy(lambda name: {**nodes[name].labels, NODE_NAME: name})
-        self.pods_on: Lazy[str, list[Pod]] = Lazy(lambda node: [*filter(_is_active, placed.get(node, ()))])
+        self.pods_on: Lazy[str, list[Pod]] = Lazy(lambda node: [*filter(_is_active, pods_by_node.get(node, ()))])
         self.cordoned = frozenset(node.name for node in having(facts.nodes, _IS_CORDONED))
         self.domains: dict[object, Tally] = {}  # for `Scheduler`: the nodes in each domain before anything changes
         self._nodes_by: Lazy[Any, Mapping[Any, Collection[Node]]] = Lazy(lambda key: grouped(facts.nodes, key))
@@ -209,12 +219,12 @@ class Lookup:
     # ---- nodes and volumes -------------------------------------------------------------------------------------------
 
     def candidates(self, terms: Sequence[Selector]) -> Sequence[str]:
-        """Return few nodes, among which are all that match one of the terms."""
-        same = repr(terms)
-        if same not in self._node_candidates:
-            found = (node for term in terms for node in _candidates(term, self._nodes_with, self.facts.nodes))
-            self._node_candidates[same] = [*dict.fromkeys(node.name for node in found)]
-        return self._node_candidates[same]
+        """Return a small superset of the nodes that match one of the terms."""
+        cache_key = repr(terms)
+        if cache_key not in self._node_candidates:
+            nodes = (node for term in terms for node in _candidates(term, self._nodes_with, self.facts.nodes))
+            self._node_candidates[cache_key] = [*dict.fromkeys(node.name for node in nodes)]
+        return self._node_candidates[cache_key]
 
     def _nodes_with(self, key: str, value: str) -> Collection[Node]:
         return self._nodes_by[_node_label(key)].get(value, ())
@@ -237,15 +247,15 @@ class Lookup:
 
     def host_paths(self, pod: Pod) -> list[str]:
         """Return the directories of its node that the pod writes to, and that do not keep it on the node."""
-        found = []
+        paths = []
         for storage in pod.storage:
             volume = self.volume(pod.namespace, storage.name) if storage.kind is StorageKind.CLAIM else None
             if storage.kind is StorageKind.HOST_PATH:
-                found.append(f"hostPath {storage.name}")
+                paths.append(f"hostPath {storage.name}")
             # Source: "Persistent Volumes", "Access Modes": ReadWriteMany does not make a hostPath volume shared.
             elif volume and volume.directory and volume.node_terms is None:
-                found.append(f"the hostPath volume {volume.name}")
-        return found
+                paths.append(f"the hostPath volume {volume.name}")
+        return paths
 
     def disk_of(self, volume: PersistentVolume) -> str:
         """Return the node that has the volume's data on a disk of its own; "" if no node does."""
@@ -294,32 +304,36 @@ class Lookup:
     def in_term(self, term: PodTerm, owner: Pod, pod: Pod) -> bool:
         """Return whether a term of the pod `owner` is about `pod`."""
         if term.namespace_selector is None:
-            there = pod.namespace in (term.namespaces or (owner.namespace,))
+            in_namespace = pod.namespace in (term.namespaces or (owner.namespace,))
         else:
-            there = pod.namespace in term.namespaces or term.namespace_selector.holds(self.namespace(pod.namespace))
-        return there and term.selector is not None and term.selector.holds(pod.labels)
+            in_namespace = pod.namespace in term.namespaces or term.namespace_selector.holds(
+                self.namespace(pod.namespace)
+            )
+        return in_namespace and term.selector is not None and term.selector.holds(pod.labels)
 
     def group(self, topology_key: str, terms: Sequence[PodTerm], owner: Pod) -> PodGroup:
         """Return the pods that all these terms of the pod `owner` are about."""
-        same = topology_key, repr(terms), owner.namespace
-        if same not in self._groups:
-            found = (pod for where in _namespaces(terms[0], owner) for pod in self.selected(terms[0].selector, where))
-            pods = [pod for pod in found if all(self.in_term(term, owner, pod) for term in terms)]
-            self._groups[same] = PodGroup(topology_key, pods)
-        return self._groups[same]
+        cache_key = topology_key, repr(terms), owner.namespace
+        if cache_key not in self._groups:
+            candidates = (
+                pod for where in _namespaces(terms[0], owner) for pod in self.selected(terms[0].selector, where)
+            )
+            pods = [pod for pod in candidates if all(self.in_term(term, owner, pod) for term in terms)]
+            self._groups[cache_key] = PodGroup(topology_key, pods)
+        return self._groups[cache_key]
 
     def _anti_affinity_terms(self, namespace: str) -> BySelector[tuple[PodTerm, PodGroup]]:
         """Return the terms of the pods with this `_repelled_namespace`, each with the pods that have it."""
         if namespace in self._repelling:
             return self._repelling[namespace]
-        found: dict[tuple[str, str], tuple[PodTerm, PodGroup]] = {}
+        index: dict[tuple[str, str], tuple[PodTerm, PodGroup]] = {}
         for pod in self._pods_by[_repelled_namespace].get(namespace, ()):
             for term in pod.scheduling.anti_affinity:
-                _, group = found.setdefault((repr(term), pod.namespace), (term, PodGroup(term.topology_key, [])))
+                _, group = index.setdefault((repr(term), pod.namespace), (term, PodGroup(term.topology_key, [])))
                 group.pods.append(pod)
         self._repelling[namespace] = BySelector(
             (where, term.selector, (term, group))
-            for term, group in found.values()
+            for term, group in index.values()
             for where in _namespaces(term, group.pods[0])
         )
         return self._repelling[namespace]
@@ -349,11 +363,11 @@ class Lookup:
 
     @cached_property
     def _policies(self) -> Mapping[tuple[str, str], list[PolicySelector]]:
-        found = defaultdict(list)
+        index = defaultdict(list)
         for each in self.facts.policies:
             for key in each.selector.keys:
-                found[key, each.namespace].append(each)
-        return found
+                index[key, each.namespace].append(each)
+        return index
 
     # ---- workloads ------------------------------------------------------------------------------------------------
 
@@ -365,13 +379,13 @@ class Lookup:
     def webhooks(self) -> Mapping[ApplicationKey, list[Webhook]]:
         """The webhooks for which each workload is the only backend."""
         services = grouped(self.facts.services, _NAME)
-        found: dict[ApplicationKey, list[Webhook]] = {}
+        index: dict[ApplicationKey, list[Webhook]] = {}
         for webhook in self.facts.webhooks:
             for service in services.get((webhook.namespace, webhook.service), ()):
                 pods = self.selected(Selector(service.selector), webhook.namespace)
                 if len(serving := {application(pod) for pod in pods if pod.ready}) == 1:
-                    found.setdefault(serving.pop(), []).append(webhook)
-        return found
+                    index.setdefault(serving.pop(), []).append(webhook)
+        return index
 
     def workload(self, pod: Pod) -> Workload | None:
         """Return the Deployment, StatefulSet, Job or the like of the pod; None if there is none, or it was not read."""
@@ -385,8 +399,11 @@ class Lookup:
         """Return the object by which an operator manages the pod, as `Kind name`; "" if none does."""
         workload = self.workload(pod)
         owner = workload.controller if workload else pod.controller
-        own = owner is None or (owner.kind, owner.api_version.rpartition("/")[0]) in {*LISTED, ("CronJob", "batch")}
-        return "" if own or owner is None else f"{owner.kind} {owner.name}"
+        is_built_in = owner is None or (owner.kind, owner.api_version.rpartition("/")[0]) in {
+            *LISTED,
+            ("CronJob", "batch"),
+        }
+        return "" if is_built_in or owner is None else f"{owner.kind} {owner.name}"
 
     def start_s(self, identity: ApplicationKey) -> float | None:
         """Return how long the quickest pod of a workload took to become ready; None if unknown."""

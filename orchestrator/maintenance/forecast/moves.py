@@ -1,5 +1,6 @@
 """Decide whether a move, or a change of a pod's Service labels, is known to be safe. Pure.
 
+A move starts a pod's replacement before the eviction, by removing the label that ties the pod to its ReplicaSet.
 A move must do nothing that the workload's own rollout would not do. Anything in doubt is evicted as kubectl would.
 """
 
@@ -35,7 +36,7 @@ _NEEDED = {"workloads": "the other controllers", "services": "the Services"}
 
 
 class MoveRules:
-    """Judges the pods of Deployments by the facts of a cluster and the flags of a drain."""
+    """Decides which pods of Deployments may move, given the facts of a cluster and the flags of a drain."""
 
     def __init__(self, lookup: Lookup, flags: DrainParams) -> None:
         self._lookup = lookup
@@ -46,7 +47,8 @@ class MoveRules:
 
     def mode(self, pod: Pod) -> MoveFirst:
         """Return what the flags ask for. A pod that an earlier run began to move continues in any case."""
-        flags, name = self._flags, deployment_of(pod)
+        flags = self._flags
+        name = deployment_of(pod)
         if not name or not serves(pod):
             return MoveFirst.NEVER
         mode = self._exceptions.get(f"{pod.namespace}/{name}") or MoveFirst(flags.move_first or MoveFirst.NEVER)
@@ -80,16 +82,16 @@ class MoveRules:
             unread = "deployments" in self._facts.unread
             yield Obstacle(f"its Deployment {'could not be read' if unread else 'does not exist'}", refused=unread)
         elif not pod.move:
-            yield from map(Obstacle, self._of_deployment(deployment))
-            yield from map(Obstacle, self._of_node(pod))
-            yield from map(Obstacle, self._of_selectors(pod))
-            yield from self._of_admission(pod)
+            yield from map(Obstacle, self._deployment_obstacles(deployment))
+            yield from map(Obstacle, self._node_obstacles(pod))
+            yield from map(Obstacle, self._selector_obstacles(pod))
+            yield from self._admission_obstacles(pod)
             yield from (Obstacle(why, risk=True) for why in self._risks(pod, deployment, labels))
             for field, what in _NEEDED.items():
                 if field in self._facts.unread:
                     yield Obstacle(f"{what} could not be read", risk=True, refused=True)
 
-    def _of_deployment(self, deployment: Deployment) -> Iterator[str]:
+    def _deployment_obstacles(self, deployment: Deployment) -> Iterator[str]:
         if deployment.strategy != "RollingUpdate":
             yield f"its strategy is {deployment.strategy}"
         if deployment.max_surge < 1:
@@ -97,7 +99,7 @@ class MoveRules:
         if deployment.pods - deployment.replicas >= deployment.max_surge:
             yield "a rollout is already using its maxSurge"
 
-    def _of_node(self, pod: Pod) -> Iterator[str]:
+    def _node_obstacles(self, pod: Pod) -> Iterator[str]:
         """Yield what ties the pod to its node."""
         for claim in pod.claims:
             volume = self._lookup.volume(pod.namespace, claim)
@@ -113,9 +115,10 @@ class MoveRules:
         if may_return(pod):
             yield "it tolerates the cordon"
 
-    def _of_selectors(self, pod: Pod) -> Iterator[str]:
-        """Yield who would notice that the pod loses its hash."""
-        lookup, labels = self._lookup, without_hash(pod)
+    def _selector_obstacles(self, pod: Pod) -> Iterator[str]:
+        """Yield the objects that would treat the pod differently without its `pod-template-hash` label."""
+        lookup = self._lookup
+        labels = without_hash(pod)
         if any(HASH_LABEL in service.selector for service in lookup.services_of(pod)):
             yield f"a Service selects it by {HASH_LABEL}"
         for budget in lookup.budgets_of(pod):
@@ -128,7 +131,7 @@ class MoveRules:
         for workload in lookup.adopters(pod.namespace, labels):
             yield f"{workload.kind} {workload.name} would adopt it, because their selectors overlap"
 
-    def _of_admission(self, pod: Pod) -> Iterator[Obstacle]:
+    def _admission_obstacles(self, pod: Pod) -> Iterator[Obstacle]:
         """Yield what the dry runs have found."""
         if refusal := self._facts.refused_moves.get(application(pod)):
             if refusal.by is RefusedBy.RBAC:
@@ -209,7 +212,8 @@ class MoveRules:
         return self._fewest_labels(pod, [service.selector for service in services])
 
     def _fewest_labels(self, pod: Pod, selectors: list[Mapping[str, str]]) -> tuple[dict[str, str], str]:
-        current, chosen = original_labels(pod), {}
+        current = original_labels(pod)
+        chosen = {}
         while selectors:
             uses = Counter(key for selector in selectors for key in selector if key != HASH_LABEL)
             policies = {key: self._policy_noticing(pod, key, current | {key: AWAY}) for key in sorted(uses)}

@@ -30,7 +30,7 @@ from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate
 from orchestrator.output.text import ago
 
-#: Until a silent node counts as not ready. Source: `--node-monitor-grace-period`: 50 s since Kubernetes 1.32.
+#: Until an unreachable node counts as not ready. Source: `--node-monitor-grace-period`: 50 s since Kubernetes 1.32.
 NOTICED_S = 50.0
 _UNREACHABLE = Taint("node.kubernetes.io/unreachable", "", "NoExecute")
 
@@ -41,18 +41,21 @@ def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False)
     lookup = Lookup(replace(facts, nodes=tuple(replace(n, ready=False) if n.name in lost else n for n in facts.nodes)))
     pods = [pod for node in nodes for pod in lookup.pods_on[node]]
     loss = _Loss(lookup, lost, fenced=fenced)
-    known = {pod.key: loss.without_new_pod(pod) for pod in pods}
-    removals = {key: Removal.EVICTED for key, impact in known.items() if impact is None}
+    unreplaced = {pod.key: loss.without_new_pod(pod) for pod in pods}
+    removals = {key: Removal.EVICTED for key, impact in unreplaced.items() if impact is None}
     simulations: list[dict[ApplicationKey, list[PodImpact]]] = []
     for simulation in simulate(lookup, [NodeStage(drained=tuple(nodes))], removals, budgets=False):
         simulations.append(defaultdict(list))
         for departure in simulation:
             simulations[-1][application(departure.pod)].append(loss.with_new_pod(departure))
-    found: dict[ApplicationKey, list[PodImpact]] = defaultdict(list, agree(simulations))
+    by_workload: dict[ApplicationKey, list[PodImpact]] = defaultdict(list, agree(simulations))
     for pod in pods:
-        if impact := known[pod.key]:
-            found[application(pod)].append(impact)
-    applications = (ApplicationForecast(key, tuple(sorted(own, key=lambda f: f.name))) for key, own in found.items())
+        if impact := unreplaced[pod.key]:
+            by_workload[application(pod)].append(impact)
+    applications = (
+        ApplicationForecast(key, tuple(sorted(impacts, key=lambda impact: impact.name)))
+        for key, impacts in by_workload.items()
+    )
     return NodeForecast.of(nodes, applications, (*_notes(facts, lost), *unread_notes(facts)))
 
 
@@ -60,21 +63,23 @@ def _notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
     control_planes = [node for node in facts.nodes if node.control_plane]
     members = [node for node in facts.nodes if rancher.ETCD_ROLE in node.roles]
 
-    def left(nodes: Sequence[Node]) -> int:
-        return sum(node.ready and node.name not in lost for node in nodes)
+    def survivors(nodes: Sequence[Node]) -> int:
+        return sum(1 for node in nodes if node.ready and node.name not in lost)
 
-    then = "the API is down, and no pod is replaced until it is back"
-    if any(node.name in lost for node in members) and 2 * left(members) <= len(members):
-        yield f"{left(members)} of {len(members)} etcd members are left: {then}"
-    elif any(node.name in lost for node in control_planes) and 2 * left(control_planes) <= (
-        0 if members else len(control_planes)
-    ):
-        maybe = ": " if members else ". If etcd runs on them, "
-        yield f"{left(control_planes)} of {len(control_planes)} control plane nodes are left{maybe}{then}"
+    def loses_quorum(nodes: Sequence[Node]) -> bool:
+        return any(node.name in lost for node in nodes) and 2 * survivors(nodes) <= len(nodes)
+
+    effect = "the API is down, and no pod is replaced until it is back"
+    remaining = f"{survivors(control_planes)} of {len(control_planes)} control plane nodes are left"
+    if loses_quorum(members):
+        yield f"{survivors(members)} of {len(members)} etcd members are left: {effect}"
+    # If etcd's members are known and keep their quorum, one API server is enough.
+    elif loses_quorum(control_planes) and (not members or survivors(control_planes) == 0):
+        yield f"{remaining}: {effect}" if members else f"{remaining}. If etcd runs on them, {effect}"
 
 
 class _Loss:
-    """Judges the pods of lost nodes."""
+    """Works out the impact on each pod of the lost nodes."""
 
     def __init__(self, lookup: Lookup, lost: set[str], *, fenced: bool) -> None:
         self._lookup = lookup
@@ -95,11 +100,9 @@ class _Loss:
         impact = PodImpact(
             pod.key, pod.node, verdict, why, remedy, given_up_s=self._given_up_s(pod), others_serve=others_serve
         )
-        return (
-            impact
-            if impact.given_up_s is None
-            else with_side_effects(self._lookup, impact, pod, alone=not others_serve)
-        )
+        if impact.given_up_s is None:
+            return impact
+        return with_side_effects(self._lookup, impact, pod, alone=not others_serve)
 
     def _returning(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> PodImpact:
         return replace(self._impact(pod, verdict, why, remedy), returns=True)
@@ -109,7 +112,9 @@ class _Loss:
 
     def without_new_pod(self, pod: Pod) -> PodImpact | None:
         """Return the impact on a pod that gets no new pod on another node; None if it gets one."""
-        lookup, identity, workload = self._lookup, application(pod), self._lookup.workload(pod)
+        lookup = self._lookup
+        identity = application(pod)
+        workload = self._lookup.workload(pod)
         if pod.mirror or identity.kind == "DaemonSet":
             what = "static pod" if pod.mirror else "DaemonSet pod"
             return self._returning(pod, Verdict.STAYS, f"{what}: restarts when the node is back")
@@ -129,18 +134,17 @@ class _Loss:
 
     def _hangs(self, pod: Pod) -> PodImpact | None:
         """Return the impact on a pod whose new pod cannot start until the kubelet confirms that the old one is gone."""
-        workload, shared = self._lookup.workload(pod), {v.claim for v in self._lookup.volumes_of(pod) if v.shared}
+        workload = self._lookup.workload(pod)
+        shared = {v.claim for v in self._lookup.volumes_of(pod) if v.shared}
+        is_stateful = application(pod).kind == "StatefulSet"
+        job_waits = workload and workload.job and not workload.job.replaces_early
+        has_exclusive_volume = any(f"{pod.namespace}/{claim}" not in shared for claim in pod.claims)
+        is_attached = has_exclusive_volume and self._lookup.nodes[pod.node].attached_volumes
         reasons = {
-            "a StatefulSet starts no new pod while the old one may still be running": application(pod).kind
-            == "StatefulSet",
+            "a StatefulSet starts no new pod while the old one may still be running": is_stateful,
             "its operator starts no new pod until the old one is gone": has_trait(pod, Trait.KEEPS_NAME),
-            "its Job starts no new pod while the old one may still be running": workload
-            and workload.job
-            and not workload.job.replaces_early,
-            "its new pod waits for a volume that is still attached to the node": any(
-                f"{pod.namespace}/{claim}" not in shared for claim in pod.claims
-            )
-            and self._lookup.nodes[pod.node].attached_volumes,
+            "its Job starts no new pod while the old one may still be running": job_waits,
+            "its new pod waits for a volume that is still attached to the node": is_attached,
         }
         why = next((why for why, applies in reasons.items() if applies), "")
         if not why:
@@ -159,7 +163,8 @@ class _Loss:
         if departure.unfit:
             return replace(self._returning(pod, Verdict.NEVER, *no_node(departure.unfit)), pending=True)
         gap_s = (self._given_up_s(pod) or 0.0) + (self._lookup.start_s(application(pod)) or 0.0)
-        when = "immediately" if self._fenced else f"after about {ago(round(gap_s / 60) * 60 if gap_s > 120 else gap_s)}"
+        rounded_s = round(gap_s / 60) * 60 if gap_s > 120 else gap_s
+        when = "immediately" if self._fenced else f"after about {ago(rounded_s)}"
         known_gap_s = None if pod.manual_step else gap_s
         if self._serves_elsewhere(pod) or not pod.ready or application(pod).kind == "Job":
             return replace(

@@ -1,4 +1,4 @@
-"""Recognize PDBs that are closed on purpose, and open during a drain. Pure."""
+"""Recognize PDBs that allow no evictions ("closed") on purpose, until an operator reacts to the drain. Pure."""
 
 from __future__ import annotations
 

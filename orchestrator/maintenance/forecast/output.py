@@ -18,9 +18,10 @@ from orchestrator.suggest import Suggestion
 from orchestrator.text import elapsed, names
 
 #: How many workloads an error lists, and how many a hint accepts by name.
-_MAX_LISTED, _MAX_ACCEPTED = 10, 5
+_MAX_LISTED = 10
+_MAX_ACCEPTED = 5
 #: The minimum width of the column of reasons.
-_REASON = 32
+_MIN_REASON_WIDTH = 32
 #: Event -> the verb in the first line, and the noun in the last.
 _EVENTS = {
     "drain": ("draining", "drain"),
@@ -37,14 +38,16 @@ _MAX_ROWS = 8
 def _why(application: ApplicationForecast, *, brief: bool = False) -> str:
     """Return the reason for the verdict, and any further reasons why a drain refuses the workload's pods."""
     impact = application.impact
-    more = [
-        r.text for r in application.refusals if r.flag and not (r.flag == "--force" and impact.verdict is Verdict.LOST)
+    details = [
+        reason.text
+        for reason in application.refusals
+        if reason.flag and not (reason.flag == "--force" and impact.verdict is Verdict.LOST)
     ]
-    if EMPTY_DIR.text in more and (application.data_paths or impact.scratch_paths):
-        more.remove(EMPTY_DIR.text)
+    if EMPTY_DIR.text in details and (application.data_paths or impact.scratch_paths):
+        details.remove(EMPTY_DIR.text)
     if impact.scratch_paths and not brief:
-        more.append(f"scratch space in emptyDir: {', '.join(impact.scratch_paths)}")
-    return "; ".join([application.why, *more])
+        details.append(f"scratch space in emptyDir: {', '.join(impact.scratch_paths)}")
+    return "; ".join([application.why, *details])
 
 
 def _is_fine(each: ApplicationForecast) -> bool:
@@ -52,11 +55,11 @@ def _is_fine(each: ApplicationForecast) -> bool:
 
 
 def _summary_of_fine(fine: Sequence[ApplicationForecast], width: int | None) -> list[str]:
-    lines = _lines(
+    lines = _wrap(
         f"No downtime or data loss is expected for {count(len(fine), 'other workload')}; -v lists them.", 2, width
     )
     if dropping := [each.name for each in fine if each.drops_requests]:
-        lines += _lines(f"A few requests may fail for {names(dropping, 2)}.", 2, width)
+        lines += _wrap(f"A few requests may fail for {names(dropping, 2)}.", 2, width)
     return lines
 
 
@@ -71,11 +74,11 @@ def _accept_flags(stopping: Sequence[ApplicationForecast]) -> list[str]:
 
 def _remedies(applications: Sequence[ApplicationForecast]) -> list[str]:
     """Return each hint once, with the workloads that it applies to."""
-    found: dict[str, list[str]] = defaultdict(list)
+    by_remedy: dict[str, list[str]] = defaultdict(list)
     for each in applications:
         if each.impact.remedy:
-            found[each.impact.remedy].append(each.name)
-    return [f"{names(whose, 2)}: {remedy}" for remedy, whose in found.items()][:_MAX_LISTED]
+            by_remedy[each.impact.remedy].append(each.name)
+    return [f"{names(workloads, 2)}: {remedy}" for remedy, workloads in by_remedy.items()][:_MAX_LISTED]
 
 
 def blocked(forecast: NodeForecast) -> Blocked:
@@ -117,12 +120,12 @@ def text(
     summary = ", ".join(f"{number} {_COUNTED.get(label, label)}" for label, number in counts.items())
     verb, noun = _EVENTS[event]
     parts = [
-        _lines(f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}", 2, width),
+        _wrap(f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}", 2, width),
         _table([*_rows(listed, pods=pods, brief=brief)], width) if listed else [],
         _summary_of_fine(fine, width) if fine else [],
         _timeline(forecast, width) if event == "lost" else [],
-        [line for remedy in _remedies(forecast.applications) for line in _lines(f"hint: {remedy}", 2, width)],
-        [line for note in forecast.notes for line in _lines(f"note: {note}", 2, width)],
+        [line for remedy in _remedies(forecast.applications) for line in _wrap(f"hint: {remedy}", 2, width)],
+        [line for note in forecast.notes for line in _wrap(f"note: {note}", 2, width)],
         _conclusion(forecast, noun, command) if counts and event != "lost" else [],
     ]
     return "\n\n".join("\n".join(lines) for lines in parts if lines)
@@ -131,17 +134,17 @@ def text(
 def _table(rows: Sequence[tuple[str, str, str, str]], width: int | None) -> list[str]:
     """Return the rows as a table. If long names leave too little room, each reason goes below its name."""
     header = "IMPACT", "WORKLOAD", "PODS", "REASON"
-    taken = sum(max(len(row[column]) for row in (header, *rows)) + 2 for column in range(3))
-    if width is None or taken + _REASON <= width:
+    used_width = sum(max(len(row[column]) for row in (header, *rows)) + 2 for column in range(3))
+    if width is None or used_width + _MIN_REASON_WIDTH <= width:
         return columns(header, rows, width, wide=width is None)
     lines = []
     for verdict, name, pods, why in rows:
         lines.append(f"{verdict}: {name.strip()}" + (f", {count(int(pods), 'pod')}" if pods else ""))
-        lines += _lines(f"    {why}", 4, width)
+        lines += _wrap(f"    {why}", 4, width)
     return lines
 
 
-def _lines(text: str, indent: int, width: int | None) -> list[str]:
+def _wrap(text: str, indent: int, width: int | None) -> list[str]:
     """Wrap a text for a terminal. In a pipe it stays one line."""
     return wrapped(text, indent) if width else [text]
 
@@ -156,7 +159,8 @@ def _rows(listed: Sequence[ApplicationForecast], *, pods: bool, brief: bool) -> 
 def _conclusion(forecast: NodeForecast, noun: str, command: Suggestion | None) -> list[str]:
     """Return whether the command would start, and which flags it needs."""
     if not forecast.refused:
-        return [f"The {noun} would not be refused.", *([f"Next: {command}"] if command else [])]
+        conclusion = f"The {noun} would not be refused."
+        return [conclusion, f"Next: {command}"] if command else [conclusion]
     kubectl_flags = sorted({reason.flag for each in forecast.applications for reason in each.refusals})
     if "" in kubectl_flags:
         return [f"The {noun} would be refused, and no flag overrides that."]
@@ -179,7 +183,7 @@ def _timeline(forecast: NodeForecast, width: int | None) -> list[str]:
     rows = [
         ("0s", "Kubernetes has not noticed; Services still send requests to the pods"),
         (elapsed(NOTICED_S), "the pods are marked not Ready and removed from their Services"),
-        *((elapsed(at), f"evicted: {names([*whose])}") for at, whose in sorted(evicted.items())),
+        *((elapsed(at), f"evicted: {names([*workloads])}") for at, workloads in sorted(evicted.items())),
     ]
     if stuck:
         rows.append(("after that", f"stuck until the node is back or fenced: {names(stuck)}"))
@@ -222,14 +226,14 @@ def _application(each: ApplicationForecast) -> dict[str, Any]:
         "manualStep": each.manual_step or None,
         "pods": [
             {
-                "name": f.name,
-                "node": f.node,
-                "verdict": f.verdict.value,
-                "why": f.why,
-                "givenUpSeconds": f.given_up_s,
-                "hangs": f.hangs,
-                "returns": f.returns,
+                "name": pod.name,
+                "node": pod.node,
+                "verdict": pod.verdict.value,
+                "why": pod.why,
+                "givenUpSeconds": pod.given_up_s,
+                "hangs": pod.hangs,
+                "returns": pod.returns,
             }
-            for f in each.impacts
+            for pod in each.impacts
         ],
     }

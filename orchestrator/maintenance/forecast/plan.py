@@ -10,7 +10,8 @@ from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.forecast.facts import NodeStage
 
 #: The steps by which a node joins and leaves. Their names never change, and their modules are slow to import.
-_JOIN, _REMOVE = "machine.join", "remove.node"
+_JOIN = "machine.join"
+_REMOVE = "remove.node"
 
 
 def stages_of(plan: Plan) -> tuple[NodeStage, ...]:
@@ -27,7 +28,11 @@ def _stage(wave: Wave, *, replaces: bool) -> NodeStage:
 
     removed = nodes(_REMOVE)
     return NodeStage(
-        removed if replaces else (), nodes(Cordon.Params), nodes(DrainParams), nodes(RestoreCordonState.Params), removed
+        replaced=removed if replaces else (),
+        cordoned=nodes(Cordon.Params),
+        drained=nodes(DrainParams),
+        back=nodes(RestoreCordonState.Params),
+        removed=removed,
     )
 
 

@@ -68,30 +68,31 @@ class ReplacementForecast:
         return self._first_by(lambda risk: risk.pod.key)
 
     def _first_by(self, key: Callable[[Risk], K]) -> dict[K, Risk]:
-        found: dict[K, Risk] = {}
+        first_risks: dict[K, Risk] = {}
         for risk in sorted(self.risks, key=lambda each: each.kind.value):
-            found.setdefault(key(risk), risk)
-        return found
+            first_risks.setdefault(key(risk), risk)
+        return first_risks
 
 
 def forecast(facts: ClusterFacts, *, rollout: bool) -> ReplacementForecast:
     """Judge all pods in `facts`. They are replaced by a `rollout` of their workloads, or else all deleted together."""
-    lookup, owners = Lookup(facts), Owners(facts.workloads)
+    lookup = Lookup(facts)
+    owners = Owners(facts.workloads)
     risks: list[Risk] = []
     for pod in lookup.pods:
-        risks += _of_owner(facts, owners, pod)
+        risks += _owner_risks(facts, owners, pod)
         if not pod.node:  # it has no data yet, and serves nobody
             continue
-        risks += _of_data(lookup, pod)
-        risks += _of_admission(lookup, pod, rollout=rollout)
-        risks += _of_placement(lookup, pod)
+        risks += _data_risks(lookup, pod)
+        risks += _admission_risks(lookup, pod, rollout=rollout)
+        risks += _scheduling_risks(lookup, pod)
         if not rollout:
-            risks += _of_order(lookup, pod)
+            risks += _start_order_risks(lookup, pod)
     bound = frozenset(pod.key for pod in lookup.pods if pod.node and _returns_to_node(lookup, pod))
     return ReplacementForecast(tuple(risks), _notes(facts), bound)
 
 
-def _of_owner(facts: ClusterFacts, owners: Owners, pod: Pod) -> Iterator[Risk]:
+def _owner_risks(facts: ClusterFacts, owners: Owners, pod: Pod) -> Iterator[Risk]:
     owner = pod.controller
     if owner is None or ("workloads" not in facts.unread and owners.missing(owner)):
         yield Risk(pod, RiskKind.NO_OWNER, "no controller", "no controller would recreate it")
@@ -100,7 +101,7 @@ def _of_owner(facts: ClusterFacts, owners: Owners, pod: Pod) -> Iterator[Risk]:
         yield Risk(pod, RiskKind.NO_OWNER, f"run by a {owner.kind}", why)
 
 
-def _of_data(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
+def _data_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
     paths = lookup.host_paths(pod)
     volumes_unknown = bool(pod.claims) and "volumes" in lookup.facts.unread
     if (paths or volumes_unknown) and not _returns_to_node(lookup, pod):
@@ -138,7 +139,7 @@ def _may_run_on(lookup: Lookup, pod: Pod, node: str) -> bool:
     return mountable and lookup.selects(pod, node)
 
 
-def _of_placement(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
+def _scheduling_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
     # Source: "Assigning Pods to Nodes", `IgnoredDuringExecution`: a pod keeps running if its node loses a label.
     if pod.node not in lookup.nodes or _is_bound_to_node(lookup, pod) or _may_run_on(lookup, pod, pod.node):
         return
@@ -147,7 +148,7 @@ def _of_placement(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
         yield Risk(pod, RiskKind.NO_NODE, "no matching node", why)
 
 
-def _of_admission(lookup: Lookup, pod: Pod, *, rollout: bool) -> Iterator[Risk]:
+def _admission_risks(lookup: Lookup, pod: Pod, *, rollout: bool) -> Iterator[Risk]:
     refusal = lookup.facts.refused_pods.get(application(pod))
     if refusal is None:
         return
@@ -160,7 +161,7 @@ def _of_admission(lookup: Lookup, pod: Pod, *, rollout: bool) -> Iterator[Risk]:
         yield Risk(pod, RiskKind.NOT_ADMITTED, "new pod refused", why)
 
 
-def _of_order(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
+def _start_order_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
     # Source: `pkg/controller/statefulset/stateful_set_control.go`, processReplica: with OrderedReady, a pod is created
     # only while all pods with lower ordinals are ready. Without a readiness probe, a pod is ready once it runs.
     workload = lookup.workload(pod)

@@ -38,7 +38,7 @@ CLOSED_NODES = (NOT_READY, TAINT, CORDONED)
 PODS = "pods"
 
 #: This many suitable nodes are enough to choose from. The real scheduler stops early in large clusters, too.
-_ENOUGH = 8
+_MAX_FEASIBLE_NODES = 8
 #: The part of a request by which sums of floats may be off.
 _ROUNDING = 1e-9
 
@@ -64,7 +64,7 @@ class Unfit:
 
 
 class Scheduler:
-    """The nodes of a cluster and the places of its pods, as cordons, evictions and new pods change them."""
+    """Tracks which pod is on which node, as cordons, evictions and new pods change that."""
 
     def __init__(self, lookup: Lookup, absent: Iterable[str] = ()) -> None:
         self._lookup = lookup
@@ -77,7 +77,7 @@ class Scheduler:
         self._domains: dict[object, Tally] = {}  # of nodes, for topology spread
         self._tallies: dict[tuple[PodGroup, object], Tally] = {}  # of pods
         self._counted_in: dict[str, list[Tally]] = defaultdict(list)  # key of a pod -> the tallies that have it
-        self._next = 0
+        self._next = 0  # each search continues at the node after the last one that was checked
 
     # ---- changes -----------------------------------------------------------------------------------------------------
 
@@ -93,7 +93,10 @@ class Scheduler:
     def set_present(self, node: str, *, present: bool) -> None:
         """Let a node join, or remove it."""
         self._recount(node, -1)
-        (self._absent.discard if present else self._absent.add)(node)
+        if present:
+            self._absent.discard(node)
+        else:
+            self._absent.add(node)
         self._recount(node, 1)
 
     def _recount(self, node: str, times: int) -> None:
@@ -108,12 +111,12 @@ class Scheduler:
         """Take the pod off its node, and put it on another one; "" for none."""
         tallies = self._counted_in.get(pod.key, ())
         if old := self.node_of(pod):
-            _add(self._free_on(old), pod, 1)
+            _add_requests(self._free_on(old), pod, 1)
             del self._pods_on(old)[pod.key]
             for tally in tallies:
                 tally.add(old, -1)
         if to:
-            _add(self._free_on(to), pod, -1)
+            _add_requests(self._free_on(to), pod, -1)
             self._pods_on(to)[pod.key] = pod
             for tally in tallies:
                 tally.add(to, 1)
@@ -147,53 +150,56 @@ class Scheduler:
 
     def room(self, node: str) -> float:
         """Return the mean share of the node's CPU and memory that no pod has requested."""
-        total, free = self._lookup.nodes[node].allocatable, self._free_on(node)
+        total = self._lookup.nodes[node].allocatable
+        free = self._free_on(node)
         return sum(free[name] / total[name] for name in ("cpu", "memory") if total.get(name)) / 2
 
     def find(self, pod: Pod) -> list[str] | Unfit:
         """Return some of the nodes that can run a new pod like this one, or why none can."""
         if "nodes" in self._lookup.facts.unread:  # nothing is known that would keep the pod off a node
             return [self.node_of(pod) or pod.node]
-        among_pods = self._among_pods(pod)
-        shape = (*self._selection(pod), pod.namespace, pod.claims, *pod.requests.items())
-        if not among_pods and shape in self._unfit:
-            return self._unfit[shape]
+        inter_pod_filters = self._inter_pod_filters(pod)
+        cache_key = (*self._selection(pod), pod.namespace, pod.claims, *pod.requests.items())
+        if not inter_pod_filters and cache_key in self._unfit:
+            return self._unfit[cache_key]
         narrowed_by, candidates = self._candidates(pod)
-        found, refused = [], {}
+        feasible = []
+        refused = {}
         for _ in candidates:
             self._next += 1
             node = candidates[self._next % len(candidates)]
             if node in self._absent:
                 continue
-            if why := self._refusal(pod, node, among_pods):
+            if why := self._refusal(pod, node, inter_pod_filters):
                 refused[node] = why
                 continue
-            found.append(node)
-            if len(found) == _ENOUGH:
+            feasible.append(node)
+            if len(feasible) == _MAX_FEASIBLE_NODES:
                 break
-        if found:
-            return found
+        if feasible:
+            return feasible
         others = len(self._lookup.nodes) - len(self._absent) - len(refused)
         reasons = Counter(refused.values()) + Counter({narrowed_by: others})
-        self._unfit[shape] = Unfit(reasons, self._preempts(pod, refused))
-        return self._unfit.pop(shape) if among_pods else self._unfit[shape]
+        self._unfit[cache_key] = Unfit(reasons, self._preempts(pod, refused))
+        return self._unfit.pop(cache_key) if inter_pod_filters else self._unfit[cache_key]
 
     def _selection(self, pod: Pod) -> tuple[object, ...]:
-        """Return what is equal in pods that select and tolerate the same nodes. Such pods share their rules."""
+        """Return a cache key that is equal for pods that select and tolerate the same nodes."""
+        # Such pods share one `scheduling` object.
         return id(pod.scheduling), pod.tolerations, *pod.node_selector.items()
 
     def _candidates(self, pod: Pod) -> tuple[str, Sequence[str]]:
-        """Return few nodes, among which are all that can run the pod, and what rules out the others."""
+        """Return why all other nodes are ruled out, and a small superset of the nodes that can run the pod."""
         choices = [(VOLUME, volume.node_terms) for volume in self._lookup.volumes_of(pod)]
         choices += [(SELECTOR, (Selector(pod.node_selector),)), (SELECTOR, pod.scheduling.node_terms)]
-        found = ((why, self._lookup.candidates(terms)) for why, terms in choices if terms is not None)
-        return min(found, key=lambda choice: len(choice[1]))
+        narrowed = ((why, self._lookup.candidates(terms)) for why, terms in choices if terms is not None)
+        return min(narrowed, key=lambda choice: len(choice[1]))
 
     # ---- filters that look at one node -------------------------------------------------------------------------------
 
-    def _refusal(self, pod: Pod, node: str, among_pods: Iterable[_Filter]) -> str:
+    def _refusal(self, pod: Pod, node: str, inter_pod_filters: Iterable[_Filter]) -> str:
         """Describe why the node cannot run the pod. Room comes last: more of it helps only if no rule objects."""
-        if why := _kept_off(pod, self._lookup.nodes[node], self._cordoned):
+        if why := _why_excluded(pod, self._lookup.nodes[node], self._cordoned):
             return why
         if not self._lookup.selects(pod, node):
             return SELECTOR
@@ -201,15 +207,18 @@ class Scheduler:
             return VOLUME
         if wanted := pod.scheduling.ports:
             taken = (port for other in self._pods_on(node).values() for port in other.scheduling.ports)
-            if any(port.conflicts(own) for port in taken for own in wanted):
+            if any(port.conflicts(needed) for port in taken for needed in wanted):
                 return PORT
-        return next(filter(None, (rule(node) for rule in among_pods)), "") or _short(pod, self._free_on(node))
+        for inter_pod_filter in inter_pod_filters:
+            if why := inter_pod_filter(node):
+                return why
+        return _insufficient_resource(pod, self._free_on(node))
 
     def _mounts(self, pod: Pod, node: str) -> bool:
         labels = self._lookup.labels[node]
         return all(
             self._lookup.matches(volume.node_terms, node)
-            and all(place.key not in labels or place.holds(labels) for place in volume.places)
+            and all(topology.key not in labels or topology.holds(labels) for topology in volume.places)
             for volume in self._lookup.volumes_of(pod)
         )
 
@@ -221,8 +230,9 @@ class Scheduler:
         for node in (name for name, why in refused.items() if why == FULL or why.startswith(INSUFFICIENT)):
             free = dict(self._free_on(node))
             for other in self._pods_on(node).values():
-                _add(free, other, other.scheduling.priority < priority)
-            if not _short(pod, free):
+                if other.scheduling.priority < priority:
+                    _add_requests(free, other, 1)
+            if not _insufficient_resource(pod, free):
                 return True
         return False
 
@@ -235,13 +245,14 @@ class Scheduler:
         if node not in self._free:
             self._free[node] = dict(self._lookup.nodes[node].allocatable)
             for pod in self._lookup.pods_on[node]:
-                _add(self._free[node], pod, -1)
+                _add_requests(self._free[node], pod, -1)
         return self._free[node]
 
     # ---- filters that look at other pods -----------------------------------------------------------------------------
 
-    def _among_pods(self, pod: Pod) -> list[_Filter]:
-        filters = [self._anti_affinity(repelling)] if (repelling := self._lookup.repelling(pod)) else []
+    def _inter_pod_filters(self, pod: Pod) -> list[_Filter]:
+        repelling = self._lookup.repelling(pod)
+        filters = [self._anti_affinity(repelling)] if repelling else []
         if pod.scheduling.affinity:
             filters.append(self._affinity(pod))
         return [*filters, *(self._spread(pod, constraint) for constraint in pod.scheduling.spread)]
@@ -264,7 +275,9 @@ class Scheduler:
 
     def _count_nodes(self, pod: Pod, constraint: Spread) -> Tally:
         """Return the number of nodes in each domain. Simulations share one count, and recount what they changed."""
-        lookup, key, rule = self._lookup, constraint.topology_key, _counted_nodes(pod, constraint)
+        lookup = self._lookup
+        key = constraint.topology_key
+        rule = _spread_cache_key(pod, constraint)
         before = self._domain_of(key, _counted_by(lookup, lookup.cordoned, pod, constraint))
         if rule not in lookup.domains:
             # `before` refers to the lookup. A reference cycle would keep this state of the cluster in memory.
@@ -279,12 +292,14 @@ class Scheduler:
         return tally
 
     def _anti_affinity(self, repelling: Sequence[PodGroup]) -> _Filter:
-        taken, labels = [(group.topology_key, self._tally(group).counts) for group in repelling], self._lookup.labels
+        taken = [(group.topology_key, self._tally(group).counts) for group in repelling]
+        labels = self._lookup.labels
         return lambda node: ANTI_AFFINITY if any(labels[node].get(key) in domains for key, domains in taken) else ""
 
     def _affinity(self, pod: Pod) -> _Filter:
-        terms, lookup = pod.scheduling.affinity, self._lookup
-        # Only pods count that all terms are about. The first of pods that want each other may go anywhere.
+        terms = pod.scheduling.affinity
+        lookup = self._lookup
+        # Only pods that match all terms count. If there are none, a pod that matches its own terms may go anywhere.
         near = {term.topology_key: self._tally(lookup.group(term.topology_key, terms, pod)).counts for term in terms}
         first = not any(near.values()) and all(lookup.in_term(term, pod, pod) for term in terms)
 
@@ -295,21 +310,27 @@ class Scheduler:
         return refusal
 
     def _spread(self, pod: Pod, constraint: Spread) -> _Filter:
-        key, labels, selector = constraint.topology_key, self._lookup.labels, constraint.selector
+        key = constraint.topology_key
+        labels = self._lookup.labels
+        selector = constraint.selector
         if selector is not None:
-            own = {name: pod.labels[name] for name in constraint.label_keys if name in pod.labels}
-            selector = Selector({**selector.labels, **own}, selector.expressions)
+            pod_labels = {name: pod.labels[name] for name in constraint.label_keys if name in pod.labels}
+            selector = Selector({**selector.labels, **pod_labels}, selector.expressions)
         others = self._lookup.group(key, (PodTerm(key, selector if selector != Selector() else None),), pod)
-        rule, counts = _counted_nodes(pod, constraint), _counted_by(self._lookup, self._cordoned, pod, constraint)
+        rule = _spread_cache_key(pod, constraint)
+        counts = _counted_by(self._lookup, self._cordoned, pod, constraint)
         if rule not in self._domains:
             self._domains[rule] = self._count_nodes(pod, constraint)
-        pods, domains = self._tally(others, rule, counts), len(self._domains[rule].counts)
-        least = pods.least if len(pods.counts) == domains >= constraint.min_domains else 0
-        most = least + constraint.max_skew - (selector is not None and selector.holds(pod.labels))
-        return lambda node: "" if key in labels[node] and pods.counts[labels[node][key]] <= most else SPREAD
+        pods = self._tally(others, rule, counts)
+        domains = len(self._domains[rule].counts)
+        all_domains_have_pods = len(pods.counts) == domains
+        min_pods = pods.min_count if all_domains_have_pods and domains >= constraint.min_domains else 0
+        self_match = 1 if selector is not None and selector.holds(pod.labels) else 0
+        max_pods = min_pods + constraint.max_skew - self_match
+        return lambda node: "" if key in labels[node] and pods.counts[labels[node][key]] <= max_pods else SPREAD
 
 
-def _kept_off(pod: Pod, node: Node, cordoned: Container[str]) -> str:
+def _why_excluded(pod: Pod, node: Node, cordoned: Container[str]) -> str:
     """Describe which cordon or taint the pod does not tolerate."""
     if node.name in cordoned and not any(toleration.covers(CORDON) for toleration in pod.tolerations):
         return CORDONED
@@ -326,25 +347,25 @@ def _counted_by(lookup: Lookup, cordoned: Container[str], pod: Pod, constraint: 
     return lambda node: (
         keys <= lookup.nodes[node].labels.keys()
         and (not selects or lookup.selects(pod, node))
-        and not (constraint.honors_taints and _kept_off(pod, lookup.nodes[node], cordoned))
+        and not (constraint.honors_taints and _why_excluded(pod, lookup.nodes[node], cordoned))
     )
 
 
-def _counted_nodes(pod: Pod, constraint: Spread) -> tuple[object, ...]:
-    """Return what is equal in constraints for which the same nodes count."""
+def _spread_cache_key(pod: Pod, constraint: Spread) -> tuple[object, ...]:
+    """Return a cache key that is equal for constraints for which the same nodes count."""
     keys = tuple(each.topology_key for each in pod.scheduling.spread)
     selection = (repr(pod.scheduling.node_terms), *pod.node_selector.items()) if constraint.honors_affinity else None
     return constraint.topology_key, keys, selection, pod.tolerations if constraint.honors_taints else None
 
 
-def _add(free: dict[str, float], pod: Pod, times: int) -> None:
+def _add_requests(free: dict[str, float], pod: Pod, times: int) -> None:
     """Add the pod's requests, multiplied by `times`."""
     for name, amount in (*pod.requests.items(), (PODS, 1.0)):
         if name in free:
             free[name] += times * amount
 
 
-def _short(pod: Pod, free: Mapping[str, float]) -> str:
+def _insufficient_resource(pod: Pod, free: Mapping[str, float]) -> str:
     """Return the resource that is insufficient for the pod. One that the node does not report counts as 0."""
     if free.get(PODS, 1.0) < 1:
         return FULL

@@ -23,7 +23,8 @@ from orchestrator.maintenance.forecast.scheduler import PODS, Scheduler, Unfit
 
 #: About this many evictions are simulated in total, so large drains get fewer simulations.
 _EVICTIONS = 2000
-_MIN_SIMULATIONS, _MAX_SIMULATIONS = 2, 24
+_MIN_SIMULATIONS = 2
+_MAX_SIMULATIONS = 24
 #: The suffix in the name of a node that replaces another.
 _NEW = " (new)"
 
@@ -74,7 +75,10 @@ def with_new_nodes(facts: ClusterFacts, stages: Sequence[NodeStage]) -> ClusterF
         replace(
             node,
             name=node.name + _NEW,
-            labels={key: value + _NEW * (key == HOSTNAME or value == node.name) for key, value in node.labels.items()},
+            labels={
+                key: value + _NEW if key == HOSTNAME or value == node.name else value
+                for key, value in node.labels.items()
+            },
             taints=tuple(taint for taint in node.taints if not taint.key.startswith("node.kubernetes.io/")),
             unschedulable=False,
             ready=True,
@@ -104,7 +108,8 @@ def _fit_in_any_order(lookup: Lookup, stages: Sequence[NodeStage], removals: Map
     if len(drains) != 1 or any(stage.replaced for stage in stages):
         return False
     pods = [pod for node in drains[0] for pod in lookup.pods_on[node] if pod.key in removals]
-    scheduler, total = Scheduler(lookup), {PODS: float(len(pods))}
+    scheduler = Scheduler(lookup)
+    total = {PODS: float(len(pods))}
     for node in {*drains[0], *(node for stage in stages for node in stage.cordoned)}:
         scheduler.set_cordoned(node, cordoned=True)
     for pod in pods:
@@ -138,7 +143,8 @@ class _Simulation:
         self._scheduler = Scheduler(lookup, (name + _NEW for stage in stages for name in stage.replaced))
         self._missing: Counter[str] = Counter()  # PDB -> ready pods that have left, and have no new ones
         self._pending: list[Departure] = []
-        self._lingering: dict[ApplicationKey, list[Callable[[], None]]] = defaultdict(list)  # each ends an old pod
+        # For each moved pod that still counts on its old node, the function that removes it from there.
+        self._lingering: dict[ApplicationKey, list[Callable[[], None]]] = defaultdict(list)
 
     def run(self) -> list[Departure]:
         departures = []
@@ -152,7 +158,7 @@ class _Simulation:
                 self._scheduler.set_cordoned(node, cordoned=False)
             for node in stage.removed:
                 self._scheduler.set_present(node, present=False)
-            while self._place_pending():
+            while self._schedule_pending():
                 pass
         return departures
 
@@ -165,7 +171,7 @@ class _Simulation:
             for identity in self._lingering:
                 self._end_lingering(identity)
             self._lingering.clear()
-            changed = self._place_pending() or len(waiting) < before
+            changed = self._schedule_pending() or len(waiting) < before
         for departure in departures:
             if departure.replaced:
                 departure.unfit = None
@@ -176,35 +182,40 @@ class _Simulation:
 
     def _departures(self, nodes: Sequence[str]) -> list[Departure]:
         """Return the pods that have to leave these nodes, in the order of this simulation."""
-        scheduler, lookup = self._scheduler, self._lookup
-        places = {pod.key: (pod, n) for n in nodes for pod in scheduler.pods_on(n) if pod.key in self._removals}
-        ready = Counter(application(pod) for pod, _ in places.values() if pod.ready)
-        alone = {
-            identity: not any(
-                p.ready and p.key not in places and scheduler.node_of(p) for p in lookup.members(identity)
-            )
-            for identity in ready
-        }
+        scheduler = self._scheduler
+        lookup = self._lookup
+        leaving = {pod.key: (pod, n) for n in nodes for pod in scheduler.pods_on(n) if pod.key in self._removals}
+        ready = Counter(application(pod) for pod, _ in leaving.values() if pod.ready)
+
+        def serves_elsewhere(pod: Pod) -> bool:
+            return pod.ready and pod.key not in leaving and bool(scheduler.node_of(pod))
+
+        alone = {identity for identity in ready if not any(map(serves_elsewhere, lookup.members(identity)))}
         exposed = {identity for identity in ready if not any(map(self._stays_ready, lookup.members(identity)))}
-        found = []
-        for pod, node in places.values():
+        departures = []
+        for pod, node in leaving.values():
             # Source: `pkg/registry/core/pod/storage/eviction.go`: PDBs do not keep pods that are pending.
             is_protected = (
                 self._budgets and pod.phase != "Pending" and self._removals[pod.key] is not Removal.INTERRUPTED
             )
             budgets = lookup.budgets_of(pod) if is_protected else []
             identity = application(pod)
-            budget, removal = next(iter(budgets), None), self._removals[pod.key]
+            budget = next(iter(budgets), None)
+            removal = self._removals[pod.key]
             closed = budget is not None and self._spare(budget) <= 0
             needs_move = identity in exposed or closed or pod.move is not None
-            found.append(Departure(pod, node, removal, budget, alone.get(identity, False), ready[identity], needs_move))
-        covered = Counter(each.budget.key for each in found if each.budget and each.pod.ready)
-        for each in found:
+            departures.append(
+                Departure(
+                    pod, node, removal, budget, alone=identity in alone, together=ready[identity], needs_move=needs_move
+                )
+            )
+        covered = Counter(each.budget.key for each in departures if each.budget and each.pod.ready)
+        for each in departures:
             if each.budget:
                 each.rounds = math.ceil(covered[each.budget.key] / max(1, self._spare(each.budget)))
                 # Hard spread counts the cordoned node, so a replacement may stay pending and keep the PDB closed.
                 each.needs_move |= each.rounds > 1 and bool(each.pod.scheduling.spread)
-        return sorted(found, key=lambda each: self._order(each.pod))
+        return sorted(departures, key=lambda each: self._eviction_order(each.pod))
 
     def _stays_ready(self, pod: Pod) -> bool:
         """Return whether the pod is ready on a node that is not cordoned. Cordoned nodes may be drained any moment."""
@@ -213,7 +224,9 @@ class _Simulation:
 
     def _leave(self, departure: Departure) -> bool:
         """Take the pod off its node, if its PDB allows that. Return whether it has left."""
-        pod, budget, removal = departure.pod, departure.budget, departure.removal
+        pod = departure.pod
+        budget = departure.budget
+        removal = departure.removal
         if departure.tries_move and (budget is None or self._spare(budget) >= 0):
             departure.left = departure.moved_first = self._move_first(departure)
             departure.no_surge = not departure.left
@@ -225,7 +238,7 @@ class _Simulation:
         if removal is Removal.RETURNS:
             return True
         self._scheduler.move(pod, "")
-        self._count(departure, 1)
+        self._count_missing(departure, 1)
         # In half of the simulations, each new pod is placed before the next pod is evicted.
         if removal not in (Removal.DELETED, Removal.FINISHES) and (self._number % 2 or not self._replace(departure)):
             self._pending.append(departure)
@@ -240,18 +253,21 @@ class _Simulation:
             self._scheduler.move(departure.pod, "")
             departure.replaced = True
             return True
-        pod, placed = departure.pod, self._place(departure)
-        if placed and pod.scheduling.spread:
-            identity, deployment = application(pod), self._lookup.deployment(pod)
+        pod = departure.pod
+        scheduled = self._schedule(departure)
+        if scheduled and pod.scheduling.spread:
+            identity = application(pod)
+            deployment = self._lookup.deployment(pod)
             self._lingering[identity].append(self._scheduler.linger(pod, departure.node))
             if len(self._lingering[identity]) >= (deployment.max_surge if deployment else 1):
                 # In half of the simulations, the next move begins before the last old pod has ended.
-                self._end_lingering(identity, but=self._number % 2)
-        return placed
+                self._end_lingering(identity, keep=self._number % 2)
+        return scheduled
 
-    def _end_lingering(self, identity: ApplicationKey, but: int = 0) -> None:
-        while len(self._lingering[identity]) > but:
-            self._lingering[identity].pop(0)()
+    def _end_lingering(self, identity: ApplicationKey, keep: int = 0) -> None:
+        while len(self._lingering[identity]) > keep:
+            remove_old_pod = self._lingering[identity].pop(0)
+            remove_old_pod()
 
     def _spare(self, budget: Budget) -> int:
         """Return how many ready pods the PDB has beyond those that it needs."""
@@ -264,40 +280,47 @@ class _Simulation:
             return True
         return self._spare(budget) > 0
 
-    def _count(self, departure: Departure, missing: int) -> None:
+    def _count_missing(self, departure: Departure, missing: int) -> None:
         if departure.budget and departure.pod.ready:
             self._missing[departure.budget.key] += missing
 
-    def _place_pending(self) -> bool:
+    def _schedule_pending(self) -> bool:
         """Find nodes for the new pods that have none. Return whether one has found a node."""
         before = len(self._pending)
         self._pending = [departure for departure in self._pending if not self._replace(departure)]
         return len(self._pending) < before
 
     def _replace(self, departure: Departure) -> bool:
-        if placed := self._place(departure):
-            self._count(departure, -1)
-        return placed
+        if scheduled := self._schedule(departure):
+            self._count_missing(departure, -1)
+        return scheduled
 
-    def _place(self, departure: Departure) -> bool:
+    def _schedule(self, departure: Departure) -> bool:
         pod = departure.pod
-        found = self._scheduler.find(pod)
-        if isinstance(found, Unfit):
-            departure.unfit = found
+        nodes = self._scheduler.find(pod)
+        if isinstance(nodes, Unfit):
+            departure.unfit = nodes
             return False
-        self._scheduler.move(pod, min(found, key=lambda node: self._choice(pod, node)))
+        self._scheduler.move(pod, min(nodes, key=lambda node: self._node_order(pod, node)))
         departure.replaced = True
         return True
 
-    def _order(self, pod: Pod) -> tuple[float, str]:
-        """Large pods first, then small ones first, then at random."""
-        size = pod.requests.get("cpu", 0.0) + pod.requests.get("memory", 0.0) / 2**32
-        return {0: -size, 1: size}.get(self._number, self._chance(pod.key)), pod.key
+    def _eviction_order(self, pod: Pod) -> tuple[float, str]:
+        """Return a sort key: large pods first in simulation 0, small ones first in 1, and random in the others."""
+        size = pod.requests.get("cpu", 0.0) + pod.requests.get("memory", 0.0) / 2**32  # 4 GiB count as one CPU
+        if self._number == 0:
+            return -size, pod.key
+        if self._number == 1:
+            return size, pod.key
+        return self._pseudo_random(pod.key), pod.key
 
-    def _choice(self, pod: Pod, node: str) -> tuple[float, int]:
-        """The emptiest node, as by default. Each third simulation takes any: preferences of pods can outweigh room."""
-        return 0.0 if self._number % 3 == 2 else -self._scheduler.room(node), self._chance(pod.key + node)
+    def _node_order(self, pod: Pod, node: str) -> tuple[float, int]:
+        """Return a sort key that prefers the emptiest node, as kube-scheduler does by default."""
+        # Every third simulation picks any node, because the preferences of pods can outweigh free capacity.
+        room = 0.0 if self._number % 3 == 2 else self._scheduler.room(node)
+        return -room, self._pseudo_random(pod.key + node)
 
-    def _chance(self, text: str) -> int:
+    def _pseudo_random(self, text: str) -> int:
         """Return a number that looks random, and is the same in each forecast."""
+        # CRCs of similar texts are correlated. Cubing modulo a prime scrambles them.
         return pow(zlib.crc32(f"{self._number}{text}".encode()), 3, 2**31 - 1)

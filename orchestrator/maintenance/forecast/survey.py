@@ -100,7 +100,8 @@ def survey(source: FactSource, stages: Sequence[NodeStage], flags: DrainParams, 
     Raises:
         ApiForbidden: The user may not list pods or PDBs.
     """
-    recent, flags = source.recent_reads(), msgspec.structs.replace(flags, cordon="")
+    recent = source.recent_reads()
+    flags = msgspec.structs.replace(flags, cordon="")
 
     def make() -> DrainSurvey:
         drained = {node for stage in stages for node in stage.drained}
@@ -139,7 +140,8 @@ def survey_plan(source: FactSource, plan: Plan, now: float) -> DrainSurvey:
         return survey(source, stages_of(plan), first.params, now)
 
     # A preview asks once for each node. The entry holds on to the plan, so that no other one gets its ID.
-    return source.recent_reads().get(("plan", id(plan)), lambda: (plan, make()))[1]
+    _, result = source.recent_reads().get(("plan", id(plan)), lambda: (plan, make()))
+    return result
 
 
 def survey_replacements(
@@ -152,13 +154,13 @@ def survey_replacements(
     """
     recent = RecentReads()  # workloads that were read before the pods could lack a new controller
     facts = ClusterFacts((), tuple(pod for pod in pods if not pod.mirror), now=now)
-    facts = _with(
+    facts = _read_fields(
         facts, recent, nodes=source.nodes, workloads=source.workloads, deployments=lambda: source.deployments("")
     )
     if any(pod.claims for pod in facts.pods):
-        facts = _with(facts, recent, volumes=source.volumes)
+        facts = _read_fields(facts, recent, volumes=source.volumes)
     checked = [pod for pod in Lookup(facts).pods if pod.node and (replicated(pod) or of_daemon_set(pod))]
-    refused = _refusals(checked, partial(_check_new_pod, source), most=None)
+    refused = _refusals(checked, partial(_check_new_pod, source), max_workloads=None)
     return replacements.forecast(replace(facts, refused_pods=refused), rollout=rollout)
 
 
@@ -178,7 +180,8 @@ def read_facts(source: FactSource, now: float, *, drained: Collection[str], remo
 def _read(
     source: FactSource, recent: RecentReads, now: float, *, drained: Collection[str], removed: bool
 ) -> ClusterFacts:
-    pods, budgets = recent.get("pods", source.pods), recent.get("budgets", source.budgets)
+    pods = recent.get("pods", source.pods)
+    budgets = recent.get("budgets", source.budgets)
     try:
         facts = ClusterFacts(recent.get(NODES, source.nodes), pods, budgets, now=now)
     except ApiForbidden:  # `resume` does not need this permission
@@ -186,7 +189,7 @@ def _read(
         nodes = tuple(Node(name, "", "", unschedulable=False, ready=True) for name in names)
         facts = ClusterFacts(nodes, pods, budgets, now=now, unread=frozenset({"nodes"}))
     # Read after the pods, or a new controller would seem to be missing.
-    facts = _with(
+    facts = _read_fields(
         facts,
         recent,
         workloads=source.workloads,
@@ -198,13 +201,13 @@ def _read(
     )
     leaving = on_nodes(pods, drained)
     if removed or any(pod.claims for pod in leaving):
-        facts = _with(facts, recent, volumes=source.volumes)
+        facts = _read_fields(facts, recent, volumes=source.volumes)
     if any(map(serves_volumes, leaving)):
-        facts = _with(facts, recent, last_replicas=source.last_replicas)
+        facts = _read_fields(facts, recent, last_replicas=source.last_replicas)
     return facts
 
 
-def _with(facts: ClusterFacts, recent: RecentReads, **readers: Callable[[], Any]) -> ClusterFacts:
+def _read_fields(facts: ClusterFacts, recent: RecentReads, **readers: Callable[[], Any]) -> ClusterFacts:
     """Add the fields that these functions read, or note that they are forbidden. Discovery may also be unavailable."""
 
     def read() -> dict[str, Any]:
@@ -214,8 +217,8 @@ def _with(facts: ClusterFacts, recent: RecentReads, **readers: Callable[[], Any]
                 raise outcome.error
         return {outcome.item: outcome.value for outcome in outcomes if not outcome.error}
 
-    found = recent.get(tuple(readers), read)
-    return replace(facts, **found, unread=facts.unread | (readers.keys() - found.keys()))
+    fields = recent.get(tuple(readers), read)
+    return replace(facts, **fields, unread=facts.unread | (readers.keys() - fields.keys()))
 
 
 def _with_move_checks(
@@ -226,9 +229,9 @@ def _with_move_checks(
     rules = MoveRules(Lookup(facts), flags)
     movable = [pod for pod in pods if rules.mode(pod) is not MoveFirst.NEVER and not rules.obstacle(pod)]
     if movable:
-        facts = _with(facts, recent, policies=source.policies)
+        facts = _read_fields(facts, recent, policies=source.policies)
     if any(not pod.pre_stop for pod in movable):
-        facts = _with(facts, recent, policy_engines=source.policy_engines)
+        facts = _read_fields(facts, recent, policy_engines=source.policy_engines)
 
     def check_relabel(pod: Pod) -> Refusal | None:
         return source.check_relabel(pod, {HASH_LABEL: None}, record_of_move(pod, 0, "", facts.now))
@@ -245,12 +248,12 @@ def _check_new_pod(source: ReplacementSource, pod: Pod) -> Refusal | None:
 
 
 def _refusals(
-    pods: Iterable[Pod], check: Callable[[Pod], Refusal | None], most: int | None = MAX_CHECKED
+    pods: Iterable[Pod], check: Callable[[Pod], Refusal | None], max_workloads: int | None = MAX_CHECKED
 ) -> dict[ApplicationKey, Refusal]:
-    """Check one pod of each workload, for the `most` smallest ones; None for all."""
+    """Check one pod of each workload, for the `max_workloads` smallest ones; None for all."""
     members: dict[ApplicationKey, list[Pod]] = defaultdict(list)
     for pod in pods:
         members[application(pod)].append(pod)
-    checked = sorted(members, key=lambda key: len(members[key]))[:most]
+    checked = sorted(members, key=lambda key: len(members[key]))[:max_workloads]
     answers = run_all(checked, lambda key: check(members[key][0]), at_once=_AT_ONCE)
     return {key: refusal for key, refusal in answers.items() if refusal}

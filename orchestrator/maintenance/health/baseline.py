@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -84,20 +85,28 @@ def replicated_workloads(workloads: Iterable[Workload]) -> dict[str, Workload]:
     return {f"{w.kind} {w.namespace}/{w.name}": w for w in workloads if w.kind not in ("DaemonSet", "Job")}
 
 
-def ready_pods(reader: ClusterReader) -> dict[str, tuple[int, int, str]]:
-    """Return the owners that lack pods -> their ready and wanted pods, and for the first ones the reason."""
+class PodShortage(NamedTuple):
+    """The pod counts of a workload that lacks Ready pods."""
+
+    ready: int
+    wanted: int
+    why: str  # "" except for the first `MAX_EXPLAINED` workloads
+
+
+def ready_pods(reader: ClusterReader) -> dict[str, PodShortage]:
+    """Return the workloads that lack Ready pods, by `KIND namespace/name`."""
     owners = replicated_workloads(having(reader.workloads(), _lacks_pods))
     # A Deployment lacks what its ReplicaSet does, and no pod has the Deployment as its owner.
     short = [key for key, w in owners.items() if w.kind != "Deployment"]
     whys = {key: why_short(reader, owners[key]) for key in short[:MAX_EXPLAINED]}
-    return {key: (w.ready, w.wanted or 0, whys.get(key, "")) for key, w in owners.items()}
+    return {key: PodShortage(w.ready, w.wanted or 0, whys.get(key, "")) for key, w in owners.items()}
 
 
 def _lacks_pods(workload: Workload) -> bool:
     return workload.ready < (workload.wanted or 0)
 
 
-def missing_pods(before: Mapping[str, int], now: Mapping[str, tuple[int, int, str]]) -> Iterator[str]:
+def missing_pods(before: Mapping[str, int], now: Mapping[str, PodShortage]) -> Iterator[str]:
     """Yield the workloads with fewer Ready pods than before, except those that were deleted or scaled down."""
     for key, had in before.items():
         ready, wanted, why = now.get(key, (had, had, ""))
@@ -107,14 +116,13 @@ def missing_pods(before: Mapping[str, int], now: Mapping[str, tuple[int, int, st
 
 def unready_daemons(reader: ClusterReader, node: str) -> list[tuple[str, str]]:
     """Return the owner and a message for each DaemonSet pod of the node that is not ready."""
-    return [
-        (
-            f"{pod.controller.kind} {pod.namespace}/{pod.controller.name}",
-            f"{pod.key} is not Ready{pod.waiting_why and f' ({pod.waiting_why})'}",
-        )
-        for pod in reader.pods_on(node).pods
-        if pod.controller and pod.controller.kind == "DaemonSet" and pod.deleting_since is None and not pod.ready
-    ]
+    unready = []
+    for pod in reader.pods_on(node).pods:
+        owner = pod.controller
+        if owner and owner.kind == "DaemonSet" and pod.deleting_since is None and not pod.ready:
+            reason = f" ({pod.waiting_why})" if pod.waiting_why else ""
+            unready.append((f"DaemonSet {pod.namespace}/{owner.name}", f"{pod.key} is not Ready{reason}"))
+    return unready
 
 
 def read_budgets(reader: ClusterReader) -> dict[str, list[int]]:

@@ -77,10 +77,10 @@ def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
     leases = LeaseAge(tools.clock)
     connections = tools.shared(PodConnections)  # so that an unreachable host causes only one timeout
     return {
-        "node": HealthCondition(partial(_node_is_ready, leases)),
-        "components": HealthCondition(_components_run),
-        "api": HealthCondition(_api_servers_respond),
-        "leaders": HealthCondition(partial(_leaders_are_elected, leases)),
+        "node": HealthCondition(partial(_node_problems, leases)),
+        "components": HealthCondition(_component_problems),
+        "api": HealthCondition(_api_problems),
+        "leaders": HealthCondition(partial(_leader_problems, leases)),
         "etcd": HealthCondition(
             lambda reader, scope: etcd_problems(reader, scope.node, scope.control_planes, scope.version),
             Comparison(lambda reader, scope: find_absent_members(reader, scope.control_planes), _lost_members),
@@ -92,7 +92,9 @@ def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
             )
         ),
         "daemons": HealthCondition(
-            comparison=Comparison(lambda reader, scope: compare.unready_daemons(reader, scope.node), _new_daemons)
+            comparison=Comparison(
+                lambda reader, scope: compare.unready_daemons(reader, scope.node), _newly_unready_daemons
+            )
         ),
         "budgets": HealthCondition(
             comparison=Comparison(
@@ -101,21 +103,23 @@ def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
             )
         ),
         "watches": HealthCondition(
-            comparison=Comparison(lambda reader, scope: compare.count_watches(reader, scope.control_planes), _watches)
+            comparison=Comparison(
+                lambda reader, scope: compare.count_watches(reader, scope.control_planes), _missing_watches
+            )
         ),
         "kubelet": HealthCondition(
-            comparison=Comparison(lambda reader, scope: read_kubelet(reader, scope.node), _kubelet)
+            comparison=Comparison(lambda reader, scope: read_kubelet(reader, scope.node), _unreachable_kubelet)
         ),
         "pods": HealthCondition(comparison=Comparison(partial(_read_pods, connections), _unreachable_pods)),
-        CUSTOM: HealthCondition(partial(_custom_checks_pass, tools.shared(CheckWatch, tools.clock))),
+        CUSTOM: HealthCondition(partial(_custom_check_problems, tools.shared(CheckWatch, tools.clock))),
     }
 
 
-def _custom_checks_pass(watch: CheckWatch, reader: ClusterReader, scope: Scope) -> list[str]:
+def _custom_check_problems(watch: CheckWatch, reader: ClusterReader, scope: Scope) -> list[str]:
     return watch.problems(reader, scope.step, scope.custom, disrupted=scope.disrupted)
 
 
-def _node_is_ready(leases: LeaseAge, reader: ClusterReader, scope: Scope) -> list[str]:
+def _node_problems(leases: LeaseAge, reader: ClusterReader, scope: Scope) -> list[str]:
     problem = node_problem(leases, reader, scope.node, str(scope.version or ""))
     return [problem] if problem else []
 
@@ -124,15 +128,17 @@ def _lost_members(absent: Mapping[str, str], baseline: Baseline, _node: str, _wa
     return [problem for name, problem in absent.items() if name not in baseline.members]
 
 
-def _new_daemons(unready: list[tuple[str, str]], baseline: Baseline, _node: str, _waited_s: float) -> list[str]:
+def _newly_unready_daemons(
+    unready: list[tuple[str, str]], baseline: Baseline, _node: str, _waited_s: float
+) -> list[str]:
     return [problem for owner, problem in unready if owner not in baseline.unready]
 
 
-def _watches(watches: int | None, baseline: Baseline, _node: str, waited_s: float) -> list[str]:
+def _missing_watches(watches: int | None, baseline: Baseline, _node: str, waited_s: float) -> list[str]:
     return compare.missing_watches(baseline.watches, watches, waited_s)
 
 
-def _kubelet(reach: KubeletReach, baseline: Baseline, node: str, _waited_s: float) -> Iterator[str]:
+def _unreachable_kubelet(reach: KubeletReach, baseline: Baseline, node: str, _waited_s: float) -> Iterator[str]:
     return kubelet_problems(node, reach, baseline.kubelet)
 
 
@@ -144,7 +150,7 @@ def _unreachable_pods(by_node: Mapping[str, PodReach], baseline: Baseline, _node
     return [problem for name, reach in by_node.items() for problem in pod_problems(name, reach, baseline.pods)]
 
 
-def _components_run(reader: ClusterReader, scope: Scope) -> list[str]:
+def _component_problems(reader: ClusterReader, scope: Scope) -> list[str]:
     host = host_facts(reader, scope.node)
     problems = []
     if "kube-apiserver" not in host.manifests:
@@ -152,7 +158,8 @@ def _components_run(reader: ClusterReader, scope: Scope) -> list[str]:
         if units.replace_static_pods:
             return units.problems(scope.node, scope.version)
     for name in CONTROL_PLANE:
-        manifest, running = host.manifests.get(name), host.components.get(name)
+        manifest = host.manifests.get(name)
+        running = host.components.get(name)
         wanted = scope.version or (manifest and manifest.version)
         if name not in host.components or (wanted and running != wanted):
             problems.append(
@@ -166,7 +173,7 @@ def _components_run(reader: ClusterReader, scope: Scope) -> list[str]:
     ]
 
 
-def _api_servers_respond(reader: ClusterReader, scope: Scope) -> list[str]:
+def _api_problems(reader: ClusterReader, scope: Scope) -> list[str]:
     answers = run_all(scope.control_planes, partial(api_server_problems, reader, 0.0))
     return [text for problems in answers.values() for text in problems]
 
@@ -178,12 +185,12 @@ def api_server_problems(reader: ClusterReader, lasts_s: float, name: str) -> lis
     return [f"API server on {name}: {problem}"] if problem else []
 
 
-def _leaders_are_elected(leases: LeaseAge, reader: ClusterReader, _: Scope) -> list[str]:
+def _leader_problems(leases: LeaseAge, reader: ClusterReader, _: Scope) -> list[str]:
     """Without a controller manager nothing recreates pods, or removes them from their Services."""
     # Seen: 55 requests of 3,026 went to deleted pods, in a drain that began before a controller manager was elected.
     # Nobody deletes a lease, so a component without one holds no elections. Source: k3s, `pkg/cluster/cluster.go`:
     # with SQLite, it has `--leader-elect=false`.
-    found = {name: lease for name in LEADERS if (lease := reader.leader_lease(name))}
-    ages = {name: leases.age_s(name, lease, LEADER_LEASE_S) for name, lease in found.items()}
+    renewals = {name: lease for name in LEADERS if (lease := reader.leader_lease(name))}
+    ages = {name: leases.age_s(name, lease, LEADER_LEASE_S) for name, lease in renewals.items()}
     stale = {name: age_s for name, age_s in ages.items() if age_s > LEADER_LEASE_S}
     return [f"{name} has no leader: its lease is {elapsed(age_s)} old" for name, age_s in stale.items()]

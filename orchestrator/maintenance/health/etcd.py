@@ -45,7 +45,7 @@ def _check_versions(
     for host in hosts:
         manifest = host.manifests.get("etcd")
         version = running.get(manifest.flag("name") or host.node, "") if manifest else ""
-        if manifest and version and not _same(manifest.version, parse(version)):
+        if manifest and version and not _versions_match(manifest.version, parse(version)):
             yield f"etcd on {host.node} is running {version}, but its manifest has {manifest.version}"
     servers = [server for host in hosts if (server := host.manifests.get("kube-apiserver"))]
     # In a trial, a node has the new API server but still the old etcd.
@@ -54,7 +54,7 @@ def _check_versions(
         yield f"all control plane nodes are at {wanted}, but the etcd members run {versions}"
 
 
-def _same(manifest: Version | None, running: Version | None) -> bool:
+def _versions_match(manifest: Version | None, running: Version | None) -> bool:
     """Compare the version in an image's tag with the running one. A custom tag may not be an etcd version."""
     if manifest is None or running is None or manifest.major != running.major:
         return True

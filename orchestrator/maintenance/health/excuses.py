@@ -9,8 +9,10 @@ from orchestrator.engine.plan import History, StepFacts, recorded
 from orchestrator.kube.model import Workload
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE
 
-#: The name in `resume --accept Unhealthy=SUBJECT`, and that of the run's note with the subjects.
-UNHEALTHY, ACCEPTED = "Unhealthy", "accepted"
+#: The name in `resume --accept Unhealthy=SUBJECT`.
+UNHEALTHY = "Unhealthy"
+#: The name of the journal note that lists the accepted subjects.
+ACCEPTED = "accepted"
 
 
 class AcceptedSubjects(StepFacts, frozen=True, kw_only=True):

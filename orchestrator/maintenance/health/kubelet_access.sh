@@ -6,6 +6,7 @@
 kubelet_access() {
   certificate=$pki/apiserver-kubelet-client.crt
   [ -f "$certificate" ] && [ -f /etc/kubernetes/admin.conf ] || return 0
+  # A certificate that still has a group (`O=` in its subject) needs no binding.
   ! openssl x509 -in "$certificate" -noout -subject 2> /dev/null | grep -q 'O *= *[a-z]' || return 0
   kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=10s create clusterrolebinding \
     kubeadm:apiserver-kubelet-client --clusterrole=system:kubelet-api-admin --user=kube-apiserver-kubelet-client \

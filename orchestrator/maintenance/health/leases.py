@@ -25,7 +25,7 @@ class LeaseAge:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._seen: dict[str, tuple[float, float]] = {}
+        self._seen: dict[str, tuple[float, float]] = {}  # lease -> its renewal time, and when that was seen to change
         self._mutex = threading.Lock()
 
     def age_s(self, name: str, lease: LeaseRenewal | None, fresh_s: float) -> float:
@@ -51,5 +51,6 @@ def node_problem(leases: LeaseAge, reader: ClusterReader, name: str, version: st
         return f"{name} reports kubelet {node.kubelet_version}, not {version} yet"
     age_s = leases.age_s(name, reader.kubelet_lease(name), NODE_LEASE_S)
     if age_s > NODE_LEASE_S:
-        return f"{name} has not renewed its lease {f'for {elapsed(age_s)}' if age_s < math.inf else 'yet'}"
+        how_long = f"for {elapsed(age_s)}" if age_s < math.inf else "yet"
+        return f"{name} has not renewed its lease {how_long}"
     return ""

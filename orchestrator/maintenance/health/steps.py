@@ -1,4 +1,4 @@
-"""Steps that record how healthy the cluster is, and wait until it is that healthy again.
+"""The step that waits until the cluster is as healthy as in its baseline (see `baseline_steps.py`).
 
 A kubelet that starts for the first time with a new minor version restarts all static pods of its node 2 to 5 s later
 (seen on three of three control plane nodes). One good response proves nothing, so API servers must stay up for a while.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
@@ -19,12 +19,10 @@ from orchestrator.cluster.facts.host import parse_endpoint
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.decoding import convert
-from orchestrator.engine.actions import RunOnce, StepContext, Tools, Wait
+from orchestrator.engine.actions import StepContext, Tools, Wait
 from orchestrator.engine.parallel import attempt_all, run_all
-from orchestrator.engine.plan import Decision, Done, History, Needed, Plan, Step, StepFacts, StepParams, recorded
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import GoalNotReached, OrchestratorError
-from orchestrator.kube.model import Budget, Workload
-from orchestrator.kube.snapshot import by_namespace
 from orchestrator.maintenance.components.static_pods import (
     describe_static_pods,
     recovery_commands,
@@ -34,7 +32,6 @@ from orchestrator.maintenance.custom_checks.watch import CheckWatch
 from orchestrator.maintenance.drain_rules.filters import PodAction
 from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.health import baseline as compare
 from orchestrator.maintenance.health.baseline import Baseline, waiting_text
 from orchestrator.maintenance.health.conditions import (
     CUSTOM,
@@ -42,16 +39,8 @@ from orchestrator.maintenance.health.conditions import (
     api_server_problems,
     conditions,
 )
-from orchestrator.maintenance.health.etcd import find_absent_members
-from orchestrator.maintenance.health.excuses import accepted_in, changed_workloads, revisions, workload_key
-from orchestrator.maintenance.health.reachability import (
-    KubeletReach,
-    PodConnections,
-    PodReach,
-    read_kubelet,
-)
+from orchestrator.maintenance.health.excuses import accepted_in, changed_workloads, revisions
 from orchestrator.maintenance.packages.steps import wanted_version
-from orchestrator.output.text import count
 from orchestrator.text import elapsed
 
 #: Between two checks.
@@ -60,101 +49,7 @@ PAUSE_S = 1.0
 EXCUSE_AFTER_S = 120.0
 #: How many problems a message lists.
 MAX_PROBLEMS = 5
-_ABOUT_THE_NODE = ("daemons", "kubelet", "pods")
-KUBELETS_UNASKED = "cannot check that the API server reaches kubelets without permission to `get nodes/proxy`"
-
-
-class NoteBaseline(RunOnce):
-    """Record how healthy the cluster is before a change. Later health checks require no more than that.
-
-    Whether the node's kubelet and pods are reachable is read once, in the preview: updates may be installed before the
-    step.
-    """
-
-    name = "cluster.note"
-    label = "record health baseline"
-
-    class Params(StepParams, frozen=True):
-        """The control plane nodes to check."""
-
-    def __init__(self, tools: Tools | None = None) -> None:
-        super().__init__(tools)
-        self._reached: dict[str, tuple[KubeletReach, PodReach]] = {}  # node -> what was reachable when the run began
-        self._first_without_access = ""  # the step that reports that kubelets are not checked
-        self._mutex = threading.Lock()
-
-    def probe(self, reader: ClusterReader, step: Step[Params]) -> Baseline:
-        current = reader.as_of_now()
-        return self._probe(reader, step, by_namespace(current.workloads()), by_namespace(current.budgets()))
-
-    def probe_in_plan(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Baseline:
-        """Probe with one list for all nodes. A preview only counts the workloads."""
-        workloads = reader.recent_reads().get("workloads by namespace", lambda: by_namespace(reader.workloads()))
-        budgets = reader.recent_reads().get("PDBs by namespace", lambda: by_namespace(reader.budgets()))
-        return self._probe(reader, step, workloads, budgets)
-
-    def _probe(
-        self,
-        reader: ClusterReader,
-        step: Step[Params],
-        workloads_in: Mapping[str, Collection[Workload]],
-        budgets_in: Mapping[str, Collection[Budget]],
-    ) -> Baseline:
-        pods = reader.pods_on(step.node).pods
-        owner_of = {p.key: f"{p.controller.kind} {p.namespace}/{p.controller.name}" for p in pods if p.controller}
-        namespaces = sorted({pod.namespace for pod in pods})
-        listed = [each for namespace in namespaces for each in workloads_in.get(namespace, ())]
-        nearby = (each for namespace in namespaces for each in budgets_in.get(namespace, ()))
-        keys = {f"{each.kind} {each.namespace}/{each.name}": workload_key(each) for each in listed}
-        workloads = {owner: keys.get(owner, owner) for owner in owner_of.values()}
-        budgets = [budget for budget in nearby if any(budget.covers(pod) for pod in pods)]
-        kubelet, reachable_pods = self._read_reached(reader, step)
-        return Baseline(
-            owners={key: each.ready for key, each in compare.replicated_workloads(listed).items() if key in workloads},
-            workloads=workloads,
-            unready=sorted({owner for owner, _ in compare.unready_daemons(reader, step.node)}),
-            budgets={budget.key: budget.healthy for budget in budgets},
-            covered={
-                budget.key: sorted({workloads[owner_of[p.key]] for p in pods if p.controller and budget.covers(p)})
-                for budget in budgets
-            },
-            watches=compare.count_watches(reader, step.params.control_planes),
-            members=_absent_elsewhere(reader, step),
-            kubelet=kubelet,
-            pods=reachable_pods,
-            reports_no_access=step.id == self._first_without_access,
-        )
-
-    def _read_reached(self, reader: ClusterReader, step: Step[Params]) -> tuple[KubeletReach, PodReach]:
-        with self._mutex:
-            known = self._reached.get(step.node)
-        if known is None:
-            pods = self.tools.shared(PodConnections).read(reader, step.node, step.params.control_planes)
-            kubelet = read_kubelet(reader, step.node)
-            with self._mutex:
-                known = self._reached[step.node] = kubelet, pods
-                if kubelet.failure is None:
-                    self._first_without_access = self._first_without_access or step.id
-        return known
-
-    def decide(self, facts: Baseline, step: Step[Params], history: History) -> Decision:
-        note = f"; {KUBELETS_UNASKED}" if facts.reports_no_access else ""
-        return Needed(f"record the health of {count(len(facts.owners), 'workload')}{note}")
-
-    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Baseline, run: StepContext) -> None:
-        """Change nothing: the journal has the facts of the probe."""
-
-    def result(self, facts: Baseline, step: Step[Params]) -> str:
-        return f"recorded the health of {count(len(facts.owners), 'workload')}"
-
-
-def _absent_elsewhere(reader: ClusterReader, step: Step[NoteBaseline.Params]) -> list[str]:
-    try:
-        absent = find_absent_members(reader, step.params.control_planes)
-    except OrchestratorError as err:
-        waiting_text(err)
-        return []
-    return sorted(absent.keys() - {step.node})
+_NODE_CONDITIONS = ("daemons", "kubelet", "pods")
 
 
 class HealthGate(Wait):
@@ -202,28 +97,30 @@ class HealthGate(Wait):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Read the problems, what `decide` compares with the baseline, and for how long the cluster was healthy."""
-        params, wanted = step.params, step.params.checks
-        if params.drain is not None and not self._drains(reader, step):
+        params = step.params
+        wanted = step.params.checks
+        if params.drain is not None and not self._would_evict_pods(reader, step):
             wanted = tuple(name for name in wanted if name == "api")
         scope = Scope(
-            step.node,
-            params.control_planes,
-            wanted_version(step),
-            params.serving,
-            step.id,
-            params.custom,
-            params.disrupted,
-            params.mirrors_may_lag,
+            node=step.node,
+            control_planes=params.control_planes,
+            version=wanted_version(step),
+            serving=params.serving,
+            step=step.id,
+            custom=params.custom,
+            disrupted=params.disrupted,
+            mirrors_may_lag=params.mirrors_may_lag,
         )
         chosen = {name: self._conditions[name] for name in wanted}
         checks = {name: partial(each.problems, reader, scope) for name, each in chosen.items() if each.problems}
         answers = run_all(checks, lambda name: _problems(checks[name]))
-        problems = [*_crashes(reader, step, answers), *(text for found in answers.values() for text in found)]
-        observed, current = {}, {}
-        retry_timeout_s = min(EXCUSE_AFTER_S, (step.timeout_s or math.inf) / 2)
+        problems = [*_crashes(reader, step, answers), *(text for texts in answers.values() for text in texts)]
+        observed = {}
+        current_revisions = {}
+        excuse_after_s = min(EXCUSE_AFTER_S, (step.timeout_s or math.inf) / 2)
         try:
-            if params.noted and self.clock.now() - self._waiting_since.get(step.id, math.inf) >= retry_timeout_s:
-                current = revisions(reader.workloads())
+            if params.noted and self.clock.now() - self._waiting_since.get(step.id, math.inf) >= excuse_after_s:
+                current_revisions = revisions(reader.workloads())
             for name, condition in chosen.items():
                 if condition.comparison:
                     observed[name] = condition.comparison.read(reader, scope)
@@ -237,7 +134,12 @@ class HealthGate(Wait):
             waited_s = now - self._waiting_since.get(step.id, now)
         old = self._watch.old_problems(step.id)
         return self.Facts(
-            wrong=problems, observed=observed, revisions=current, well_s=well_s, waited_s=waited_s, old_problems=old
+            wrong=problems,
+            observed=observed,
+            revisions=current_revisions,
+            well_s=well_s,
+            waited_s=waited_s,
+            old_problems=old,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -250,19 +152,19 @@ class HealthGate(Wait):
         baseline = baseline.without_excused(accepted, changed_workloads(history, facts.revisions))
         # A control plane node always has to work, because the next one could cost etcd its quorum.
         if step.node in accepted and step.node not in step.params.control_planes:
-            others = {name: seen for name, seen in facts.observed.items() if name not in _ABOUT_THE_NODE}
+            others = {name: seen for name, seen in facts.observed.items() if name not in _NODE_CONDITIONS}
             wrong = [text for text in facts.wrong if not text.startswith(f"{step.node} ")]
             facts = msgspec.structs.replace(facts, observed=others, wrong=wrong)
         problems = list(facts.wrong)
         for name, condition in self._conditions.items():
             if condition.comparison and name in facts.observed:
                 problems += condition.comparison.regressions(facts.observed[name], baseline, step.node, facts.waited_s)
-        known = sorted({owner for owner, _ in facts.observed.get("daemons", ()) if owner in baseline.unready})
+        preexisting = sorted({owner for owner, _ in facts.observed.get("daemons", ()) if owner in baseline.unready})
         if remaining := facts.old_problems.remaining:
             # A problem from before the run counts again once an earlier step has seen it resolved.
             resolved = {key for each in history.values() for key in each.get("old_problems", {}).get("resolved", ())}
             problems += [text for key, text in remaining.items() if key in resolved]
-            known += list(remaining.values())[:MAX_PROBLEMS]
+            preexisting += list(remaining.values())[:MAX_PROBLEMS]
         if problems:
             return Needed("; ".join(problems[:MAX_PROBLEMS]), again=lasts_s > 0)
         if facts.well_s < lasts_s:
@@ -270,13 +172,17 @@ class HealthGate(Wait):
         healthy = f"healthy for {elapsed(facts.well_s)}" if lasts_s else "healthy"
         if step.params.custom:
             healthy += f": {check_names(step.params.custom)}"
-        return Done(f"{healthy}, except for what was already failing: {', '.join(known)}" if known else healthy)
+        return Done(
+            f"{healthy}, except for what was already failing: {', '.join(preexisting)}" if preexisting else healthy
+        )
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Check until everything has been healthy for `lasts_s`."""
         # Each host asks its own API server twice a second. The node asks the cluster's endpoint, and this machine asks
         # the endpoint of the kubeconfig.
-        lasts_s, wrong, problems = step.params.lasts_s, facts.wrong, ["nothing was checked yet"]
+        lasts_s = step.params.lasts_s
+        wrong = facts.wrong
+        problems = ["nothing was checked yet"]
         with self._mutex:
             self._waiting_since.setdefault(step.id, self.clock.now())
         while lasts_s and (run.deadline is None or self.clock.now() < run.deadline):
@@ -297,7 +203,7 @@ class HealthGate(Wait):
                 remedy=recovery_commands(step, run.run, control_plane=True),
             )
 
-    def _drains(self, reader: ClusterReader, step: Step[Params]) -> bool:
+    def _would_evict_pods(self, reader: ClusterReader, step: Step[Params]) -> bool:
         """Return whether the drain would move a pod. While that is unknown, assume that it would."""
         try:
             pods = classify_pods(reader, step.node, convert(step.params.drain, DrainParams), self.clock.wall())

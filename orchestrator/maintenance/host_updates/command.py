@@ -28,7 +28,7 @@ from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import leading_hosts, read_members
 from orchestrator.maintenance.findings import Finding
-from orchestrator.maintenance.health.steps import NoteBaseline
+from orchestrator.maintenance.health.baseline_steps import NoteBaseline
 from orchestrator.maintenance.host_updates import plan as planner
 from orchestrator.maintenance.host_updates.command_steps import RunHostCommand
 from orchestrator.maintenance.host_updates.containers import find_unbootable

@@ -36,7 +36,8 @@ def read_safeguards(
         remedy = "if only some of your clusters have it, add `optional: true`"
         remedy += f"\nto list the types: {suggest.kubectl('api-resources')}"
         raise BadUsage("\n".join(mistakes), remedy=remedy)
-    checks, findings = preflight.required_checks(results), list(preflight.findings(results))
+    checks = preflight.required_checks(results)
+    findings = list(preflight.findings(results))
     if unfinished:
         findings += broken_since(unfinished, results)
     if max_unavailable > 1 and (storage := [check for check in checks if check.storage]):
@@ -52,4 +53,10 @@ def read_safeguards(
         text = "nodes stay in load balancers, if there are any, because Services cannot be listed"
         findings.append(Finding("LoadBalancersUnknown", Severity.WARNING, CLUSTER, text, "grant `list services`"))
     detach = any(node.attached_volumes for node in nodes)
-    return Safeguards(checks, settings.timeout_s or None, delay_s, detach, tuple(findings))
+    return Safeguards(
+        checks=checks,
+        timeout_s=settings.timeout_s or None,
+        balancer_delay_s=delay_s,
+        detach=detach,
+        findings=tuple(findings),
+    )

@@ -79,6 +79,8 @@ def estimated_duration(plan: Plan, took: Durations) -> str:
             return 2 * float(step.params.delay_s)  # the same as when the node left
         return _TYPICAL_S.get(step.action, 0.0)
 
-    # The lanes of a wave run in parallel.
-    total_s = sum(max((sum(map(step_s, lane.steps)) for lane in wave.lanes), default=0.0) for wave in plan.waves)
+    total_s = 0.0
+    for wave in plan.waves:
+        lane_durations = [sum(map(step_s, lane.steps)) for lane in wave.lanes]
+        total_s += max(lane_durations, default=0.0)  # the lanes of a wave run in parallel
     return f"about {elapsed(60 * max(1, round(total_s / 60)))}"

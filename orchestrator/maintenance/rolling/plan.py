@@ -14,8 +14,9 @@ from orchestrator.maintenance.drain.plan import await_interrupted, empty_node
 from orchestrator.maintenance.drain_rules.balancer_steps import LeaveBalancers, RejoinBalancers
 from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreCordonState
 from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.health.baseline_steps import NoteBaseline
 from orchestrator.maintenance.health.conditions import CUSTOM
-from orchestrator.maintenance.health.steps import HealthGate, NoteBaseline
+from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.rolling.provisioning import NO_MACHINES, Machines
 from orchestrator.maintenance.rolling.safeguards import NO_SAFEGUARDS, Safeguards
@@ -142,8 +143,10 @@ class MaintenanceSteps:
         With `lasting`, every API server must respond for some time without interruption. A Ready node may still be
         unreachable, so the health checks of nodes and workloads also test connections.
         """
-        checks += ("kubelet",) if "node" in checks else ()
-        checks += ("pods",) if {"node", "owners"} & {*checks} else ()
+        if "node" in checks:
+            checks += ("kubelet",)
+        if "node" in checks or "owners" in checks:
+            checks += ("pods",)
         params = HealthGate.Params(
             checks=checks,
             version=version,
@@ -163,7 +166,8 @@ class MaintenanceSteps:
         return self._soak(host, (), self.build.latest(host, NoteBaseline.Params))
 
     def _soak(self, node: str, checks: tuple[str, ...], noted: str) -> Step[Soak.Params]:
-        custom, soak_s = self.options.safeguards.checks, self.options.soak_s
+        custom = self.options.safeguards.checks
+        soak_s = self.options.soak_s
         if node in self.control_planes:
             checks += ("components", "api", "etcd") if checks else ("api",)
         params = Soak.Params(
@@ -185,8 +189,9 @@ class MaintenanceSteps:
         """Return the health checks for a node that is back in service. `last`: no other node is drained after it."""
         if node not in self.control_planes:
             return ("owners", "budgets")
+        checks = ("leaders", "owners", "budgets")
         # The next drain needs kubelets that watch their pods.
-        return ("leaders", "owners", "budgets", *(() if last else ("watches",)))
+        return checks if last else (*checks, "watches")
 
 
 def drains_only(options: MaintenanceOptions, nodes: Sequence[str]) -> Plan:

@@ -20,7 +20,7 @@ ACCEPTABLE = (STORAGE_DEGRADED, UNAVAILABLE, BROKEN_SINCE_EARLIER_RUN, VOLUMES_A
 
 @dataclass(frozen=True, slots=True)
 class Safeguards:
-    """By default there are none, and a plan has no steps for them."""
+    """The checks and waits around each node's maintenance. By default there are none."""
 
     checks: tuple[HealthCheck, ...] = ()
     timeout_s: float | None = None  # for the checks; None for no limit

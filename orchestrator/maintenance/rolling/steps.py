@@ -52,9 +52,9 @@ class TidyHost(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when there are none. Before the run's first step there are none yet."""
-        return (
-            Needed("temporary files to remove") if facts.left or not history.has_started else Done("no temporary files")
-        )
+        if facts.left or not history.has_started:
+            return Needed("temporary files to remove")
+        return Done("no temporary files")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()

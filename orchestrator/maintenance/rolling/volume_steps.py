@@ -19,8 +19,10 @@ from orchestrator.text import elapsed, names
 
 #: The name by which `--accept` lets a run continue with volumes that do not detach.
 VOLUMES_ATTACHED = "VolumesAttached"
-#: How long to wait for volumes that do not stop the run, and for all others.
-GRACE_S, DETACH_S = 120.0, 600.0
+#: How long to wait for volumes that do not stop the run.
+GRACE_S = 120.0
+#: How long to wait for all other volumes.
+DETACH_S = 600.0
 
 
 class AwaitDetach(Wait):
@@ -59,11 +61,11 @@ class AwaitDetach(Wait):
             claims = {}
         staying = (pod for pod in reader.pods_on(step.node).pods if not pod.finished)
         in_use = {f"{pod.namespace}/{claim}" for pod in staying for claim in pod.claims}
-        left = [volume for volume in attached if claims.get(volume) not in in_use]
-        expected = any(volume in claims for volume in left)
+        remaining = [volume for volume in attached if claims.get(volume) not in in_use]
+        expected = any(volume in claims for volume in remaining)
         if expected and waited_s >= GRACE_S:
             expected = any(map(_takes_workloads, reader.nodes()))
-        return self.Facts(attached=[claims.get(v, v) for v in left], expected=expected, waited_s=waited_s)
+        return self.Facts(attached=[claims.get(v, v) for v in remaining], expected=expected, waited_s=waited_s)
 
     def decide(self, facts: Facts, step: Step[Any], history: History) -> Decision:
         if not facts.attached:

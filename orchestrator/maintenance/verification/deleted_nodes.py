@@ -17,7 +17,8 @@ def why_obsolete(reader: ClusterReader, plan: Plan, journal: Journal, lane: Lane
 
     A node that disappears during its own maintenance or soak may be gone because of it, so that has to be accepted.
     """
-    history, node = journal.history, lane.node
+    history = journal.history
+    node = lane.node
     if all(step.params.VERIFIES for step in lane.steps) or node in plan.control_planes:
         return ""
     baseline = notes.baseline_of(history)

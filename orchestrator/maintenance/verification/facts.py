@@ -67,14 +67,14 @@ def cluster_health(
     revision_of = revisions(workloads)
     failures = {keys[workload.uid]: workload.failure for workload in workloads if workload.failure}
     health = {}
-    for key, own in members.items():
-        problems = [problem for pod in own if (problem := _pod_problem(pod, restarting))]
+    for key, workload_pods in members.items():
+        problems = [problem for pod in workload_pods if (problem := _pod_problem(pod, restarting))]
         health[key] = WorkloadHealth(
-            ready=len(own) - len(problems),
-            wanted=wanted.get(key, len(own)),
+            ready=len(workload_pods) - len(problems),
+            wanted=wanted.get(key, len(workload_pods)),
             revision=revision_of.get(key, ""),
             why=problems[0] if problems else failures.get(key, ""),
-            unschedulable=not any(pod.node for pod in own),
+            unschedulable=not any(pod.node for pod in workload_pods),
         )
     return ClusterHealth(
         nodes=_node_health(nodes),
@@ -94,15 +94,18 @@ class HealthTracker:
         self, nodes: Collection[Node], pods: Sequence[Pod], workloads: Sequence[Workload], restarting: Collection[str]
     ) -> ClusterHealth:
         """Return the same as `cluster_health`. Only pods that have crashed can be `restarting`."""
-        pods_in, workloads_in = by_namespace(pods), by_namespace(workloads)
+        pods_in = by_namespace(pods)
+        workloads_in = by_namespace(workloads)
         restarting_in = by_namespace(pod for pod in having(pods, _has_crashed) if pod.uid in restarting)
-        total, namespaces = ClusterHealth(nodes=_node_health(nodes)), {}
+        total = ClusterHealth(nodes=_node_health(nodes))
+        namespaces = {}
         for name in sorted(pods_in.keys() | workloads_in.keys()):
-            own_pods, own_workloads = pods_in.get(name, ()), workloads_in.get(name, ())
-            inputs = own_pods, own_workloads, restarting_in.get(name)
+            namespace_pods = pods_in.get(name, ())
+            namespace_workloads = workloads_in.get(name, ())
+            inputs = namespace_pods, namespace_workloads, restarting_in.get(name)
             previous, part = self._namespaces.get(name, (None, None))
             if part is None or inputs != previous:
-                part = cluster_health((), own_pods, own_workloads, restarting)
+                part = cluster_health((), namespace_pods, namespace_workloads, restarting)
             namespaces[name] = inputs, part
             total.workloads.update(part.workloads)
             total.restarts.update(part.restarts)
@@ -153,13 +156,13 @@ class RestartWatch:
 
     def restarting(self, pods: Iterable[Pod], baseline: ClusterHealth, now: float) -> set[str]:
         """Return the UIDs of pods that have crashed repeatedly since the baseline, and have not been stable since."""
-        found = set()
+        uids = set()
         for pod in having(pods, _has_crashed):
             if pod.restarts - baseline.restarts.get(pod.uid, 0) > _HARMLESS_RESTARTS:
                 since = self._first_seen.setdefault((pod.uid, pod.restarts), now)
                 if now - since < STABLE_S:
-                    found.add(pod.uid)
-        return found
+                    uids.add(pod.uid)
+        return uids
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,60 +185,61 @@ class RunScope:
     excuses_deployments: bool = True
 
 
-_OLD = "already before the run"
+_PREEXISTING = "already before the run"
 
 
 def compare(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> list[Regression]:
     """Return what is unhealthy, nodes first. What was deleted or scaled to zero is not."""
-    found = [
-        *_of_nodes(before, now, expected),
-        *_of_daemons(before, now, expected),
-        *_of_workloads(before, now, expected),
+    regressions = [
+        *_node_regressions(before, now, expected),
+        *_daemon_regressions(before, now, expected),
+        *_workload_regressions(before, now, expected),
     ]
     for key, text in now.checks.items():
-        found.append(Regression(key.partition(": ")[0], text, _OLD if key in before.checks else ""))
+        regressions.append(Regression(key.partition(": ")[0], text, _PREEXISTING if key in before.checks else ""))
     return [
-        Regression(each.subject, each.text, "accepted") if each.subject in expected.accepted else each for each in found
+        Regression(each.subject, each.text, "accepted") if each.subject in expected.accepted else each
+        for each in regressions
     ]
 
 
-def _of_nodes(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> Iterator[Regression]:
+def _node_regressions(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> Iterator[Regression]:
     for node, problems in now.nodes.items():
         for condition, text in problems.items():
             excuse = ""
             if condition in before.nodes.get(node, ()):
-                excuse = _OLD
+                excuse = _PREEXISTING
             elif node not in expected.changed_nodes:
                 excuse = "not changed by this run"
             yield Regression(node, f"{node} {text}", excuse)
 
 
-def _of_daemons(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> Iterator[Regression]:
+def _daemon_regressions(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> Iterator[Regression]:
     failing_anywhere = {key for problems in before.daemons.values() for key in problems}
     for node, problems in now.daemons.items():
         if node not in expected.changed_nodes or node not in now.nodes or node in expected.accepted:
             continue
         known = before.daemons.get(node, ()) if node in before.nodes else failing_anywhere
         for key, problem in problems.items():
-            excuse = _OLD if key in known else _deployment_excuse(key, before, now, expected)
+            excuse = _PREEXISTING if key in known else _deployment_excuse(key, before, now, expected)
             yield Regression(subject_of(key), f"{key} fails on {node} ({problem})", excuse)
 
 
-def _of_workloads(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> Iterator[Regression]:
-    for key, had in before.workloads.items():
-        has = now.workloads.get(key)
-        if has is None or not has.wanted or has.ready >= max(1, min(had.ready, has.wanted)):
+def _workload_regressions(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> Iterator[Regression]:
+    for key, previous in before.workloads.items():
+        current = now.workloads.get(key)
+        if current is None or not current.wanted or current.ready >= max(1, min(previous.ready, current.wanted)):
             continue
-        if not had.ready:
-            excuse = _OLD
-        elif has.ready:
+        if not previous.ready:
+            excuse = _PREEXISTING
+        elif current.ready:
             excuse = "still available"
-        elif has.unschedulable and subject_of(key) in expected.displaced:
+        elif current.unschedulable and subject_of(key) in expected.displaced:
             excuse = "as forecast"
         else:
             excuse = _deployment_excuse(key, before, now, expected)
-        why = f" ({has.why})" if has.why and not excuse else ""
-        yield Regression(subject_of(key), f"{key} has {has.ready} of {has.wanted} pods Ready{why}", excuse)
+        why = f" ({current.why})" if current.why and not excuse else ""
+        yield Regression(subject_of(key), f"{key} has {current.ready} of {current.wanted} pods Ready{why}", excuse)
 
 
 def _deployment_excuse(key: str, before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> str:
@@ -250,20 +254,20 @@ def _deployment_excuse(key: str, before: ClusterHealth, now: ClusterHealth, expe
 def with_earlier(now: ClusterHealth, earlier: ClusterHealth) -> ClusterHealth:
     """Return the baseline of a run that follows an unfinished one: what has broken since then still counts."""
 
-    def lasting(new: dict[str, dict[str, str]], old: dict[str, dict[str, str]]) -> dict[str, dict[str, str]]:
-        kept = dict(new)
+    def common_problems(new: dict[str, dict[str, str]], old: dict[str, dict[str, str]]) -> dict[str, dict[str, str]]:
+        by_node = dict(new)
         for node in new.keys() & earlier.nodes.keys():
-            kept[node] = {key: text for key, text in new[node].items() if key in old.get(node, ())}
-        return kept
+            by_node[node] = {key: text for key, text in new[node].items() if key in old.get(node, ())}
+        return by_node
 
     workloads = dict(now.workloads)
-    for key, had in earlier.workloads.items():
-        if key in workloads and had.ready > workloads[key].ready:
-            workloads[key] = had
+    for key, previous in earlier.workloads.items():
+        if key in workloads and previous.ready > workloads[key].ready:
+            workloads[key] = previous
     return ClusterHealth(
-        nodes=lasting(now.nodes, earlier.nodes),
+        nodes=common_problems(now.nodes, earlier.nodes),
         workloads=workloads,
-        daemons=lasting(now.daemons, earlier.daemons),
+        daemons=common_problems(now.daemons, earlier.daemons),
         restarts=earlier.restarts,
         checks={key: text for key, text in now.checks.items() if key in earlier.checks},
     )

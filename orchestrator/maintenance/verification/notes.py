@@ -7,8 +7,12 @@ from orchestrator.maintenance.custom_checks.model import HealthCheck
 from orchestrator.maintenance.probe.facts import ProbeResult
 from orchestrator.maintenance.verification.facts import ClusterHealth
 
-#: The names of the notes. The last two are followed by a node's name.
-BASELINE, SUMMARY, PROBED, DELETED = "baseline", "summary", "probed ", "deleted "
+#: The names of the notes.
+BASELINE = "baseline"
+SUMMARY = "summary"
+#: These two are followed by a node's name.
+PROBED = "probed "
+DELETED = "deleted "
 
 
 class RunBaseline(StepFacts, frozen=True, kw_only=True):

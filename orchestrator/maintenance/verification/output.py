@@ -20,18 +20,22 @@ _LABEL_WIDTH = len("Not checked: ")
 
 def verification_of(run: Contents) -> VerificationShape | None:
     """Return the result of a run's checks; None if it had none."""
-    baseline, summary = notes.baseline_of(run.history), recorded(run.history, notes.SUMMARY, HealthSummary)
+    baseline = notes.baseline_of(run.history)
+    summary = recorded(run.history, notes.SUMMARY, HealthSummary)
     if baseline is None or summary is None:
         return None
-    checked, not_checked = [], []
+    checked = []
+    not_checked = []
     if summary.not_compared:
         not_checked.append(f"nodes and workloads against a baseline: {summary.not_compared}")
     else:
         checked.append(
             f"{count(summary.nodes, 'node')} and {count(summary.workloads, 'workload')}, against the baseline"
         )
-    own_checks = (step.params.custom for step in run.plan.steps_of(HealthGate.Params) if step.id in run.history)
-    if checks := next(filter(None, own_checks), () if summary.not_compared else baseline.checks):
+    started_gates = (step for step in run.plan.steps_of(HealthGate.Params) if step.id in run.history)
+    baseline_checks = () if summary.not_compared else baseline.checks
+    checks = next((gate.params.custom for gate in started_gates if gate.params.custom), baseline_checks)
+    if checks:
         checked.append(f"health checks: {check_names(checks)}")
 
     passed: dict[tuple[str, ...], list[str]] = {}
@@ -62,4 +66,5 @@ def verification_lines(result: VerificationShape) -> Iterator[str]:
         if len(items) > _MAX_LINES:
             shown.append(f"and {len(items) - _MAX_LINES} more")
         for number, item in enumerate(shown):
-            yield from wrapped(f"{'' if number else label:<{_LABEL_WIDTH}}{item}", _LABEL_WIDTH + 2)
+            prefix = label if number == 0 else ""
+            yield from wrapped(prefix.ljust(_LABEL_WIDTH) + item, _LABEL_WIDTH + 2)

@@ -20,7 +20,8 @@ from orchestrator.maintenance.verification.soak_steps import Soak
 from orchestrator.maintenance.verification.steps import ProbeNode, RecordBaseline, VerifyCluster
 
 #: The names of steps never change.
-REMOVE_NODE, _PAUSE = "remove.node", "run.pause"
+REMOVE_NODE = "remove.node"
+_PAUSE = "run.pause"
 _CHANGE_COMPONENTS = frozenset({"kubeadm.upgrade", "kubeadm.rollback", "kubelet.upgrade", "service.switch"})
 #: The first of these sends requests or pods to a node again.
 _BACK_IN_SERVICE = (RejoinBalancers.name, RestoreCordonState.name)
@@ -44,12 +45,12 @@ def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
         return plan
     first = next(plan.steps())
     if request.mode is Verification.EACH_NODE:
-        waves = [*_check_earlier_run(plan, request), *_each_node(plan, request)]
+        waves = [*_check_earlier_run(plan, request), *_waves_with_checks(plan, request)]
     elif request.mode is Verification.BY_A_LATER_RUN:
         waves = list(plan.waves)
     else:
         final = VerifyCluster.Params(changed=plan.nodes(), probes_sample=True, may_lack_access=True)
-        waves = [*plan.waves, _wave(_next_to(list(plan.steps())[-1], final, request))]
+        waves = [*plan.waves, _single_step_wave(_step_next_to(list(plan.steps())[-1], final, request))]
 
     verified = [step.params for step in replace(plan, waves=tuple(waves)).steps_of(VerifyCluster.Params)]
     probed = tuple(dict.fromkeys(node for each in verified for node in each.changed))
@@ -63,7 +64,7 @@ def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
         displaced=request.displaced,
         earlier=request.earlier,
     )
-    return replace(plan, waves=(_wave(_next_to(first, baseline, request)), *waves))
+    return replace(plan, waves=(_single_step_wave(_step_next_to(first, baseline, request)), *waves))
 
 
 def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
@@ -71,10 +72,13 @@ def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wav
     changed = request.earlier.changed_nodes if request.earlier else ()
     first_nodes = next(filter(None, map(_changed_nodes, plan.waves)), ())
     if changed and not set(first_nodes) <= set(changed):
-        yield _wave(_next_to(next(plan.steps()), VerifyCluster.Params(changed=changed), request, ":earlier"))
+        yield _single_step_wave(
+            _step_next_to(next(plan.steps()), VerifyCluster.Params(changed=changed), request, ":earlier")
+        )
 
 
-def _each_node(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
+def _waves_with_checks(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
+    """Yield the plan's waves with a probe before each uncordon, and a cluster check after each batch of nodes."""
     batches = {number: nodes for number, wave in enumerate(plan.waves) if (nodes := _changed_nodes(wave))}
     ends_of_control_plane = _ends_of_control_plane(plan, batches)
     last_batch = max(batches, default=None)
@@ -93,7 +97,7 @@ def _each_node(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
                 probes_sample=number in ends_of_control_plane,
                 precondition=True,
             )
-            yield _wave(_next_to(steps[0], params, request))
+            yield _single_step_wave(_step_next_to(steps[0], params, request))
 
 
 def _changed_nodes(wave: Wave) -> tuple[str, ...]:
@@ -123,9 +127,12 @@ def _ends_of_control_plane(plan: Plan, batches: Iterable[int]) -> set[int]:
 
 def _with_probe(lane: Lane, request: VerificationRequest) -> Lane:
     steps = [_with_timeout(step, request) for step in lane.steps]
-    back = next((step for step in steps if step.action in _BACK_IN_SERVICE), None)
-    if back and request.probes_enabled:
-        steps.insert(steps.index(back), _next_to(back, ProbeNode.Params(only_if=back.params.only_if), request))
+    back_in_service = next((step for step in steps if step.action in _BACK_IN_SERVICE), None)
+    if back_in_service and request.probes_enabled:
+        steps.insert(
+            steps.index(back_in_service),
+            _step_next_to(back_in_service, ProbeNode.Params(only_if=back_in_service.params.only_if), request),
+        )
     return Lane(lane.node, tuple(steps))
 
 
@@ -139,7 +146,7 @@ def _with_timeout(step: Step[Any], request: VerificationRequest) -> Step[Any]:
     return step
 
 
-def _next_to(neighbor: Step[Any], params: StepParams, request: VerificationRequest, mark: str = "") -> Step[Any]:
+def _step_next_to(neighbor: Step[Any], params: StepParams, request: VerificationRequest, mark: str = "") -> Step[Any]:
     """Return a step that is shown with the node of its neighbor."""
     wave = neighbor.id.partition("/")[0]
     params = msgspec.structs.replace(params, plan=neighbor.params.plan)
@@ -148,5 +155,5 @@ def _next_to(neighbor: Step[Any], params: StepParams, request: VerificationReque
     )
 
 
-def _wave(step: Step[Any]) -> Wave:
+def _single_step_wave(step: Step[Any]) -> Wave:
     return Wave((Lane(step.node, (step,)),))

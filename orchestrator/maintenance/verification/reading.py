@@ -16,7 +16,8 @@ def read_health(
     tracker: HealthTracker | None = None,
 ) -> ClusterHealth:
     """Read all nodes, pods and workloads. `find_restarting` returns the UIDs of the pods that are in a crash loop."""
-    current, tracker = reader.as_of_now(), tracker or HealthTracker()
+    current = reader.as_of_now()
+    tracker = tracker or HealthTracker()
     pods = current.pods()
     return tracker.health(current.nodes(), pods, current.workloads(), find_restarting(pods))
 

@@ -16,7 +16,8 @@ from orchestrator.maintenance.verification.verifier import Verifier
 from orchestrator.text import elapsed
 
 #: The pause between two checks, and between two probes.
-CHECK_EVERY_S, PROBE_EVERY_S = 10.0, 60.0
+CHECK_EVERY_S = 10.0
+PROBE_EVERY_S = 60.0
 #: Of a longer gap between two checks, as when the process was suspended, only this much counts as healthy.
 MAX_GAP_S = 60.0
 
@@ -50,13 +51,16 @@ class Soak(RunOnce):
             now = self.clock.now()
             if problems:
                 healthy_s = 0.0
-                failing_since = now if was_healthy else failing_since
-                if now >= min(run.deadline or math.inf, failing_since + (step.params.recovery_s or math.inf)):
+                if was_healthy:
+                    failing_since = now
+                recovery_deadline = failing_since + (step.params.recovery_s or math.inf)
+                if now >= min(run.deadline or math.inf, recovery_deadline):
                     raise verifier.failure(f"the cluster did not stay healthy during the soak of {step.node}", problems)
             elif is_last:
                 return
             else:
-                healthy_s += min(now - healthy_at, MAX_GAP_S) if was_healthy else 0.0
+                if was_healthy:
+                    healthy_s += min(now - healthy_at, MAX_GAP_S)
                 healthy_at = now
                 run.emit("gate.waiting", why=f"healthy for {elapsed(healthy_s)} of {elapsed(soak_s)}")
             was_healthy = not problems

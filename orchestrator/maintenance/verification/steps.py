@@ -92,7 +92,9 @@ class RecordBaseline(RunOnce):
         run.note(notes.BASELINE, replace(baseline, health=health, probes=probes, checks=checks))
 
     def _probe(self, writer: ClusterWriter, params: Params, run: StepContext) -> dict[str, ProbeResult] | None:
-        earlier = (params.earlier and params.earlier.probes) or {}
+        earlier: dict[str, ProbeResult] = {}
+        if params.earlier and params.earlier.probes:
+            earlier = params.earlier.probes
         if not params.probes_enabled or params.probed is None:
             return earlier or None
         nodes = writer.nodes()
@@ -139,8 +141,8 @@ class ProbeNode(RunOnce):
 
 
 def _another_takes_pods(reader: ClusterReader, probed: Node) -> bool:
-    some = reader.schedulable(_FIRST_NODES)
-    if any(_takes_pods_of(node, probed) for node in some):
+    first_nodes = reader.schedulable(_FIRST_NODES)
+    if any(_takes_pods_of(node, probed) for node in first_nodes):
         return True
     return any(_takes_pods_of(node, probed) for node in reader.nodes())
 
@@ -180,8 +182,8 @@ class VerifyCluster(RunOnce):
             problems = []
             if step.params.probes_sample:
                 problems = verifier.probe(sample_of(writer.nodes()))
-            elif left := set(step.params.changed) - verifier.passed_nodes:
-                problems = verifier.probe([node for node in writer.nodes() if node.name in left and node.ready])
+            elif unprobed := set(step.params.changed) - verifier.passed_nodes:
+                problems = verifier.probe([node for node in writer.nodes() if node.name in unprobed and node.ready])
             # The probes come first: until a new pod works, the API may still show the state from before a restart.
             return [*problems, *verifier.compare()]
 

@@ -27,6 +27,7 @@ from orchestrator.text import elapsed
 #: Without a baseline, requests that still fail after this long are put down to the cluster's network policies, if it
 #: has any. Source: client-go's reflectors, such as kube-proxy's, take up to a minute to return to an API server.
 POLICY_AFTER_S = 90.0
+#: Probes use this timeout if their step has none.
 _NO_TIMEOUT_S = 3600.0
 
 
@@ -64,7 +65,7 @@ class Verifier:
         history = run.history()
         self.baseline = notes.baseline_of(history) or RunBaseline()
         affected = self.baseline.health.nodes if affects_all and self.baseline.health else ()
-        self._expected = RunScope(
+        self._scope = RunScope(
             changed_nodes=notes.changed_nodes(history).union(affected),
             accepted=accepted_in(history),
             displaced=self.baseline.displaced,
@@ -75,7 +76,8 @@ class Verifier:
 
     def compare(self) -> list[Regression]:
         """Compare the whole cluster with the baseline."""
-        before, clock = self.baseline.health, self._run.clock
+        before = self.baseline.health
+        clock = self._run.clock
         if before is None:
             return []
         try:
@@ -87,14 +89,14 @@ class Verifier:
             return []
         results = ask_all(self._writer, self.baseline.checks)
         unknown = {f"{r.check.name}: error": f"{r.check.name} {r.failure}" for r in results if r.error}
-        found = compare(before, replace(now, checks=check_problems(results) | unknown), self._expected)
+        regressions = compare(before, replace(now, checks=check_problems(results) | unknown), self._scope)
         self.summary = HealthSummary(
             nodes=len(now.nodes),
             workloads=sum(1 for key, each in now.workloads.items() if each.wanted and key in before.workloads),
-            ignored=tuple(f"{each.text}: {each.excuse}" for each in found if each.excuse),
-            deleted=tuple(sorted((before.nodes.keys() - now.nodes.keys()).intersection(self._expected.changed_nodes))),
+            ignored=tuple(f"{each.text}: {each.excuse}" for each in regressions if each.excuse),
+            deleted=tuple(sorted((before.nodes.keys() - now.nodes.keys()).intersection(self._scope.changed_nodes))),
         )
-        return [each for each in found if not each.excuse]
+        return [each for each in regressions if not each.excuse]
 
     def probe(self, nodes: Sequence[Node], *, cordoned: bool = False) -> list[Regression]:
         """Probe the nodes that have not passed yet. On `cordoned` ones, what needs other workloads has to wait."""
@@ -104,37 +106,39 @@ class Verifier:
         checks = {}
         for name in (node.name for node in nodes if node.name not in self.passed_nodes):
             required = BASIC_CHECKS if before is None else required_checks(before, name)
-            if name in self._expected.accepted:
-                self._pass(name, ProbeResult(not_checked="accepted"))
+            if name in self._scope.accepted:
+                self._record_pass(name, ProbeResult(not_checked="accepted"))
             elif START in required:
                 checks[name] = required
             else:
-                self._pass(name, ProbeResult())
-        found = []
+                self._record_pass(name, ProbeResult())
+        regressions = []
         results = run_probes(self._writer, self._run, [node for node in nodes if node.name in checks], checks)
         self._passed_anywhere.update(check for result in results.values() for check in result.passed)
         for name, result in results.items():
             if cordoned and result.needs_workloads:
                 continue
             if result.unreachable and name in (before or ()):
-                found.append(Regression(name, f"{name} can no longer be probed: {result.not_checked}"))
+                regressions.append(Regression(name, f"{name} can no longer be probed: {result.not_checked}"))
             elif not result.failed:
-                self._pass(name, result)
+                self._record_pass(name, result)
             elif self._policy_explains(result):
-                self._pass(name, replace(result, not_checked=f"{result.problem}; a network policy may be the reason"))
+                self._record_pass(
+                    name, replace(result, not_checked=f"{result.problem}; a network policy may be the reason")
+                )
             else:
-                found.append(Regression(name, f"{name}: {result.problem}"))
-        return found
+                regressions.append(Regression(name, f"{name}: {result.problem}"))
+        return regressions
 
     def _policy_explains(self, result: ProbeResult) -> bool:
         if self.baseline.probes is not None or START in result.failed or result.needs_workloads:
             return False
         if not self._passed_anywhere.isdisjoint(result.failed):
             return False
-        retry_timeout_s = min(POLICY_AFTER_S, self._run.step.timeout_s or POLICY_AFTER_S)
-        return self._run.clock.now() - self._began >= retry_timeout_s and may_be_blocked_by_policy(self._writer)
+        policy_after_s = min(POLICY_AFTER_S, self._run.step.timeout_s or POLICY_AFTER_S)
+        return self._run.clock.now() - self._began >= policy_after_s and may_be_blocked_by_policy(self._writer)
 
-    def _pass(self, node: str, result: ProbeResult) -> None:
+    def _record_pass(self, node: str, result: ProbeResult) -> None:
         before = self.baseline.probes or {}
         earlier = [before[node]] if node in before else before.values()
         why = result.not_checked or next(filter(None, map(why_limited, earlier)), "")
@@ -154,7 +158,8 @@ class Verifier:
 
     def wait_until_healthy(self, check: Callable[[], list[Regression]]) -> None:
         """Repeat a check until it finds nothing. Raise GoalNotReached at the step's deadline."""
-        clock, deadline = self._run.clock, self._run.deadline
+        clock = self._run.clock
+        deadline = self._run.deadline
         while problems := self.attempt(check):
             waited_s = clock.now() - self._began
             if deadline is not None and clock.now() >= deadline:
@@ -176,6 +181,6 @@ class Verifier:
             lines.append(f"  and {len(problems) - MAX_PROBLEMS} more")
         remedy = "fix that, then resume the run"
         if subjects := dict.fromkeys(each.subject for each in problems[:MAX_PROBLEMS] if each.subject):
-            flags = [word for subject in subjects for word in ("--accept", f"{UNHEALTHY}={subject}")]
+            flags = [arg for subject in subjects for arg in ("--accept", f"{UNHEALTHY}={subject}")]
             remedy += f"\nif the run did not cause it: {suggest.orchestrator('resume', self._run.run, *flags)}"
         return GoalNotReached("\n".join(lines), remedy=remedy)

@@ -6,8 +6,8 @@ import pytest
 
 from orchestrator.engine.plan import Done, History, Needed
 from orchestrator.errors import ApiNotFound
+from orchestrator.maintenance.health.baseline_steps import KUBELETS_UNASKED
 from orchestrator.maintenance.health.reachability import MAX_ENDPOINTS, MAX_WORKLOADS
-from orchestrator.maintenance.health.steps import KUBELETS_UNASKED
 from tests.fakes.mentions import Mentions
 from tests.fakes.site import HOST_RETRY_TIMEOUT_S
 from tests.fakes.site_world import SiteWorld
