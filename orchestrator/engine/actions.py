@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from importlib import import_module
 from pathlib import Path
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar, TypeVar, final
 
 from orchestrator.child_process import ChildProcess
 from orchestrator.engine.clock import Clock, SystemClock
@@ -132,8 +132,16 @@ class Wait(Action):
         """Say what the step waits for, if that only comes to exist in earlier steps. A preview then does not probe."""
         return ""
 
+    @final
     def apply(self, writer: Any, step: Step[Any], facts: Any, run: StepContext) -> None:
-        """Do nothing: the runner probes until the step is done."""
+        """Only watch: a `Wait` changes nothing."""
+        self.watch(writer, step, facts, run)
+
+    def watch(self, reader: Any, step: Step[Any], facts: Any, run: StepContext) -> None:
+        """Override this to poll, or to explain a timeout. By default, the runner probes until the step is done.
+
+        Annotate `reader` with a reader protocol, as in `probe`, so that mypy rejects a write.
+        """
 
 
 class RunOnce(Action):

@@ -263,10 +263,10 @@ class AwaitNodes(Wait):
             return Done("all are Ready")
         return Needed(_NO_API if facts.api_down and not history.has_started else names(facts.problems, 2))
 
-    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+    def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
         def problems() -> str:
             nonlocal facts
-            facts = self.probe(writer, step)
+            facts = self.probe(reader, step)
             return names(facts.problems, 2)
 
         problem = poll_until_clear(run, problems, step.timeout_s or math.inf)
@@ -332,8 +332,8 @@ class AwaitApplications(Wait):
             return Done("all are ready")
         return Needed(_NO_API if facts.api_down and not history.has_started else facts.problem)
 
-    def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
-        poll_until_clear(run, lambda: self.probe(writer, step).problem, step.timeout_s or math.inf)
+    def watch(self, reader: ClusterReader, step: Step[Any], facts: Facts, run: StepContext) -> None:
+        poll_until_clear(run, lambda: self.probe(reader, step).problem, step.timeout_s or math.inf)
 
 
 class Admit(RunOnce):

@@ -320,8 +320,8 @@ class AwaitServer(Wait):
             return Done("ready")
         return Needed(facts.problem if history.has_started else "until it is ready")
 
-    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        problem = poll_until_clear(run, lambda: self.probe(writer, step).problem, step.timeout_s or math.inf)
+    def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        problem = poll_until_clear(run, lambda: self.probe(reader, step).problem, step.timeout_s or math.inf)
         if problem:
             # A kubelet that started without an API server may ignore a changed manifest: see `kubelet.sh`.
             raise GoalNotReached(

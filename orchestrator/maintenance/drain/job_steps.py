@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from orchestrator.engine.actions import StepContext
     from orchestrator.kube.model import Pod
-    from orchestrator.kube.protocols import KubeReader, KubeWriter
+    from orchestrator.kube.protocols import KubeReader
 
 
 def describe_jobs(pods: Iterable[Pod], now: float) -> list[str]:
@@ -84,13 +84,13 @@ class AwaitJobs(Wait):
             return Blocked(why, remedy, step.params.cordon, then=what)
         return Needed(what, again=True)
 
-    def apply(self, writer: KubeWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+    def watch(self, reader: KubeReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Only poll, so that a timeout can list the Jobs and the flags that would evict them."""
         jobs: list[str] = []
 
         def check() -> str:
             nonlocal jobs
-            jobs = self._read_jobs(writer, step)
+            jobs = self._read_jobs(reader, step)
             return f"{count(len(jobs), 'Job')} to finish: {names(jobs)}" if jobs else ""
 
         poll_until_clear(run, check, (run.deadline or 0.0) - run.clock.now())

@@ -176,7 +176,7 @@ class HealthGate(Wait):
             f"{healthy}, except for what was already failing: {', '.join(preexisting)}" if preexisting else healthy
         )
 
-    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+    def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Check until everything has been healthy for `lasts_s`."""
         # Each host asks its own API server twice a second. The node asks the cluster's endpoint, and this machine asks
         # the endpoint of the kubeconfig.
@@ -187,19 +187,19 @@ class HealthGate(Wait):
             self._waiting_since.setdefault(step.id, self.clock.now())
         while lasts_s and (run.deadline is None or self.clock.now() < run.deadline):
             run.guard()
-            problems = wrong or self._interruptions(writer, step)
+            problems = wrong or self._interruptions(reader, step)
             if not problems:
                 with self._mutex:
                     self._healthy_since[step.id] = self.clock.now() - lasts_s
                 return
             run.emit("gate.waiting", why="; ".join(problems[:MAX_PROBLEMS]))
             self.clock.sleep(PAUSE_S)
-            wrong = self.probe(writer, step).wrong
+            wrong = self.probe(reader, step).wrong
         if lasts_s:
             why = "; ".join(problems[:MAX_PROBLEMS])
             raise GoalNotReached(
                 f"{step.node}: not healthy after {elapsed(step.timeout_s or 0)}: {why}\n"
-                + describe_static_pods(writer, step.node),
+                + describe_static_pods(reader, step.node),
                 remedy=recovery_commands(step, run.run, control_plane=True),
             )
 

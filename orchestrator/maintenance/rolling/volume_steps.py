@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from orchestrator.accepting import accept_flag
-from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.actions import StepContext, Tools, Wait
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import ApiForbidden, GoalNotReached
@@ -75,11 +75,11 @@ class AwaitDetach(Wait):
             return Needed(why)
         return Done(f"continuing after {elapsed(GRACE_S)}; {why}")
 
-    def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
+    def watch(self, reader: ClusterReader, step: Step[Any], facts: Facts, run: StepContext) -> None:
         """Wait here, because the error needs a hint of its own."""
 
         def waits_for() -> str:
-            decision = self.decide(self.probe(writer, step), step, History())
+            decision = self.decide(self.probe(reader, step), step, History())
             return "" if isinstance(decision, Done) else decision.why
 
         if why := poll_until_clear(run, waits_for, DETACH_S):

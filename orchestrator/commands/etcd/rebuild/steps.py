@@ -291,17 +291,16 @@ class WaitForNodes(Wait):
             return Needed(f"no heartbeat from {', '.join(facts.unresponsive)} yet", again=True)
         return Done(_without_heartbeat(facts.unresponsive) or f"{facts.running_kubelets} kubelets are running")
 
-    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        """Give the workers `WORKERS_S` to reconnect, then warn about the missing ones. This changes nothing."""
+    def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        """Give the workers `WORKERS_S` to reconnect, then warn about the missing ones."""
         start = self.clock.now()
         unresponsive = facts.unresponsive
         if facts.problems or not unresponsive:
             return
         while unresponsive and self.clock.now() - start < WORKERS_S:
             run.guard()
-            self.clock.sleep(PAUSE_S)
-            drop_cached_facts(writer, step.node)
-            unresponsive = self.probe(writer, step).unresponsive
+            self.clock.sleep(PAUSE_S)  # long enough for the host's cached answer to expire
+            unresponsive = self.probe(reader, step).unresponsive
         self._waited.add(step.id)
         if unresponsive:
             run.emit("rebuild.silent", level="warning", why=_without_heartbeat(unresponsive))

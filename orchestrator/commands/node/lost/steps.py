@@ -120,9 +120,9 @@ class Follow(Wait):
             else Done("its pods are gone, its volumes are detached, its workloads are ready")
         )
 
-    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        """Change nothing: the control plane moves everything."""
-        poll_until_clear(run, lambda: _describe_remaining(self.probe(writer, step)), step.timeout_s or float("inf"))
+    def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        """Only poll: the control plane moves everything."""
+        poll_until_clear(run, lambda: _describe_remaining(self.probe(reader, step)), step.timeout_s or float("inf"))
 
 
 def _describe_remaining(facts: Follow.Facts) -> str:
