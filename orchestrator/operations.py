@@ -117,7 +117,7 @@ class App(Connection):
             "kubeconfig": [str(p.absolute()) for p in self.session.choice.files],
             "ssh": self.settings.ssh,
             runs.MACHINE: runs.machine(),
-            runs.HOSTS: self.machines.places(),
+            runs.HOSTS: self.machines.locations(),
             runs.PLAYBOOK: runs.playbook_step(),
             runs.ROLLOUT: runs.rollout_member(),
             "window": self.settings.window,

@@ -24,7 +24,7 @@ class Suggestion:
     """A command for the user to paste."""
 
     program: str
-    words: tuple[str, ...]
+    args: tuple[str, ...]
     keeps_options: bool = False
     dropped_options: tuple[str, ...] = ()
 
@@ -37,7 +37,7 @@ class Suggestion:
 
     def plain(self) -> str:
         """Return the command without any of the user's flags."""
-        return shlex.join([self.program, *map(without_passwords, self.words)])
+        return shlex.join([self.program, *map(without_passwords, self.args)])
 
     def __str__(self) -> str:
         return rendering.render(self)

@@ -34,7 +34,7 @@ _SELECTION_OPTIONS = frozenset({"--selector", "--allow-empty", "--all", "--skip-
 #: Errors of an unreadable kubeconfig or home directory. They must not hide the error that is being reported.
 _UNREADABLE = (OrchestratorError, OSError, RuntimeError)
 #: For the dry run of a playbook step: which step it is, such as `step2`.
-STEP_PLACE = "ORCHESTRATOR_STEP_PLACE"
+STEP_POSITION = "ORCHESTRATOR_STEP_PLACE"
 #: A command with this option takes its value also as the words after `--`.
 TRAILING_COMMAND = "--command"
 
@@ -49,7 +49,7 @@ class Argument:
     repeatable: bool = field(default=False, compare=False)
 
     @property
-    def words(self) -> tuple[str, ...]:
+    def args(self) -> tuple[str, ...]:
         """The words on a command line."""
         if not self.option:
             return (str(self.value),)
@@ -90,9 +90,9 @@ class ParsedCommand:
         after_separator: list[str] = []  # positional arguments that would be mistaken for options
         for argument in self.arguments:
             if not argument.option and _looks_like_option(str(argument.value)):
-                after_separator += argument.words
+                after_separator += argument.args
             else:
-                args += argument.words
+                args += argument.args
         if after_separator:
             args += ["--", *after_separator]
         quoted = [shlex.quote(without_passwords(arg)) for arg in args]
@@ -217,7 +217,7 @@ class CommandLine:
 
     program: str  # `orchestrator` or `kubectl orchestrator`
     root: Any  # the tree of commands
-    words: tuple[str, ...] = ()  # the words after the name of the program
+    args: tuple[str, ...] = ()  # the words after the name of the program
     app: App | None = None  # the application of the command, as soon as there is one
     make_app: Callable[..., App] | None = None  # creates the application; None for `App`
     #: The values of the settings file, keyed by the equivalent environment variables.
@@ -229,7 +229,7 @@ class CommandLine:
     typed: ParsedCommand | None = field(init=False)
 
     def __post_init__(self) -> None:
-        self.typed = parse(self.root, self.words)
+        self.typed = parse(self.root, self.args)
 
     def repeat_with(self, flags: Sequence[str]) -> str:
         """Return the typed command with these flags added; "" if the command does not have them.
@@ -253,20 +253,20 @@ class CommandLine:
     def render(self, suggestion: suggest.Suggestion) -> str:
         """Return a suggested command with the flags that lead it to the cluster of this command line."""
         if suggestion.program == suggest.KUBECTL:
-            return f"{self._kubectl()} {shlex.join(suggestion.words)}"
-        words = [without_passwords(word) for word in suggestion.words]
-        command, path = find_command(self.root, words)
-        if not path or "--help" in words:
-            return f"{self.program} {shlex.join(words)}"
-        parsed = parse(self.root, words) or ParsedCommand(path, (), option_names(command))
+            return f"{self._kubectl()} {shlex.join(suggestion.args)}"
+        args = [without_passwords(word) for word in suggestion.args]
+        command, path = find_command(self.root, args)
+        if not path or "--help" in args:
+            return f"{self.program} {shlex.join(args)}"
+        parsed = parse(self.root, args) or ParsedCommand(path, (), option_names(command))
         inherited = self._inherited_options(parsed, suggestion.dropped_options) if suggestion.keeps_options else []
-        present = {argument.option for argument in parsed.arguments}.union(words)
+        present = {argument.option for argument in parsed.arguments}.union(args)
         missing = [a for a in (*inherited, *self._connection_options(parsed)) if a.option not in present]
         missing = [a for a in missing if a.option != "--from" or a.value not in parsed.positional]
         added = replace(parsed, arguments=()).with_options(missing).arguments
-        end = words.index("--") if "--" in words else len(words)
-        words[end:end] = [without_passwords(word) for argument in added for word in argument.words]
-        return f"{self._program(parsed)} {shlex.join(words)}"
+        end = args.index("--") if "--" in args else len(args)
+        args[end:end] = [without_passwords(word) for argument in added for word in argument.args]
+        return f"{self._program(parsed)} {shlex.join(args)}"
 
     def _kubectl(self) -> str:
         """Return `kubectl` with the flags that lead it to the cluster of this command line."""
@@ -391,9 +391,9 @@ def typed_arguments() -> Sequence[Argument]:
 def retry_command(err: OrchestratorError) -> str:
     """Return the typed command with the flags that the error asks for; "" if it asks for none."""
     flags = err.with_flags
-    if flags and process.line and (step := os.environ.get(STEP_PLACE)):
+    if flags and process.line and (step := os.environ.get(STEP_POSITION)):
         from orchestrator.cli.step_hints import as_play_flags  # noqa: PLC0415  only in playbooks
 
-        command, _ = find_command(process.line.root, process.line.words)
+        command, _ = find_command(process.line.root, process.line.args)
         return f"add to the play command: {as_play_flags(flags, step, command)}"
     return process.line.repeat_with(flags) if process.line and flags else ""

@@ -40,7 +40,7 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
     }
     kubeconfig = str(common.kubeconfig) if common.kubeconfig else None
     connection_settings = ConnectionSettings(kubeconfig, common.context, **(values | settings))
-    is_interactive = attended()
+    is_interactive = has_terminal()
     line = command_line.process.line
     progress = NullSink() if quiet else sink(common.log_format, live=live and not common.detach, verbose=common.verbose)
     if common.detach:
@@ -54,7 +54,7 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
         confirm if is_interactive else None,
         event_notice if common.log_format is LogFormat.JSON else getattr(progress, "notice", notice),
         secret if is_interactive else None,
-        command=line.words if line else (),
+        command=line.args if line else (),
     )
     if line:
         line.app = app
@@ -69,7 +69,7 @@ def _list_setting(variable: str) -> tuple[str, ...]:
     return tuple(line.settings.get(variable, ())) if line else ()
 
 
-def attended() -> bool:
+def has_terminal() -> bool:
     """Return whether a person at a terminal can answer."""
     return sys.stdin.isatty() and sys.stderr.isatty()
 

@@ -152,7 +152,7 @@ def _describe_hold(cluster: str, hold: Hold, records: Records) -> list[str]:
         lines.append(f"Run {hold.run} {effect}.")
     rollouts = _open_rollout_keys(records)
     lines += [f"To hold the rollout in other clusters too: {suggest.orchestrator('hold', key)}" for key in rollouts]
-    lines.append(f"To lift the hold: {hold.continuing}")
+    lines.append(f"To lift the hold: {hold.continue_command}")
     return lines
 
 
@@ -166,7 +166,7 @@ def _describe_lifted_hold(cluster: str, records: Records) -> list[str]:
     else:
         lines = [f"Maintenance of {cluster} is not on hold."]
     rollout_holds = [in_force(records, key) for key in _open_rollout_keys(records)]
-    lines += [f"A rollout is still on hold. To lift that: {hold.continuing}" for hold in rollout_holds if hold]
+    lines += [f"A rollout is still on hold. To lift that: {hold.continue_command}" for hold in rollout_holds if hold]
     return lines
 
 
@@ -180,7 +180,7 @@ def _abandon_run(app: App, hold: Hold) -> list[str]:
         f"To close it and uncordon its nodes, where it ran: {undo}",
     ]
     if held := in_force(records, CLUSTER):
-        lines.append(f"The cluster is still on hold. To lift that: {held.continuing}")
+        lines.append(f"The cluster is still on hold. To lift that: {held.continue_command}")
     return lines
 
 
@@ -296,5 +296,5 @@ def _decide_rollout(hold: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
     if hold.stops and not is_local and len(clusters) == 1:
         lines.append(f"Only {names(updated)} was told. To also stop runs in progress elsewhere, add --fleet FILE.")
     if hold.state is HoldState.HELD:
-        lines.append(f"To lift the hold: {hold.continuing}")
+        lines.append(f"To lift the hold: {hold.continue_command}")
     return lines

@@ -44,7 +44,7 @@ def run_detached() -> None:
     read_fd, write_fd = os.pipe()
     os.set_inheritable(write_fd, True)  # noqa: FBT003  as above
     child = subprocess.Popen(  # noqa: TID251  it has to outlive this process
-        own_command(*(line.words if line else ())),
+        own_command(*(line.args if line else ())),
         env={**os.environ, _PIPE: str(write_fd)},
         start_new_session=True,
         close_fds=False,  # such as that of `--kubeconfig <(…)`

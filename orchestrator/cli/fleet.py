@@ -140,7 +140,7 @@ def repeat_for(cluster: FleetCluster) -> ChildResult:
     args: list[str] = []
     for argument in typed.arguments:
         if argument.option not in _NOT_INHERITED:
-            args += argument.words
+            args += argument.args
     argv = child_process.own_command(*typed.path, *cluster.flags, "--output=json", *args)
     environment = {**os.environ, "ORCHESTRATOR_METRICS_FILE": ""}  # each cluster would overwrite it
     child = child_process.run(argv, env=environment, stdin=subprocess.DEVNULL, capture_output=True)

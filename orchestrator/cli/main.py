@@ -176,10 +176,10 @@ def _expand_dry_run(argument: str) -> str:
 def explain(err: OrchestratorError) -> str:
     """Return an error as text: what is wrong, where, and what to do."""
     from orchestrator.engine import runs  # noqa: PLC0415  not for help
-    from orchestrator.output.console import place  # noqa: PLC0415
+    from orchestrator.output.console import describe_failure_location  # noqa: PLC0415
 
     lines = [f"{_error_label(err)}{err}"]
-    lines += [f"  {place(note)}" for note in getattr(err, "__notes__", ())]
+    lines += [f"  {describe_failure_location(note)}" for note in getattr(err, "__notes__", ())]
     lines += [f"hint: {line}" for line in _remedy(err)]
     is_step, _ = runs.playbook_step()  # the playbook resumes and undoes its commands
     can_resume = not is_step and not isinstance(err, Abandoned)

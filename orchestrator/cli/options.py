@@ -17,7 +17,7 @@ NODES = "Node selection"
 #: Read-only commands use a short timeout. The others must survive a restart of the API server.
 RETRY_TIMEOUT_S = 10.0
 #: Exit code if hosts could not be reached, the same as for `HostError`.
-UNREACHED = 11
+HOSTS_UNREACHABLE = 11
 #: Exit code if some objects could not be exported or restored, and the others were.
 PARTIAL = 13
 
@@ -180,7 +180,7 @@ Recipient = Annotated[
         help="Encrypt with this age or SSH public key, or with the keys in @FILE. Can be repeated.",
     ),
 ]  # fmt: skip
-Trailer = Annotated[
+HashCheck = Annotated[
     bool,
     typer.Option(
         "--hash-check/--skip-hash-check", "--trailer/--no-trailer", show_default=False,
@@ -195,7 +195,7 @@ OnNode = Annotated[
     ),
 ]  # fmt: skip
 Here = Annotated[bool, typer.Option("--here", help="Run the temporary etcd on this machine.")]
-Programs = Annotated[
+BinaryDirs = Annotated[
     list[Path] | None,
     typer.Option(
         "--binaries", "--programs", metavar="DIR",

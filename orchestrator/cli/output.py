@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from orchestrator.output import API_VERSION
-from orchestrator.output.text import folded, in_colour, room
+from orchestrator.output.text import folded, in_colour, terminal_width
 
 if TYPE_CHECKING:
     from orchestrator.cli.options import Output
@@ -64,7 +64,7 @@ def say(text: str) -> None:
 def write_stderr(text: str) -> None:
     """Write text to stderr, wrapped for a terminal. A closed stderr is not an error."""
     with contextlib.suppress(OSError, ValueError):
-        shown = folded(text, room(sys.stderr))
+        shown = folded(text, terminal_width(sys.stderr))
         sys.stderr.write(
             re.sub(r"^error:", lambda label: in_colour(label[0], "red", sys.stderr), shown, flags=re.MULTILINE)
         )
@@ -84,7 +84,7 @@ def show(output: Output, document: Shape | dict[str, Any], table: str, *, verbat
     """Write the result to stdout: `table` for people, or else the document. A `verbatim` text is never wrapped."""
     if output.for_people:
         text = table if table.endswith("\n") or not table else f"{table}\n"
-        write(text if verbatim or output == "wide" else folded(text, room()))
+        write(text if verbatim or output == "wide" else folded(text, terminal_width()))
         return
     import json  # noqa: PLC0415  help texts need none of these
 

@@ -9,7 +9,7 @@ from typing import Any
 import typer
 
 from orchestrator import suggest
-from orchestrator.cli.context import attended
+from orchestrator.cli.context import has_terminal
 from orchestrator.cli.hook_summary import show_hooks
 from orchestrator.cli.options import Output
 from orchestrator.cli.output import say, show, write_stderr
@@ -161,7 +161,7 @@ def _undo_table(app: App, outcome: RunOutcome) -> str:
 
 def _hides_plan(app: App) -> bool:
     """Return whether `--quiet` hides the plan. The plan is always shown before a confirmation."""
-    return app.settings.quiet and (app.settings.yes or not attended())
+    return app.settings.quiet and (app.settings.yes or not has_terminal())
 
 
 def _show_steps(app: App, previews: tuple[Preview, ...], *, summarized: bool = False) -> None:

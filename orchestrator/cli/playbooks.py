@@ -12,7 +12,7 @@ from orchestrator.cli.main import usage_mistake
 from orchestrator.cli.step_options import STEP_OPTION, with_options
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.kubeconfig import Choice
-from orchestrator.maintenance.playbooks.commands import words_of
+from orchestrator.maintenance.playbooks.commands import command_line_of
 from orchestrator.maintenance.playbooks.file import NAME, Playbook, parse
 from orchestrator.yaml_file import format_mistakes, read_text
 
@@ -23,14 +23,14 @@ SHIPPED = (Path(__file__).parents[1] / "playbooks", Path(__file__).parents[2] / 
 _DEFAULT_NAMES = ("kubernetes", "cluster.local")
 
 
-def shipped() -> dict[str, Path]:
+def built_in_playbooks() -> dict[str, Path]:
     """Return the built-in playbooks, by name."""
     return {path.stem: path for directory in SHIPPED for path in sorted(directory.glob("*.yaml"))}
 
 
 def complete_playbooks(incomplete: str) -> list[str]:
     """List names of playbooks, for the shell."""
-    return [name for name in shipped() if name.startswith(incomplete)]
+    return [name for name in built_in_playbooks() if name.startswith(incomplete)]
 
 
 def playbook_path(name: str) -> Path:
@@ -38,8 +38,8 @@ def playbook_path(name: str) -> Path:
     path = Path(name)
     if path.is_file():
         return path
-    if name in shipped():
-        return shipped()[name]
+    if name in built_in_playbooks():
+        return built_in_playbooks()[name]
     if path.suffix in (".yaml", ".yml") or len(path.parts) > 1:
         return path  # meant as a file; reading it reports what is wrong
     raise BadUsage(f'playbook "{name}" not found', remedy=_list_hint())
@@ -94,7 +94,7 @@ def read_playbook(path: Path, given: dict[str, str]) -> tuple[Playbook, dict[int
         playbook = replace(playbook, tasks=with_options(playbook.tasks, options, root))
     for number, task in enumerate(playbook.tasks, start=1):  # several steps can share a line
         if task.command:
-            step_args[number], problems = words_of(task, root)
+            step_args[number], problems = command_line_of(task, root)
             if problems:
                 mistakes += problems
             elif usage_error := usage_mistake(step_args[number]):

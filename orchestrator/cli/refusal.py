@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from orchestrator.cli.command_line import CommandLine, find_command, option_names
-from orchestrator.cli.context import attended
+from orchestrator.cli.context import has_terminal
 from orchestrator.engine import runs
 from orchestrator.errors import Interrupted, OrchestratorError
 from orchestrator.kube import kubeconfig
@@ -16,24 +16,24 @@ def is_refusal(line: CommandLine, exit_code: int, error: str) -> bool:
     """Return whether this process has to report that its command failed without a run."""
     if not _starts_run(line) or line.notifies_itself or runs.playbook_step()[0] or runs.rollout_member()[0]:
         return False
-    if line.declined or (exit_code == Interrupted.exit_code and attended()):  # Ctrl-C is a way to decline
+    if line.declined or (exit_code == Interrupted.exit_code and has_terminal()):  # Ctrl-C is a way to decline
         return False
     # With --detach, the child process reports its own failure.
-    passes_on_exit_code = "--detach" in line.words and not error and line.app is None
+    passes_on_exit_code = "--detach" in line.args and not error and line.app is None
     return not passes_on_exit_code
 
 
 def _starts_run(line: CommandLine) -> bool:
     """Return whether the command is meant to make changes. This also works if its arguments are invalid."""
-    command, path = find_command(line.root, line.words)
-    if any(word.partition("=")[0] == "--dry-run" and word != "--dry-run=none" for word in line.words):
+    command, path = find_command(line.root, line.args)
+    if any(word.partition("=")[0] == "--dry-run" and word != "--dry-run=none" for word in line.args):
         return False
     return path == ("resume",) or {"--yes", "--dry-run"} <= option_names(command)
 
 
 def title_of(line: CommandLine) -> str:
     """Return the command with its arguments. Options are left out, because their values can be secrets."""
-    _, path = find_command(line.root, line.words)
+    _, path = find_command(line.root, line.args)
     arguments = line.typed.positional if line.typed else ()
     return without_passwords(" ".join([*path, *arguments]))
 

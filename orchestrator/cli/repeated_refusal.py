@@ -40,7 +40,7 @@ def forget_refusal(line: CommandLine) -> bool:
 
 
 def _path(line: CommandLine) -> Path:
-    return runs.rollouts() / f"{_digest(str(Path.cwd()), *line.words)}.refusal"
+    return runs.rollouts() / f"{_digest(str(Path.cwd()), *line.args)}.refusal"
 
 
 def _digest(*texts: str) -> str:

@@ -8,7 +8,7 @@ from datetime import datetime
 from orchestrator.cli.output import say
 from orchestrator.engine import runs as engine_runs
 from orchestrator.engine.plan import display_title
-from orchestrator.maintenance.reports import words
+from orchestrator.maintenance.reports import formatting
 
 
 def resolve_last(run: str, *, releases: bool = True, log: Callable[[str], None] = say) -> tuple[str, str]:
@@ -16,7 +16,7 @@ def resolve_last(run: str, *, releases: bool = True, log: Callable[[str], None] 
     last = engine_runs.last(releases=releases) if run == "last" else None
     if last is None:
         return run, ""
-    state = words.state(last.state, last.id)
+    state = formatting.state(last.state, last.id)
     log(f"last: {last.id} ({display_title(last.title)}), {state}, started {local_time(last.started)}")
     return last.id, last.state
 

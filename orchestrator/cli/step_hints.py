@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from orchestrator.cli.drain_settings import DRAIN_VARIABLES
-from orchestrator.maintenance.playbooks.commands import OF_PLAY
+from orchestrator.maintenance.playbooks.commands import PLAYBOOK_OPTIONS
 
 
 def as_play_flags(flags: Sequence[str], step: str, command: Any) -> str:
@@ -18,7 +18,7 @@ def as_play_flags(flags: Sequence[str], step: str, command: Any) -> str:
     args: list[str] = []
     for text in re.split(r" (?=--)", " ".join(flags)):  # one flag at a time, with its value
         flag, *values = re.split(r"[ =]", text, maxsplit=1)
-        if flag in OF_PLAY:
+        if flag in PLAYBOOK_OPTIONS:
             args += [flag, *values]
             continue
         key = drain_keys.get(variables.get(flag) or "")

@@ -31,9 +31,9 @@ class CachedCluster:
     """A cluster with one control plane node, whose API server is down."""
 
     nodes: tuple[Node, ...]  # the control plane node, and the nodes whose kubelet version is known
-    unseen: tuple[str, ...]  # nodes whose hosts did not respond
+    unreachable: tuple[str, ...]  # nodes whose hosts did not respond
     source: str  # where the node list comes from, for messages
-    over: bool  # no upgrade is in progress, so control plane nodes may have joined since
+    no_upgrade_in_progress: bool  # no upgrade is in progress, so control plane nodes may have joined since
 
 
 def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Callable[[str], None]) -> CachedCluster:
@@ -70,7 +70,7 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
     say("no node will be drained, cordoned or uncordoned")
 
     def kubelet_version(other_node: Node) -> str:
-        host = parse_host(other_node.name, app.reader.ask(other_node.name, queries.LOOK))
+        host = parse_host(other_node.name, app.reader.ask(other_node.name, queries.HOST_VERSIONS))
         return str(max((v for v in (host.running, host.kubelet) if v), default=""))
 
     answers = attempt_all([n for n in nodes if n.name != node], kubelet_version)
@@ -78,7 +78,10 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
     unseen = tuple(a.item.name for a in answers if a.error)
     control_plane = next(n for n in nodes if n.name == node)
     return CachedCluster(
-        (control_plane, *reachable), unseen, source, over=run is None or not _in_progress(app, run, node)
+        (control_plane, *reachable),
+        unseen,
+        source,
+        no_upgrade_in_progress=run is None or not _in_progress(app, run, node),
     )
 
 

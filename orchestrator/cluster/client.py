@@ -101,7 +101,7 @@ class NodeHosts:
             with self._mutex:
                 self._nodes[node.name] = (node, host)
 
-    def places(self) -> dict[str, tuple[str, str]]:
+    def locations(self) -> dict[str, tuple[str, str]]:
         """Return the address and the provider of each known host, by node name."""
         with self._mutex:
             nodes = [node for node, _ in self._nodes.values()]

@@ -65,7 +65,7 @@ def find_node(nodes: Sequence[Node], name: str, boot_id: str, *, ours: bool) -> 
 
 
 def _other_machine(host: Machine, node: Node | None, actual_node: str, alternative_hint: str) -> OtherMachine:
-    route = host.transport.place
+    route = host.transport.description
     what = f"it is {actual_node}" if actual_node else "it belongs to a different cluster, or has just rebooted"
     address = route.removeprefix("ssh ")
     addresses = [a.address for a in node.addresses] if node else []

@@ -123,7 +123,7 @@ def discover_offline(
         use_ssh_like(app, run)
         return replace(topology, nodes=inventory.nodes_of_run(run), source=f"run {run.run}")
     if app.settings.service_hosts and not named:
-        service_hosts = topology.services().places.values()
+        service_hosts = topology.services().nodes_by_host.values()
         return replace(topology, nodes=tuple(_as_control_plane(host) for host in service_hosts), source=SETTINGS)
     return topology
 

@@ -15,7 +15,7 @@ from orchestrator.engine.events import Event
 from orchestrator.engine.stopping import Stop
 from orchestrator.output.pace import Pace
 from orchestrator.output.progress import API_DOWN, RunProgress, position
-from orchestrator.output.text import count, folded, in_colour, room
+from orchestrator.output.text import count, folded, in_colour, terminal_width
 from orchestrator.text import elapsed, shorten
 
 #: The note that the runner adds to an error, such as `wave 2, node-1, step 1/node-1/node.drain`.
@@ -167,7 +167,7 @@ def doing(action: str, node: str) -> str:
     return f"{activity} {node}" if activity else f'step "{verb(action)}" on {node}'
 
 
-def place(note: str) -> str:
+def describe_failure_location(note: str) -> str:
     """Describe where a run failed. The runner notes it as `wave 2, node-1, step 1/node-1/node.drain`."""
 
     def describe(match: re.Match[str]) -> str:
@@ -247,6 +247,6 @@ class Lines:
     def write(self, line: str, *, warning: bool = False) -> None:
         """Write a line, wrapped on a terminal. A closed stream must not stop the run."""
         with contextlib.suppress(OSError, ValueError):
-            text = folded(line, room(self._stream))
+            text = folded(line, terminal_width(self._stream))
             self._stream.write(f"{in_colour(text, 'yellow', self._stream) if warning else text}\n")
             self._stream.flush()

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.output.console import Lines, Narrator, notice, progress_line, verb, waiting_lines
 from orchestrator.output.progress import API_DOWN, STEP_ENDS, RunProgress
-from orchestrator.output.text import folded, room
+from orchestrator.output.text import folded, terminal_width
 from orchestrator.text import elapsed, wrap
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ class LiveTable:
         if self._live is None:
             self._plain.write(line, warning=warning)
             return
-        text = folded(line, room(self._stream))
+        text = folded(line, terminal_width(self._stream))
         style = "yellow" if warning else None
         self._live.console.print(text, style=style, markup=False, highlight=False, soft_wrap=True)
 
@@ -115,7 +115,7 @@ class LiveTable:
     def _table(self) -> rich.console.RenderableType:
         from rich.text import Text  # noqa: PLC0415
 
-        width = room(self._stream) or 80
+        width = terminal_width(self._stream) or 80
         lines = screen(self._narrator.progress, self._clock.now(), width)
         return Text("\n".join([*folded(self._notice, width).splitlines(), *lines]))
 

@@ -55,7 +55,7 @@ def count(number: int, noun: str) -> str:
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
 
 
-def room(stream: TextIO | None = None) -> int | None:
+def terminal_width(stream: TextIO | None = None) -> int | None:
     """Return the width of the terminal on stdout or `stream`; None for a pipe or a file, which get whole lines."""
     stream = stream or sys.stdout
     try:
@@ -102,7 +102,7 @@ def columns(
     wrapped. With `wide`, and in a pipe, each row is one line with all columns.
     """
     table = [tuple(header), *map(tuple, rows)]
-    max_width = None if wide else max_width or room()
+    max_width = None if wide else max_width or terminal_width()
     droppable = [name for name in optional if name in header]
     while max_width is not None and droppable and max(map(len, _aligned(table))) > max_width:
         dropped = table[0].index(droppable.pop(0))
@@ -143,7 +143,7 @@ def _wrap_row(row: Sequence[str], widths: Sequence[int], max_width: int) -> list
 
 def wrapped(text: str, indent: int) -> list[str]:
     """Break text between words into lines of at most WIDTH columns. The lines after the first are indented."""
-    width = min(WIDTH, room() or WIDTH)
+    width = min(WIDTH, terminal_width() or WIDTH)
     return wrap(text, width, min(indent, width // 2))
 
 

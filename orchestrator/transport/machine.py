@@ -51,7 +51,7 @@ class Transport(Protocol):
         """The user that commands run as."""
 
     @property
-    def place(self) -> str:
+    def description(self) -> str:
         """How the host is reached, such as `ssh ADDRESS`."""
 
     def execute(
@@ -63,7 +63,7 @@ class Transport(Protocol):
         `repeatable` command, and HostConnectionLost for any other.
         """
 
-    def converse(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
+    def with_subsystem(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
         """Call `talk` with a connection to a service of the host, without retries."""
 
     def close(self) -> None:
@@ -166,18 +166,18 @@ class Machine:
             remedy=f"log in as another user, or check the login shell on {self.name}: `getent passwd {self._user}`",
         )
 
-    def converse(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
+    def with_subsystem(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
         if not self._recognized:
             self.run(["true"], timeout_s=UP_S, sudo=False, repeatable=True)
 
-        attempt = partial(self.transport.converse, service, talk, silence_s=silence_s)
+        attempt = partial(self.transport.with_subsystem, service, talk, silence_s=silence_s)
 
         return retry.call(self._policy, attempt, clock=self.clock)
 
     def with_sftp(self, talk: Callable[[Files], T], *, silence_s: float) -> T:
         from orchestrator.transport.sftp import SftpFiles  # noqa: PLC0415  slow to import
 
-        return self.converse("sftp", lambda stream: talk(SftpFiles(stream, self.name)), silence_s=silence_s)
+        return self.with_subsystem("sftp", lambda stream: talk(SftpFiles(stream, self.name)), silence_s=silence_s)
 
     def read(self, path: str, *, timeout_s: float) -> bytes:
         return self._read(commands.read_file(path), path, timeout_s).stdout

@@ -79,11 +79,11 @@ class ProcessTransport:
             # Python reports a signal as a negative number, and shells as 128 plus its number.
             return process.returncode if process.returncode >= 0 else 128 - process.returncode
 
-    def converse(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
+    def with_subsystem(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
         raise HostLacks(f"{self._name}: {service} needs SSH, but this host is not reached over SSH", remedy="use SSH")
 
     @property
-    def place(self) -> str:
+    def description(self) -> str:
         return self._name
 
     def close(self) -> None:
@@ -96,7 +96,7 @@ class ContainerTransport(ProcessTransport):
     user = "root"
 
     @property
-    def place(self) -> str:
+    def description(self) -> str:
         return f"{self._engine} exec {self._name}"
 
     def __init__(self, container: str, engine: str = "docker", env: Mapping[str, str] | None = None) -> None:

@@ -212,7 +212,7 @@ class SshTransport:
         return self._host.user
 
     @property
-    def place(self) -> str:
+    def description(self) -> str:
         return f"ssh {getattr(self._transport, 'address', self._host.address)}"
 
     @property
@@ -241,7 +241,7 @@ class SshTransport:
             self._runs_commands = True
             return rc
 
-    def converse(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
+    def with_subsystem(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
         with self._channel(time.monotonic() + silence_s) as channel:
             channel.settimeout(silence_s)
             try:

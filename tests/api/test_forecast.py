@@ -104,7 +104,7 @@ def test_unschedulable_pods_block_the_drain_and_saved_files_give_the_same_foreca
         plane.kubectl,
         f"--kubeconfig={plane.kubeconfig}",
         f"--cache-dir={orchestrator.home}",
-        *GET_ALL.words,
+        *GET_ALL.args,
     ]
     (orchestrator.home / name).write_bytes(subprocess.run(kubectl, capture_output=True, check=True).stdout)
     evicting = ("n1", "--move-first", "never")

@@ -11,8 +11,8 @@ from lab.api.client import Client
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.engine.events import NullSink
 from orchestrator.maintenance.drain_rules.budgets import OVERLAP_S
+from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.operations import App
 from tests.api.mixes import ALL, DAEMON, HAND_MADE, MIXES

@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.host import parse_at_work
+from orchestrator.cluster.facts.host import parse_running_commands
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.host import STATE
 from orchestrator.errors import CommandTimedOut, CommandVanished, HostError, Refused
@@ -205,11 +205,11 @@ def test_interrupted_start_is_completed(host, unit):
 
 def test_running_commands_show_up_in_the_host_query(host, unit):
     one, seen = unit("a/b"), []
-    script = queries.KEPT.script.replace(STATE, one.root)
+    script = queries.KUBEADM_BACKUPS.script.replace(STATE, one.root)
 
     def at_work():
         # A kubeadm of the lab, in a container of this very machine, is seen as well.
-        found = parse_at_work(host.run(["sh", "-c", script, "sh"], timeout_s=LONG_S).text)
+        found = parse_running_commands(host.run(["sh", "-c", script, "sh"], timeout_s=LONG_S).text)
         return [each for each in found if not each.startswith("kubeadm ")]
 
     def begun(_):

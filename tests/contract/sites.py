@@ -32,7 +32,7 @@ def finish(place, errand=STEP, argv=None, **how):
 
 
 def test_only_defined_queries_are_run(place):
-    another = replace(queries.LOOK, script="reboot")
+    another = replace(queries.HOST_VERSIONS, script="reboot")
 
     with pytest.raises(ValueError, match="is not a defined query"):
         place.writer.ask("node-1", another)
@@ -41,29 +41,29 @@ def test_only_defined_queries_are_run(place):
 
 
 def test_answer_uses_the_section_format(place):
-    assert parse_host("node-1", place.writer.ask("node-1", queries.LOOK)).boot
+    assert parse_host("node-1", place.writer.ask("node-1", queries.HOST_VERSIONS)).boot
 
 
 def test_fresh_answer_is_reused(place):
-    first = place.writer.ask("node-1", queries.LOOK)
+    first = place.writer.ask("node-1", queries.HOST_VERSIONS)
     place.clock.pass_to(place.clock.now() + FRESH_S * 0.9)
 
-    assert place.writer.ask("node-1", queries.LOOK) == first
+    assert place.writer.ask("node-1", queries.HOST_VERSIONS) == first
     assert place.looks() == 1
 
 
 def test_stale_answer_is_fetched_again(place):
-    place.writer.ask("node-1", queries.LOOK)
+    place.writer.ask("node-1", queries.HOST_VERSIONS)
     place.clock.pass_to(place.clock.now() + FRESH_S * 1.1)
 
-    place.writer.ask("node-1", queries.LOOK)
+    place.writer.ask("node-1", queries.HOST_VERSIONS)
 
     assert place.looks() == 2
 
 
 def test_concurrent_identical_queries_share_one_answer(place):
     with ThreadPoolExecutor(8) as pool:
-        answers = set(pool.map(lambda _: place.writer.ask("node-1", queries.LOOK), range(8)))
+        answers = set(pool.map(lambda _: place.writer.ask("node-1", queries.HOST_VERSIONS), range(8)))
 
     assert len(answers) == 1
     assert place.looks() == 1
@@ -71,19 +71,19 @@ def test_concurrent_identical_queries_share_one_answer(place):
 
 @pytest.mark.parametrize(("touched", "looks"), [("node-1", 2), ("node-2", 1)])
 def test_write_access_drops_only_that_hosts_cached_answers(place, touched, looks):
-    place.writer.ask("node-1", queries.LOOK)
+    place.writer.ask("node-1", queries.HOST_VERSIONS)
     place.writer.host(touched)
 
-    place.writer.ask("node-1", queries.LOOK)
+    place.writer.ask("node-1", queries.HOST_VERSIONS)
 
     assert place.looks() == looks
 
 
 def test_command_invalidates_earlier_answers(place):
-    place.writer.ask("node-1", queries.LOOK)
+    place.writer.ask("node-1", queries.HOST_VERSIONS)
     finish(place)
 
-    assert STEP.plan in parse_host("node-1", place.writer.ask("node-1", queries.LOOK)).job_plans
+    assert STEP.plan in parse_host("node-1", place.writer.ask("node-1", queries.HOST_VERSIONS)).job_plans
     assert place.looks() == 2
 
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.packages import KUBERNETES
-from orchestrator.cluster.facts.queries import CLOCK, LOOK, OTHER_DATA
+from orchestrator.cluster.facts.queries import CLOCK, HOST_VERSIONS, OTHER_DATA
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.engine.host import Completed
@@ -131,7 +131,7 @@ class Joining:
         return Answer(alive=True, text="")
 
     def ask(self, name, query, *words, stdin=None):
-        if query is LOOK:
+        if query is HOST_VERSIONS:
             manifest = static_pod("etcd", f"--data-dir={self.data_dir}", mounts=[self.data_dir])
             etcd = "".join(f" {line}\n" for line in manifest.splitlines())
             return (

@@ -59,7 +59,7 @@ def _answers(machine, program, members):
         return machine.faults.get("units", {}).get(unit, "active")
 
     return {
-        queries.LOOK: lambda: section("boot", text=f"boot-{machine.boots}"),
+        queries.HOST_VERSIONS: lambda: section("boot", text=f"boot-{machine.boots}"),
         UNITS: lambda: section("unit", program, unit, state(), text=""),
         BOOT: lambda: section("boot", text=f"boot-{machine.boots}") + section("unit", unit, state(), text=""),
         ETCD: lambda: section("embedded", text="") if machine in members else "",

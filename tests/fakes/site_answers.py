@@ -43,7 +43,7 @@ def answer(machine, query, words, since, stdin=b""):
     if query in machine.part_answers:
         return machine.part_answers[query](*words, **({"stdin": stdin} if stdin else {}))
     answers = {
-        queries.LOOK: lambda: _look(machine),
+        queries.HOST_VERSIONS: lambda: _look(machine),
         queries.EXAMINE: lambda: _examine(machine),
         queries.CLOCK: lambda: section("clock", text=f"{machine.site.wall() + machine.ahead_s:.3f}"),
         LAYOUT: lambda: _layout(machine),
@@ -72,7 +72,7 @@ def answer(machine, query, words, since, stdin=b""):
         READINESS: lambda: _readiness(machine) + _swap(machine),
         ACTIVITY: lambda: _readiness(machine),
         queries.REBOOT: lambda: _reboot(machine),
-        queries.KEPT: lambda: _kept(machine),
+        queries.KUBEADM_BACKUPS: lambda: _kept(machine),
         OFFERS: lambda: _offers(machine, *words),
         apt_scripts.PREFLIGHT: lambda: section("preflight", "0") + section("end", text="done"),
         queries.OTHER_DATA: lambda: _other_data(machine, *words),

@@ -73,7 +73,7 @@ def installed(tmp_path, old):
 
 
 def look(host):
-    return parse_host("n", host.run(queries.LOOK.script).stdout)
+    return parse_host("n", host.run(queries.HOST_VERSIONS.script).stdout)
 
 
 def offered(host, minor):

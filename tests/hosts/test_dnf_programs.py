@@ -162,7 +162,7 @@ def test_an_installation_that_lost_power_is_finished_or_rolled_back(node, versio
     node.machine.do("touch /srv/cut")
     with pytest.raises(CommandFailed):
         install(node, "1.37.2")
-    half = [name for name, package in host_facts(node, "n").packages.items() if not package.whole]
+    half = [name for name, package in host_facts(node, "n").packages.items() if not package.fully_installed]
 
     after = install(node, version)
 

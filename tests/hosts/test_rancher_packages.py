@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.cli.playbooks import shipped
+from orchestrator.cli.playbooks import built_in_playbooks
 from orchestrator.maintenance.host_updates.facts import select
 from orchestrator.maintenance.host_updates.package_steps import read_updates
 from orchestrator.maintenance.playbooks.file import parse
@@ -38,7 +38,7 @@ def test_playbook_downloads_the_next_minor_version_from_the_mirror_and_installs_
     host.do("dnf install -y rke2-server && cd /job/bin && touch rke2 && chmod +x * && ln -s /usr/bin/dnf yum")
 
     def script(key, version="v1.37.2+rke2r1"):
-        playbook, _ = parse(shipped()["rke2-upgrade"].read_text(), {"version": version, "backup": "false"})
+        playbook, _ = parse(built_in_playbooks()["rke2-upgrade"].read_text(), {"version": version, "backup": "false"})
         return f"set -e; cd /job; PATH=/job/bin:$PATH\n{playbook.tasks[0].flags[key][0].text}"
 
     assert "1.37.9~rke2r1" in host.run(script("prepare", "v1.37.9+rke2r1")).stderr

@@ -1,6 +1,6 @@
 # Lay a host of a cluster from scratch out like one of k3s: one unit, one program by that name, and k3s's files. The
 # components are real, and run under other names. Source: k3s 1.35, `install.sh`, `cmd/k3s/main.go`, `pkg/etcd/etcd.go`.
-# `flags_of` and `process_words` are the program's own.
+# `flags_of` and `process_env_and_args` are the program's own.
 data=/srv/k3s bin=/srv/k3s/data/0a1b2c/bin role=agent unit=k3s-agent
 mkdir -p $bin $data/agent /etc/rancher/k3s; chmod 700 $data/agent
 ln -s $data/data/0a1b2c $data/data/current
@@ -17,7 +17,7 @@ embed() {
 units='kubelet kube-proxy'
 if systemctl is-active -q etcd; then
   role=server unit=k3s db=$data/server/db/etcd units="$units kube-scheduler kube-controller-manager kube-apiserver"
-  flags=$(process_words "$(main etcd)" | flags_of etcd)
+  flags=$(process_env_and_args "$(main etcd)" | flags_of etcd)
   was() { echo "$flags" | sed -n "s/^$1=//p"; }
   [ -z "$(was config-file)" ] || flags=$(sed -E "s/^ *//; s/: '?/=/; s/'$//" "$(was config-file)" | sort -u)
   mkdir -p $db $data/server/cred

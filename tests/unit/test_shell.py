@@ -42,7 +42,7 @@ def test_missing_and_unknown_parameters_are_named(load, values, named):
 
 def test_script_that_runs_first_takes_its_own_arguments(load):
     first = load(f". ./{SNAPSHOT}\n")
-    words = ["directory", "programs", "trailer", "memory", "room"]
+    words = ["directory", "programs", "trailer", "memory", "server_memory"]
     text = f"# Parameters: key\n# Runs after: {SNAPSHOT}\necho\n"
 
     expected = ["sh", "-c", first, "sh", *words, "sh", "-c", text, "sh", "key"]

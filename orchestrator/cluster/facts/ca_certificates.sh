@@ -9,7 +9,7 @@ if find_rancher; then
   sha256sum "$rancher_data/agent/server-ca.crt"
 elif unit=$(unit_of kubelet) && [ -n "$unit" ]; then
   file=$(argument "$(process_of kubelet)" kubeconfig)
-  [ -n "$file" ] || file=$(unit_words "$unit" | flags_of kubelet | sed -n 's/^kubeconfig=//p' | tail -n 1)
+  [ -n "$file" ] || file=$(unit_env_and_args "$unit" | flags_of kubelet | sed -n 's/^kubeconfig=//p' | tail -n 1)
   if kubeconfig_pem "$file" certificate-authority | grep -q .; then
     kubeconfig_pem "$file" certificate-authority | sha256sum
   fi

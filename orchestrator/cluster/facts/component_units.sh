@@ -23,7 +23,7 @@ units_of() (
   done
 )
 # `unit_arguments UNIT` prints one argument per line. If the unit starts a shell, these are the words of its commands.
-unit_arguments() { unit_words "$1" | sed -n 's/^arg //p' | tr -d "\"';" | tr ' ' '\n'; }
+unit_arguments() { unit_env_and_args "$1" | sed -n 's/^arg //p' | tr -d "\"';" | tr ' ' '\n'; }
 # Ignore a unit that is both stopped and disabled.
 server_unit() (
   for process in $(services "$1"); do unit_of_process "$process" "$1"; done | sed 1q | grep . && exit

@@ -8,9 +8,9 @@ set -u
 describe() {
   pid=$(property "$1" MainPID)
   if [ "${pid:-0}" != 0 ] && binary=$(readlink "/proc/$pid/exe" 2> /dev/null); then
-    binary=${binary% (deleted)} flags=$(process_words "$pid" 2> /dev/null | flags_of "$1")
+    binary=${binary% (deleted)} flags=$(process_env_and_args "$pid" 2> /dev/null | flags_of "$1")
   else
-    binary=$(program_of "$1") flags=$(unit_words "$1" | flags_of "$1")
+    binary=$(binary_of "$1") flags=$(unit_env_and_args "$1" | flags_of "$1")
   fi
   heading flags "$1"; printf '%s\n' "$flags" | grep -E "^($2)=" | body
 }

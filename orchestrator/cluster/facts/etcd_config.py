@@ -26,7 +26,7 @@ _PUBLIC_FLAGS = frozenset({
 
 def parse_etcd_configs(answer: str) -> dict[str, str]:
     """Return the text of each file in the answer to ETCD_CONFIGS, by the process ID or unit that uses it."""
-    return {section.words[0]: section.text for section in sections(answer).get("file", ())}
+    return {section.fields[0]: section.text for section in sections(answer).get("file", ())}
 
 
 def config_flags(text: str) -> dict[str, str]:

@@ -49,7 +49,7 @@ class HostFacts:
     packages: Mapping[str, Package] = field(default_factory=dict)  # the Kubernetes packages, or its plain binaries
     unfinished: str = ""  # the packages that dpkg did not finish installing, as dpkg reports them
     sources: tuple[RepositoryFile, ...] = ()  # the files that configure Kubernetes repositories
-    spare_programs: frozenset[tuple[str, ...]] = frozenset()  # name and version of plain binaries that are kept
+    spare_binaries: frozenset[tuple[str, ...]] = frozenset()  # name and version of plain binaries that are kept
     read_only: tuple[str, ...] = ()  # paths of plain binaries that cannot be replaced
     manifests: Mapping[str, Manifest] = field(default_factory=dict)  # the manifests of static pods by name
     #: The processes of static pods: name -> version, None if unknown.
@@ -58,7 +58,7 @@ class HostFacts:
     #: Other files next to the manifests that the kubelet reads, mostly copies of manifests.
     second_manifests: tuple[str, ...] = ()
     #: Binary -> path of another installation that is used instead of the package's.
-    other_programs: Mapping[str, str] = field(default_factory=dict)
+    shadowing_binaries: Mapping[str, str] = field(default_factory=dict)
     #: Node -> its Cluster API Machine, as a control plane node sees them.
     machines: Mapping[str, str] = field(default_factory=dict)
     disks: Mapping[str, Disk] = field(default_factory=dict)  # the file systems by directory
@@ -95,7 +95,7 @@ class HostFacts:
         """The version of the running kubelet, if all installed packages of Kubernetes have this version."""
         versions = {p.version for p in self.packages.values() if p.name in packages.KUBERNETES}
         installed = {replace(version, vendor="") if version else None for version in versions}
-        fully_installed = not self.replaced and all(p.whole for p in self.packages.values())
+        fully_installed = not self.replaced and all(p.fully_installed for p in self.packages.values())
         return self.running if fully_installed and installed == {self.running} else None
 
     @property
@@ -107,17 +107,17 @@ class HostFacts:
 
 
 def parse_host(node: str, answer: str) -> HostFacts:
-    """Parse the answer of `queries.LOOK` or `queries.EXAMINE`."""
+    """Parse the answer of `queries.HOST_VERSIONS` or `queries.EXAMINE`."""
     parts = sections(answer)
 
     def text(name: str) -> str:
         return "\n".join(section.text for section in parts.get(name, ())).strip()
 
     def texts_by_subject(name: str) -> dict[str, str]:
-        return {section.words[0]: section.text for section in parts.get(name, ())}
+        return {section.fields[0]: section.text for section in parts.get(name, ())}
 
     running = parts.get("running", [])
-    certificate_check_failed = any(section.words not in ((), ("0",)) for section in parts.get("certificates", ()))
+    certificate_check_failed = any(section.fields not in ((), ("0",)) for section in parts.get("certificates", ()))
     certificate_error = (text("unread") or kubeadm.NO_MESSAGE) if certificate_check_failed else ""
     sizes = [line.split("\t", 1) for line in text("sizes").splitlines() if "\t" in line]
     return HostFacts(
@@ -125,13 +125,13 @@ def parse_host(node: str, answer: str) -> HostFacts:
         boot=text("boot"),
         os=text("os").split("\n")[0],
         architecture=go_architecture(text("architecture")),
-        source=parts["programs"][0].words[0] if "programs" in parts else "apt",
-        spare_programs=frozenset(section.words for section in parts.get("spare", ())),
-        read_only=tuple(" ".join(section.words) for section in parts.get("readonly", ())),
+        source=parts["programs"][0].fields[0] if "programs" in parts else "apt",
+        spare_binaries=frozenset(section.fields for section in parts.get("spare", ())),
+        read_only=tuple(" ".join(section.fields) for section in parts.get("readonly", ())),
         kubeadm=_version(text("kubeadm")),
         kubelet=_version(text("kubelet")),
         running=_version(running[0].text) if running else None,
-        replaced=any("(deleted)" in section.words for section in running),
+        replaced=any("(deleted)" in section.fields for section in running),
         arguments=tuple(text("arguments").split("\n")[1:]),
         packages=packages.parse_installed(text("installed")),
         unfinished=text("unfinished"),
@@ -139,8 +139,8 @@ def parse_host(node: str, answer: str) -> HostFacts:
         manifests=parse_manifests(parts.get("manifest", ())),
         components={name: _version(version) for name, version in texts_by_subject("component").items()},
         services=frozenset(texts_by_subject("service")),
-        second_manifests=tuple(" ".join(section.words) for section in parts.get("stray", ())),
-        other_programs=dict(section.words for section in parts.get("stranger", ()) if len(section.words) == 2),
+        second_manifests=tuple(" ".join(section.fields) for section in parts.get("stray", ())),
+        shadowing_binaries=dict(section.fields for section in parts.get("stranger", ()) if len(section.fields) == 2),
         machines=dict(line.split() for line in text("machines").splitlines() if len(line.split()) == 2),
         disks=_disks(node, parts.get("disk", ())),
         sizes_bytes={path: int(_number(node, "du", size)) for size, path in sizes},
@@ -156,7 +156,7 @@ def parse_host(node: str, answer: str) -> HostFacts:
         else (),
         certificates_unread=certificate_error,
         proxy=_version(text("proxy")),
-        missing_binaries=frozenset(section.words[0] for section in parts.get("lacks", ())),
+        missing_binaries=frozenset(section.fields[0] for section in parts.get("lacks", ())),
     )
 
 
@@ -191,7 +191,7 @@ def parse_api(answer: str) -> tuple[str, Version | None]:
     if causes:
         return "; ".join(causes), None
     if broken := parts.get("broken"):
-        request = broken[0].words[0]
+        request = broken[0].fields[0]
         error = broken[0].text.strip()
         # Source: role `system:public-info-viewer` lets everyone read /readyz, once the server has loaded it.
         if request == "readyz" and _FORBIDDEN.search(error):
@@ -205,7 +205,7 @@ def parse_api(answer: str) -> tuple[str, Version | None]:
 def parse_endpoint(answer: str) -> str:
     """Return the error of the cluster's endpoint in the answer of `queries.ENDPOINT`, or ""."""
     broken = sections(answer).get("broken")
-    return f"{' '.join(broken[0].words)}: {broken[0].text.strip() or 'no response'}" if broken else ""
+    return f"{' '.join(broken[0].fields)}: {broken[0].text.strip() or 'no response'}" if broken else ""
 
 
 def parse_static_pods(answer: str, *, mirrors_may_lag: bool = False) -> tuple[str, ...]:
@@ -222,13 +222,13 @@ def parse_static_pods(answer: str, *, mirrors_may_lag: bool = False) -> tuple[st
     for section in parts.get("pod", ()):
         pod_hash = section.text.strip()
         if pod_hash and any(pod_hash not in hashes for hashes in listings):
-            outdated.append(section.words[0])
+            outdated.append(section.fields[0])
     return tuple(outdated)
 
 
-def parse_at_work(answer: str) -> tuple[str, ...]:
-    """Describe the running kubeadm, and commands of plans (`PLAN/STEP`), in the answer of `queries.KEPT`."""
-    return tuple(f"{section.words[0]} (process {section.words[1]})" for section in sections(answer).get("work", ()))
+def parse_running_commands(answer: str) -> tuple[str, ...]:
+    """Describe the running kubeadm, and commands of plans (`PLAN/STEP`), in the answer of `queries.KUBEADM_BACKUPS`."""
+    return tuple(f"{section.fields[0]} (process {section.fields[1]})" for section in sections(answer).get("work", ()))
 
 
 def parse_watches(answer: str) -> int | None:
@@ -241,7 +241,7 @@ def parse_watches(answer: str) -> int | None:
 def parse_connections(answer: str) -> dict[tuple[str, int], str]:
     """Return address and port -> the error of the connection, or "", in the answer of `queries.CONNECT`."""
     tried = sections(answer).get("connection", ())
-    return {(section.words[0], int(section.words[1])): section.text.strip() for section in tried}
+    return {(section.fields[0], int(section.fields[1])): section.text.strip() for section in tried}
 
 
 def _version(text: str) -> Version | None:
@@ -264,7 +264,7 @@ def _disks(node: str, parts: Sequence[Section]) -> Mapping[str, Disk]:
         if len(fields) != 6:
             raise FactUnreadable(f"{node}: df printed {section.text[:80]!r}", remedy=f"run df manually on {node}")
         _device, size, _used, free, _percent, mount = fields
-        disks[section.words[0]] = Disk(
+        disks[section.fields[0]] = Disk(
             mount.strip(), size_bytes=int(_number(node, "df", size)), free_bytes=int(_number(node, "df", free))
         )
     return disks

@@ -125,4 +125,4 @@ def script_environment(argv: Sequence[str], ask: Callable[..., str]) -> dict[str
 
 
 def _manifest(section: Section) -> Manifest:
-    return Manifest(" ".join(section.words), f"{section.text}\n")
+    return Manifest(" ".join(section.fields), f"{section.text}\n")

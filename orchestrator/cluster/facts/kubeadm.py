@@ -64,15 +64,15 @@ class KubeadmBackup:
         return next((self.versions[name] for name in CONTROL_PLANE if name in self.versions), None)
 
 
-def parse_kept(answer: str) -> tuple[KubeadmBackup, ...]:
-    """Parse the backups in the answer of `queries.KEPT`, the newest first."""
+def parse_backups(answer: str) -> tuple[KubeadmBackup, ...]:
+    """Parse the backups in the answer of `queries.KUBEADM_BACKUPS`, the newest first."""
     parts = sections(answer)
     directories: dict[str, dict[str, Version]] = {}
     for section in parts.get("manifest", ()):
-        manifest = Manifest(section.words[0], section.text)
+        manifest = Manifest(section.fields[0], section.text)
         if manifest.version:
-            directories.setdefault(section.words[1], {})[manifest.name] = replace(manifest.version, vendor="")
-    data = {_creation_time(section.words[1]): section.words[0] for section in parts.get("data", ())}
+            directories.setdefault(section.fields[1], {})[manifest.name] = replace(manifest.version, vendor="")
+    data = {_creation_time(section.fields[1]): section.fields[0] for section in parts.get("data", ())}
 
     def data_of(directory: str) -> str:
         """Return the etcd backup of the same kubeadm run, which is named up to two seconds later."""
@@ -104,7 +104,7 @@ class PreflightError:
     text: str  # kubeadm's message
 
 
-def parse_complaints(output: str) -> tuple[PreflightError, ...]:
+def parse_failed_checks(output: str) -> tuple[PreflightError, ...]:
     """Parse the failed checks in kubeadm's stdout and stderr, without duplicates, errors first."""
     matches = (_PREFLIGHT_LINE.match(_COLOUR.sub("", line)) for line in output.splitlines())
     errors = dict.fromkeys(PreflightError(check=m[2], fatal=m[1] == "ERROR", text=m[3].strip()) for m in matches if m)
@@ -119,13 +119,13 @@ def parse_preflight(answer: str) -> tuple[tuple[PreflightError, ...], str]:
     checked = parts.get("preflight", [])
     if not checked:
         return (), "no response"
-    failed_checks = parse_complaints(checked[0].text)
-    if checked[0].words == ("0",) or any(c.fatal for c in failed_checks):
+    failed_checks = parse_failed_checks(checked[0].text)
+    if checked[0].fields == ("0",) or any(c.fatal for c in failed_checks):
         return failed_checks, ""
     return failed_checks, parts.text("end") if "end" in parts else NO_MESSAGE
 
 
-def parse_wanted(answer: str) -> tuple[str, ...]:
+def parse_required_images(answer: str) -> tuple[str, ...]:
     """Parse the images in the answer of `preflight.sh` that the new version needs. A worker needs none."""
     return tuple(image for section in sections(answer).get("wanted", ()) for image in section.text.split())
 
@@ -133,7 +133,7 @@ def parse_wanted(answer: str) -> tuple[str, ...]:
 def parse_unlisted(answer: str) -> str:
     """Return the error in the answer of `preflight.sh` if the images could not be listed."""
     parts = sections(answer)
-    if all(section.words in ((), ("0",)) for section in parts.get("wanted", ())):
+    if all(section.fields in ((), ("0",)) for section in parts.get("wanted", ())):
         return ""
     return "\n".join(section.text for section in parts.get("unlisted", ())).strip() or NO_MESSAGE
 
@@ -245,8 +245,8 @@ def data_dir(configuration: str) -> str:
 class OtherData:
     """A different data directory on which a new manifest would start the etcd member."""
 
-    now: str  # the current data directory
-    then: str  # the directory in the new manifest
+    current_dir: str  # the current data directory
+    new_dir: str  # the directory in the new manifest
     written: str  # when the data there was last written; "" if there is none
 
     @property
@@ -256,35 +256,35 @@ class OtherData:
 
     def __str__(self) -> str:
         """Describe both directories."""
-        return f"etcd's data is in {self.now}, but kubeadm would start it on {self.then}, {self.state}"
+        return f"etcd's data is in {self.current_dir}, but kubeadm would start it on {self.new_dir}, {self.state}"
 
 
-def parse_other_data(answer: str, now: str) -> OtherData | None:
+def parse_other_data(answer: str, current_dir: str) -> OtherData | None:
     """Parse the answer of `queries.OTHER_DATA`; None if both are one directory."""
     others = sections(answer).get("other", [])
-    return OtherData(now, others[0].words[0], others[0].text.strip()) if others and others[0].words else None
+    return OtherData(current_dir, others[0].fields[0], others[0].text.strip()) if others and others[0].fields else None
 
 
 def keep_data(node: str, data: OtherData, configuration: str, directories: Iterable[str]) -> str:
     """Return the commands that make kubeadm keep etcd's data. `directories` lists those of all members."""
     # ClusterConfiguration has one directory for all control plane nodes.
-    if set(directories) == {data.now}:
+    if set(directories) == {data.current_dir}:
         configmap = ("-n", "kube-system", "configmap", "kubeadm-config")
-        if re.search(rf"(?m)^ +dataDir: {re.escape(data.then)}$", configuration):
+        if re.search(rf"(?m)^ +dataDir: {re.escape(data.new_dir)}$", configuration):
             return (
                 f"{suggest.kubectl('get', *configmap, '-o', 'yaml')} |\n"
-                f"  sed 's#dataDir: {data.then}$#dataDir: {data.now}#' | {suggest.kubectl('replace -f -')}"
+                f"  sed 's#dataDir: {data.new_dir}$#dataDir: {data.current_dir}#' | {suggest.kubectl('replace -f -')}"
             )
-        return f"set etcd.local.dataDir to {data.now}: {suggest.kubectl('edit', *configmap)}"
-    now = data.now
-    then = data.then
+        return f"set etcd.local.dataDir to {data.current_dir}: {suggest.kubectl('edit', *configmap)}"
+    current_dir = data.current_dir
+    new_dir = data.new_dir
     return (
-        f"other control plane nodes use a different directory, so move the data to {then}. As root on {node}:\n"
+        f"other control plane nodes use a different directory, so move the data to {new_dir}. As root on {node}:\n"
         "cd /etc/kubernetes && mv manifests/etcd.yaml . &&\n"
-        f"  flock {now}/member/snap/db true &&    # waits until etcd has exited\n"
-        f"  mv -T {now} {then}.new && {{\n"
-        f"    {{ [ ! -e {then} ] || mv -T {then} {then}.old; }} && mv -T {then}.new {then} &&\n"
-        f"    sed -i 's#{now}$#{then}#' etcd.yaml || mv -T {then}.new {now}; }}\n"
+        f"  flock {current_dir}/member/snap/db true &&    # waits until etcd has exited\n"
+        f"  mv -T {current_dir} {new_dir}.new && {{\n"
+        f"    {{ [ ! -e {new_dir} ] || mv -T {new_dir} {new_dir}.old; }} && mv -T {new_dir}.new {new_dir} &&\n"
+        f"    sed -i 's#{current_dir}$#{new_dir}#' etcd.yaml || mv -T {new_dir}.new {current_dir}; }}\n"
         "mv etcd.yaml manifests/"
     )
 

@@ -108,9 +108,9 @@ def _absolute(path: str) -> str:
 
 def _flags(parts: Sections, component: str) -> dict[str, str]:
     """Return a component's flags. If one is repeated, the last value applies."""
-    lines = [line for part in parts.get("flags", ()) if part.words == (component,) for line in part.text.splitlines()]
+    lines = [line for part in parts.get("flags", ()) if part.fields == (component,) for line in part.text.splitlines()]
     return {name: value for name, _, value in (line.partition("=") for line in lines)}
 
 
 def _binaries(parts: Sections, section: str) -> dict[str, str]:
-    return {part.words[0]: part.text.strip() for part in parts.get(section, ())}
+    return {part.fields[0]: part.text.strip() for part in parts.get(section, ())}

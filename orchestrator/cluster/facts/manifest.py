@@ -172,11 +172,11 @@ class Manifest:
         return edited
 
 
-def parse_flags(words: Iterable[str]) -> tuple[tuple[str, str], ...]:
+def parse_flags(args: Iterable[str]) -> tuple[tuple[str, str], ...]:
     """Return the name, without dashes, and the value of each flag, in order. A flag without a value is `true`."""
     flags: list[tuple[str, str]] = []
     needs_value = False
-    for word in words:
+    for word in args:
         if flag := _FLAG.fullmatch(word):
             needs_value = flag[2] is None
             flags.append((flag[1], "true" if needs_value else flag[2]))
@@ -188,7 +188,7 @@ def parse_flags(words: Iterable[str]) -> tuple[tuple[str, str], ...]:
 
 def parse_manifests(file_sections: Iterable[Section]) -> dict[str, Manifest]:
     """Return the `.yaml` files among sections whose first word is a path, by name."""
-    manifests = (Manifest(section.words[0], section.text) for section in file_sections)
+    manifests = (Manifest(section.fields[0], section.text) for section in file_sections)
     return {manifest.name: manifest for manifest in manifests if manifest.path.endswith(".yaml")}
 
 

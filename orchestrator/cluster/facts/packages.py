@@ -43,7 +43,7 @@ class Package:
     name: str
     revision: str  # the package's version, such as `1.36.3-1.1`
     held: bool  # updates skip the package: `apt-mark hold`, or dnf's excludes and version locks
-    whole: bool  # the package is installed and configured completely
+    fully_installed: bool  # the package is installed and configured completely
 
     @property
     def version(self) -> Version | None:
@@ -72,7 +72,9 @@ def _installed(line: str) -> Package:
     match line.split("\t"):
         case [name, revision, state] if len(state.split()) == 3:
             wanted, error, status = state.split()
-            return Package(name, revision, held=wanted == "hold", whole=(error, status) == ("ok", "installed"))
+            return Package(
+                name, revision, held=wanted == "hold", fully_installed=(error, status) == ("ok", "installed")
+            )
     raise FactUnreadable(f"dpkg-query printed {line[:80]!r}", remedy="see `dpkg --audit` on that host")
 
 
@@ -106,8 +108,8 @@ class AvailablePackages:
 
 def parse_sources(parts: Mapping[str, Sequence[Section]]) -> tuple[RepositoryFile, ...]:
     """Parse the sections of `queries.SOURCES`."""
-    used = (RepositoryFile(s.words[0], tuple(s.text.splitlines()), s.words[1:]) for s in parts.get("source", ()))
-    return (*used, *(RepositoryFile(s.words[0], used=False) for s in parts.get("unused", ())))
+    used = (RepositoryFile(s.fields[0], tuple(s.text.splitlines()), s.fields[1:]) for s in parts.get("source", ()))
+    return (*used, *(RepositoryFile(s.fields[0], used=False) for s in parts.get("unused", ())))
 
 
 def parse_offered(stdout: str, package: str = KUBERNETES[0]) -> Mapping[Version, str]:
@@ -131,7 +133,7 @@ def parse_available(answer: str) -> AvailablePackages:
     if not update or not listed:
         raise FactUnreadable("the host reported no package repository", remedy="update the package lists on that host")
     output = update[0].text.strip().splitlines()
-    errors = _update_errors(output, exit_code=" ".join(update[0].words))
+    errors = _update_errors(output, exit_code=" ".join(update[0].fields))
     offered = {name: _offered_without_vendor(listed[0].text, name) for name in KUBERNETES}
     lacking: dict[Version, tuple[str, ...]] = {}
     for version in set().union(*offered.values()):
@@ -139,12 +141,12 @@ def parse_available(answer: str) -> AvailablePackages:
     complete = {version: revision for version, revision in offered["kubeadm"].items() if not lacking[version]}
     error = "; ".join(errors)
     absent = _is_absent(output, errors)
-    requested_minor = parts["asked"][0].words[0] if "asked" in parts else ""
+    requested_minor = parts["asked"][0].fields[0] if "asked" in parts else ""
     if not error and requested_minor and not any(minor(version) == requested_minor for version in complete):
         sources = parse_sources(parts)
         error = "; ".join(f"{source.path} {_why_no_packages(source, requested_minor)}" for source in sources)
         absent = bool(error) and all(source.used for source in sources)  # a disabled source may have the minor
-    keyrings = {s.words[0]: parse_keys(base64.b64decode(s.text)) for s in parts.get("key", ())}
+    keyrings = {s.fields[0]: parse_keys(base64.b64decode(s.text)) for s in parts.get("key", ())}
     published = parse_keys(base64.b64decode(parts.text("published")))
     missing = {version: names for version, names in lacking.items() if names}
     return AvailablePackages(

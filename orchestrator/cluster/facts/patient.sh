@@ -1,7 +1,8 @@
-# `patient COMMAND…` runs a package manager, and waits up to 300 s while another process locks what the command needs.
+# `retry_while_locked COMMAND…` runs a package manager, and waits up to 300 s while another process locks
+# what the command needs.
 # Source: apt.conf(5): DPkg::Lock::Timeout covers only the lock of dpkg that apt takes itself. rpm, `lib/rpmlock.c`:
 # without a terminal it does not wait.
-patient() {
+retry_while_locked() {
   n=0
   while :; do
     said=$("$@" 2>&1) && rc=0 || rc=$?

@@ -12,8 +12,8 @@ from orchestrator.shell import script
 #: A component runs if it has a process; a record in the API or the container runtime does not count. A static Go
 #: program prints its version when it is started through /proc.
 #: Source: proc(5): the path of an executable that was replaced ends with ` (deleted)`.
-LOOK = define("look", script(__file__, "look.sh"), 30.0)
-#: Like LOOK, plus disks, certificates, images and configuration, for the preflight checks.
+HOST_VERSIONS = define("look", script(__file__, "look.sh"), 30.0)
+#: Like HOST_VERSIONS, plus disks, certificates, images and configuration, for the preflight checks.
 EXAMINE = define("examine", script(__file__, "examine.sh"), 60.0)
 #: The time on the host.
 CLOCK = define("clock", script(__file__, "clock.sh"), 30.0)
@@ -49,7 +49,7 @@ REQUESTED = define("requested", script(__file__, "requested.sh"), 30.0)
 #: The backups that kubeadm made on a control plane node, and the commands that are running there.
 #: Source: kubeadm 1.36 and 1.37: each upgrade moves the old manifests into a directory of its own. Before it replaces a
 #: stacked etcd, it copies the data directory of the member. `transport.detached` describes the file `started`.
-KEPT = define("kept", script(__file__, "kept.sh"), 30.0)
+KUBEADM_BACKUPS = define("kept", script(__file__, "kept.sh"), 30.0)
 
 #: Whether a new etcd manifest would start the member on different data. Takes the current data directory, and the new
 #: one.

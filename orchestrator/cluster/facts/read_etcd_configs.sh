@@ -12,11 +12,11 @@ print_config() {
   heading file "$1" "$2"; head -c 1048576 -- "$file" | body
 }
 for process in $(pids_of etcd) $(services etcd); do
-  path=$(process_words "$process" 2> /dev/null | config_flag)
+  path=$(process_env_and_args "$process" 2> /dev/null | config_flag)
   print_config "$process" "$path" "/proc/$process/root" "/proc/$process/cwd"
 done
 for unit in $(units_of etcd); do
-  path=$({ unit_words "$unit" | grep '^env '; unit_arguments "$unit" | sed 's/^/arg /'; } | config_flag)
+  path=$({ unit_env_and_args "$unit" | grep '^env '; unit_arguments "$unit" | sed 's/^/arg /'; } | config_flag)
   print_config "$unit" "$path" "" "$(property "$unit" WorkingDirectory | sed 's/^[-!]*//')"
 done
 if has_embedded_etcd; then print_config embedded "$embedded" "" ""; fi

@@ -4,7 +4,7 @@
 # Source: kubelet 1.36, `pkg/kubelet/config/file.go`: the kubelet reads each file whose name does not begin with a dot,
 # and no subdirectories. kubeadm keeps the manifests of earlier versions in /etc/kubernetes/tmp.
 . ./cluster/facts/frame.sh
-. ./cluster/facts/places.sh
+. ./cluster/facts/paths.sh
 set -u
 # `print_file SECTION PATH`. The limit is for archives and snapshots that were saved among the manifests.
 print_file() {

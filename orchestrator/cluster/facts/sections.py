@@ -32,7 +32,7 @@ def define(name: str, script: str, timeout_s: float) -> Query:
 class Section:
     """A section of an answer."""
 
-    words: tuple[str, ...]  # the fields of the heading, after the section's name
+    fields: tuple[str, ...]  # the fields of the heading, after the section's name
     text: str  # the lines, without their first space
 
 
@@ -49,7 +49,7 @@ def sections(answer: str) -> Sections:
     parts = Sections()
     for part in ("\n" + answer).split("\n@@")[1:]:
         heading, *lines = part.split("\n")
-        if words := heading.split():
+        if fields := heading.split():
             text = "\n".join(line[1:] for line in lines if line.startswith(" "))
-            parts.setdefault(words[0], []).append(Section(tuple(words[1:]), text))
+            parts.setdefault(fields[0], []).append(Section(tuple(fields[1:]), text))
     return parts

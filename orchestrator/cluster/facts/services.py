@@ -40,12 +40,12 @@ class SystemdService:
 
     component: str
     unit: str  # such as `etcd.service`
-    program: str = ""  # the component's binary; the unit's command if that is unknown
+    binary: str = ""  # the component's binary; the unit's command if that is unknown
     direct: bool = True  # the unit starts the binary directly, not through a shell or a script
-    installed: Version | None = None  # the version of `program`; None if it is not the component's binary
+    installed: Version | None = None  # the version of `binary`; None if it is not the component's binary
     running: Version | None = None  # the version of the process; None without one
     pid: int = 0  # 0 without a process
-    replaced: bool = False  # `program` was replaced after the process started
+    replaced: bool = False  # `binary` was replaced after the process started
     state: str = ""  # such as `active (running)` or `activating (auto-restart)`
     enabled: bool = True  # the unit starts at a boot
     restarts: int = 0  # how often systemd has restarted the unit by itself
@@ -111,7 +111,8 @@ class ClusterServices:
     hosts: Mapping[str, HostServices] = field(default_factory=dict)
     #: Name or address -> why the host did not respond, and the hint.
     unreached: Mapping[str, tuple[str, str]] = field(default_factory=dict)
-    places: Mapping[str, Node] = field(default_factory=dict)  # host -> its Node, or how to reach it if it has none
+    #: Host -> its Node, or how to reach it if it has none.
+    nodes_by_host: Mapping[str, Node] = field(default_factory=dict)
 
     def of(self, component: str) -> dict[str, SystemdService]:
         """Return host -> its service of a component."""
@@ -130,7 +131,7 @@ class ClusterServices:
 def parse_services(name: str, answer: str) -> HostServices:
     """Parse the answer of `SERVICES`."""
     parts = sections(answer)
-    static_pods = frozenset(section.words[0] for section in parts.get("manifest", ()))
+    static_pods = frozenset(section.fields[0] for section in parts.get("manifest", ()))
     candidates = (_service(section, parts) for section in parts.get("service", ()))
     # A unit that neither runs nor starts at a boot is a leftover where kubeadm runs the component.
     services = tuple(s for s in candidates if s.runs or s.component not in static_pods)
@@ -152,18 +153,18 @@ def parse_services(name: str, answer: str) -> HostServices:
 
 
 def _service(section: Section, parts: Sections) -> SystemdService:
-    component, unit = section.words
+    component, unit = section.fields
     properties = [line.partition("=") for line in section.text.splitlines()]
     get_property = {key: value for key, _, value in properties}.get
     direct = get_property("Direct") == "yes"
     pid = int(get_property("Pid") or 0)
-    unit_flags = _flags(parts, "unit", section.words)
-    process_flags = _flags(parts, "process", section.words)
+    unit_flags = _flags(parts, "unit", section.fields)
+    process_flags = _flags(parts, "process", section.fields)
     env_files = (value.rpartition(" (ignore_errors")[0] for key, _, value in properties if key == "EnvironmentFiles")
     return SystemdService(
         component,
         unit,
-        program=get_property("Program", ""),
+        binary=get_property("Program", ""),
         direct=direct,
         installed=_version(get_property("Installed", "")),
         running=_version(get_property("Running", "")),
@@ -188,7 +189,7 @@ def _flags(parts: Sections, kind: str, service: tuple[str, ...]) -> dict[str, st
     """Return the flags of a unit or a process. Source: etcd ignores flags and variables if it has `--config-file`."""
 
     def text(name: str) -> str:
-        return next((section.text for section in parts.get(name, ()) if section.words == service), "")
+        return next((section.text for section in parts.get(name, ()) if section.fields == service), "")
 
     flags: dict[str, str] = {}
     for name, _, value in (line.partition("=") for line in text(kind).splitlines() if "=" in line):

@@ -33,13 +33,13 @@ process_of() (
       echo "$process"; exit
     fi
   done
-  if starts_itself "$1" "$(program_of "$2")" || starts_itself "$1" "$(readlink "/proc/$main/exe")"; then echo "$main"; fi
+  if starts_itself "$1" "$(binary_of "$2")" || starts_itself "$1" "$(readlink "/proc/$main/exe")"; then echo "$main"; fi
 )
 compiled() { [ "$(dd if="$1" bs=1 skip=1 count=3 2> /dev/null)" = ELF ]; }
 # `starts_itself COMPONENT PATH` succeeds if the file is the component's binary, not a shell or a wrapper script.
 starts_itself() { case ${2##*/} in *"$1"*) compiled "$2" ;; *) false ;; esac; }
 version() { if compiled "$1"; then env -i timeout 20 "$1" --version 2> /dev/null | sed 1q; fi; }
-# `settings KIND` reads the output of `unit_words` or `process_words`. It prints a section with the flags, and one with
+# `settings KIND` reads the output of `unit_env_and_args` or `process_env_and_args`. It prints a section with the flags, and one with
 # etcd's configuration file. Secrets are masked in both.
 settings() {
   flags=$(flags_of "$name")
@@ -67,7 +67,7 @@ for name in etcd kube-apiserver kube-controller-manager kube-scheduler kubelet k
     unit=$(printf '%s\n' "$facts" | sed -n 's/^Id=//p')
     case $seen in *" $unit "*) continue ;; esac
     seen="$seen$unit "
-    pid=$(process_of "$name" "$unit") program=$(program_of "$unit") direct=yes running=
+    pid=$(process_of "$name" "$unit") program=$(binary_of "$unit") direct=yes running=
     if ! starts_itself "$name" "$program"; then
       direct=no
       [ -e "$program" ] || direct=yes
@@ -83,8 +83,8 @@ for name in etcd kube-apiserver kube-controller-manager kube-scheduler kubelet k
     heading service "$name" "$unit"
     printf '%s\n' "$facts" "Program=$program" "Direct=$direct" "Installed=$installed" "Pid=$pid" "Running=$running" \
       "Replaced=${pid:+$replaced}" | body
-    unit_words "$unit" | settings unit
-    [ -z "$pid" ] || process_words "$pid" 2> /dev/null | settings process
+    unit_env_and_args "$unit" | settings unit
+    [ -z "$pid" ] || process_env_and_args "$pid" 2> /dev/null | settings process
   done
 done
 ask servers manifest_value kube-apiserver --etcd-servers

@@ -1,7 +1,7 @@
 # What systemd knows about a unit. The output of these functions may contain secrets, so it must not leave the host.
 #
-# `property UNIT NAME` prints a property, `program_of UNIT` the program of ExecStart.
-# `unit_words UNIT` prints how the unit starts next, `process_words PID` how a process was started: a line
+# `property UNIT NAME` prints a property, `binary_of UNIT` the program of ExecStart.
+# `unit_env_and_args UNIT` prints how the unit starts next, `process_env_and_args PID` how a process was started: a line
 # `env NAME=VALUE` for each variable, and a line `arg WORD` for each argument after the program.
 # Source: systemd.service(5), "Command lines": `$NAME` as a word of its own is split at spaces, with respect to quotes;
 # `${NAME}` is replaced anywhere and not split. systemd.exec(5): EnvironmentFile wins over Environment, a later file
@@ -9,14 +9,14 @@
 # `systemctl show` prints the arguments without their quotes. These programs take nothing but flags, so a word that is
 # no flag belongs to the `--flag=value` before it.
 property() { systemctl show --property="$2" --value -- "$1" 2> /dev/null; }
-program_of() { property "$1" ExecStart | sed -n '1s/^{ path=\([^;]*\) ; argv.*/\1/p'; }
-process_words() {
+binary_of() { property "$1" ExecStart | sed -n '1s/^{ path=\([^;]*\) ; argv.*/\1/p'; }
+process_env_and_args() {
   tr '\n\0' ' \n' < "/proc/$1/environ" | sed 's/^/env /'
   tr '\n\0' ' \n' < "/proc/$1/cmdline" | sed -e 1d -e 's/^/arg /'
 }
 # In the awk program, `split_words` splits text at unquoted spaces, `read_file` loads an EnvironmentFile into `env`, and
 # `expand` replaces `${NAME}`. `\047` is a single quote. Parameters after a wide gap are local variables.
-unit_words() {
+unit_env_and_args() {
   systemctl show --property=Environment,EnvironmentFiles,ExecStart -- "$1" 2> /dev/null | awk '
     function split_words(text, words,   at, c, quote, n, open) {
       for (at = 1; at <= length(text); at++) {

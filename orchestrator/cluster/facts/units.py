@@ -58,7 +58,7 @@ def parse_units(answer: str) -> NodeUnits:
     parts = sections(answer)
     units = []
     for section in parts.get("unit", ()):
-        binary, name, state = section.words
+        binary, name, state = section.fields
         version = section.text.strip().rpartition(" ")[2]  # the text is like `Kubernetes v1.37.2`
         units.append(NodeUnit(binary, name, state, parse(version)))
-    return NodeUnits(tuple(units), tuple(section.words[0] for section in parts.get("stopped", ())))
+    return NodeUnits(tuple(units), tuple(section.fields[0] for section in parts.get("stopped", ())))

@@ -26,7 +26,7 @@ elif [ -n "$(unit_of kube-apiserver)" ]; then
     [ -f "$api_config" ] || api_config=$(argument "$(process_of "$api_user")" kubeconfig)
     # A restore starts them only once the API server responds.
     [ -f "$api_config" ] ||
-      api_config=$(unit_words "$(unit_of "$api_user")" | flags_of "$api_user" | sed -n 's/^kubeconfig=//p' | tail -n 1)
+      api_config=$(unit_env_and_args "$(unit_of "$api_user")" | flags_of "$api_user" | sed -n 's/^kubeconfig=//p' | tail -n 1)
   done
   # The certificate may lack this address, but it has the name that clients use for the cluster.
   api_name=$(kubeconfig_value "$api_config" server | sed -E 's#^https://\[?##; s#\]?(:[0-9]+)?/?$##')

@@ -119,7 +119,7 @@ def states_of_host(node: str, answer: str) -> tuple[Unfinished, ...]:
 
 def _stray_manifests(node: str, parts: Sections, active_manifests: set[str]) -> Iterator[Unfinished]:
     for section in parts.get("stray", ()):
-        component = section.words[0]
+        component = section.fields[0]
         for index, path in enumerate(section.text.splitlines()):
             yield stray_manifest(node, component, path, only_manifest=index == 0 and component not in active_manifests)
 

@@ -17,7 +17,7 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.fleet import FleetFlags, refuse_with_fleet
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.node_selection import NodeSelection, known_nodes
-from orchestrator.cli.options import NODES, RETRY_TIMEOUT_S, UNREACHED, Common, complete_nodes
+from orchestrator.cli.options import HOSTS_UNREACHABLE, NODES, RETRY_TIMEOUT_S, Common, complete_nodes
 from orchestrator.cli.output import OutputFailed, discard, say, show, warn, write_stderr
 from orchestrator.cluster.connection import DryRun
 from orchestrator.cluster.inventory import save_nodes
@@ -97,7 +97,7 @@ class CertificateFlags:
     "orchestrator certificates --via root@cp-1",
     ssh=True,
     exits={
-        UNREACHED: "A host or a file could not be read; the others are listed",
+        HOSTS_UNREACHABLE: "A host or a file could not be read; the others are listed",
         Refused.exit_code: "With --expires-within: a certificate expires within that time, or is not valid",
     },
 )
@@ -154,7 +154,7 @@ def certificates(
     if expires_within is not None and any(row.due for row in rows):
         raise typer.Exit(Refused.exit_code)
     if output.unread(survey):
-        raise typer.Exit(UNREACHED)
+        raise typer.Exit(HOSTS_UNREACHABLE)
 
 
 def _warn_about_gaps(survey: hosts.Survey) -> None:

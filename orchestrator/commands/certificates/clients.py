@@ -17,7 +17,7 @@ from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.infrastructure import find_infrastructure, find_webhook_services
 from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.drain_rules.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.forecast.replacements import RiskKind
 from orchestrator.maintenance.forecast.survey import survey_replacements
 from orchestrator.text import names
@@ -69,7 +69,7 @@ def plan_pod_restarts(
     api = read_through(app, source.node)
     all_pods = api.pods()
     workloads = set(stale.controllers)
-    replaced = [pod for pod in all_pods if _name_of(application(pod)) in workloads]
+    replaced = [pod for pod in all_pods if _name_of(workload_key_of(pod)) in workloads]
     forecast = survey_replacements(api, replaced, app.clock.wall(), rollout=True)
     if delete_emptydir_data:
         forecast = forecast.accepting(RiskKind.EMPTY_DIR)
@@ -89,8 +89,8 @@ def plan_pod_restarts(
 def _find_infrastructure(api: ApiReader, pods: Collection[Pod]) -> set[str]:
     """Return the names of the pods that others depend on, and of their workloads. Jobs finish by themselves."""
     webhooks = find_webhook_services(api)
-    long_running = [pod for pod in find_infrastructure(pods, webhooks) if application(pod).kind != "Job"]
-    return {name for pod in long_running for name in (pod.key, _name_of(application(pod)))}
+    long_running = [pod for pod in find_infrastructure(pods, webhooks) if workload_key_of(pod).kind != "Job"]
+    return {name for pod in long_running for name in (pod.key, _name_of(workload_key_of(pod)))}
 
 
 def _name_of(workload: ApplicationKey) -> str:
@@ -123,7 +123,7 @@ def describe_copies(app: Connection, source: HostCertificates, cas: Sequence[CaK
         return
     answer = sections(app.reader.ask(source.node, queries.COPIES))
     for part in answer.get("unread", ()):
-        yield f"{part.words[0]}s could not be searched for copies of the old CAs and their certificates"
+        yield f"{part.fields[0]}s could not be searched for copies of the old CAs and their certificates"
     staged = source.replacement
     for ca in with_certificate:
         new = staged.certificate(ca, "new") if staged.cas else None

@@ -234,7 +234,7 @@ class RestartPods(Converge):
         if api_error := tokens.text("broken") or answer.text("broken"):
             return self.Facts(api_error=api_error)
         stale = find_stale_pods(answer, since, parse_tokens(tokens))
-        clock = answer["clock"][0].words[0]
+        clock = answer["clock"][0].fields[0]
         phase_age_s = (datetime.fromisoformat(clock) - datetime.fromisoformat(since or clock)).total_seconds()
         some_keep_running = bool(stale.others) or not all(map(step.params.restarts, stale.controllers))
         without_new_cas = find_stale_pods(answer, cutoff_of(began), parse_tokens(tokens))

@@ -20,11 +20,11 @@ def find_copies(answer: Sections, old: PemCertificate, new: PemCertificate | Non
     """
     certificates = {}
     for section in answer.get("certificate", ()):
-        number, encoded = section.words
+        number, encoded = section.fields
         certificates[number] = _parse(encoded)
     contents: dict[str, list[PemCertificate]] = defaultdict(list)
     for section in answer.get("copy", ()):
-        number, name = section.words
+        number, name = section.fields
         contents[name] += certificates[number]
     return sorted(name for name, held in contents.items() if name not in _PUBLISHED and _depends_on(held, old, new))
 

@@ -58,7 +58,7 @@ list_files() {
     [ ! -f "${use#*=}" ] || echo "${use#*=}" | referenced_files "${use%%=*}"
   done
   node_units | while read -r binary unit _; do
-    flags=$(unit_words "$unit" | flags_of "$binary")
+    flags=$(unit_env_and_args "$unit" | flags_of "$binary")
     echo "$flags" | referenced_files "$binary"
     [ "$binary" = kubelet ] || continue
     directory=$(echo "$flags" | sed -n 's/^cert-dir=//p' | tail -n 1)

@@ -300,7 +300,7 @@ class HostCertificates:
 def parse_replacement(answer: Sections) -> StagedReplacement:
     """Return the replacement in an answer to `STAGE` or `CERTIFICATES`."""
     return StagedReplacement(
-        public={section.words[0]: f"{section.text}\n" for section in answer.get("staged", ())},
+        public={section.fields[0]: f"{section.text}\n" for section in answer.get("staged", ())},
         keys=_heading_pairs(answer, "staged-key"),
         began=_heading_pairs(answer, "began"),
     )
@@ -308,7 +308,7 @@ def parse_replacement(answer: Sections) -> StagedReplacement:
 
 def _heading_pairs(answer: Sections, name: str) -> dict[str, str]:
     """Return the keys and values of the sections with the heading `NAME KEY VALUE`."""
-    return {section.words[0]: section.words[1] for section in answer.get(name, ())}
+    return {section.fields[0]: section.fields[1] for section in answer.get(name, ())}
 
 
 def parse_host_certificates(node: str, text: str) -> HostCertificates:
@@ -320,32 +320,33 @@ def parse_host_certificates(node: str, text: str) -> HostCertificates:
         )
     files, damaged = _parse_files(answer)
     flags = {
-        section.words[0]: dict(Manifest(section.words[0], section.text).flags) for section in answer.get("manifest", ())
+        section.fields[0]: dict(Manifest(section.fields[0], section.text).flags)
+        for section in answer.get("manifest", ())
     }
     return HostCertificates(
         node=node,
-        clock=float(answer["clock"][0].words[0]),
-        pki=answer["pki"][0].words[0],
+        clock=float(answer["clock"][0].fields[0]),
+        pki=answer["pki"][0].fields[0],
         directories=_heading_pairs(answer, "directory"),
         files=tuple(files),
         damaged=tuple(damaged),
         flags=flags,
         keys=_heading_pairs(answer, "key"),
         token_keys=f"{answer.text('public')}\n".lstrip(),
-        rancher=answer["rancher"][0].words[0] if "rancher" in answer else "",
+        rancher=answer["rancher"][0].fields[0] if "rancher" in answer else "",
         replacement=parse_replacement(answer),
     )
 
 
 def _parse_files(answer: Sections) -> tuple[list[CertificateFile], list[str]]:
     """Return the certificate files and kubeconfigs of a host, and the paths of the damaged ones."""
-    uses = [section.words for section in answer.get("uses", ())]
+    uses = [section.fields for section in answer.get("uses", ())]
     files = []
     damaged = []
     for kind in ("file", "embedded"):
         embedded = kind == "embedded"
         for section in answer.get(kind, ()):
-            path, real_path, *optional_key = section.words
+            path, real_path, *optional_key = section.fields
             if chain := parse_certificates(section.text):
                 users = sorted({user for user, used_path in uses if used_path == real_path})
                 key = path if embedded else "".join(optional_key)

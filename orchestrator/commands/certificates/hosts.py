@@ -93,7 +93,7 @@ def survey_hosts(app: Connection, via: Sequence[str], skip: Collection[str], say
         survey.read(app, cluster.nodes, skip)
         if not _has_only_static_pods(survey):
             with contextlib.suppress(ApiError):
-                survey.read(app, cluster.services(all_nodes=False).places.values(), skip)
+                survey.read(app, cluster.services(all_nodes=False).nodes_by_host.values(), skip)
     if unknown := sorted(set(skip) - survey.skipped):
         raise BadUsage(
             f'invalid --skip-node "{unknown[0]}": not found', remedy=f"the nodes are {names(list(survey.nodes), 20)}"

@@ -31,7 +31,7 @@ def find_stale_pods(answer: Sections, since: str, token_secrets: Collection[str]
 
     deployments = {f"{namespace}/ReplicaSet/{name}": owner for namespace, name, owner in rows("replicasets")}
     restartable = {f"{namespace}/{name}" for namespace, name, held in rows("controllers") if not held}
-    clock = answer["clock"][0].words[0]
+    clock = answer["clock"][0].fields[0]
     controllers = set()
     others = []
     for namespace, name, owner, created, started, volumes in rows("pods"):

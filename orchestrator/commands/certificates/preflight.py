@@ -114,9 +114,9 @@ def _find_missing(reader: ClusterReader, node: str, control_planes: Collection[s
     if node in control_planes and not reader.layout(node).kubectl:
         binaries.append("curl")  # queries /readyz instead of kubectl
     answer = sections(reader.ask(node, queries.HOST_CHECK, *binaries))
-    missing = ["kubectl or curl" if part.words == ("curl",) else part.words[0] for part in answer.get("missing", ())]
+    missing = ["kubectl or curl" if part.fields == ("curl",) else part.fields[0] for part in answer.get("missing", ())]
     problems = [f"{binary} is not installed" for binary in missing]
-    problems += [f"{part.words[0]} is read-only" for part in answer.get("read-only", ())]
+    problems += [f"{part.fields[0]} is read-only" for part in answer.get("read-only", ())]
     if answer.text("kubelet") != "loaded":
         problems.append(f"systemd cannot start kubelet.service ({answer.text('kubelet') or 'no response'})")
     return problems

@@ -114,7 +114,7 @@ def parse_notes(host: str, answer: str) -> HostNotes:
             f"{host}: the record of the stop cannot be read: {err}",
             remedy=f"each control plane node has a copy, and a start works without one; on {host}: rm {RECORD_FILE}",
         ) from err
-    parsed = {section.words[0]: of_bundle(section.text.encode()) for section in parts.get("certificate", ())}
+    parsed = {section.fields[0]: of_bundle(section.text.encode()) for section in parts.get("certificate", ())}
     expiries = {file: expires for file, expires in parsed.items() if expires}
     return HostNotes(record, clock=float(parts.text("clock")), certificates=expiries, powers_off="powers-off" in parts)
 
@@ -138,11 +138,11 @@ def parse_activity(host: str, answer: str) -> HostActivity:
     if "end" not in parts:
         raise FactUnreadable(f"{host}: the response is incomplete", remedy=suggest.orchestrator("hosts check", host))
     return HostActivity(
-        states={section.words[0]: section.text.strip() for section in parts.get("unit", ())},
-        held=frozenset(section.words[0] for section in parts.get("held", ())),
+        states={section.fields[0]: section.text.strip() for section in parts.get("unit", ())},
+        held=frozenset(section.fields[0] for section in parts.get("held", ())),
         client=parts.text("client"),
         containers=frozenset(parts.text("containers").split()),
-        pods={section.words[0]: frozenset(section.text.split()) for section in parts.get("pod", ())},
+        pods={section.fields[0]: frozenset(section.text.split()) for section in parts.get("pod", ())},
         mounts=tuple(parts.text("mounts").splitlines()),
-        last_lines={section.words[0]: log_message(section.text) for section in parts.get("logged", ())},
+        last_lines={section.fields[0]: log_message(section.text) for section in parts.get("logged", ())},
     )

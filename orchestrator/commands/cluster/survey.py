@@ -186,5 +186,5 @@ def _find_hosts(cluster: Topology, without: Sequence[str]) -> tuple[ClusterHost,
             raise HostUnreachable(
                 why, remedy=f"{remedy}\nor continue without this host", with_flags=[f"--skip-node {name}"]
             )
-    hosts = (ClusterHost.of(services.places[name], host) for name, host in sorted(services.hosts.items()))
+    hosts = (ClusterHost.of(services.nodes_by_host[name], host) for name, host in sorted(services.hosts.items()))
     return tuple(host for host in hosts if host.name not in without)

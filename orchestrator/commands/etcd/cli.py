@@ -9,7 +9,7 @@ import typer
 from orchestrator.cli import perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
-from orchestrator.cli.options import RETRY_TIMEOUT_S, UNREACHED, Common, From
+from orchestrator.cli.options import HOSTS_UNREACHABLE, RETRY_TIMEOUT_S, Common, From
 from orchestrator.cli.output import say, show
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.etcd import command as etcd_command
@@ -30,7 +30,7 @@ from orchestrator.text import elapsed
     ssh=True,
     exits={
         0: "At least one host responded, even if etcd is unhealthy",
-        UNREACHED: "No host could be reached",
+        HOSTS_UNREACHABLE: "No host could be reached",
         20: "etcd is managed by a provider, k3s or RKE2",
     },
 )
@@ -59,7 +59,7 @@ def status(
     etcd = offline.read_status(app, repository, names, say)
     show(common.output, report.document(etcd), report.table(etcd, verbose=common.verbose, wide=common.wide))
     if not etcd.hosts:
-        raise typer.Exit(UNREACHED)
+        raise typer.Exit(HOSTS_UNREACHABLE)
 
 
 @command(
@@ -77,7 +77,7 @@ def defrag(
             help="Defragment a member only if more than this fraction of its database is unused.",
         ),
     ] = 0.5,
-    least: Annotated[
+    min_freed_mb: Annotated[
         int,
         typer.Option("--at-least", metavar="MB", min=0, help="Defragment a member only if that frees more than this."),
     ] = 64,
@@ -90,7 +90,7 @@ def defrag(
     member, API requests wait until it has finished.
     """
     app = application(common)
-    plan = defragment(app, share=above, min_bytes=least * 1_000_000)
+    plan = defragment(app, share=above, min_bytes=min_freed_mb * 1_000_000)
     outcome = perform.run_plan(app, plan)
     members = f"{_needed_steps(outcome)} of {count(len(plan.nodes()), 'etcd member')}"
     if not _needed_steps(outcome):

@@ -20,7 +20,7 @@ def maintenance_order(etcd: Etcd) -> tuple[str, ...]:
     leaders = []
     followers = []
     for member in etcd.facts.members:
-        status = etcd.facts.answered.get(member.id)
+        status = etcd.facts.status_by_id.get(member.id)
         node = etcd.node_of(member)
         if not status or not node or not etcd.hosts[node].tools.get("etcdctl"):
             why = f"is on {node or 'an unknown node'}, which has no etcdctl" if status else "does not respond"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
-from orchestrator.maintenance.etcd.members import STRAY, Member, serves
+from orchestrator.maintenance.etcd.members import STRAY, Member, serves_reads_despite
 from orchestrator.maintenance.etcd.status import describe_stray, stray_nodes
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
@@ -25,16 +25,16 @@ def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
     cluster = f"etcd of cluster {etcd.cluster}" if etcd.cluster else "etcd"
     lines = wrapped(f"{cluster}: {_health_summary(etcd)}", 2)
     if etcd.external:
-        through = f" (queried from {etcd.through})" if etcd.through else ""
+        through = f" (queried from {etcd.queried_from})" if etcd.queried_from else ""
         lines += wrapped(f"External etcd: {etcd.external}{through}", 2)
     if etcd.facts.members:
         lines += ["", *_members_table(etcd, wide=wide)]
     alarms = [f"alarm {alarm}" for alarm in etcd.facts.alarms]
     # Every member repeats an alarm in its health and its errors.
-    problems = [problem for problem in _troubles(etcd) if not (alarms and serves(problem))]
+    problems = [problem for problem in _troubles(etcd) if not (alarms and serves_reads_despite(problem))]
     if attention := [*_unreached(etcd), *alarms, *problems, *_duplicate_manifests(etcd)]:
         lines += ["", "ATTENTION", *bullets(attention)]
-    hosts = [host for host in etcd.hosts.values() if host.how]
+    hosts = [host for host in etcd.hosts.values() if host.start_method]
     shown = hosts if verbose or len(hosts) == 1 else [host for host in hosts if not host.status]
     for host in shown:
         lines += ["", *_host_details(host, etcd.at)]
@@ -47,7 +47,7 @@ def _troubles(etcd: Etcd) -> list[str]:
     """Return the problems. A stray on a known node comes first, with the command that repairs it."""
     strays = stray_nodes(etcd)
     all_named = bool(strays) and all(etcd.node_of(member) for member in etcd.facts.strays)
-    others = [trouble for trouble in etcd.troubles if not (all_named and trouble.endswith(STRAY))]
+    others = [trouble for trouble in etcd.problems if not (all_named and trouble.endswith(STRAY))]
     return [*(describe_stray(etcd, node) for node in strays), *others]
 
 
@@ -57,16 +57,16 @@ def _unreached(etcd: Etcd) -> list[str]:
 
 def _duplicate_manifests(etcd: Etcd) -> Iterator[str]:
     for host in etcd.hosts.values():
-        for component, file in host.copies:
+        for component, file in host.duplicate_manifests:
             yield f"{host.node}: {file} is a second manifest for {component}"
 
 
 def _health_summary(etcd: Etcd) -> str:
     """Summarize the members' health. If no member responds, say where etcd is installed."""
     if members := etcd.facts.members:
-        healthy = [m for m in members if m.id in etcd.facts.answered and not etcd.facts.health_of(m)]
+        healthy = [m for m in members if m.id in etcd.facts.status_by_id and not etcd.facts.problem_of(m)]
         # A member that was started with --force-new-cluster keeps the cluster's ID, and is healthy on its own.
-        leaders = [m.label for m in healthy if etcd.facts.answered[m.id].is_leader]
+        leaders = [m.label for m in healthy if etcd.facts.status_by_id[m.id].is_leader]
         if len(leaders) > 1:
             return f"split brain: {' and '.join(leaders)} each act as the leader"
         return f"{len(healthy)} of {count(len(members), 'member')} healthy"
@@ -74,7 +74,7 @@ def _health_summary(etcd: Etcd) -> str:
         return "no host could be reached"
     states = (
         ("running on", [name for name, _ in etcd.running]),
-        ("stopped on", [name for name, host in etcd.hosts.items() if host.how == "stopped"]),
+        ("stopped on", [name for name, host in etcd.hosts.items() if host.start_method == "stopped"]),
     )
     locations = [f"{state} {', '.join(names)}" for state, names in states if names]
     return "; ".join(["no member responds", *locations]) if locations else "no member found on these hosts"
@@ -89,16 +89,16 @@ def _members_table(etcd: Etcd, *, wide: bool) -> list[str]:
 
 
 def _row(etcd: Etcd, member: Member) -> tuple[str, ...]:
-    status = etcd.facts.answered.get(member.id)
+    status = etcd.facts.status_by_id.get(member.id)
     node = etcd.node_of(member) or "-"
     identity = (node, member.name or "(never started)", f"{member.id:x}")
     if status is None:
         health = "other cluster" if member in etcd.facts.strays else "unreachable"
         return (*identity, "-", "-", health, "-", "-", "-", "-")
-    problem = etcd.facts.health_of(member)
+    problem = etcd.facts.problem_of(member)
     health = "healthy"
     if problem:
-        health = "alarm" if serves(problem) else "unhealthy"
+        health = "alarm" if serves_reads_despite(problem) else "unhealthy"
     role = "leader" if status.is_leader else "follower"
     if status.learner:
         role = "learner"
@@ -109,8 +109,8 @@ def _row(etcd: Etcd, member: Member) -> tuple[str, ...]:
 def _host_details(host: EtcdHost, at: float) -> Iterator[str]:
     flags = host.flags
     manifest = host.manifest
-    stopped = host.how == "stopped"
-    yield f"{host.node}  ({host.how}{', etcd ' + host.version if host.version else ''})"
+    stopped = host.start_method == "stopped"
+    yield f"{host.node}  ({host.start_method}{', etcd ' + host.version if host.version else ''})"
     rows = [
         ("unit", host.service.unit if host.service else ""),
         ("process", f"not running, but its {'unit' if host.service else 'manifest'} exists" if stopped else ""),
@@ -126,7 +126,7 @@ def _host_details(host: EtcdHost, at: float) -> Iterator[str]:
         ("tools", ", ".join(sorted(host.tools)) or ("no etcdctl or etcdutl found" if host.runs else "")),
         ("latency", _latency(host)),
         ("defragmented", _defragmented(host, at)),
-        ("", "cannot read the data directory" if host.place is None and not stopped else ""),
+        ("", "cannot read the data directory" if host.data_directory is None and not stopped else ""),
     ]
     for label, text in rows:
         if text:
@@ -143,7 +143,7 @@ def _expiry(host: EtcdHost, at: float) -> str:
 
 
 def _data(host: EtcdHost) -> str:
-    data_dir = host.place
+    data_dir = host.data_directory
     if data_dir is None:
         return ""
     mount = "a mount point" if data_dir.mount else f"on {data_dir.disk.mount}"
@@ -246,19 +246,19 @@ def document(etcd: Etcd) -> EtcdStatus:
         alarms=etcd.facts.alarms,
         troubles=[*_unreached(etcd), *_troubles(etcd)],
         members=[_member_shape(etcd, m) for m in etcd.facts.members],
-        hosts=[_host_shape(host) for host in etcd.hosts.values() if host.how],
+        hosts=[_host_shape(host) for host in etcd.hosts.values() if host.start_method],
     )
 
 
 def _member_shape(etcd: Etcd, member: Member) -> EtcdMemberShape:
-    status = etcd.facts.answered.get(member.id)
+    status = etcd.facts.status_by_id.get(member.id)
     return build(
         EtcdMemberShape,
         member,
         status,
         id=f"{member.id:x}",
         node=etcd.node_of(member),
-        health=etcd.facts.health_of(member),
+        health=etcd.facts.problem_of(member),
         leader=status is not None and status.is_leader,
         quota_bytes=status.limit_bytes if status else None,
     )
@@ -266,7 +266,7 @@ def _member_shape(etcd: Etcd, member: Member) -> EtcdMemberShape:
 
 def _host_shape(host: EtcdHost) -> EtcdHostShape:
     flags = host.flags
-    data_dir = host.place
+    data_dir = host.data_directory
 
     def urls(name: str) -> list[str]:
         return [url for url in flags.get(name, "").split(",") if url]
@@ -274,6 +274,7 @@ def _host_shape(host: EtcdHost) -> EtcdHostShape:
     return build(
         EtcdHostShape,
         host,
+        how=host.start_method,
         unit=host.service.unit if host.service else "",
         listen_client_urls=urls("listen-client-urls"),
         listen_peer_urls=urls("listen-peer-urls"),

@@ -22,14 +22,14 @@ from orchestrator.engine.plan import (
 )
 from orchestrator.maintenance.etcd.hosts import parse_hash, parse_host
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
-from orchestrator.maintenance.etcd.members import CORRUPT, find_problems, serves
+from orchestrator.maintenance.etcd.members import CORRUPT, find_problems, serves_reads_despite
 from orchestrator.maintenance.etcd.queries import ETCD_HASH, ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.shell import invocation, script
 from orchestrator.text import size
 
 #: If more of the quota than this is in use, etcd raises the alarm again immediately.
-FULL = 0.95
+MAX_QUOTA_USAGE = 0.95
 
 _DEFRAGMENT = script(__file__, "defragment.sh")
 
@@ -66,7 +66,7 @@ class Defragment(Converge):
             in_use=status.in_use_bytes if status else None,
             at=host.defragmented_at,
             # NOSPACE does not block this step, because defragmenting is the fix for it.
-            troubles=[problem for problem in problems if not serves(problem) or CORRUPT in problem],
+            troubles=[problem for problem in problems if not serves_reads_despite(problem) or CORRUPT in problem],
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -134,7 +134,7 @@ class DisarmAlarms(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         facts = read_members(reader, step.params.members)
-        share = max((status.full for status in facts.statuses), default=0.0)
+        share = max((status.quota_usage for status in facts.statuses), default=0.0)
         return self.Facts(alarms=list(facts.alarms) if facts.members else None, share=share)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -143,7 +143,7 @@ class DisarmAlarms(Converge):
             return Needed("no etcd member responds", again=True)
         if not facts.alarms:
             return Done("no alarm")
-        if facts.share > FULL:
+        if facts.share > MAX_QUOTA_USAGE:
             return Blocked(
                 f"{facts.share:.0%} of the quota is in use, so etcd would raise the alarm again immediately",
                 "delete objects, or raise --quota-backend-bytes in etcd's manifest or unit\n"

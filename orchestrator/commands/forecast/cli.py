@@ -39,7 +39,7 @@ from orchestrator.maintenance.drain_rules.placement import obstacles
 from orchestrator.maintenance.drain_rules.waves import WaveSize, parse_size, waves
 from orchestrator.maintenance.forecast import node_loss, output, plan
 from orchestrator.maintenance.forecast.survey import FactSource, read_facts, read_nodes, survey
-from orchestrator.output.text import room
+from orchestrator.output.text import terminal_width
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -158,7 +158,7 @@ def forecast(
         text = next_command.suggest_rolling_forecast(result)
     else:
         suggested = None if files else next_command.command_for_event(event, names, size)
-        width = None if common.wide else room()
+        width = None if common.wide else terminal_width()
         text = output.text(result, event, pods=detailed, width=width, command=suggested)
     show(common.output, output.document(result, event), text, verbatim=True)
     if result.refused:

@@ -25,7 +25,7 @@ def command_for_event(event: str, nodes: Sequence[str], size: WaveSize) -> sugge
     repeated_options = {argument.option for argument in repeated if argument.option}
     if not repeated_options <= options_of(command.split()):
         return None
-    args = [word for argument in repeated for word in argument.words]
+    args = [word for argument in repeated for word in argument.args]
     max_unavailable = size.of(len(nodes))
     if max_unavailable > 1:
         args += ["--max-unavailable", str(max_unavailable)]
@@ -35,7 +35,7 @@ def command_for_event(event: str, nodes: Sequence[str], size: WaveSize) -> sugge
 def suggest_rolling_forecast(forecast: NodeForecast) -> str:
     """Return the screen for a drain of all workers, which users rarely mean. Nearly all rows would say the same."""
     blocked = count(sum(each.stops for each in forecast.applications), "workload")
-    typed = (word for argument in typed_arguments() for word in argument.words)
+    typed = (word for argument in typed_arguments() for word in argument.args)
     why = f"A drain leaves every worker cordoned, so it would be refused for {blocked}; -v lists them."
     rolling = suggest.orchestrator("forecast", *typed, "--reboot")
     return "\n".join([*wrapped(why, 2), "To forecast one node at a time, as in an upgrade:", f"  {rolling}"])

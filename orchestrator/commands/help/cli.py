@@ -17,7 +17,7 @@ from orchestrator.cli.output import write
 from orchestrator.commands.help import manual
 from orchestrator.errors import BadUsage
 from orchestrator.output.markdown import render_markdown
-from orchestrator.output.text import WIDTH, room
+from orchestrator.output.text import WIDTH, terminal_width
 
 _WIDTH_IN_A_PIPE = 80
 
@@ -60,7 +60,7 @@ def show_help(
 
 
 def _width() -> int:
-    return min(room() or _WIDTH_IN_A_PIPE, WIDTH)
+    return min(terminal_width() or _WIDTH_IN_A_PIPE, WIDTH)
 
 
 def _show(page: manual.ManualPage) -> None:

@@ -9,10 +9,10 @@ import typer
 
 from orchestrator import suggest
 from orchestrator.accepting import accepted_names
-from orchestrator.cli.context import application, attended, secret
+from orchestrator.cli.context import application, has_terminal, secret
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.options import UNREACHED, Common
+from orchestrator.cli.options import HOSTS_UNREACHABLE, Common
 from orchestrator.cli.output import say, show
 from orchestrator.commands.hosts import output as report
 from orchestrator.errors import Refused
@@ -46,7 +46,7 @@ Parallel = Annotated[
     "orchestrator hosts check node-1 root@10.0.0.12",
     "orchestrator hosts check -l node-role.kubernetes.io/control-plane",
     ssh=True,
-    exits={0: "All hosts are usable", UNREACHED: "A host is unreachable, or does not allow root access"},
+    exits={0: "All hosts are usable", HOSTS_UNREACHABLE: "A host is unreachable, or does not allow root access"},
 )
 def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) -> None:
     """Check SSH and root access to nodes.
@@ -73,7 +73,7 @@ def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) 
         table += f"\n\n{findings_text(findings, (), can_accept=False)}"
     show(common.output, report.host_list(checks, finding_list(findings, ())), table)
     if any(check.error for check in checks):
-        raise typer.Exit(UNREACHED)
+        raise typer.Exit(HOSTS_UNREACHABLE)
 
 
 @command(
@@ -81,7 +81,10 @@ def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) 
     "orchestrator hosts trust node-1 bastion",
     f"orchestrator hosts trust node-1 --accept {HOST_KEY_CHANGED}",
     ssh=True,
-    exits={UNREACHED: "A host is unreachable, or its key is changed or revoked", Refused.exit_code: "Not confirmed"},
+    exits={
+        HOSTS_UNREACHABLE: "A host is unreachable, or its key is changed or revoked",
+        Refused.exit_code: "Not confirmed",
+    },
 )
 def trust(
     nodes: Hosts = None,  # noqa: ARG001  declares the argument of `selection`
@@ -133,7 +136,7 @@ def _selected(app: App, selection: NodeSelection) -> tuple[str, ...]:
 
 
 def _confirm(new_keys: str) -> None:
-    if not attended():
+    if not has_terminal():
         raise Refused(
             f"trusting {new_keys} needs confirmation, but there is no terminal; nothing was changed",
             remedy="verify the fingerprints above, then pass --yes",
@@ -146,4 +149,4 @@ def _confirm(new_keys: str) -> None:
 
 
 def _secrets() -> Secrets:
-    return Secrets(secret if attended() else None)
+    return Secrets(secret if has_terminal() else None)

@@ -88,7 +88,7 @@ def check(hosts: HostPool, locations: Sequence[Location], *, at_once: int) -> tu
 def _via(hosts: HostPool, location: Location) -> str:
     """Return how a host is reached. If its SSH settings cannot be read, return the node's address."""
     try:
-        return hosts.host(location).transport.place
+        return hosts.host(location).transport.description
     except BadUsage:
         return str(location)
 
@@ -100,7 +100,9 @@ def _check_host(hosts: HostPool, location: Location) -> HostCheck:
     )
     user, systemd = answer.text.split()[-2:]  # a login shell may have printed something before
     latency_s = host.run(["true"], timeout_s=CHECK_TIMEOUT_S, sudo=False, repeatable=True).took_s
-    result = HostCheck(_name(location), host.transport.place, user=user, systemd=systemd == "yes", latency_s=latency_s)
+    result = HostCheck(
+        _name(location), host.transport.description, user=user, systemd=systemd == "yes", latency_s=latency_s
+    )
     try:
         sudo = host.sudo()
     except HostError as err:

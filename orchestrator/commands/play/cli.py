@@ -15,7 +15,7 @@ import typer
 from orchestrator import child_process, suggest
 from orchestrator.child_process import own_command
 from orchestrator.cli import command_line, perform, playbooks, run_metrics
-from orchestrator.cli.command_line import STEP_PLACE, options_of, root_command
+from orchestrator.cli.command_line import STEP_POSITION, options_of, root_command
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.fleet import PANEL, FleetFile
@@ -158,7 +158,7 @@ def play(
         write(f"{json.dumps(schema(root_command()), indent=1)}\n")
         return
     if playbook is None:
-        rows = ((name, _summary(path)) for name, path in playbooks.shipped().items())
+        rows = ((name, _summary(path)) for name, path in playbooks.built_in_playbooks().items())
         write("\n".join(columns(("PLAYBOOK", "DESCRIPTION"), rows)) + "\n")
         return
     variables = playbooks.given_variables(variable or ())
@@ -299,9 +299,9 @@ def _cluster_name(app: App) -> str:
     return choice.context or choice.cluster or app.session.server
 
 
-def _command(app: App, playbook: Playbook, task: Task, words: tuple[str, ...]) -> PlayCommand.Params:
+def _command(app: App, playbook: Playbook, task: Task, args: tuple[str, ...]) -> PlayCommand.Params:
     """Return a step's command, which goes to the same cluster as this one."""
-    supported_flags = options_of(words)
+    supported_flags = options_of(args)
     settings = app.settings
     flags = {"--kubeconfig": settings.kubeconfig, "--context": settings.context, "--owner": settings.owner}
     flags["--window"] = settings.window
@@ -312,11 +312,11 @@ def _command(app: App, playbook: Playbook, task: Task, words: tuple[str, ...]) -
         name=task.name,
         when=task.when,
         variables=playbook.environment,
-        words=words,
+        args=args,
         connection=tuple(connection),
         asks="--yes" in supported_flags,
         can_be_quiet="--quiet" in supported_flags,
-        turns_back=words[:2] in (("etcd", "restore"), ("etcd", "rebuild")),
+        turns_back=args[:2] in (("etcd", "restore"), ("etcd", "rebuild")),
     )
 
 
@@ -328,11 +328,11 @@ def _dry_run_steps(app: App, playbook: Playbook, commands: Mapping[int, PlayComm
         log(f"step {number} of {len(playbook.tasks)}: {task.name}{_WHEN_SUFFIXES[task.when]}")
         if task.shell and task.name != task.shell.strip():
             log("\n".join(f"  {line}" for line in task.shell.strip().splitlines()))
-        elif task.command and task.when != "failed" and "--dry-run" in options_of(commands[number].words):
+        elif task.command and task.when != "failed" and "--dry-run" in options_of(commands[number].args):
             argv = own_command(*commands[number].line("--dry-run"))
             try:
                 with program_output(quiet=quiet) as output:
-                    env = {**os.environ, **playbook.environment, STEP_PLACE: f"step{number}"}
+                    env = {**os.environ, **playbook.environment, STEP_POSITION: f"step{number}"}
                     code = child_process.run(argv, start=app.start_process, env=env, **output).returncode
                     if code not in _DRY_RUN_OK:
                         raise CommandFailed(f"{task.name}: its dry run exited with code {code}", remedy="", rc=code)

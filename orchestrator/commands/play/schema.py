@@ -6,7 +6,13 @@ from collections.abc import Iterator
 from typing import Any
 
 from orchestrator.maintenance.custom_checks import settings as roll
-from orchestrator.maintenance.playbooks.commands import NOT_STEPS, OF_PLAY, argument_keys, current_commands, is_current
+from orchestrator.maintenance.playbooks.commands import (
+    NOT_STEPS,
+    PLAYBOOK_OPTIONS,
+    argument_keys,
+    current_commands,
+    is_current,
+)
 from orchestrator.maintenance.playbooks.file import WHEN
 
 _TEXT: dict[str, Any] = {"type": ["string", "number", "boolean"]}
@@ -69,7 +75,7 @@ def _step(command: Any, path: str) -> dict[str, Any]:
     properties: dict[str, Any] = {}
     for parameter in command.params:
         for name in (*parameter.opts, *parameter.secondary_opts):
-            if name.startswith("--") and name not in OF_PLAY and name != "--help":
+            if name.startswith("--") and name not in PLAYBOOK_OPTIONS and name != "--help":
                 about = {"description": parameter.help or ""} if is_current(name, parameter) else _DEPRECATED
                 properties[name.removeprefix("--")] = {**_value_schema(parameter), **about}
     properties |= dict.fromkeys(argument_keys(command, path), _TEXTS)

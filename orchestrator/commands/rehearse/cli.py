@@ -30,7 +30,7 @@ from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.objects import ApiObjects
-from orchestrator.maintenance.playbooks.commands import OF_PLAY
+from orchestrator.maintenance.playbooks.commands import PLAYBOOK_OPTIONS
 from orchestrator.maintenance.playbooks.file import Task, Text
 from orchestrator.maintenance.reports import markdown
 from orchestrator.maintenance.reports.formats import render
@@ -185,7 +185,7 @@ def _upgrade_tasks(to: str, flags: Sequence[str]) -> list[Task]:
     if mistake := usage_mistake(args):
         raise BadUsage(mistake, remedy=suggest.orchestrator("upgrade apply --help"))
     task = with_canonical_flags(root_command(), Task(0, UPGRADE, "upgrade apply"), args)
-    if refused := [flag for flag in task.flags if f"--{flag}" in OF_PLAY - {"--window"}]:
+    if refused := [flag for flag in task.flags if f"--{flag}" in PLAYBOOK_OPTIONS - {"--window"}]:
         raise BadUsage(
             f"--{refused[0]} cannot be used in a rehearsal",
             remedy="remove it: the copy has its own kubeconfig, and runs without confirmation",

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from orchestrator.commands.rehearse.copy_plan import CopyPlan
 from orchestrator.commands.rehearse.production import Production
+from orchestrator.maintenance.reports.formatting import SHORTAGE_COLUMNS, shortages
 from orchestrator.maintenance.reports.schema import RunDetails, RunShortage
-from orchestrator.maintenance.reports.words import SHORTAGE_COLUMNS, shortages
 from orchestrator.output.bodies import build
 from orchestrator.output.schema import Document
 from orchestrator.output.text import columns, count

@@ -22,7 +22,7 @@ from orchestrator.cluster.stores import ReadOnlyStore, Store
 from orchestrator.errors import BadUsage, OrchestratorError, Refused, SnapshotInvalid
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.maintenance.backup_store import encryption, retention
-from orchestrator.maintenance.backup_store.catalogue import AT_ONCE
+from orchestrator.maintenance.backup_store.catalogue import MAX_PARALLEL_READS
 from orchestrator.maintenance.backup_store.destinations.url import subdirectory
 from orchestrator.maintenance.backup_store.records import RECORD, SHAPE, Part, Record, decode_as
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, temp_directory
@@ -135,7 +135,7 @@ def _read_store(store: ReadOnlyStore) -> ExportCatalogue:
         problem = None if size_bytes == record.data.size_bytes else f"{record.data.file} is missing or truncated"
         return StoredExport(record, store.url, problem)
 
-    with ThreadPoolExecutor(AT_ONCE, "exports") as pool:
+    with ThreadPoolExecutor(MAX_PARALLEL_READS, "exports") as pool:
         results = list(pool.map(read_record, [name for name in sizes if name.endswith(RECORD)]))
     return ExportCatalogue(
         exports=tuple(result for result in results if isinstance(result, StoredExport)),

@@ -18,7 +18,7 @@ from orchestrator.engine import runs as engine_runs
 from orchestrator.engine.plan import display_title
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.fleet.model import JobSettings
-from orchestrator.maintenance.reports import report, words
+from orchestrator.maintenance.reports import formatting, report
 from orchestrator.maintenance.reports.formats import render
 from orchestrator.maintenance.reports.run_state import process_id
 from orchestrator.output.bodies import utc
@@ -59,7 +59,7 @@ def runs(context: typer.Context, output: OutputOption = Output.TABLE) -> None:
 
 
 def _state(run: engine_runs.RunSummary) -> str:
-    state = words.state(run.state, run.id)
+    state = formatting.state(run.state, run.id)
     pid = process_id(run.id, run.state)
     return f"{state} (PID {pid})" if pid else state
 

@@ -16,7 +16,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.engine import event_log, journal, runs
 from orchestrator.engine.events import Event
 from orchestrator.maintenance.in_cluster.jobs import Jobs
-from orchestrator.maintenance.reports import report, words
+from orchestrator.maintenance.reports import formatting, report
 from orchestrator.output.console import Lines
 
 _POLL_S = 0.2
@@ -37,7 +37,7 @@ def follow_run(run: str) -> int:
     if details.exit_code is None:
         say(f"The process of run {run} was killed. To continue: {suggest.orchestrator('resume', run).plain()}")
         return _KILLED
-    say(f"Run {run} {words.state(details.state, run)}. Report: {suggest.orchestrator('runs show', run)}")
+    say(f"Run {run} {formatting.state(details.state, run)}. Report: {suggest.orchestrator('runs show', run)}")
     return details.exit_code
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from orchestrator.engine.plan import display_title
-from orchestrator.maintenance.reports import words
+from orchestrator.maintenance.reports import formatting
 from orchestrator.maintenance.reports.schema import RunDetails, RunNode
 from orchestrator.output.text import columns, count
 
@@ -20,16 +20,16 @@ def render(run: RunDetails, *, verbose: bool = False) -> str:
 
 def _lines(run: RunDetails, *, verbose: bool) -> Iterator[str]:
     yield display_title(run.title)
-    yield from (f"  {label:<11} {value}" for label, value in words.facts(run))
+    yield from (f"  {label:<11} {value}" for label, value in formatting.facts(run))
     if run.error:
         yield from ("", *f"error: {run.error}".splitlines())
-    yield from (f"{label}: {line}" for label, line in words.remedies(run))
-    for command in words.failed_commands(run):
-        yield from ("", f"{command.host}: {words.command(command)}: {words.command_outcome(command)}")
+    yield from (f"{label}: {line}" for label, line in formatting.remedies(run))
+    for command in formatting.failed_commands(run):
+        yield from ("", f"{command.host}: {formatting.command(command)}: {formatting.command_outcome(command)}")
         yield from (f"  {line}" for line in command.output.splitlines()[-LINES:])
     if run.availability:
-        rows, overflow_note = words.shortages(run.availability)
-        yield from ("", *columns(words.SHORTAGE_COLUMNS, rows, wide=True))
+        rows, overflow_note = formatting.shortages(run.availability)
+        yield from ("", *columns(formatting.SHORTAGE_COLUMNS, rows, wide=True))
         if overflow_note:
             yield overflow_note
     for node in run.nodes:
@@ -42,26 +42,30 @@ def _lines(run: RunDetails, *, verbose: bool) -> Iterator[str]:
 def _commands(run: RunDetails, *, verbose: bool) -> Iterator[str]:
     if verbose:
         for command in run.commands:
-            yield from ("", f"{command.host}: {words.command(command)}: {words.command_outcome(command)}")
+            yield from ("", f"{command.host}: {formatting.command(command)}: {formatting.command_outcome(command)}")
             yield from (f"  {line}" for line in command.output.splitlines())
     elif run.commands:
         yield from ("", f"{count(len(run.commands), 'command')} ran on hosts; -v shows them with their output")
 
 
 def _node(run: RunDetails, node: RunNode, *, verbose: bool) -> Iterator[str]:
-    versions = words.versions(node)
+    versions = formatting.versions(node)
     yield f"{node.name}: {versions}" if versions else node.name
     rows = [
-        (*words.step_times(run, step), step.state, words.step_name(step) + (f": {step.result}" if step.result else ""))
+        (
+            *formatting.step_times(run, step),
+            step.state,
+            formatting.step_name(step) + (f": {step.result}" if step.result else ""),
+        )
         for step in node.steps
     ]
     _, *lines = columns(("TIME", "TOOK", "STATE", "STEP"), rows, wide=True)
     for step, line in zip(node.steps, lines, strict=True):
         yield f"  {line}"
-        waits = map(words.wait, step.waits) if verbose else words.wait_summary(step.waits)
+        waits = map(formatting.wait, step.waits) if verbose else formatting.wait_summary(step.waits)
         yield from (f"    {wait}" for wait in waits)
         if step.error not in run.error:
             yield from (f"    {line}" for line in step.error.splitlines())
     if node.packages:
         yield f"  {count(len(node.packages), 'package')}"
-        yield from (f"    {line}" for line in words.packages(node))
+        yield from (f"    {line}" for line in formatting.packages(node))

@@ -92,7 +92,7 @@ def install(
     playbooks.check_cluster(choice, parsed, path)
     if metrics_file:
         check_output_file(metrics_file)
-    name = playbook if path == playbooks.shipped().get(playbook) else os.path.abspath(path)  # noqa: PTH100  it also removes `..`
+    name = playbook if path == playbooks.built_in_playbooks().get(playbook) else os.path.abspath(path)  # noqa: PTH100  it also removes `..`
     flags = [f"--context={choice.context}"] if choice.context else []
     flags += [f"--var={text}" for text in values or ()]
     if metrics_file:

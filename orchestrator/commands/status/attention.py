@@ -51,7 +51,7 @@ def findings(overview: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
     return {
         FindingKind.NODE_NOT_READY: tuple(n.node.name for n in overview.nodes if not n.node.ready),
         FindingKind.NODE_CORDONED: tuple(n.node.name for n in overview.nodes if n.cordon),
-        FindingKind.NODE_TAKES_NO_PODS: tuple(n.node.name for n in overview.nodes if n.shut_out),
+        FindingKind.NODE_TAKES_NO_PODS: tuple(n.node.name for n in overview.nodes if n.blocking_taints),
         FindingKind.KUBELET_NOT_SUPPORTED: tuple(n.node.name for n in overview.nodes if n.skew in unsupported),
         FindingKind.ETCD_NOT_HEALTHY: (overview.etcd.health.value,) if unhealthy else (),
         FindingKind.BUDGET_ALLOWS_NO_EVICTION: tuple(

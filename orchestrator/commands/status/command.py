@@ -149,7 +149,7 @@ def last_backup(app: Connection) -> NewestBackup:
     now = app.clock.wall()  # a snapshot that is dated in the future was taken with a wrong clock
     intact = []
     for catalogue in catalogues:
-        intact += [each.record for each in catalogue.snapshots if not each.wrong and each.record.at <= now]
+        intact += [each.record for each in catalogue.snapshots if not each.problem and each.record.at <= now]
     newest = max(records_of_this_cluster(app, intact), key=lambda record: record.at, default=None)
     if newest:
         return NewestBackup(newest.name, newest.at)

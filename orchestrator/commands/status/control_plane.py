@@ -72,7 +72,7 @@ def with_strays(app: Connection, overview: Overview, reachable: Sequence[str]) -
     from orchestrator.maintenance.etcd import members, status  # noqa: PLC0415  slow, and only needed with --hosts
 
     hosts, _ = status.read_hosts(app.read_only, names, all_may_be_off=True)
-    strays = tuple(name for name, host in status.mark_strays(hosts).items() if host.health == members.STRAY)
+    strays = tuple(name for name, host in status.mark_strays(hosts).items() if host.problem == members.STRAY)
     if not strays:
         return overview
     health = EtcdHealth.FAILING if overview.etcd.health is EtcdHealth.FAILING else EtcdHealth.DEGRADED

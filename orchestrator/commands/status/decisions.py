@@ -33,7 +33,7 @@ def open_rollouts(records: Records) -> list[RolloutShape]:
 def labeled_lines(records: Records) -> Iterator[tuple[str, str]]:
     """Yield a label and a text for each hold and rollout."""
     if hold := in_force(records, CLUSTER):
-        yield "maintenance", f"{hold}. To lift the hold: `{hold.continuing}`"
+        yield "maintenance", f"{hold}. To lift the hold: `{hold.continue_command}`"
     for rollout in open_rollouts(records):
         date = rollout.updated.partition("T")[0]
         cluster_state = f"this cluster on {date}: {rollout.state}"

@@ -276,9 +276,9 @@ def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], 
             yield f"node {name} was left out of load balancers. To return it: {suggest.orchestrator('uncordon', name)}"
         if any(taint.key == CLUSTER_STOPPED for taint in state.node.taints):
             yield f"node {name} was stopped with the cluster. To start it: {suggest.orchestrator('cluster start')}"
-        elif state.shut_out:
-            text = f"node {name} is Ready, but unschedulable: taint {state.shut_out}"
-            if OUT_OF_SERVICE in state.shut_out:
+        elif state.blocking_taints:
+            text = f"node {name} is Ready, but unschedulable: taint {state.blocking_taints}"
+            if OUT_OF_SERVICE in state.blocking_taints:
                 text += f". To return it to service: {suggest.orchestrator('node found', name)}"
             yield text
         if state.skew in (Skew.NEWER, Skew.TOO_OLD):

@@ -18,8 +18,8 @@ from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application, Owners, applications
 from orchestrator.maintenance.components.addons import OutdatedAddons
 from orchestrator.maintenance.custom_checks.model import CheckResult
-from orchestrator.maintenance.drain_rules.budgets import ClosedBudget, closed, with_missing_pods
-from orchestrator.maintenance.drain_rules.placement import REPELLING, NodeCordon, cordon_of, obstacles, shut_out
+from orchestrator.maintenance.drain_rules.budgets import ClosedBudget, why_closed, with_missing_pods
+from orchestrator.maintenance.drain_rules.placement import REPELLING, NodeCordon, blocking_taints, cordon_of, obstacles
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.on_demand import opens_on_demand
@@ -58,7 +58,7 @@ class NodeState:
     applications: int  # the number of applications with a pod here, including DaemonSets
     empty: str  # why only DaemonSet pods and static pods run here; "" if others do
     placements: tuple[Placement, ...]  # why its pods run here; only for control plane nodes
-    shut_out: str = ""  # the taint with which Kubernetes keeps pods off this Ready node, or ""
+    blocking_taints: str = ""  # the taint with which Kubernetes keeps pods off this Ready node, or ""
 
     @property
     def takes_workloads(self) -> bool:
@@ -249,7 +249,7 @@ def _node(node: Node, pods: Sequence[Pod], owners: Owners, server_version: str, 
         applications=len({owners.identity(p) for p in pods if not p.mirror}),
         empty=_why_empty(pods, node_obstacles),
         placements=_placements(node, pods) if node.control_plane else (),
-        shut_out=shut_out(node, now),
+        blocking_taints=blocking_taints(node, now),
     )
 
 
@@ -350,7 +350,7 @@ def _covering(pod: Pod, index: Mapping[_Label, list[Budget]]) -> list[Budget]:
 
 def _blocking(budget: Budget, unready: tuple[str, ...], *, lacks_pods: bool) -> BlockingBudget | None:
     """Explain why the PDB allows no eviction; None if it allows one, or has no pods."""
-    closed_budget = closed(budget)
+    closed_budget = why_closed(budget)
     if closed_budget is None:
         return None
     if lacks_pods and (corrected := with_missing_pods(closed_budget.why)) != closed_budget.why:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from orchestrator import suggest
-from orchestrator.commands.unmanaged.schema import UnmanagedPods, UnmanagedShape
-from orchestrator.maintenance.drain_rules.unmanaged import PodOutcome, Unmanaged, UnmanagedResult
+from orchestrator.commands.unmanaged.schema import ConsequenceShape, UnmanagedPods, UnmanagedShape
+from orchestrator.maintenance.drain_rules.unmanaged import Consequence, PodOutcome, Unmanaged, UnmanagedResult
 from orchestrator.output.bodies import build
 from orchestrator.output.text import columns, count
 from orchestrator.text import names
@@ -17,7 +17,7 @@ def unmanaged(result: UnmanagedResult, *, wide: bool = False) -> str:
     where = f" on {names(result.nodes)}" if result.nodes else ""
     pods = [entry for entry in result.pods if entry.kind != "static"]
     static = len(result.pods) - len(pods)
-    checked = count(result.looked_at - static, "pod")
+    checked = count(result.checked - static, "pod")
     if pods:
         lines = [f"Unmanaged pods{where}: {len(pods)} of {checked}", "", *_unmanaged_table(pods, wide=wide), ""]
     else:
@@ -28,7 +28,7 @@ def unmanaged(result: UnmanagedResult, *, wide: bool = False) -> str:
     if nodes:
         cordon = suggest.orchestrator("cordon", nodes[0] if len(nodes) == 1 else "NODE")
         lines.append(f"To keep unmanaged pods, cordon instead of draining: {cordon}")
-    elif result.looked_at > static:
+    elif result.checked > static:
         forecast = suggest.orchestrator("forecast", *(result.nodes or ["NODE"]))
         lines.append(f"A drain can still interrupt Jobs or delete local data. To check: {forecast}")
     return "\n".join(lines).rstrip()
@@ -54,18 +54,18 @@ def _problem(entry: Unmanaged) -> str:
 
 def _if_drained(entry: Unmanaged) -> str:
     data = " with its emptyDir data" if entry.pod.empty_dir else ""
-    if entry.drain.fate is PodOutcome.REFUSED:
+    if entry.drain.outcome is PodOutcome.REFUSED:
         if not entry.drain.flags:
             return "blocks the drain"
         verb = "evicts" if entry.kind == "custom" else "deletes"
         return f"blocks the drain; {' '.join(entry.drain.flags)} {verb} it{data}"
-    if entry.drain.fate is PodOutcome.OWNER_DECIDES:
+    if entry.drain.outcome is PodOutcome.OWNER_DECIDES:
         return f"evicted{data}; its owner may recreate it"
-    return "stays" if entry.drain.fate is PodOutcome.STAYS else f"deleted{data}"
+    return "stays" if entry.drain.outcome is PodOutcome.STAYS else f"deleted{data}"
 
 
 def _if_node_fails(entry: Unmanaged) -> str:
-    text = "up to its owner" if entry.lost.fate is PodOutcome.OWNER_DECIDES else "lost"
+    text = "up to its owner" if entry.lost.outcome is PodOutcome.OWNER_DECIDES else "lost"
     return f"{text}, with its data" if entry.lost.data_lost else text
 
 
@@ -77,9 +77,14 @@ def unmanaged_pods(result: UnmanagedResult) -> UnmanagedPods:
             entry,
             entry.pod,
             node=entry.pod.node or None,
-            drain_force=entry.forced,
-            node_lost=entry.lost,
+            drain=_consequence(entry.drain),
+            drain_force=_consequence(entry.forced),
+            node_lost=_consequence(entry.lost),
         )
         for entry in result.pods
     ]
-    return build(UnmanagedPods, result, pods=pods)
+    return build(UnmanagedPods, result, looked_at=result.checked, pods=pods)
+
+
+def _consequence(consequence: Consequence) -> ConsequenceShape:
+    return build(ConsequenceShape, consequence, fate=consequence.outcome.value)

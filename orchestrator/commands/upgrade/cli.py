@@ -11,7 +11,7 @@ import typer
 from orchestrator import suggest
 from orchestrator.cli import perform, run_metrics
 from orchestrator.cli.command_line import DISPLAY, typed_arguments
-from orchestrator.cli.context import application, ask, attended
+from orchestrator.cli.context import application, ask, has_terminal
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags
 from orchestrator.cli.findings import findings_to_show
@@ -111,7 +111,7 @@ def plan(
 def _apply_command(prepared: PreparedUpgrade, options: UpgradeOptions) -> suggest.Suggestion:
     """Return the `upgrade apply` that carries out this plan: with the same options, and pinned to its version."""
     typed = typed_arguments()
-    args = [word for argument in typed if argument.option not in DISPLAY for word in argument.words]
+    args = [word for argument in typed if argument.option not in DISPLAY for word in argument.args]
     if prepared.hops and not options.to:
         args += ["--to", str(prepared.hops[-1].to).removeprefix("v")]
     return suggest.orchestrator("upgrade apply", *args)
@@ -194,7 +194,7 @@ def _upgrade(
     log = discard if app.settings.quiet else say
     verbose = app.settings.verbose
     dry_run = app.settings.dry_run is not DryRun.NONE
-    prepared = upgrades.prepare(app, options, log, _confirm_key if attended() else None)
+    prepared = upgrades.prepare(app, options, log, _confirm_key if has_terminal() else None)
     for line in summary.trial_status(prepared, app.clock.wall()):
         log(line)
     if prepared.blocked_by_trial:

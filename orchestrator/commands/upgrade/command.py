@@ -62,7 +62,7 @@ def prepare(
     # First, because other work on the hosts would change what the checks read.
     reboots = options.hosts is not None and options.hosts.policy is not RebootPolicy.NEVER
     rebooting = selected if reboots else ()
-    host_findings = check_hosts(app, selected, options.accept, say, rebooting=rebooting, all_answer=False)
+    host_findings = check_hosts(app, selected, options.accept, say, rebooting=rebooting, require_reachable=False)
     at_once = len(selected) if options.strategy == "all-at-once" else options.max_unavailable
     unfinished = unfinished_run("upgrade", app.session.server)
     safeguards = read_safeguards(app.reader, options.settings, nodes, max_unavailable=at_once, unfinished=unfinished)

@@ -35,7 +35,7 @@ def unknown_settings(
     parts = sections(reader.ask(node, ASK_ABOUT_FLAGS, image, binary, *flags))
     if "--" not in parts.text("help"):
         return None
-    unknown_flags = [section.words[0] for section in parts.get("unknown", ())]
+    unknown_flags = [section.fields[0] for section in parts.get("unknown", ())]
     names_in_help = set(re.findall(r"\w+", parts.text("help")))
     return unknown_flags + [name for name in list_items if name not in names_in_help]
 

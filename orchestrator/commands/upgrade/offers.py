@@ -84,7 +84,7 @@ def files_to_send(
     staged = {}
     for hop in path:
         needed = KUBERNETES if upgraded and (host.control_plane or hop.workers) else ()
-        binaries = tuple(files.program(name, hop.to, host.architecture) for name in needed)
+        binaries = tuple(files.binary(name, hop.to, host.architecture) for name in needed)
         images = files.images_of_node(hop.to, host.architecture, control_plane=host.control_plane)
         if binaries or images:
             staged[hop.to] = StageFiles.Params(programs=binaries, images=images)
@@ -101,12 +101,12 @@ def run_kubeadm_checks(
     source = SOURCES[host.source]
     args = (minor(to), offer.versions[to], str(to))
     ignored = kubeadm.SYSTEM_VERIFICATION if host.layout.container else ""
-    upload = {"stdin": Path(files.program("kubeadm", to, host.architecture).path)} if source is FILES else {}
+    upload = {"stdin": Path(files.binary("kubeadm", to, host.architecture).path)} if source is FILES else {}
     try:
         answer = reader.ask(host.node, source.preflight, *args, offer.with_key, ignored, **upload)
     except OrchestratorError as err:
         return KubeadmChecks(problem=str(err))
     errors, problem = kubeadm.parse_preflight(answer)
     return KubeadmChecks(
-        errors, problem, images=kubeadm.parse_wanted(answer), images_problem=kubeadm.parse_unlisted(answer)
+        errors, problem, images=kubeadm.parse_required_images(answer), images_problem=kubeadm.parse_unlisted(answer)
     )

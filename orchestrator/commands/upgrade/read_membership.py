@@ -73,7 +73,7 @@ def _parse_membership(answer: Sections) -> Membership:
         raise FactUnreadable("`etcdctl member list` failed", remedy=remedy)
     try:
         member_id = decoder(_MemberListResponse).decode(member_list.encode()).header.member_id
-        pages = {int(page.words[0]): base64.b64decode(page.text) for page in answer.get("page", ())}
+        pages = {int(page.fields[0]): base64.b64decode(page.text) for page in answer.get("page", ())}
     except (msgspec.MsgspecError, ValueError) as err:
         raise FactUnreadable(f"cannot parse the host's output: {err}", remedy=remedy) from err
     if len(pages.get(0, b"")) not in bbolt.PAGE_SIZES:

@@ -20,8 +20,8 @@ from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.metrics import requested_deprecated_apis
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import UpgradePath, Version, parse
+from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.forecast.survey import survey_plan

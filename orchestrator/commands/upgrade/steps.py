@@ -26,8 +26,8 @@ from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished,
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.components import static_pods
 from orchestrator.maintenance.components.static_pods import StaticPodVersions
+from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
@@ -100,7 +100,7 @@ class UpgradeWithKubeadm(Converge):
             outdated = outdated or wrongly_emulating
             # kubeadm changes more than the static pods, so it has to exit successfully. If another run started it,
             # the only evidence is a new kubelet, which is installed afterwards.
-            upgraded_before = step.params.mode == "node" and facts.trace == "absent" and new_kubelet
+            upgraded_before = step.params.mode == "node" and facts.job_state == "absent" and new_kubelet
             if not outdated and (facts.succeeded or upgraded_before):
                 return Done(f"static pods run {version}")
             work = f"{', '.join(outdated) or 'kubeadm configuration'} to {version}"
@@ -108,7 +108,7 @@ class UpgradeWithKubeadm(Converge):
             if facts.succeeded or new_kubelet:
                 return Done(f"kubelet configuration is at {version}")
             work = f"kubelet configuration to {version}"
-        if facts.kubeadm != str(version) and facts.trace != "running":
+        if facts.kubeadm != str(version) and facts.job_state != "running":
             return Blocked(
                 f"{step.node}: cannot upgrade to {version} because kubeadm is {facts.kubeadm or 'not installed'}",
                 f"resume the run to install kubeadm {version}, or install it on {step.node} yourself",
@@ -119,9 +119,9 @@ class UpgradeWithKubeadm(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         control_plane = facts.control_plane
-        if control_plane and facts.trace != "running":
+        if control_plane and facts.job_state != "running":
             _check_data_directory(writer, step)
-            wait_for_quorum_without(writer, step, facts.trace, run)
+            wait_for_quorum_without(writer, step, facts.job_state, run)
             poll_until_clear(run, lambda: _missing_mirror_pods(writer, step.node), MIRROR_PODS_S)
         run.guard()
         argv = _wrapped_kubeadm(writer, step, control_plane=control_plane)
@@ -138,7 +138,7 @@ class UpgradeWithKubeadm(Converge):
 
         timeout_s = step.params.limit_s or step.timeout_s or 0.0
         try:
-            restart = facts.trace == "ended"
+            restart = facts.job_state == "ended"
             done = packages.run_job(writer, step, argv, run, timeout_s=timeout_s, restart=restart, on_line=report)
         except (CommandTimedOut, CommandVanished) as err:
             if isinstance(err, CommandTimedOut):
@@ -266,7 +266,7 @@ def _earlier_attempt(facts: StaticPodVersions) -> str:
         "late": "the last attempt timed out",
         "ended": ended,
     }
-    return f" ({attempts[facts.trace]})" if facts.trace in attempts else ""
+    return f" ({attempts[facts.job_state]})" if facts.job_state in attempts else ""
 
 
 def _server_versions(reader: ClusterReader, control_planes: Iterable[str]) -> dict[str, str]:
@@ -383,7 +383,7 @@ def install_and_restart(
     # The first start of a kubelet with another minor version restarts static pods: see `steps.health_gate`.
     running = parse(facts.running)
     if running is None or running.line != packages.target_version(step).line:
-        wait_for_quorum_without(writer, step, facts.trace, run)
+        wait_for_quorum_without(writer, step, facts.job_state, run)
         announce_api_downtime(step, run)
     run.guard()
     packages.install(writer, step, facts, run, command=command, remedy=remedy)

@@ -209,12 +209,12 @@ def _verdict(upgrade: PreparedUpgrade, apply: Suggestion, *, verbose: bool) -> l
         return [*lines, f"Ready to upgrade{caveat}.", f"Next: {apply}"]
     lines += wrapped(f"Not ready to upgrade: blocked by {', '.join(_check_names(upgrade.unaccepted))}.", 2)
     if upgrade.loses_edits:
-        lines.append(f"To keep the edits: {replace(apply, words=(*apply.words, KEEP_EDITS))}")
+        lines.append(f"To keep the edits: {replace(apply, args=(*apply.args, KEEP_EDITS))}")
     else:
         lines.append("Next: fix the problems above, then run this command again.")
     if flags := accept_flags(upgrade.unaccepted):
         args = [word for flag in flags for word in flag.split()]
-        lines.append(f"To upgrade anyway: {replace(apply, words=(*apply.words, *args))}")
+        lines.append(f"To upgrade anyway: {replace(apply, args=(*apply.args, *args))}")
     return lines
 
 

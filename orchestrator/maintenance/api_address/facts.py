@@ -60,8 +60,8 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
     endpoints: dict[str, int] = {}
     resolved: dict[str, frozenset[str]] = {}
     for section in parts.get("endpoint", ()):
-        url = section.words[0]
-        name = section.words[-1]
+        url = section.fields[0]
+        name = section.fields[-1]
         port = re.search(r":(\d+)(/|$)", url)
         resolved[name] = _addresses([name, *section.text.split()])
         for address in sorted(resolved[name]):

@@ -13,7 +13,7 @@ from orchestrator.maintenance.backup_store.foreign_snapshots import looks_like_s
 from orchestrator.maintenance.backup_store.records import Record
 
 #: How many records are read in parallel. In an object store, each one is a separate request.
-AT_ONCE = 8
+MAX_PARALLEL_READS = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,11 +23,11 @@ class StoredSnapshot:
     record: Record
     url: str
     file: str  # the file name of its record there
-    wrong: str = ""  # how its files differ from the record; "" if all exist and have the right size
+    problem: str = ""  # how its files differ from the record; "" if all exist and have the right size
 
     @property
     def is_complete(self) -> bool:
-        return not self.wrong
+        return not self.problem
 
     def is_copy_of(self, record: Record) -> bool:
         return self.record.name == record.name and self.record.sha256 == record.sha256
@@ -61,7 +61,7 @@ def read(store: ReadOnlyStore) -> Catalogue:
     files = store.names()
     sizes = {file.name: file.size_bytes for file in files}
     record_files = [name for name in sizes if name.endswith(records.RECORD)]
-    with ThreadPoolExecutor(AT_ONCE, "catalogue") as pool:
+    with ThreadPoolExecutor(MAX_PARALLEL_READS, "catalogue") as pool:
         results = list(pool.map(lambda name: _read_record(store, name), record_files))
     snapshots = []
     invalid_records = []

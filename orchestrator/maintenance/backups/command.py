@@ -46,7 +46,7 @@ from orchestrator.maintenance.backups.steps import StoreSnapshot, staged_files
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
-from orchestrator.maintenance.etcd.members import CORRUPT, STRAY, keys_differ, serves
+from orchestrator.maintenance.etcd.members import CORRUPT, STRAY, keys_differ, serves_reads_despite
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.text import size
 
@@ -86,8 +86,8 @@ def prepare(app: Connection, options: BackupRequest, log: Callable[[str], None])
     for text in (*_warnings(etcd, node, request), *_restore_tool_warnings(app.reader, etcd)):
         log(text)
     servers: tuple[str, ...] = ()
-    if not etcd.hosts[node].servers:  # a dedicated etcd host: the cluster's keys are on the API servers' hosts
-        servers = tuple(name for name, host in etcd.hosts.items() if host.servers)
+    if not etcd.hosts[node].etcd_servers:  # a dedicated etcd host: the cluster's keys are on the API servers' hosts
+        servers = tuple(name for name, host in etcd.hosts.items() if host.etcd_servers)
     lock = ""
     # In these cases a Lease cannot be the lock. A load balancer may pick a stray member's API server, which lacks it.
     if etcd.facts.alarms or etcd_status.stray_nodes(etcd) or not api_is_up:
@@ -203,9 +203,10 @@ def _warnings(etcd: Etcd, node: str, request: BackupRequest) -> Iterator[str]:
         yield f"warning: {etcd_status.describe_stray(etcd, name)}"
     for alarm in etcd.facts.alarms:
         yield f"warning: etcd raised the alarm {alarm}{_alarm_advice(etcd, alarm)}"
-    if troubles := [trouble for trouble in etcd.troubles if not serves(trouble)]:  # the others repeat an alarm
+    # The other problems repeat an alarm.
+    if problems := [problem for problem in etcd.problems if not serves_reads_despite(problem)]:
         status = suggest.orchestrator("etcd status")
-        yield f"warning: etcd is not healthy: {'; '.join(troubles)}; taking the snapshot from {node}; see `{status}`"
+        yield f"warning: etcd is not healthy: {'; '.join(problems)}; taking the snapshot from {node}; see `{status}`"
     for url in request.destinations:
         if request.recipients and parse_destination(url).file:
             yield f"warning: {url} will not be encrypted: --recipient does not apply to a FILE.db destination"
@@ -260,9 +261,9 @@ def readable_nodes(etcd: Etcd, is_healthy: Callable[[str], bool]) -> tuple[str, 
     leaders = []
     followers = []
     for member in etcd.facts.members:
-        status = etcd.facts.answered.get(member.id)
+        status = etcd.facts.status_by_id.get(member.id)
         node = etcd.node_of(member)
-        if not status or not node or member.learner or not is_healthy(etcd.facts.health_of(member)):
+        if not status or not node or member.learner or not is_healthy(etcd.facts.problem_of(member)):
             continue
         if etcd.hosts[node].service and "etcdctl" not in etcd.hosts[node].tools:
             continue
@@ -275,15 +276,15 @@ def readable_nodes(etcd: Etcd, is_healthy: Callable[[str], bool]) -> tuple[str, 
 
 def _choose_node(etcd: Etcd, requested_node: str, corrupt: Sequence[str]) -> str:
     """Return the requested node, or else preferably a follower's. Refuse an unhealthy member."""
-    if etcd.through or (etcd.external and not any(host.how for host in etcd.hosts.values())):
-        voters = [m for m in etcd.facts.members if not m.learner and etcd.facts.answered.get(m.id)]
+    if etcd.queried_from or (etcd.external and not any(host.start_method for host in etcd.hosts.values())):
+        voters = [m for m in etcd.facts.members if not m.learner and etcd.facts.status_by_id.get(m.id)]
         # etcdctl chooses the member, so none of them may be corrupt.
         if (
             not corrupt
-            and requested_node in ("", etcd.through)
-            and any(serves(etcd.facts.health_of(m)) for m in voters)
+            and requested_node in ("", etcd.queried_from)
+            and any(serves_reads_despite(etcd.facts.problem_of(m)) for m in voters)
         ):
-            return etcd.through
+            return etcd.queried_from
         raise Refused(
             f"no healthy member of the external etcd ({etcd.external}) "
             f"can be reached from {requested_node or 'a control plane node'}",
@@ -291,13 +292,13 @@ def _choose_node(etcd: Etcd, requested_node: str, corrupt: Sequence[str]) -> str
             f"to check such a snapshot: {suggest.orchestrator('etcd verify FILE')}",
         )
     # A member with a NOSPACE alarm counts as healthy: that is when a snapshot is needed most.
-    nodes = [node for node in readable_nodes(etcd, serves) if node not in corrupt]
+    nodes = [node for node in readable_nodes(etcd, serves_reads_despite) if node not in corrupt]
     if requested_node and requested_node not in nodes:
         known = ", ".join(sorted(nodes)) or "none"
         raise Refused(f"{requested_node} has no healthy etcd member", remedy=f"nodes with a healthy member: {known}")
     if not nodes:
         raise Refused(
-            "no etcd member is healthy: " + ("; ".join(etcd.troubles) or "none responds"),
+            "no etcd member is healthy: " + ("; ".join(etcd.problems) or "none responds"),
             remedy=f"check the members: {suggest.orchestrator('etcd status')}\n"
             "as a last resort, copy member/snap/db, and read it with --skip-hash-check",
         )
@@ -323,7 +324,7 @@ def _refuse_lone_member(etcd: Etcd) -> None:
 def _check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> None:
     """Refuse if members have different keys at one revision, because no snapshot would represent the cluster."""
     revisions = [s.revision for s in etcd.facts.statuses if not s.learner]
-    running = [name for name, host in etcd.hosts.items() if host.runs and host.health != STRAY and name not in corrupt]
+    running = [name for name, host in etcd.hosts.items() if host.runs and host.problem != STRAY and name not in corrupt]
     if len(running) < 2 or not revisions:
         return
     revision = min(revisions)

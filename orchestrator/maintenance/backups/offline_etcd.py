@@ -87,16 +87,18 @@ def _read_from_hosts(cluster: Topology, record: Record | None, reason: str, say:
     cluster.connect()
 
     etcd = _query_hosts(cluster, names, record)
-    found_etcd = any(host.how or host.external for host in etcd.hosts.values())
+    found_etcd = any(host.start_method or host.external for host in etcd.hosts.values())
     if etcd.hosts and not found_etcd and len(names) < len(all_hosts):
         etcd = _query_hosts(cluster, all_hosts, record)  # etcd may run on a worker node
 
     known_cas = _known_cas(app, record)
     for name, host in etcd.hosts.items():
-        if host.foreign(known_cas):
+        if host.is_foreign(known_cas):
             say(f"{name}: its CA has changed: is this a different cluster, or was the CA replaced?")
     without_workers = {
-        name: host for name, host in etcd.hosts.items() if host.how or host.servers or name in control_planes
+        name: host
+        for name, host in etcd.hosts.items()
+        if host.start_method or host.etcd_servers or name in control_planes
     }
     return replace(etcd, hosts=without_workers or etcd.hosts)
 
@@ -120,7 +122,7 @@ def _query_hosts(cluster: Topology, names: Sequence[str], record: Record | None)
     # If no host has a known CA, the cluster's CA may have been replaced, so all hosts are kept.
     if any(host.ca_sha256 in known_cas for host in hosts.values()):
         for name, host in list(hosts.items()):
-            if name not in named and host.foreign(known_cas):
+            if name not in named and host.is_foreign(known_cas):
                 del hosts[name]
                 unreached[name] = f"{name}: it now belongs to a different cluster (its CA has changed)"
     cluster_name = record.cluster if record else ""

@@ -287,9 +287,9 @@ def _verify_file(repository: Repository, path: Path, where: str, directory: Path
 
 @contextlib.contextmanager
 def _open_recorded(repository: Repository, copy: StoredSnapshot) -> Iterator[VerifiedSnapshot]:
-    if copy.wrong:
+    if copy.problem:
         raise SnapshotInvalid(
-            f"{copy.url}: {copy.wrong}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
+            f"{copy.url}: {copy.problem}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
         )
     with temp_directory() as directory:
         path = _fetch_plain(repository, copy, directory)

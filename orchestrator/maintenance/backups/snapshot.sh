@@ -1,8 +1,8 @@
 # `save_snapshot FILE TIMEOUT BYTES CPU_QUOTA` saves a snapshot of etcd, and fails unless BYTES are free on the disk.
-# CPU_QUOTA throttles etcdctl, such as 10%, or is "". etcdctl.sh reads the variables `patience` and `started_by`.
+# CPU_QUOTA throttles etcdctl, such as 10%, or is "". etcdctl.sh reads the variables `etcdctl_timeout` and `started_by`.
 . ./maintenance/etcd/etcdctl.sh
 save_snapshot() (
-  file=$1 patience=$2 needed=$3 cpu_quota=$4
+  file=$1 etcdctl_timeout=$2 needed=$3 cpu_quota=$4
   require_member
   [ -n "$(tool etcdctl)" ] || { echo "etcdctl was not found on this host or in etcd's container" >&2; exit 4; }
   dir=$(dirname -- "$file")
@@ -14,7 +14,7 @@ save_snapshot() (
   [ "$free" -ge "$needed" ] || { echo "$dir has $free bytes free; the snapshot needs $needed" >&2; exit 5; }
   if [ -n "$cpu_quota" ]; then
     started_by="systemd-run --quiet --collect --wait --pipe --property=Nice=19 --property=UMask=0077
-      --property=CPUQuota=$cpu_quota --property=CPUQuotaPeriodSec=10ms --property=RuntimeMaxSec=$patience"
+      --property=CPUQuota=$cpu_quota --property=CPUQuotaPeriodSec=10ms --property=RuntimeMaxSec=$etcdctl_timeout"
     # SELinux may prevent systemd from starting a container's binary. Then only lower the priority.
     if $started_by "$(tool etcdctl)" version < /dev/null > /dev/null 2>&1
     then started_by="$started_by --unit=$unit-$$"; else started_by="nice -n 19"; fi

@@ -160,7 +160,7 @@ class TakeSnapshot(Converge):
         timeout_s = step.timeout_s or DOWNLOAD_S
         etcd = parse_host(step.node, writer.ask(step.node, ETCD_HOST))
         if etcd.service and "etcdctl" not in etcd.tools:
-            raise Refused(f"{step.node} has no etcdctl", remedy=etcd.install("etcdctl"))
+            raise Refused(f"{step.node} has no etcdctl", remedy=etcd.install_hint("etcdctl"))
         # Any member of an external etcd may answer, also the largest.
         statuses = read_external_members(writer, step.node).statuses if etcd.external else [etcd.status]
         needed = int(_SPACE_FACTOR * max((status.db_size_bytes for status in statuses if status), default=0))
@@ -216,11 +216,11 @@ def _file_version(path: Path) -> tuple[int, ...]:
 
 def _api_server_host(reader: ClusterReader, etcd: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:
     """Return the member's host if it has an API server, else the first control plane node that responds."""
-    if etcd.servers:
+    if etcd.etcd_servers:
         return etcd
     for name in control_planes:
         with contextlib.suppress(HostError):
-            if (host := parse_host(name, reader.ask(name, ETCD_HOST))).servers:
+            if (host := parse_host(name, reader.ask(name, ETCD_HOST))).etcd_servers:
                 return host
     return etcd
 
@@ -305,6 +305,6 @@ def recorded_hosts(
     for host in saved_hosts(app).values():
         if destination_of(host):
             known[host.name] = RecordedHost(host.name, address="", provider=host.provider_id)
-    for name, (address, provider_id) in app.machines.places().items():
+    for name, (address, provider_id) in app.machines.locations().items():
         known[name] = RecordedHost(name, address, provider_id)
     return tuple(known[name] for name in (*hosts, *unreached) if name in known)

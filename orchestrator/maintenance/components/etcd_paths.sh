@@ -4,7 +4,7 @@
 #   target  a new directory for the restored data, or "" if that replaces the old data
 #   units   the components that are services, as in static_pod_units.sh
 # shellcheck disable=SC2154
-. ./cluster/facts/places.sh
+. ./cluster/facts/paths.sh
 . ./maintenance/components/static_pod_units.sh
 # A mount point cannot be renamed, so its contents are moved into hidden directories within it.
 is_mount_point() { mountpoint -q "$data"; }

@@ -1,7 +1,7 @@
 # `occupied DATA PORT…` prints evidence that a machine is or was a node: manifests, certificates, an etcd member in the
 # directory DATA, and processes that listen on these ports or on control plane ports. Source: the kubeadm and kubelet
 # packages leave empty directories, and `kubeadm reset` empties them.
-. ./cluster/facts/places.sh
+. ./cluster/facts/paths.sh
 . ./cluster/facts/sockets.sh
 occupied() {
   for file in "$pods"/*.yaml /etc/kubernetes/*.conf; do [ ! -e "$file" ] || echo "$file"; done

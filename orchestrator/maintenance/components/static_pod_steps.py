@@ -159,20 +159,20 @@ def parse_static_pods(output: Sections) -> StaticPodFacts:
     """Return the facts in an answer to `RESTORE`."""
     before = output["before"][0] if "before" in output else None
     size = before.text.strip() if before else ""
-    startable_units = [section.words[0] for section in output.get("free", ())]
-    held_units = [section.words[0] for section in output.get("held", ())]
+    startable_units = [section.fields[0] for section in output.get("free", ())]
+    held_units = [section.fields[0] for section in output.get("held", ())]
     return StaticPodFacts(
         manifests=manifest_names(output.text("manifests")) + startable_units,
         aside=manifest_names(output.text("aside")) + held_units,
         kept_down=held_units,  # not named `held`, a fact of packages that every undo reads
-        processes=sorted({section.words[0] for section in output.get("process", ())}),
+        processes=sorted({section.fields[0] for section in output.get("process", ())}),
         kubelet_stopped="halted" in output,
         has_staging_dir="beside" in output,
         has_staged_data="staged" in output,
         has_bumped_copy="raised" in output,
         old_data_saved="before" in output,
         old_data_bytes=int(size) if size.isdigit() else 0,
-        old_data_path=before.words[0] if before else "",
+        old_data_path=before.fields[0] if before else "",
         has_member_dir="member" in output,
         target_exists="occupied" in output,
         old_data_put_back="released" in output,

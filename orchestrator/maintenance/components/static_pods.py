@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+import msgspec
+
 from orchestrator import suggest
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts, parse_static_pods
@@ -21,13 +23,13 @@ class StaticPodVersions(StepFacts, frozen=True, kw_only=True):
 
     manifests: dict[str, str] = {}  # component -> the version in its manifest
     components: dict[str, str] = {}  # component -> the version of its process
-    trace: str = "absent"  # the `JobStatus.state` of the command
+    job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the command
     rc: int = -1
 
     @property
     def succeeded(self) -> bool:
         """Whether the command exited with code 0."""
-        return self.trace == "ended" and self.rc == 0
+        return self.job_state == "ended" and self.rc == 0
 
 
 def static_pod_versions(host: HostFacts, job: JobStatus) -> StaticPodVersions:
@@ -35,7 +37,7 @@ def static_pod_versions(host: HostFacts, job: JobStatus) -> StaticPodVersions:
     return StaticPodVersions(
         manifests={name: str(m.version) for name, m in host.manifests.items() if name in STATIC},
         components={name: str(v) for name, v in host.components.items() if name in STATIC},
-        trace=job.state,
+        job_state=job.state,
         rc=job.rc,
     )
 

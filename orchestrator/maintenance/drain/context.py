@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from orchestrator.maintenance.drain_rules.handling import EVICTION, Handling
+from orchestrator.maintenance.drain_rules.eviction_strategy import EVICTION, EvictionStrategy
 from orchestrator.maintenance.drain_rules.moved_pods import serves
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ class DrainContext:
 
     node: str
     pods: tuple[Pod, ...]
-    handlings: Mapping[str, Handling]  # by the key of the pod
+    handlings: Mapping[str, EvictionStrategy]  # by the key of the pod
     params: DrainParams
     started_at: float
     writer: KubeWriter
@@ -42,14 +42,14 @@ class DrainContext:
     workers: Workers  # the threads that send requests
     shared: SharedState
 
-    def handling(self, pod: Pod) -> Handling:
+    def strategy(self, pod: Pod) -> EvictionStrategy:
         """Return how the pod leaves the node."""
         return self.handlings.get(pod.key, EVICTION)
 
     @property
     def pods_to_relabel(self) -> list[Pod]:
         """The pods that leave their ReplicaSets or Services before their eviction."""
-        return [pod for pod in self.pods if self.handling(pod).relabels and serves(pod)]
+        return [pod for pod in self.pods if self.strategy(pod).relabels and serves(pod)]
 
     @property
     def kept(self) -> KeptPods:

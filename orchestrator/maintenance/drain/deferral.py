@@ -13,20 +13,20 @@ def held_back_pods(drain: DrainContext) -> dict[str, State]:
     """Return UID -> initial state of the pods that must not be evicted right away."""
     states = {}
     for pod in drain.pods_to_relabel:
-        states[pod.uid] = State.MOVING if drain.handling(pod).moves_first else State.HELD
+        states[pod.uid] = State.MOVING if drain.strategy(pod).moves_first else State.HELD
     has_moves = State.MOVING in states.values()
     has_moves_elsewhere = drain.shared.others_may_move(drain.node, drain.started_at) or drain.shared.has_failed_move
     for pod in drain.pods:
-        handling = drain.handling(pod)
-        waits_for_other_nodes = has_moves_elsewhere and not handling.has_room
-        if handling.goes_down and (has_moves or waits_for_other_nodes):
+        strategy = drain.strategy(pod)
+        waits_for_other_nodes = has_moves_elsewhere and not strategy.has_room
+        if strategy.goes_down and (has_moves or waits_for_other_nodes):
             states[pod.uid] = State.DEFERRED
     return states
 
 
 def announce_moves(drain: DrainContext, queue: QueueView) -> None:
     """Tell the drains of other nodes whether this one has moves left."""
-    more_phases_follow = any(drain.handling(pod).moves_alone for pod in drain.pods)
+    more_phases_follow = any(drain.strategy(pod).moves_alone for pod in drain.pods)
     if more_phases_follow or queue.pods_in(State.MOVING):
         drain.shared.moving.add(drain.node)
     else:
@@ -42,7 +42,7 @@ def resolve_deferred(drain: DrainContext, queue: QueueView, now: float) -> Itera
     wait_ends_at = min(drain.waits_end_at, drain.started_at + drain.params.replacement_timeout_s)
     waits_for_other_nodes = drain.shared.others_may_move(drain.node, now) and now < wait_ends_at
     for pod in queue.next_phase():
-        if drain.handling(pod).has_room:
+        if drain.strategy(pod).has_room:
             yield Released(pod)
         elif drain.shared.has_failed_move:
             drain.kept.spared.append(pod.key)

@@ -25,7 +25,7 @@ from orchestrator.maintenance.drain.reporter import REPORT_S, Reporter, denial_e
 from orchestrator.maintenance.drain.watches import Watches
 
 if TYPE_CHECKING:
-    from orchestrator.maintenance.drain_rules.judging import ClassifiedPods
+    from orchestrator.maintenance.drain_rules.classification import ClassifiedPods
 
 #: The timeout of one eviction request. API servers have taken 11 s when many pods share a PDB.
 EVICTION_TIMEOUT_S = 30.0
@@ -129,7 +129,7 @@ class NodeDrain:
             if self._disconnector.expects(pod):
                 drain.run.guard()
                 self._disconnector.prepare(pod, self._request_timeout_s())
-            elif drain.handling(pod).abrupt and self._queue.waited_for_replacement(pod):
+            elif drain.strategy(pod).abrupt and self._queue.waited_for_replacement(pod):
                 self._evict_after_pause(pod, min(RESYNC_S, drain.waits_end_at - now))
             else:
                 self._evict(pod)
@@ -288,5 +288,5 @@ def _replacement_waits(drain: DrainContext) -> Replacing:
     wait_limit_s = drain.params.replacement_timeout_s
     if not wait_limit_s or drain.params.disable_eviction:
         return Replacing()
-    replaceable = {pod.uid for pod in drain.pods if drain.handling(pod).has_room and not drain.handling(pod).futile}
+    replaceable = {pod.uid for pod in drain.pods if drain.strategy(pod).has_room and not drain.strategy(pod).futile}
     return Replacing(replaceable, wait_limit_s, drain.waits_end_at, drain.shared.evicted)

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from orchestrator.engine.plan import StepFacts
-from orchestrator.maintenance.drain_rules.budgets import closed
-from orchestrator.maintenance.drain_rules.handling import EVICTION, Handling
+from orchestrator.maintenance.drain_rules.budgets import why_closed
+from orchestrator.maintenance.drain_rules.eviction_strategy import EVICTION, EvictionStrategy
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes, workload_name
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon, is_recreated, why_no_node
 from orchestrator.maintenance.forecast.facts import PodImpact, Verdict
@@ -40,7 +40,7 @@ def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Seque
     """Summarize the forecast for evicting `pods` from `node`."""
     surveyed = survey.handlings_on(node)
     handlings = {pod.key: surveyed.get(pod.key, EVICTION) for pod in pods}
-    requires_moves = any(handling.required for handling in handlings.values())
+    requires_moves = any(strategy.required for strategy in handlings.values())
     if requires_moves and "deployments" in survey.facts.unread:
         reader.deployments("")  # repeat the failed read to raise its error: `--move-first always` needs Deployments
 
@@ -52,8 +52,8 @@ def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Seque
 
     evicted_directly = [pod for pod in pods if pod.ready and not handlings[pod.key].moves_first]
     return Expectations(
-        moves=sum(handling.moves_first for handling in handlings.values()),
-        relabels=any(_may_relabel(handling) for handling in handlings.values()),
+        moves=sum(strategy.moves_first for strategy in handlings.values()),
+        relabels=any(_may_relabel(strategy) for strategy in handlings.values()),
         downtime=_downtime(survey, node, handlings),
         unmovable=_unmovable(handlings),
         without_room=_serving_workloads(unschedulable),
@@ -66,11 +66,11 @@ def _needs_another_node(pod: Pod) -> bool:
     return is_recreated(pod) and not ignores_cordon(pod)
 
 
-def _may_relabel(handling: Handling) -> bool:
+def _may_relabel(strategy: EvictionStrategy) -> bool:
     """Return whether the drain changes a label of the pod, or may decide to when it reaches this node."""
-    deployment = handling.deployment
-    can_move = deployment is not None and deployment.max_surge > 0 and handling.obstacle is None
-    return handling.relabels or can_move
+    deployment = strategy.deployment
+    can_move = deployment is not None and deployment.max_surge > 0 and strategy.obstacle is None
+    return strategy.relabels or can_move
 
 
 def _impacts_on(survey: DrainSurvey, node: str) -> list[tuple[str, PodImpact]]:
@@ -83,7 +83,7 @@ def _impacts_on(survey: DrainSurvey, node: str) -> list[tuple[str, PodImpact]]:
     return list(by_pod.values())
 
 
-def _downtime(survey: DrainSurvey, node: str, handlings: Mapping[str, Handling]) -> dict[str, str]:
+def _downtime(survey: DrainSurvey, node: str, handlings: Mapping[str, EvictionStrategy]) -> dict[str, str]:
     reasons = {}
     for workload, impact in _impacts_on(survey, node):
         obstacle = handlings.get(impact.name, EVICTION).obstacle
@@ -92,11 +92,11 @@ def _downtime(survey: DrainSurvey, node: str, handlings: Mapping[str, Handling])
     return reasons
 
 
-def _unmovable(handlings: Mapping[str, Handling]) -> dict[str, list[str]]:
+def _unmovable(handlings: Mapping[str, EvictionStrategy]) -> dict[str, list[str]]:
     reasons = {}
-    for key, handling in handlings.items():
-        if handling.required and handling.obstacle:
-            reasons[key] = [handling.obstacle.why]
+    for key, strategy in handlings.items():
+        if strategy.required and strategy.obstacle:
+            reasons[key] = [strategy.obstacle.why]
     return reasons
 
 
@@ -114,7 +114,7 @@ def _blocking_budgets(survey: DrainSurvey, node: str, pods: Iterable[Pod]) -> li
         return []
     notes = []
     for budget in survey.facts.budgets:
-        blocker = closed(budget)
+        blocker = why_closed(budget)
         if blocker and blocker.never and any(budget.covers(pod) for pod in blocked):
             notes.append(f"PDB {budget.key} ({budget.rule}): {blocker.why}")
     return notes

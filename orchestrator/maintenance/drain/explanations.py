@@ -12,7 +12,7 @@ from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.maintenance.drain.context import DrainContext
 from orchestrator.maintenance.drain.eviction_queue import Progress, QueueView, Waiting
-from orchestrator.maintenance.drain_rules.budgets import closed, opening_on_demand, with_missing_pods
+from orchestrator.maintenance.drain_rules.budgets import opening_on_demand, why_closed, with_missing_pods
 from orchestrator.maintenance.drain_rules.placement import obstacles, why_no_node
 from orchestrator.text import NAMES, elapsed, names
 
@@ -52,7 +52,7 @@ class Explanations:
         self._clock = drain.run.clock
         self._pods = {pod.key: pod for pod in drain.pods}
         #: The keys of the pods whose PDB is closed on purpose.
-        self._on_demand = {pod.key for pod in drain.pods if drain.handling(pod).opens_on_demand}
+        self._on_demand = {pod.key for pod in drain.pods if drain.strategy(pod).opens_on_demand}
         self._investigated_at: dict[str, float] = {}
         self.found: dict[str, Explanation] = {}  # by PDB or workload
 
@@ -136,7 +136,7 @@ class Explanations:
         hints = []
         for waiting in progress.waiting:
             budget = self._queue.budget(waiting.budget)
-            blocker = closed(budget) if budget else None
+            blocker = why_closed(budget) if budget else None
             may_open = self._lacks_pods(waiting) or self._on_demand.issuperset(waiting.pods)
             if blocker and blocker.never and not may_open:
                 hints.append(f"PDB {waiting.budget}: {blocker.remedy}")

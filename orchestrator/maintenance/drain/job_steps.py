@@ -19,7 +19,7 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import GoalNotReached
-from orchestrator.maintenance.drain_rules.judging import runs_job
+from orchestrator.maintenance.drain_rules.classification import runs_job
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.poll import poll_until_clear
 from orchestrator.output.text import ago, count

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from orchestrator.accepting import accept_flag
 from orchestrator.errors import GoalNotReached
-from orchestrator.maintenance.drain_rules.handling import Handling
+from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.output.text import count
 from orchestrator.text import names
@@ -39,7 +39,7 @@ class KeptPods:
             lines.append(f"  also kept, for lack of another node: {names(self.spared)}")
         return lines
 
-    def error(self, node: str, handlings: Mapping[str, Handling], stranded: Sequence[str]) -> GoalNotReached:
+    def error(self, node: str, handlings: Mapping[str, EvictionStrategy], stranded: Sequence[str]) -> GoalNotReached:
         """Return the error of the drain. `stranded` lists the workloads that the run has already taken down."""
         lines = self.lines()
         remedy = "fix the new pods, then resume"

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.drain_rules.handling import EVICTION, Handling
-from orchestrator.maintenance.drain_rules.moved_pods import application, original_labels
+from orchestrator.maintenance.drain_rules.eviction_strategy import EVICTION, EvictionStrategy
+from orchestrator.maintenance.drain_rules.moved_pods import original_labels, workload_key_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -26,14 +26,14 @@ def groups(pods: Iterable[Pod], evict_last: Sequence[str]) -> tuple[tuple[Pod, .
     return tuple(map(tuple, found))
 
 
-def webhooks_first(pods: Sequence[Pod], handlings: Mapping[str, Handling]) -> list[tuple[Pod, ...]]:
+def webhooks_first(pods: Sequence[Pod], handlings: Mapping[str, EvictionStrategy]) -> list[tuple[Pod, ...]]:
     """Split the pods into phases: one for each webhook backend that has to move alone, then one for all others."""
     # Source: hashicorp/vault-k8s#141: two injectors overwrite each other's CA, and pods then start without secrets.
-    backends = {application(pod) for pod in pods if handlings.get(pod.key, EVICTION).moves_alone}
+    backends = {workload_key_of(pod) for pod in pods if handlings.get(pod.key, EVICTION).moves_alone}
     phases = [_pods_of(workload, pods) for workload in sorted(backends)]
-    others = tuple(pod for pod in pods if application(pod) not in backends)
+    others = tuple(pod for pod in pods if workload_key_of(pod) not in backends)
     return [*phases, others] if others else phases
 
 
 def _pods_of(workload: ApplicationKey, pods: Iterable[Pod]) -> tuple[Pod, ...]:
-    return tuple(pod for pod in pods if application(pod) == workload)
+    return tuple(pod for pod in pods if workload_key_of(pod) == workload)

@@ -16,7 +16,7 @@ from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain.moves.delays import FAILURES, delay_of_pod
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes
-from orchestrator.maintenance.drain_rules.moved_pods import application, serves
+from orchestrator.maintenance.drain_rules.moved_pods import serves, workload_key_of
 from orchestrator.output.text import count
 from orchestrator.text import shorten
 
@@ -74,7 +74,7 @@ class _WorkloadPods:
 
 def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[Pod], run: StepContext) -> None:
     """Report each workload of the `evicted` pods that is down, or has fewer ready pods or zones than `before`."""
-    gone = {application(pod): pod for pod in evicted if _expects_replacement(pod)}
+    gone = {workload_key_of(pod): pod for pod in evicted if _expects_replacement(pod)}
     neighbors = in_namespaces(before.pods, (key.namespace for key in gone))
     try:
         workloads = _read_workloads(reader, gone, _by_workload(filter(serves, neighbors), gone), run)
@@ -98,7 +98,7 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
 
 def _expects_replacement(pod: Pod) -> bool:
     is_node_storage = pod.pinned and serves_volumes(pod)
-    return not pod.finished and not is_node_storage and application(pod).kind not in _NOT_REPLACED
+    return not pod.finished and not is_node_storage and workload_key_of(pod).kind not in _NOT_REPLACED
 
 
 def _read_workloads(
@@ -134,7 +134,7 @@ def _by_workload(pods: Iterable[Pod], wanted: Iterable[ApplicationKey]) -> _ByWo
     found = defaultdict(list)
     for pod in pods:
         if pod.namespace in namespaces:
-            found[application(pod)].append(pod)
+            found[workload_key_of(pod)].append(pod)
     return found
 
 

@@ -27,15 +27,15 @@ from orchestrator.maintenance.drain.outcome import report_outcome
 from orchestrator.maintenance.drain.refusal import refusal
 from orchestrator.maintenance.drain.shared_state import SharedState
 from orchestrator.maintenance.drain.stranded import stranded_workloads
+from orchestrator.maintenance.drain_rules.classification import ClassifiedPods, classify_pods
 from orchestrator.maintenance.drain_rules.conditions import DrainConditions
 from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreScheduling, Uncordon
+from orchestrator.maintenance.drain_rules.eviction_strategy import EVICTION, EvictionStrategy
 from orchestrator.maintenance.drain_rules.filters import (
     PodAction,
     PodVerdict,
 )
-from orchestrator.maintenance.drain_rules.handling import EVICTION, Handling
 from orchestrator.maintenance.drain_rules.interrupts import is_interrupted, serves_volumes, workload_name
-from orchestrator.maintenance.drain_rules.judging import ClassifiedPods, classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.forecast.survey import DrainSurvey, survey_node, survey_plan
@@ -245,7 +245,7 @@ class Drain(Converge):
         run.emit("drain.interrupting", workloads=_workload_names(pods))
         deleting = msgspec.structs.replace(step.params, disable_eviction=True, grace_period_s=None)
         handlings = {
-            pod.key: Handling(has_room=workload_name(pod) not in facts.stranded, goes_down=True) for pod in pods
+            pod.key: EvictionStrategy(has_room=workload_name(pod) not in facts.stranded, goes_down=True) for pod in pods
         }
         self._evict_phases(writer, replace(step, params=deleting), run, classified, pods, handlings)
 
@@ -279,7 +279,7 @@ class Drain(Converge):
         run: StepContext,
         classified: ClassifiedPods,
         pods: tuple[Pod, ...],
-        handlings: Mapping[str, Handling],
+        handlings: Mapping[str, EvictionStrategy],
     ) -> None:
         """Go through all phases, also after a failed move. Then fail if pods have to stay."""
         for phase in webhooks_first(pods, handlings):

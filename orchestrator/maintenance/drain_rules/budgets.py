@@ -34,7 +34,7 @@ class ClosedBudget:
         return bool(self.remedy)
 
 
-def closed(budget: Budget) -> ClosedBudget | None:
+def why_closed(budget: Budget) -> ClosedBudget | None:
     """Explain why `budget` allows no eviction now; None if it allows one, or has no pods to protect."""
     # Source: disruption controller: only ready pods that are not terminating are healthy; pods without a
     # controller are not expected, unless `minAvailable` is an integer; `disruptionsAllowed` is 0 where nothing is
@@ -80,7 +80,7 @@ def opening_on_demand(why: str) -> str:
 
 def explained(budget: Budget) -> str:
     """Explain why a pod waits for `budget`."""
-    blocker = closed(budget)
+    blocker = why_closed(budget)
     state = f"allows {budget.allowed} at a time" if budget.allowed else "blocks eviction"
     return f"PDB {budget.key} ({budget.rule}) {state}: {blocker.why if blocker else _numbers(budget)}"
 
@@ -97,6 +97,6 @@ def permanent_blocker(pod: Pod, budgets: Iterable[Budget], now: float) -> Closed
         why = f"matched by {len(covering)} PDBs ({names}), so the API server refuses to evict it"
         return ClosedBudget(why, ONE_BUDGET)
     for budget in covering:
-        if budget.failed and (blocker := closed(budget)) and (pod.ready or not budget.always_allow_unhealthy):
+        if budget.failed and (blocker := why_closed(budget)) and (pod.ready or not budget.always_allow_unhealthy):
             return ClosedBudget(f"blocked by PDB {budget.name}: {blocker.why}", f"PDB {budget.key}: {blocker.remedy}")
     return None

@@ -81,7 +81,7 @@ def daemon_sets(pods: Iterable[Pod]) -> tuple[tuple[str, str], ...]:
     return tuple(sorted({(p.namespace, p.controller.name) for p in pods if p.controller and _of_daemon_set(p)}))
 
 
-def judge(
+def classify_pod(
     pod: Pod, rules: Rules, *, missing: Mapping[tuple[str, str], str], budgets: Iterable[Budget], now: float
 ) -> PodVerdict:
     """Decide what a drain by `rules` does with `pod`.

@@ -8,14 +8,14 @@ from collections.abc import Collection, Iterable
 from orchestrator.errors import BadUsage
 from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.products import Trait, has_trait
-from orchestrator.maintenance.drain_rules.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 
 FLAG = "--interrupt"
 
 
 def workload_name(pod: Pod) -> str:
     """Return `NAMESPACE/NAME` of the pod's workload, as the forecast shows it."""
-    identity = application(pod)
+    identity = workload_key_of(pod)
     return f"{identity.namespace}/{identity.name}"
 
 
@@ -43,6 +43,6 @@ def shared_budget(pod: Pod, budgets: Iterable[Budget], pods: Collection[Pod]) ->
     own_budgets = [budget for budget in budgets if budget.covers(pod)]
     for budget in own_budgets:
         covered = (other for other in pods if budget.covers(other) and not other.finished)
-        if any(application(other) != application(pod) for other in covered):
+        if any(workload_key_of(other) != workload_key_of(pod) for other in covered):
             return budget
     return None

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 #: names. Source: apps/v1 `DefaultDeploymentUniqueLabelKey`.
 HASH_LABEL = "pod-template-hash"
 #: The value of a label while the pod is out of its Services. Admission policies may require the label itself.
-AWAY = "moved"
+DISCONNECTED_VALUE = "moved"
 
 
 def deployment_of(pod: Pod) -> str:
@@ -89,7 +89,7 @@ def reattach_command(pod: Pod) -> str:
     return str(suggest.kubectl("label --overwrite pod -n", pod.namespace, pod.name, *labels))
 
 
-def application(pod: Pod) -> ApplicationKey:
+def workload_key_of(pod: Pod) -> ApplicationKey:
     """Return the workload of a pod. Each Deployment of an operator is one: their pods do not replace each other."""
     if pod.move:
         return ApplicationKey(pod.namespace, "Deployment", deployment_of(pod))

@@ -74,7 +74,7 @@ def obstacles(node: Node) -> tuple[str, ...]:
     return tuple(found)
 
 
-def shut_out(node: Node, now: float) -> str:
+def blocking_taints(node: Node, now: float) -> str:
     """Return the taint by which Kubernetes itself keeps pods off a node that is Ready; "" if there is none.
 
     The taint `out-of-service` stays when a lost machine returns, until somebody removes it. The others, such as that

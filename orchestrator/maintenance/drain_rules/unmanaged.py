@@ -9,7 +9,7 @@ from enum import StrEnum
 from orchestrator.kube.model import Budget, Pod, Workload
 from orchestrator.kube.products import Trait, has_trait
 from orchestrator.kube.workloads import LISTED, Owners
-from orchestrator.maintenance.drain_rules.filters import PodAction, Reason, Rules, judge
+from orchestrator.maintenance.drain_rules.filters import PodAction, Reason, Rules, classify_pod
 from orchestrator.maintenance.drain_rules.moved_pods import reattach_command
 
 
@@ -37,7 +37,7 @@ class PodOutcome(StrEnum):
 class Consequence:
     """What a drain or the loss of its node does to a pod."""
 
-    fate: PodOutcome
+    outcome: PodOutcome
     text: str  # the text for messages, with the reason and the flag that would change the outcome
     data_lost: bool = False  # the contents of its emptyDir volumes are lost
     flags: tuple[str, ...] = ()  # the flags that together allow a refused eviction; empty if no flag does
@@ -60,7 +60,7 @@ class UnmanagedResult:
     """The result of `unmanaged`."""
 
     nodes: tuple[str, ...]  # the nodes that were checked; empty for all nodes
-    looked_at: int  # the number of pods that were checked
+    checked: int  # the number of pods that were checked
     pods: tuple[Unmanaged, ...]
 
 
@@ -118,7 +118,7 @@ def _after_drain(pod: Pod, kind: UnmanagedKind, rules: Rules, budgets: Sequence[
     """Predict the effect of a drain by `rules`."""
     owner = pod.controller
     missing = {(pod.namespace, owner.name): "not found"} if owner else {}
-    verdict = judge(pod, rules, missing=missing, budgets=budgets, now=now)
+    verdict = classify_pod(pod, rules, missing=missing, budgets=budgets, now=now)
     if verdict.outcome is PodAction.LEAVE:
         return Consequence(PodOutcome.STAYS, "stays: only its kubelet can remove it")
     if verdict.outcome is PodAction.REFUSE:

@@ -99,7 +99,7 @@ def _files(parts: Sections) -> dict[str, str]:
 
 def _is_missing(parts: Sections, path: str) -> bool:
     # A section's heading is split at spaces, and so is a path in it.
-    return any(section.words == tuple(path.split()) for section in parts.get("missing", ()))
+    return any(section.fields == tuple(path.split()) for section in parts.get("missing", ()))
 
 
 def _below(directory: str, files: Mapping[str, str]) -> dict[str, str]:
@@ -110,7 +110,7 @@ def _below(directory: str, files: Mapping[str, str]) -> dict[str, str]:
 def read_addons(reader: ClusterReader, node: str) -> dict[str, Document | None]:
     """Return the addons by name; None for one that does not exist. Those that cannot be read are left out."""
     addons = sections(reader.ask(node, READ_ADDONS)).get("addon", ())
-    return {section.words[0]: json.loads(section.text) if section.text.strip() else None for section in addons}
+    return {section.fields[0]: json.loads(section.text) if section.text.strip() else None for section in addons}
 
 
 def dry_run(reader: ClusterReader, node: str, document: Document, *arguments: str) -> tuple[Document | None, str]:
@@ -145,7 +145,7 @@ class Kubeadm:
         phases = dict.fromkeys("control-plane" if target in CONTROL_PLANE else target for target in targets)
         parts = _ask_with_input(self.reader, self.node, RENDER, phases, archive.pack(inputs))
         documents = {name: manifest.document for name, manifest in parse_manifests(parts.get("manifest", ())).items()}
-        documents |= {section.words[0]: _workload(section.text) for section in parts.get("addon", ())}
+        documents |= {section.fields[0]: _workload(section.text) for section in parts.get("addon", ())}
         if "failed" in parts or not all(documents.get(target) for target in targets):
             raise FactUnreadable(
                 f"kubeadm on {self.node} cannot write the new manifests: {_kubeadm_error(parts.text('failed'))}",

@@ -5,7 +5,7 @@
 # etcd's metrics as plain HTTP on loopback.
 # Runs after: maintenance/etcd/with_member.sh
 . ./cluster/facts/frame.sh
-. ./cluster/facts/places.sh
+. ./cluster/facts/paths.sh
 . ./maintenance/etcd/etcdctl.sh
 . ./cluster/facts/layout.sh
 . ./cluster/facts/manifest_values.sh
@@ -83,7 +83,7 @@ if [ -n "$service" ]; then
   heading needs
   { echo "$settings"; property "$service" EnvironmentFiles | sed 's/ (ignore_errors=.*//'; } | body
   if [ -z "$settings" ] && joins_by_flags; then
-    case $(program_of "$service") in etcd | */etcd) is_elf "$(program_of "$service")" ;; *) false ;; esac || heading wrapped
+    case $(binary_of "$service") in etcd | */etcd) is_elf "$(binary_of "$service")" ;; *) false ;; esac || heading wrapped
   fi
   # Source: etcd's default is NAME.etcd in its working directory.
   data=$(flag data-dir); [ -n "$data" ] || data=$(flag name | grep . || echo default).etcd

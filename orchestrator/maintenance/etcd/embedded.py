@@ -13,7 +13,7 @@ from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import HostError, Refused
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus
-from orchestrator.maintenance.etcd.membership import has_quorum_without
+from orchestrator.maintenance.etcd.membership import quorum_problem_without
 from orchestrator.shell import script
 
 #: The name, health and role of the member on this host, and its list of all members. Empty without a member.
@@ -68,7 +68,7 @@ def why_not_stop(etcd: EtcdFacts, node: str) -> str:
     """Return why a node's member must not stop; "" if the others keep quorum, or are too few to ever keep it."""
     if not etcd.members:
         return "no etcd member responds"
-    return has_quorum_without(etcd, [member.id for member in etcd.members if member.name == node])
+    return quorum_problem_without(etcd, [member.id for member in etcd.members if member.name == node])
 
 
 def _combine_reports(reports: Mapping[str, Sections]) -> EtcdFacts:

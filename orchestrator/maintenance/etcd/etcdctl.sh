@@ -1,5 +1,6 @@
-# `etcdctl …` runs the client for this host's member, with the timeout `patience` and the command prefix `started_by`. It
-# runs in a subshell, because the calling scripts have their own variables.
+# `etcdctl …` runs the client for this host's member, with the timeout `etcdctl_timeout` and the command prefix
+# `started_by`.
+# It runs in a subshell, because the calling scripts have their own variables.
 . ./maintenance/etcd/member.sh
 started_by='' remote='' endpoint=''
 # Source: etcdctl exits if a flag is also set in the environment, for example by /etc/environment. With `--cluster` it
@@ -18,7 +19,7 @@ etcdctl() (
   if [ -n "$remote" ]; then
     url=$endpoint ca=$(server etcd-cafile) cert=$(server etcd-certfile) key=$(server etcd-keyfile)
   fi
-  set -- --endpoints="$url" --command-timeout="${patience:-5s}" -w json "$@"
+  set -- --endpoints="$url" --command-timeout="${etcdctl_timeout:-5s}" -w json "$@"
   $started_by "$(tool etcdctl)" ${ca:+"--cacert=$root$ca"} ${cert:+"--cert=$root$cert"} ${key:+"--key=$root$key"} "$@"
 )
 # For an external etcd, make `etcdctl` connect the way this host's API server does. `remote` holds the URLs, and

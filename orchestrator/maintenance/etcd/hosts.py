@@ -38,7 +38,7 @@ _LOOPBACK_URL = re.compile(r"//(127\.|localhost|\[::1\])")
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class DataDirectory:
     """A member's data directory."""
 
     path: str  # the path on the host, not the one in the container, with symlinks resolved
@@ -84,17 +84,17 @@ class EtcdHost:
     """A host, with its etcd member if it has one."""
 
     node: str
-    how: str = ""  # `static pod`, `service` or `process`; `stopped` without a process; "" if there is no etcd
+    start_method: str = ""  # `static pod`, `service` or `process`; `stopped` without a process; "" if there is no etcd
     version: str = ""  # the version of the running binary
     flags: Mapping[str, str] = field(default_factory=dict)  # name -> value, from the command line or the environment
     manifest: Manifest | None = None  # the static pod's manifest; None if there is none
-    servers: str = ""  # `--etcd-servers` of this host's API server
+    etcd_servers: str = ""  # `--etcd-servers` of this host's API server
     kubernetes: Version | None = None  # the version of the API server in its manifest; None if there is none
     ca_sha256: str = ""  # SHA-256 of the cluster's CA certificate; "" if there is no such file
     tools: Mapping[str, str] = field(default_factory=dict)  # `etcdctl` and `etcdutl` -> path, if they exist
-    place: Place | None = None  # the data directory; None if it does not exist
+    data_directory: DataDirectory | None = None  # None if it does not exist
     status: MemberStatus | None = None  # the member's own status; None if it does not respond
-    health: str = "not checked"  # "" if the member is healthy, else the reason
+    problem: str = "not checked"  # "" if the member is healthy, else the reason
     took_s: float | None = None  # how long the health check took
     #: Mean WAL fsync time and mean commit time since etcd started; None if unknown.
     sync_s: float | None = None
@@ -103,7 +103,7 @@ class EtcdHost:
     defragmented_at: float | None = None
     defragmented: int = 0  # how often the member was defragmented since it started, by anybody
     #: Component and path of duplicate static pod manifests, which the kubelet also reads.
-    copies: tuple[tuple[str, str], ...] = ()
+    duplicate_manifests: tuple[tuple[str, str], ...] = ()
     certificate_expires: float | None = None  # when etcd's server certificate expires; None if unknown
     addresses: tuple[str, ...] = ()  # all addresses of the host, with loopback; empty if unknown
     prefix: str = ""  # `--etcd-prefix` of this host's API server
@@ -135,7 +135,7 @@ class EtcdHost:
         return _ISSUE_AGAIN if self.service else str(suggest.orchestrator("certificates renew"))
 
     @property
-    def moved(self) -> str:
+    def address_problem(self) -> str:
         """Why etcd cannot listen: its manifest has an address that the host no longer has. "" if it can."""
         # Source: etcd 3.6, `embed/config.go`: URLs to listen on have an IP address, or `localhost`.
         urls = ",".join(self.flags.get(name, "") for name in ("listen-client-urls", "listen-peer-urls"))
@@ -148,14 +148,14 @@ class EtcdHost:
 
     @property
     def runs(self) -> bool:
-        return self.how not in ("", "stopped")
+        return self.start_method not in ("", "stopped")
 
     @property
     def name(self) -> str:
         return self.flags.get("name", "")
 
     @property
-    def program(self) -> Version | None:
+    def binary_version(self) -> Version | None:
         """The version of the running binary, or else the one in the manifest; None if unknown."""
         return parse(self.version) or (self.manifest.version if self.manifest else None)
 
@@ -182,12 +182,12 @@ class EtcdHost:
         """The data directory on the host; "" if it is unknown, or if a static pod's directory does not exist."""
         if self.service:
             return self.service.data
-        return self.place.path if self.place else ""
+        return self.data_directory.path if self.data_directory else ""
 
     @property
     def stacked(self) -> bool:
         """Whether the host is a kubeadm control plane node with a stacked etcd."""
-        return self.manifest is not None and bool(self.servers)
+        return self.manifest is not None and bool(self.etcd_servers)
 
     @property
     def settings(self) -> str:
@@ -195,24 +195,24 @@ class EtcdHost:
         return self.service.unit if self.service else "etcd.yaml"
 
     @property
-    def unit_words(self) -> tuple[str, ...]:
+    def unit_args(self) -> tuple[str, ...]:
         """The units in the form that steps accept."""
         return tuple(f"{name}={unit}" for name, unit in self.units.items())
 
-    def install(self, binary: str) -> str:
+    def install_hint(self, binary: str) -> str:
         """Return the hint for a missing etcdctl or etcdutl."""
         # Source: etcd's release archives contain etcd, etcdctl, and since 3.5 etcdutl.
         home = self.service.home if self.service else "/usr/local/bin"
         return f"copy {binary} from etcd-v{self.version or 'VERSION'}-linux-*.tar.gz to {home} on {self.node}"
 
-    def foreign(self, known_cas: Collection[str]) -> bool:
+    def is_foreign(self, known_cas: Collection[str]) -> bool:
         """Whether the host belongs to a different cluster, judging by its CA. False if either side's is unknown."""
         return bool(known_cas) and self.ca_sha256 not in ("", *known_cas)
 
     @property
     def external(self) -> bool:
         """Whether the API server uses an etcd on other machines."""
-        return bool(self.servers) and not _LOOPBACK_URL.search(self.servers) and not self.how
+        return bool(self.etcd_servers) and not _LOOPBACK_URL.search(self.etcd_servers) and not self.start_method
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,7 +224,7 @@ class Etcd:
     hosts: Mapping[str, EtcdHost]  # node -> host, for control plane nodes and other nodes with a member
     facts: EtcdFacts
     external: str = ""  # `--etcd-servers` of the API servers, if etcd is on other machines
-    through: str = ""  # the control plane node from which an external etcd was queried; "" if none
+    queried_from: str = ""  # the control plane node from which an external etcd was queried; "" if none
     unreached: Mapping[str, str] = field(default_factory=dict)  # node -> why its host could not be reached
 
     def node_of(self, member: Member) -> str:
@@ -235,15 +235,15 @@ class Etcd:
         return ""
 
     @property
-    def troubles(self) -> tuple[str, ...]:
+    def problems(self) -> tuple[str, ...]:
         """All problems of hosts and members, as messages."""
         return (*self._host_problems(), *self._member_problems())
 
     def _host_problems(self) -> Iterator[str]:
         expired = []
         for name, host in self.hosts.items():
-            if host.moved:
-                yield f"{host.moved}: {OLD_ADDRESS}"
+            if host.address_problem:
+                yield f"{host.address_problem}: {OLD_ADDRESS}"
             if host.certificate_expires and host.certificate_expires <= self.at:
                 expired.append(name)
         if expired:
@@ -253,7 +253,7 @@ class Etcd:
             if host.certificate_mismatch and has_several_members:
                 yield f"{host.certificate_mismatch}: {host.renewal}"
             if host.service and host.runs and "etcdctl" not in host.tools:
-                yield f"{name} has no etcdctl to query its member: {host.install('etcdctl')}"
+                yield f"{name} has no etcdctl to query its member: {host.install_hint('etcdctl')}"
             if host.holds:
                 status = suggest.orchestrator("status")
                 yield f"{name}: `cluster stop` or an unfinished run keeps its services stopped; see `{status}`"
@@ -264,9 +264,9 @@ class Etcd:
             return
         # Without a quorum no member lists the others, but each reports its own health.
         for name, host in self.running:
-            yield f"{name}: etcd is running, but: {host.health or 'it lists no members'}"
+            yield f"{name}: etcd is running, but: {host.problem or 'it lists no members'}"
         for name, host in self.hosts.items():
-            if not self.external and not host.how and not host.external:
+            if not self.external and not host.start_method and not host.external:
                 yield f"{name}: no etcd process or manifest found"
 
     @property
@@ -281,29 +281,29 @@ def parse_host(node: str, output: str) -> EtcdHost:
     manifests = parse_manifests(parts.get("manifest", ()))
     server = manifests.get("kube-apiserver")
     manifest = manifests.get("etcd")
-    units = {section.words[0]: section.words[1] for section in parts.get("unit", ())}
+    units = {section.fields[0]: section.fields[1] for section in parts.get("unit", ())}
     flag_lines = text("process") or text("configured")
     flags = dict(line.split("=", 1) for line in flag_lines.splitlines() if "=" in line)
-    tools = {section.words[0]: section.words[1] for section in parts.get("tool", ())}
+    tools = {section.fields[0]: section.fields[1] for section in parts.get("tool", ())}
     host = EtcdHost(
         node=node,
-        how="stopped" if manifest or "etcd" in units else "",
+        start_method="stopped" if manifest or "etcd" in units else "",
         version=parse_etcd_version(text("version")),
         flags=dict(manifest.flags) if manifest else flags,
         tools=tools,
         prefix=text("prefix"),
         units=units,
         holds=tuple(file for section in parts.get("unit", ()) for file in section.text.split()),
-        loose=tuple(section.words[0] for section in parts.get("loose", ())),
+        loose=tuple(section.fields[0] for section in parts.get("loose", ())),
         service=_parse_service(units["etcd"], parts) if "etcd" in units else None,
         manifest=manifest,
-        servers=text("servers"),
+        etcd_servers=text("servers"),
         kubernetes=server.version if server else parse(text("release").rpartition(" ")[2]),
         ca_sha256=text("authority").partition(" ")[0],
-        place=_parse_data_directory(parts["data"][0], text("entries")) if "data" in parts else None,
-        health="not running",
-        copies=tuple((section.words[0], section.words[1]) for section in parts.get("copy", ())),
-        absent={section.words[0]: _moved_manifests(section) for section in parts.get("absent", ())},
+        data_directory=_parse_data_directory(parts["data"][0], text("entries")) if "data" in parts else None,
+        problem="not running",
+        duplicate_manifests=tuple((section.fields[0], section.fields[1]) for section in parts.get("copy", ())),
+        absent={section.fields[0]: _moved_manifests(section) for section in parts.get("absent", ())},
         certificate_expires=of_certificate(text("certificate").encode()),
         certificate_names=_certificate_names(text("certificate")),
         trial=running_trial(manifests.values()),
@@ -324,10 +324,10 @@ def _with_process_facts(host: EtcdHost, parts: Sections, flags: Mapping[str, str
     stamp = text("defragmented")
     return replace(
         host,
-        how=_start_method(text("cgroup"), host.manifest),
+        start_method=_start_method(text("cgroup"), host.manifest),
         flags=flags,
         status=statuses[0] if statuses else None,
-        health=health,
+        problem=health,
         took_s=took_s,
         sync_s=_mean(metrics, "etcd_disk_wal_fsync_duration_seconds"),
         commit_s=_mean(metrics, "etcd_disk_backend_commit_duration_seconds"),
@@ -388,14 +388,14 @@ def manifests_to_put_back(host: EtcdHost) -> tuple[MovedManifest, ...]:
 
 def _moved_manifests(section: Section) -> tuple[MovedManifest, ...]:
     """Parse the lines `SHA256 PATH`."""
-    return tuple(MovedManifest(section.words[0], *line.split()) for line in section.text.splitlines())
+    return tuple(MovedManifest(section.fields[0], *line.split()) for line in section.text.splitlines())
 
 
 def refuse_foreign_data(host: EtcdHost) -> None:
     """Refuse to move a data directory that contains something other than etcd's data."""
-    if host.place and (entries := host.place.foreign_entries):
+    if host.data_directory and (entries := host.data_directory.foreign_entries):
         raise Refused(
-            f"{host.node}: {host.place.path} does not look like etcd's data directory: it contains "
+            f"{host.node}: {host.data_directory.path} does not look like etcd's data directory: it contains "
             f"{names(entries, 3)}, but no member directory",
             remedy=f"correct the data directory in {host.settings} on {host.node}, or move these files out of it",
         )
@@ -434,10 +434,10 @@ def refuse_services(host: EtcdHost) -> None:
 def _parse_service(unit: str, parts: Sections) -> EtcdService:
     return EtcdService(
         unit,
-        data=" ".join(parts["directory"][0].words),
-        home=" ".join(parts["home"][0].words),
+        data=" ".join(parts["directory"][0].fields),
+        home=" ".join(parts["home"][0].fields),
         files=tuple(filter(None, parts.text("needs").splitlines())),
-        lacks=tuple(dict.fromkeys(" ".join(section.words) for section in parts.get("lacks", ()))),
+        lacks=tuple(dict.fromkeys(" ".join(section.fields) for section in parts.get("lacks", ()))),
         forced="forced" in parts,
         wrapped="wrapped" in parts,
     )
@@ -473,15 +473,15 @@ def _mean(metrics: Mapping[str, float], name: str) -> float | None:
     return metrics.get(f"{name}_sum", 0.0) / count if count else None
 
 
-def _parse_data_directory(section: Section, entries: str) -> Place | None:
+def _parse_data_directory(section: Section, entries: str) -> DataDirectory | None:
     """Parse the lines `uid gid mode`, `yes` for a mount point, a line of df, and the disk usage."""
     lines = section.text.splitlines()
     if len(lines) < 4:
         return None
     uid, gid, mode = lines[0].split()[:3]
     _, size, _, free, _, mount = lines[2].split(None, 5)
-    return Place(
-        path=" ".join(section.words),
+    return DataDirectory(
+        path=" ".join(section.fields),
         owner=f"{uid}:{gid}",
         mode=mode,
         mount=lines[1] == "yes",

@@ -1,8 +1,8 @@
-# Print the keys and revisions of this host's etcd member, without values. `patience` is etcdctl's timeout.
+# Print the keys and revisions of this host's etcd member, without values. `etcdctl_timeout` is etcdctl's timeout.
 # Runs after: maintenance/etcd/with_member.sh
 . ./cluster/facts/frame.sh
 . ./maintenance/etcd/etcdctl.sh
 set -u
-patience=60s
+etcdctl_timeout=60s
 if [ -n "$pid" ]; then ask keys etcdctl get / --prefix --keys-only; fi
 heading end

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any
 from urllib.parse import urlsplit
 
+import msgspec
+
 from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts
 from orchestrator.cluster.connection import Connection
@@ -28,12 +30,12 @@ _RETRY_LATER = ("unhealthy cluster", "not enough started members", "in sync with
 class MemberListFacts(StepFacts, frozen=True, kw_only=True):
     """What the other members say about the member of a node. IDs are in hex."""
 
-    speaker: str = ""  # the node whose member responded; "" if none did
+    responding_node: str = msgspec.field(default="", name="speaker")  # the node whose member responded; "" if none did
     old: list[str] = []  # the IDs of the node's old members that are still listed
     new: str = ""  # the ID of its new member
     votes: bool = False  # the new member is not a learner
     behind: int | None = None  # by how many entries it lags; None if it does not respond
-    lacking: list[str] = []  # the other members that are not healthy
+    unhealthy: list[str] = msgspec.field(default_factory=list, name="lacking")  # the other members that are not healthy
     cluster: str = ""  # all members, as for `--initial-cluster`
 
 
@@ -43,15 +45,15 @@ def read_member_list(reader: ClusterReader, step: Step[Any]) -> MemberListFacts:
     speaker, etcd = ask_members(reader, params.others)
     node_members = members_of_node(etcd.members, params.member, params.peers)
     new = next((member for member in node_members if f"{member.id:x}" not in params.old), None)
-    status = etcd.answered.get(new.id) if new else None
+    status = etcd.status_by_id.get(new.id) if new else None
     max_raft_index = max((each.raft_index for each in etcd.statuses), default=0)
     return MemberListFacts(
-        speaker=speaker,
+        responding_node=speaker,
         old=[f"{member.id:x}" for member in etcd.members if f"{member.id:x}" in params.old],
         new=f"{new.id:x}" if new else "",
         votes=bool(new and not new.learner),
         behind=max_raft_index - status.raft_applied if status else None,
-        lacking=list(unhealthy_members(etcd, [f"{member.id:x}" for member in node_members])),
+        unhealthy=list(unhealthy_members(etcd, [f"{member.id:x}" for member in node_members])),
         cluster=initial_cluster(etcd.members, params.member, params.peers),
     )
 
@@ -76,7 +78,7 @@ class MemberParams(static_pods.HostParams, frozen=True, kw_only=True):
 
 def without_quorum(facts: MemberListFacts) -> Blocked | None:
     """Return Blocked if none of the other members can list the members."""
-    if facts.speaker:
+    if facts.responding_node:
         return None
     return Blocked(
         "cannot list the etcd members: quorum is lost",
@@ -90,7 +92,7 @@ def change_members(
 ) -> None:
     """Run `etcdctl member` on another member's host. A change that etcd accepts only later is tried again."""
     run.guard()
-    host = writer.host(facts.speaker)
+    host = writer.host(facts.responding_node)
     result = host.run(invocation(ETCDCTL, timeout="20s", arguments=["member", *args]), timeout_s=60.0)
     error = result.stderr.decode(errors="replace")
     if result.rc and any(text in error for text in _RETRY_LATER):

@@ -91,7 +91,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
         return self.quota_bytes or QUOTA_BYTES
 
     @property
-    def full(self) -> float:
+    def quota_usage(self) -> float:
         """The fraction of the quota that is in use."""
         return self.in_use_bytes / self.limit_bytes
 
@@ -110,14 +110,14 @@ class EtcdFacts:
     @property
     def strays(self) -> tuple[Member, ...]:
         """The members at whose address a different cluster responds. They have no status."""
-        return tuple(member for member in self.members if self.health_of(member) == STRAY)
+        return tuple(member for member in self.members if self.problem_of(member) == STRAY)
 
     @property
-    def answered(self) -> dict[int, MemberStatus]:
+    def status_by_id(self) -> dict[int, MemberStatus]:
         """ID -> status of each member that responds."""
         return {status.id: status for status in self.statuses}
 
-    def health_of(self, member: Member) -> str:
+    def problem_of(self, member: Member) -> str:
         """Return why a member is not healthy; "" if it is."""
         return next((self.health[url] for url in member.client_urls if url in self.health), "not responding")
 
@@ -246,7 +246,7 @@ def quorum(voters: int) -> int:
 def find_problems(facts: EtcdFacts) -> tuple[str, ...]:
     """Return everything that must be fixed before a member may be changed."""
     members = facts.members
-    answered = facts.answered
+    answered = facts.status_by_id
     problems = [f"member {m.label} has never started" for m in members if not m.started]
     problems += [f"member {m.label} does not respond" for m in _absent(facts) if m.started]
     problems += [f"{endpoint} is not healthy: {why}" for endpoint, why in sorted(facts.health.items()) if why]
@@ -271,7 +271,7 @@ def without_absent(facts: EtcdFacts) -> EtcdFacts:
 
 def _absent(facts: EtcdFacts) -> list[Member]:
     """Return the members that do not respond. A stray does respond, and its API server may be accepting writes."""
-    return [member for member in facts.members if member.id not in facts.answered and member not in facts.strays]
+    return [member for member in facts.members if member.id not in facts.status_by_id and member not in facts.strays]
 
 
 def _disagreements(statuses: tuple[MemberStatus, ...]) -> list[str]:
@@ -295,7 +295,7 @@ def _disagreements(statuses: tuple[MemberStatus, ...]) -> list[str]:
     return problems
 
 
-def serves(why: str) -> bool:
+def serves_reads_despite(why: str) -> bool:
     """Whether a member serves reads and snapshots. `why` is the reason it is unhealthy, or "".
 
     An alarm does not prevent that. Every member reports an alarm, whichever member raised it.
@@ -329,7 +329,7 @@ def keys_differ(hashes: Iterable[MemberHash]) -> bool:
     return any(len(different) > 1 for different in by_compaction.values())
 
 
-def may_stop_one(members: Iterable[Member], healthy: Iterable[int]) -> str:
+def why_none_may_stop(members: Iterable[Member], healthy: Iterable[int]) -> str:
     """Return why no healthy member may be stopped now; "" if one may. Dead members also count toward quorum."""
     voters = {m.id for m in members if not m.learner}
     healthy_count = len(voters & set(healthy))

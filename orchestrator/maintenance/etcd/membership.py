@@ -10,7 +10,7 @@ from orchestrator.cluster.facts.emulation import dump_as_kubeadm
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus, quorum, serves
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus, quorum, serves_reads_despite
 
 #: A flag that makes etcd start a new cluster with its data. Some people leave it in the manifest after a disaster.
 FORCED = "force-new-cluster"
@@ -30,7 +30,7 @@ def unhealthy_members(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ..
     # member only while every voter has been connected for five seconds. Since 3.5.30, 3.6.11 and 3.7.0 a quorum is
     # enough, in which the new member counts as a voter that is down.
     remaining = [m for m in facts.members if f"{m.id:x}" not in set(removed)]
-    answered = facts.answered
+    answered = facts.status_by_id
     problems = _problems(remaining, facts)
     voters = [m for m in remaining if not m.learner]
     healthy = len(remaining) - len(problems)
@@ -52,7 +52,7 @@ def _quorum_is_enough(status: MemberStatus) -> bool:
     return version is not None and version.line >= (3, 5) and version.patch >= first_patch.get(version.line, 0)
 
 
-def has_quorum_without(facts: EtcdFacts, member_ids: Iterable[int]) -> str:
+def quorum_problem_without(facts: EtcdFacts, member_ids: Iterable[int]) -> str:
     """Return why a node's member must not restart, or "" if the other members keep quorum.
 
     Also return "" for fewer than three members, which can never keep quorum without one, and if the member does not
@@ -66,14 +66,14 @@ def has_quorum_without(facts: EtcdFacts, member_ids: Iterable[int]) -> str:
     if not ids:
         remaining -= 1  # the node's member is one of `others`
     needed = quorum(len(voters))
-    is_already_down = bool(ids) and ids.isdisjoint(facts.answered)
+    is_already_down = bool(ids) and ids.isdisjoint(facts.status_by_id)
     if len(voters) < 3 or remaining >= needed or is_already_down:
         return ""
     why = "; ".join(problems) or "there are too few other members"
     return f"{why}: {remaining} of {len(voters)} etcd members would be left, but quorum needs {needed}"
 
 
-def lacks_quorum_after(facts: EtcdFacts, removed: Iterable[str]) -> str:
+def quorum_problem_after(facts: EtcdFacts, removed: Iterable[str]) -> str:
     """Return why members must not be removed: the rest would have no healthy majority. Otherwise ""."""
     remaining = [m for m in facts.members if f"{m.id:x}" not in set(removed) and not m.learner]
     problems = _problems(remaining, facts)
@@ -99,10 +99,10 @@ def _problem(member: Member, facts: EtcdFacts) -> str:
         return f"member {name} has never started"
     if member.learner:
         return f"member {name} is a learner: another membership change is in progress"
-    if member.id not in facts.answered and member not in facts.strays:
+    if member.id not in facts.status_by_id and member not in facts.strays:
         return f"member {name} does not respond"
-    why = facts.health_of(member)
-    return "" if serves(why) else f"member {name} is not healthy: {why}"
+    why = facts.problem_of(member)
+    return "" if serves_reads_despite(why) else f"member {name} is not healthy: {why}"
 
 
 def tolerates_new_member(voters: int) -> bool:

@@ -16,7 +16,7 @@ from orchestrator.errors import FactUnreadable, HostError, Refused
 from orchestrator.maintenance.etcd.embedded import read_embedded, why_not_stop
 from orchestrator.maintenance.etcd.hosts import parse_host
 from orchestrator.maintenance.etcd.members import EtcdFacts, parse_etcd, quota_of, with_quota
-from orchestrator.maintenance.etcd.membership import has_quorum_without, members_of_node
+from orchestrator.maintenance.etcd.membership import members_of_node, quorum_problem_without
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HOST
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.maintenance.poll import poll_until_clear
@@ -127,7 +127,7 @@ def why_not_restart(reader: ClusterReader, node: str, control_planes: Sequence[s
         peers = tuple(manifest.flag("initial-advertise-peer-urls").split(","))
     elif "embedded" in sections(reader.ask(node, ETCD)):
         return why_not_stop(read_embedded(reader, control_planes), node)
-    elif (host := parse_host(node, reader.ask(node, ETCD_HOST))).how:
+    elif (host := parse_host(node, reader.ask(node, ETCD_HOST))).start_method:
         name = host.name
         peers = host.peer_urls
     else:
@@ -139,4 +139,4 @@ def why_not_restart(reader: ClusterReader, node: str, control_planes: Sequence[s
     if not responding_node:
         return "no etcd member responds"
     member_ids = [m.id for m in members_of_node(facts.members, name or node, peers)]
-    return has_quorum_without(facts, member_ids)
+    return quorum_problem_without(facts, member_ids)

@@ -18,7 +18,7 @@ def require_for_member(reader: ClusterReader, host: EtcdHost) -> None:
     """Raise Refused unless a snapshot can be tested and restored for the member on this host."""
     output = reader.ask(host.node, RESTORE_TOOL)
     if host.service and not sections(output).text("tool"):
-        raise Refused(f"{host.node} has no etcdutl, which a restore needs", remedy=host.install("etcdutl"))
+        raise Refused(f"{host.node} has no etcdutl, which a restore needs", remedy=host.install_hint("etcdutl"))
     _require_tool(host.node, output)
 
 

@@ -4,6 +4,6 @@
 # Runs after: maintenance/etcd/with_member.sh
 . ./maintenance/etcd/etcdctl.sh
 set -u; umask 077
-patience=$1; shift
+etcdctl_timeout=$1; shift
 require_member
 etcdctl "$@"

@@ -38,9 +38,9 @@ def survey(app: Connection) -> Etcd:
     hosts, unreached = add_service_hosts(Topology(app, nodes), *read_hosts(reader, control_planes))
     if not hosts:
         raise no_control_plane(unreached)
-    if not any(host.how for host in hosts.values()):
+    if not any(host.start_method for host in hosts.values()):
         workers, unreached_workers = read_hosts(reader, [n.name for n in nodes if n.name not in (*hosts, *unreached)])
-        hosts |= {name: host for name, host in workers.items() if host.how}
+        hosts |= {name: host for name, host in workers.items() if host.start_method}
         unreached |= unreached_workers
     return with_members(reader, cluster_name(reader.kubeadm_configuration()), app.clock.wall(), hosts, unreached)
 
@@ -116,13 +116,15 @@ def mark_strays(hosts: Mapping[str, EtcdHost]) -> dict[str, EtcdHost]:
     statuses = {name: host.status for name, host in hosts.items() if host.status and host.managed}
     cluster = main_cluster(statuses.values())
     strays = {name for name, status in statuses.items() if is_stray(status, cluster)}
-    return {name: replace(host, health=STRAY) if name in strays else host for name, host in hosts.items()}
+    return {name: replace(host, problem=STRAY) if name in strays else host for name, host in hosts.items()}
 
 
 def stray_nodes(etcd: Etcd) -> tuple[str, ...]:
     """Return the nodes that should have a member, but serve a different etcd cluster."""
     listed = {etcd.node_of(member) for member in etcd.facts.strays}
-    return tuple(name for name, host in etcd.hosts.items() if name in listed or (host.stacked and host.health == STRAY))
+    return tuple(
+        name for name, host in etcd.hosts.items() if name in listed or (host.stacked and host.problem == STRAY)
+    )
 
 
 def describe_stray(etcd: Etcd, node: str) -> str:
@@ -140,7 +142,7 @@ def describe_stray(etcd: Etcd, node: str) -> str:
         )
     repair = f"To repair it: {suggest.orchestrator('etcd replace-member', node)}"
     voters = [member for member in etcd.facts.members if not member.learner]
-    if len(etcd.facts.answered) < quorum(len(voters)):
+    if len(etcd.facts.status_by_id) < quorum(len(voters)):
         repair = f"Too few members are left to replace it; see: {guide}"
     return (
         f"{node} serves a different etcd cluster, probably because it lost its data; writes that go there will be "
@@ -154,21 +156,21 @@ def with_members(
     """Add the members that these hosts report. If none lists any, use the API servers' etcd endpoints."""
     hosts = mark_strays(hosts)
     clients = _external_etcd_clients(hosts)
-    endpoints = hosts[clients[0]].servers if clients else ""
-    facts = read_members(reader, [name for name, host in hosts.items() if host.runs and host.health != STRAY])
+    endpoints = hosts[clients[0]].etcd_servers if clients else ""
+    facts = read_members(reader, [name for name, host in hosts.items() if host.runs and host.problem != STRAY])
     etcd = Etcd(cluster, at, hosts, facts, external=endpoints, unreached=unreached)
     if facts.members:
         return etcd
     for name in clients:
         external_facts = read_external_members(reader, name)
         if external_facts.members:
-            return replace(etcd, facts=external_facts, through=name)
+            return replace(etcd, facts=external_facts, queried_from=name)
     return etcd
 
 
 def _external_etcd_clients(hosts: Mapping[str, EtcdHost]) -> list[str]:
     """Return the hosts whose API server uses an external etcd; none if any API server has etcd on its own host."""
-    if any(host.servers and host.how for host in hosts.values()):
+    if any(host.etcd_servers and host.start_method for host in hosts.values()):
         return []
     return [name for name, host in hosts.items() if host.external]
 

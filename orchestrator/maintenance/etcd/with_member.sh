@@ -17,7 +17,7 @@ find_server_args() (
   if static kube-apiserver; then manifest_flags kube-apiserver
   elif process=$(serving_process) && [ -n "$process" ]; then lines_of "$process" cmdline
   else for api_unit in $(units_of kube-apiserver | sed 1q); do
-    program_of "$api_unit"; unit_words "$api_unit" | sed -n 's/^arg //p'
+    binary_of "$api_unit"; unit_env_and_args "$api_unit" | sed -n 's/^arg //p'
   done
   fi
 )
@@ -38,10 +38,10 @@ find_service() {
   pid='' root=''
   for service in $(units_of etcd); do
     arguments=$(unit_arguments "$service")
-    variables=$(unit_words "$service" | sed -n 's/^env ETCD_/ETCD_/p'); settings=$(startup_flag config-file)
+    variables=$(unit_env_and_args "$service" | sed -n 's/^env ETCD_/ETCD_/p'); settings=$(startup_flag config-file)
     # Skip a unit that a package installed but nobody configured.
     [ -n "$wanted$(flag advertise-client-urls)" ] && has_client_url "$@" || continue
-    home=$(printf '%s\n' "$(program_of "$service")" "$arguments" | grep -E '(^|/)etcd$' | sed 1q)
+    home=$(printf '%s\n' "$(binary_of "$service")" "$arguments" | grep -E '(^|/)etcd$' | sed 1q)
     home=$(dirname -- "$(readlink -m -- "$(command -v "$home" || echo "$home")")")
     return 0
   done

@@ -7,8 +7,8 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.engine.events import Event
 from orchestrator.engine.plan import Blocked, Plan
 from orchestrator.errors import ApiForbidden
+from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.forecast import node_loss, output
 from orchestrator.maintenance.forecast.facts import NodeForecast, Verdict

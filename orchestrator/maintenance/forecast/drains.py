@@ -11,10 +11,10 @@ from orchestrator.kube.model import Pod
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.kube.snapshot import grouped, on_nodes
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.drain_rules.filters import PodAction, PodVerdict, judge
+from orchestrator.maintenance.drain_rules.classification import runs_job
+from orchestrator.maintenance.drain_rules.filters import PodAction, PodVerdict, classify_pod
 from orchestrator.maintenance.drain_rules.interrupts import is_interrupted, workload_name
-from orchestrator.maintenance.drain_rules.judging import runs_job
-from orchestrator.maintenance.drain_rules.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst
 from orchestrator.maintenance.forecast.facts import (
     ApplicationForecast,
@@ -74,13 +74,13 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     for pod in pods:
         if pod.key not in removals:
             why = "static pod" if pod.mirror else "DaemonSet pod"
-            by_workload[application(pod)].append(
+            by_workload[workload_key_of(pod)].append(
                 PodImpact(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0, routine=True)
             )
     for pod in _overdue(lookup, {*nodes}, flags):
         if selector.holds(pod.labels):
             why = f"{pod.name} has been terminating for {ago(facts.now - (pod.deleting_since or 0.0))}"
-            by_workload[application(pod)].append(
+            by_workload[workload_key_of(pod)].append(
                 PodImpact(pod.key, pod.node, Verdict.WAITS, why, _stuck_hint(pod.node))
             )
     # A new node has the labels of the old one, and so seems to have its disks.
@@ -112,7 +112,7 @@ def _classify(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
     missing: Mapping[tuple[str, str], str] = defaultdict(str)
     rules = replace(flags.rules(), ignore_daemonsets=True)
     budgets = () if is_interrupted(pod, flags.interrupt) else lookup.budgets_of(pod)
-    return judge(pod, rules, missing=missing, budgets=budgets, now=lookup.facts.now)
+    return classify_pod(pod, rules, missing=missing, budgets=budgets, now=lookup.facts.now)
 
 
 def _overdue(lookup: Lookup, nodes: set[str], flags: DrainParams) -> Iterator[Pod]:
@@ -159,7 +159,7 @@ def _by_application(
 ) -> _ByApplication:
     departures: dict[ApplicationKey, list[Departure]] = defaultdict(list)
     for departure in simulation:
-        departures[application(departure.pod)].append(departure)
+        departures[workload_key_of(departure.pod)].append(departure)
     return {
         identity: [_refused(impact, verdicts[impact.name]) for impact in impacts.of(identity, workload_departures)]
         for identity, workload_departures in departures.items()
@@ -194,7 +194,7 @@ def _lose_volumes(lookup: Lookup, removed: set[str], by_workload: _ByApplication
         if node not in removed:
             continue
         namespace, _, claim = volume.claim.partition("/")
-        identity = application(user) if user else ApplicationKey(namespace, "PersistentVolumeClaim", claim)
+        identity = workload_key_of(user) if user else ApplicationKey(namespace, "PersistentVolumeClaim", claim)
         what = f"its PVC {claim}" if user else "this PVC"
         why = f"the data of {what} is on a local disk of {node}, which is being removed"
         remedy = "copy the data to a volume on another node first"

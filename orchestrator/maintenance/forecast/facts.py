@@ -20,8 +20,8 @@ from orchestrator.kube.model import (
     Workload,
 )
 from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 from orchestrator.maintenance.drain_rules.filters import EMPTY_DIR, Reason
-from orchestrator.maintenance.drain_rules.handling import Handling
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +113,7 @@ class PodImpact:
     refusals: tuple[Reason, ...] = ()  # why a drain refuses the pod by kubectl's rules
     pending: bool = False  # its new pod cannot be scheduled, at least for a while
     leaves_data: bool = False  # its new pod starts without the data that it wrote to a hostPath volume
-    shut_out: bool = False  # cordons, taints and node selectors alone keep its new pod off all nodes
+    blocking_taints: bool = False  # cordons, taints and node selectors alone keep its new pod off all nodes
     lacks: tuple[str, ...] = ()  # why otherwise suitable nodes have no room, such as `insufficient cpu`
     given_up_s: float | None = None  # when Kubernetes deletes the pod of a lost node; None if it never does
     hangs: bool = False  # no new pod runs until the lost node is back or `node lost` fences it
@@ -244,7 +244,7 @@ class NodeForecast:
     applications: tuple[ApplicationForecast, ...]
     notes: tuple[str, ...] = ()
     #: What the drain does with each pod that leaves, by the node and the key of the pod.
-    handlings: Mapping[str, Mapping[str, Handling]] = field(default_factory=dict)
+    handlings: Mapping[str, Mapping[str, EvictionStrategy]] = field(default_factory=dict)
 
     @classmethod
     def of(

@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from orchestrator.maintenance.drain_rules.handling import Handling, Obstacle
-from orchestrator.maintenance.drain_rules.moved_pods import application
+from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy, Obstacle
+from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.drain_rules.params import MoveFirst
 from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add_node
 from orchestrator.maintenance.forecast.lookup import Lookup
@@ -21,20 +21,20 @@ _NO_SURGE = Obstacle("no other node has room for an extra pod")
 
 def handlings(
     lookup: Lookup, rules: MoveRules, simulations: Iterable[Sequence[Departure]]
-) -> dict[str, dict[str, Handling]]:
+) -> dict[str, dict[str, EvictionStrategy]]:
     """Return the handling of each pod that leaves, by node and key. A pod moves if it does in any simulation."""
     departures_by_pod: dict[tuple[str, str], list[Departure]] = defaultdict(list)
     for simulation in simulations:
         for departure in simulation:
             departures_by_pod[departure.node, departure.pod.key].append(departure)
-    by_node: dict[str, dict[str, Handling]] = defaultdict(dict)
+    by_node: dict[str, dict[str, EvictionStrategy]] = defaultdict(dict)
     autoscaled = has_autoscaler(lookup.facts)
     for (node, key), departures in departures_by_pod.items():
         handling = _handling(lookup, rules, departures, autoscaled=autoscaled)
         first = departures[0]
         by_node[node][key] = replace(
             handling,
-            moves_alone=handling.moves_first and first.alone and application(first.pod) in lookup.webhooks,
+            moves_alone=handling.moves_first and first.alone and workload_key_of(first.pod) in lookup.webhooks,
             goes_down=_goes_down(first, handling),
             opens_on_demand=bool(
                 first.budget and not first.left and opening_condition(lookup, first.pod, first.budget)
@@ -43,7 +43,7 @@ def handlings(
     return dict(by_node)
 
 
-def _goes_down(departure: Departure, handling: Handling) -> bool:
+def _goes_down(departure: Departure, handling: EvictionStrategy) -> bool:
     is_protected = handling.relabels or (departure.budget is not None and departure.budget.needed > 0)
     if is_protected or not departure.pod.ready or departure.pod.completes or departure.removal is Removal.ASKED:
         return False
@@ -62,7 +62,9 @@ def obstacle_of(rules: MoveRules, departure: Departure) -> Obstacle | None:
     return rules.obstacle(departure.pod)
 
 
-def _handling(lookup: Lookup, rules: MoveRules, departures: Sequence[Departure], *, autoscaled: bool) -> Handling:
+def _handling(
+    lookup: Lookup, rules: MoveRules, departures: Sequence[Departure], *, autoscaled: bool
+) -> EvictionStrategy:
     def awaits_node(departure: Departure) -> bool:
         return autoscaled and departure.unfit is not None and may_add_node(departure.unfit)
 
@@ -76,13 +78,13 @@ def _handling(lookup: Lookup, rules: MoveRules, departures: Sequence[Departure],
     obstacle = None if moves_first else obstacle_of(rules, departures[0])
     abrupt = rules.exits_in_service(pod)
     if mode is MoveFirst.NEVER or removal in (Removal.ASKED, Removal.RETURNS, Removal.INTERRUPTED):
-        return Handling(has_room, futile, required=required, obstacle=obstacle, abrupt=abrupt)
+        return EvictionStrategy(has_room, futile, required=required, obstacle=obstacle, abrupt=abrupt)
     services = lookup.services_of(pod)
     (labels, _) = rules.service_labels(pod)
     # Leaving the Services helps only if other pods take the connections.
     others_serve = moves_first or not any(each.alone for each in departures)
     safe = bool(labels) and rules.may_leave_services(pod, labels, replaced=moves_first)
-    return Handling(
+    return EvictionStrategy(
         has_room,
         futile,
         moves_first,
@@ -93,7 +95,7 @@ def _handling(lookup: Lookup, rules: MoveRules, departures: Sequence[Departure],
         abrupt=abrupt,
         headless=any(service.headless for service in services),
         deployment=lookup.deployment(pod),
-        start_s=lookup.start_s(application(pod)),
+        start_s=lookup.start_s(workload_key_of(pod)),
         autoscaled=autoscaled,
         despite=rules.despite(pod),
     )

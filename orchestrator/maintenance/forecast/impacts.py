@@ -11,10 +11,10 @@ from orchestrator.kube.model import Budget, EmptyDirContent, Pod, Workload
 from orchestrator.kube.scheduling import DEFAULT_SCHEDULER
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import ApplicationKey, replicated
-from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, closed
+from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, why_closed
+from orchestrator.maintenance.drain_rules.classification import runs_job
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes, workload_name
-from orchestrator.maintenance.drain_rules.judging import runs_job
-from orchestrator.maintenance.drain_rules.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import may_return
 from orchestrator.maintenance.forecast import scheduler
@@ -163,7 +163,7 @@ class ImpactRules:
         unfit = departure.unfit
         impact = PodImpact(pod.key, departure.node, Verdict.MOVES, "")
         if unfit:
-            impact = replace(impact, pending=True, lacks=unfit.lacks, shut_out=unfit.shut_out)
+            impact = replace(impact, pending=True, lacks=unfit.lacks, blocking_taints=unfit.blocking_taints)
         if not departure.left:
             return self._blocked(impact, departure)
         if (identity.kind == "Job" or runs_job(pod)) and (job := self._job(impact, departure, pods)):
@@ -240,7 +240,7 @@ class ImpactRules:
     def _job(self, impact: PodImpact, departure: Departure, pods: int) -> PodImpact | None:
         """Return the impact on a pod that runs to completion, unless it starts again as other pods do."""
         age = ago(self._lookup.facts.now - departure.pod.created)
-        kind = application(departure.pod).kind
+        kind = workload_key_of(departure.pod).kind
         if departure.removal is Removal.FINISHES:
             why = f"the drain waits up to {ago(self._flags.wait_for_jobs_s)} for the {kind}, which has run for {age}"
             return replace(impact, verdict=Verdict.WAITS, why=why)
@@ -274,7 +274,7 @@ class ImpactRules:
             )
         if departure.moved_first:
             return self._moved(impact, pod)
-        if application(pod).kind == "Job":
+        if workload_key_of(pod).kind == "Job":
             age = ago(self._lookup.facts.now - pod.created)
             gap_s = start_s and start_s + _JOB_BACKOFF_S
             return replace(impact, why=f"the Job restarts on another node after running for {age}", gap_s=gap_s)
@@ -332,7 +332,9 @@ class ImpactRules:
             return False
         budgets = [budget for budget in lookup.budgets_of(pod) if budget.needed > 0]
         covered = (other for budget in budgets for other in lookup.selected(budget.selector, budget.namespace))
-        peers = (other for other in covered if application(other) != application(pod) and other.node != pod.node)
+        peers = (
+            other for other in covered if workload_key_of(other) != workload_key_of(pod) and other.node != pod.node
+        )
         return any(peer.ready and lookup.operator(peer) == operator for peer in peers)
 
     def _autoscaled(self, unfit: Unfit) -> bool:
@@ -352,7 +354,7 @@ class ImpactRules:
         """Add what follows if the workload, which is down for a while, has to admit new pods."""
         pod = departure.pod
         lookup = self._lookup
-        webhooks = [each for each in lookup.webhooks.get(application(pod), ()) if each.required]
+        webhooks = [each for each in lookup.webhooks.get(workload_key_of(pod), ()) if each.required]
         if not webhooks:
             return impact
         remedy = "run its pods on several nodes, and give it a PDB"
@@ -411,7 +413,7 @@ class ImpactRules:
         waits = replace(impact, verdict=Verdict.WAITS)
         never = replace(impact, verdict=Verdict.NEVER, stops=Verdict.NEVER)
         pdb = _describe_pdb(budget)
-        blockage = closed(budget)
+        blockage = why_closed(budget)
         covered = self._lookup.selected(budget.selector, budget.namespace)
         workload = self._lookup.workload(pod)
         missing = max(0, (workload.wanted or 0) - len(covered)) if workload and not workload.job else 0

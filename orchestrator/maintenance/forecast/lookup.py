@@ -25,7 +25,7 @@ from orchestrator.kube.scheduling import NODE_NAME, PodTerm
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.snapshot import by_namespace, by_node, grouped, having
 from orchestrator.kube.workloads import LISTED, ApplicationKey
-from orchestrator.maintenance.drain_rules.moved_pods import application, deployment_of, original_labels
+from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, original_labels, workload_key_of
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 
 T = TypeVar("T")
@@ -49,7 +49,7 @@ def _is_active(pod: Pod) -> bool:
 
 
 def _application_if_active(pod: Pod) -> ApplicationKey | None:
-    return application(pod) if _is_active(pod) else None
+    return workload_key_of(pod) if _is_active(pod) else None
 
 
 def _priority_if_active(pod: Pod) -> int | None:
@@ -383,13 +383,13 @@ class Lookup:
         for webhook in self.facts.webhooks:
             for service in services.get((webhook.namespace, webhook.service), ()):
                 pods = self.selected(Selector(service.selector), webhook.namespace)
-                if len(serving := {application(pod) for pod in pods if pod.ready}) == 1:
+                if len(serving := {workload_key_of(pod) for pod in pods if pod.ready}) == 1:
                     index.setdefault(serving.pop(), []).append(webhook)
         return index
 
     def workload(self, pod: Pod) -> Workload | None:
         """Return the Deployment, StatefulSet, Job or the like of the pod; None if there is none, or it was not read."""
-        return _last(self._workloads.get(_IDENTITY(application(pod)), ()))
+        return _last(self._workloads.get(_IDENTITY(workload_key_of(pod)), ()))
 
     def deployment(self, pod: Pod) -> Deployment | None:
         """Return how the pod's Deployment replaces pods; None if there is none, or it was not read."""

@@ -13,16 +13,16 @@ from orchestrator.kube.admission import Refusal, RefusedBy
 from orchestrator.kube.model import Deployment, Pod, StorageKind
 from orchestrator.kube.policy_engines import why_labels_stay
 from orchestrator.kube.scheduling import HOSTNAME
-from orchestrator.maintenance.drain_rules.handling import Obstacle
+from orchestrator.maintenance.drain_rules.eviction_strategy import Obstacle
 from orchestrator.maintenance.drain_rules.moved_pods import (
-    AWAY,
+    DISCONNECTED_VALUE,
     HASH_LABEL,
-    application,
     deployment_of,
     lost_service_labels,
     original_labels,
     serves,
     without_hash,
+    workload_key_of,
 )
 from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst, parse_exceptions
 from orchestrator.maintenance.drain_rules.placement import may_return
@@ -69,7 +69,7 @@ class MoveRules:
         # does not retry for 5 minutes. Source: kube-scheduler, `plugins/interpodaffinity`, isSchedulableAfterPodChange.
         if not replaced and any(term.topology_key != HOSTNAME for term in pod.scheduling.anti_affinity):
             return False
-        return self._first_obstacle(pod, without_hash(pod) | dict.fromkeys(labels, AWAY)) is None
+        return self._first_obstacle(pod, without_hash(pod) | dict.fromkeys(labels, DISCONNECTED_VALUE)) is None
 
     def _first_obstacle(self, pod: Pod, labels: Mapping[str, str]) -> Obstacle | None:
         accepts_risks = self.mode(pod) is MoveFirst.ALWAYS
@@ -133,12 +133,12 @@ class MoveRules:
 
     def _admission_obstacles(self, pod: Pod) -> Iterator[Obstacle]:
         """Yield what the dry runs have found."""
-        if refusal := self._facts.refused_moves.get(application(pod)):
+        if refusal := self._facts.refused_moves.get(workload_key_of(pod)):
             if refusal.by is RefusedBy.RBAC:
                 yield Obstacle(f"you are not allowed to patch pods in {pod.namespace}", risk=True, refused=True)
             else:
                 yield Obstacle(f"changing its labels was denied: {shorten(refusal.message, SENTENCE)}", refused=True)
-        if (refusal := self._facts.refused_pods.get(application(pod))) and refusal.by is RefusedBy.QUOTA:
+        if (refusal := self._facts.refused_pods.get(workload_key_of(pod))) and refusal.by is RefusedBy.QUOTA:
             yield Obstacle("a ResourceQuota has no room for an extra pod")
         if self.accepts_refusal(pod):
             yield Obstacle("its new pod would be rejected")
@@ -161,7 +161,7 @@ class MoveRules:
 
     def refusal_of_new_pod(self, pod: Pod) -> Refusal | None:
         """Return why the API server would not admit the pod's replacement, even after the eviction."""
-        refusal = self._facts.refused_pods.get(application(pod))
+        refusal = self._facts.refused_pods.get(workload_key_of(pod))
         return refusal if refusal and refusal.outlasts_old_pod else None
 
     def accepts_refusal(self, pod: Pod) -> bool:
@@ -171,7 +171,7 @@ class MoveRules:
 
     def despite(self, pod: Pod) -> bool:
         """Return whether the user accepts that the pod's workload does not come back."""
-        return not {"never", f"{pod.namespace}/{application(pod).name}"}.isdisjoint(self._flags.despite)
+        return not {"never", f"{pod.namespace}/{workload_key_of(pod).name}"}.isdisjoint(self._flags.despite)
 
     # ---- the labels of Services --------------------------------------------------------------------------------------
 
@@ -216,7 +216,9 @@ class MoveRules:
         chosen = {}
         while selectors:
             uses = Counter(key for selector in selectors for key in selector if key != HASH_LABEL)
-            policies = {key: self._policy_noticing(pod, key, current | {key: AWAY}) for key in sorted(uses)}
+            policies = {
+                key: self._policy_noticing(pod, key, current | {key: DISCONNECTED_VALUE}) for key in sorted(uses)
+            }
             free = [key for key, policy in policies.items() if not policy]
             if not policies:
                 return {}, f"a Service selects it by {HASH_LABEL}"

@@ -15,7 +15,7 @@ from orchestrator.kube.model import Node, Pod, Taint
 from orchestrator.kube.products import Trait, has_trait
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE
-from orchestrator.maintenance.drain_rules.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.forecast.drains import unread_notes
 from orchestrator.maintenance.forecast.facts import (
     ApplicationForecast,
@@ -47,11 +47,11 @@ def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False)
     for simulation in simulate(lookup, [NodeStage(drained=tuple(nodes))], removals, budgets=False):
         simulations.append(defaultdict(list))
         for departure in simulation:
-            simulations[-1][application(departure.pod)].append(loss.with_new_pod(departure))
+            simulations[-1][workload_key_of(departure.pod)].append(loss.with_new_pod(departure))
     by_workload: dict[ApplicationKey, list[PodImpact]] = defaultdict(list, agree(simulations))
     for pod in pods:
         if impact := unreplaced[pod.key]:
-            by_workload[application(pod)].append(impact)
+            by_workload[workload_key_of(pod)].append(impact)
     applications = (
         ApplicationForecast(key, tuple(sorted(impacts, key=lambda impact: impact.name)))
         for key, impacts in by_workload.items()
@@ -108,12 +108,12 @@ class _Loss:
         return replace(self._impact(pod, verdict, why, remedy), returns=True)
 
     def _serves_elsewhere(self, pod: Pod) -> bool:
-        return any(other.ready and other.node not in self._lost for other in self._lookup.members(application(pod)))
+        return any(other.ready and other.node not in self._lost for other in self._lookup.members(workload_key_of(pod)))
 
     def without_new_pod(self, pod: Pod) -> PodImpact | None:
         """Return the impact on a pod that gets no new pod on another node; None if it gets one."""
         lookup = self._lookup
-        identity = application(pod)
+        identity = workload_key_of(pod)
         workload = self._lookup.workload(pod)
         if pod.mirror or identity.kind == "DaemonSet":
             what = "static pod" if pod.mirror else "DaemonSet pod"
@@ -136,7 +136,7 @@ class _Loss:
         """Return the impact on a pod whose new pod cannot start until the kubelet confirms that the old one is gone."""
         workload = self._lookup.workload(pod)
         shared = {v.claim for v in self._lookup.volumes_of(pod) if v.shared}
-        is_stateful = application(pod).kind == "StatefulSet"
+        is_stateful = workload_key_of(pod).kind == "StatefulSet"
         job_waits = workload and workload.job and not workload.job.replaces_early
         has_exclusive_volume = any(f"{pod.namespace}/{claim}" not in shared for claim in pod.claims)
         is_attached = has_exclusive_volume and self._lookup.nodes[pod.node].attached_volumes
@@ -162,11 +162,11 @@ class _Loss:
             return self._impact(pod, Verdict.UNKNOWN, why)
         if departure.unfit:
             return replace(self._returning(pod, Verdict.NEVER, *no_node(departure.unfit)), pending=True)
-        gap_s = (self._given_up_s(pod) or 0.0) + (self._lookup.start_s(application(pod)) or 0.0)
+        gap_s = (self._given_up_s(pod) or 0.0) + (self._lookup.start_s(workload_key_of(pod)) or 0.0)
         rounded_s = round(gap_s / 60) * 60 if gap_s > 120 else gap_s
         when = "immediately" if self._fenced else f"after about {ago(rounded_s)}"
         known_gap_s = None if pod.manual_step else gap_s
-        if self._serves_elsewhere(pod) or not pod.ready or application(pod).kind == "Job":
+        if self._serves_elsewhere(pod) or not pod.ready or workload_key_of(pod).kind == "Job":
             return replace(
                 self._impact(pod, Verdict.MOVES, f"a new pod starts on another node {when}"), gap_s=known_gap_s
             )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.products import Trait, has_trait
 from orchestrator.kube.workloads import replicated
-from orchestrator.maintenance.drain_rules.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.output.text import ago
 from orchestrator.text import names
@@ -19,7 +19,7 @@ def operator_of(lookup: Lookup, pod: Pod, budget: Budget) -> str:
 
 def opening_condition(lookup: Lookup, pod: Pod, budget: Budget) -> str:
     """Return until when a closed PDB blocks the pod's eviction; "" if a drain gives it no reason to open."""
-    identity = application(pod)
+    identity = workload_key_of(pod)
     others = [other for other in lookup.members(identity) if other.key != pod.key]
     if identity.kind == "Job":
         return f"the Job finishes; it has run for {ago(lookup.facts.now - pod.created)}"
@@ -44,7 +44,7 @@ def opens_on_demand(lookup: Lookup, budget: Budget) -> bool:
         return False
 
     def opens(pod: Pod) -> bool:
-        identity = application(pod)
+        identity = workload_key_of(pod)
         # An operator that only manages a StatefulSet or Deployment knows nothing about a PDB that somebody has added.
         if budget.owner is None and replicated(pod) and lookup.operator(pod):
             return False

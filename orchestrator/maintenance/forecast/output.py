@@ -166,7 +166,7 @@ def _conclusion(forecast: NodeForecast, noun: str, command: Suggestion | None) -
         return [f"The {noun} would be refused, and no flag overrides that."]
     flags = [*kubectl_flags, *_accept_flags([each for each in forecast.applications if each.stops])]
     if command:
-        accepting = replace(command, words=(*command.words, *(word for flag in flags for word in flag.split())))
+        accepting = replace(command, args=(*command.args, *(word for flag in flags for word in flag.split())))
         return [f"The {noun} would be refused. To accept these risks, run:", f"  {accepting}"]
     return [f"The {noun} would be refused. To accept these risks, it needs:", f"  {' '.join(flags)}"]
 

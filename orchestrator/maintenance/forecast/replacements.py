@@ -13,7 +13,7 @@ from typing import TypeVar
 from orchestrator.kube.admission import RefusedBy
 from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import ApplicationKey, Owners, of_daemon_set, replicated
-from orchestrator.maintenance.drain_rules.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import SENTENCE
@@ -61,7 +61,7 @@ class ReplacementForecast:
 
     def by_application(self) -> dict[ApplicationKey, Risk]:
         """Return one risk for each workload that has any: the first in the order of `RiskKind`."""
-        return self._first_by(lambda risk: application(risk.pod))
+        return self._first_by(lambda risk: workload_key_of(risk.pod))
 
     def by_pod(self) -> dict[str, Risk]:
         """Return the same for each pod, by its key."""
@@ -149,7 +149,7 @@ def _scheduling_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
 
 
 def _admission_risks(lookup: Lookup, pod: Pod, *, rollout: bool) -> Iterator[Risk]:
-    refusal = lookup.facts.refused_pods.get(application(pod))
+    refusal = lookup.facts.refused_pods.get(workload_key_of(pod))
     if refusal is None:
         return
     deployment = lookup.deployment(pod)

@@ -58,7 +58,7 @@ class Unfit:
         return tuple(sorted(why for why in self.reasons if why == FULL or why.startswith(INSUFFICIENT)))
 
     @property
-    def shut_out(self) -> bool:
+    def blocking_taints(self) -> bool:
         """Whether the state, the taints and the labels of the nodes alone keep the pod off all of them."""
         return {*self.reasons} <= {*CLOSED_NODES, SELECTOR}
 

@@ -16,7 +16,7 @@ from enum import Enum, auto
 from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.scheduling import HOSTNAME
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.drain_rules.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeStage
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.scheduler import PODS, Scheduler, Unfit
@@ -185,7 +185,7 @@ class _Simulation:
         scheduler = self._scheduler
         lookup = self._lookup
         leaving = {pod.key: (pod, n) for n in nodes for pod in scheduler.pods_on(n) if pod.key in self._removals}
-        ready = Counter(application(pod) for pod, _ in leaving.values() if pod.ready)
+        ready = Counter(workload_key_of(pod) for pod, _ in leaving.values() if pod.ready)
 
         def serves_elsewhere(pod: Pod) -> bool:
             return pod.ready and pod.key not in leaving and bool(scheduler.node_of(pod))
@@ -199,7 +199,7 @@ class _Simulation:
                 self._budgets and pod.phase != "Pending" and self._removals[pod.key] is not Removal.INTERRUPTED
             )
             budgets = lookup.budgets_of(pod) if is_protected else []
-            identity = application(pod)
+            identity = workload_key_of(pod)
             budget = next(iter(budgets), None)
             removal = self._removals[pod.key]
             closed = budget is not None and self._spare(budget) <= 0
@@ -256,7 +256,7 @@ class _Simulation:
         pod = departure.pod
         scheduled = self._schedule(departure)
         if scheduled and pod.scheduling.spread:
-            identity = application(pod)
+            identity = workload_key_of(pod)
             deployment = self._lookup.deployment(pod)
             self._lingering[identity].append(self._scheduler.linger(pod, departure.node))
             if len(self._lingering[identity]) >= (deployment.max_surge if deployment else 1):

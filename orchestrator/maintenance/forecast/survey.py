@@ -30,14 +30,14 @@ from orchestrator.kube.model import (
 from orchestrator.kube.recent import NODES, RecentReads
 from orchestrator.kube.snapshot import on_nodes
 from orchestrator.kube.workloads import ApplicationKey, of_daemon_set, replicated
-from orchestrator.maintenance.drain_rules.handling import Handling
+from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes
 from orchestrator.maintenance.drain_rules.moved_pods import (
     HASH_LABEL,
-    application,
     record_of_move,
     replica_set_of,
     serves,
+    workload_key_of,
 )
 from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst
 from orchestrator.maintenance.forecast import drains, replacements
@@ -89,7 +89,7 @@ class DrainSurvey:
     facts: ClusterFacts
     forecast: NodeForecast
 
-    def handlings_on(self, node: str) -> Mapping[str, Handling]:
+    def handlings_on(self, node: str) -> Mapping[str, EvictionStrategy]:
         """Return what the drain of a node does with each pod, by its key."""
         return self.forecast.handlings.get(node, {})
 
@@ -253,7 +253,7 @@ def _refusals(
     """Check one pod of each workload, for the `max_workloads` smallest ones; None for all."""
     members: dict[ApplicationKey, list[Pod]] = defaultdict(list)
     for pod in pods:
-        members[application(pod)].append(pod)
+        members[workload_key_of(pod)].append(pod)
     checked = sorted(members, key=lambda key: len(members[key]))[:max_workloads]
     answers = run_all(checked, lambda key: check(members[key][0]), at_once=_AT_ONCE)
     return {key: refusal for key, refusal in answers.items() if refusal}

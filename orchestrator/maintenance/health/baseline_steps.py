@@ -95,7 +95,7 @@ class NoteBaseline(RunOnce):
             kubelet = read_kubelet(reader, step.node)
             with self._mutex:
                 known = self._reached[step.node] = kubelet, pods
-                if kubelet.failure is None:
+                if kubelet.result is None:
                     self._first_without_access = self._first_without_access or step.id
         return known
 

@@ -50,7 +50,7 @@ class KubeletReach(msgspec.Struct, frozen=True):
     """Whether the API server reaches a node's kubelet."""
 
     #: `CONNECTED` or the error; None if the check is not permitted.
-    failure: str | None = None
+    result: str | None = msgspec.field(default=None, name="failure")
     #: Whether it reaches the kubelet of another node. Only checked after an error.
     reaches_peer: bool = msgspec.field(default=False, name="others")
 
@@ -72,11 +72,11 @@ def read_kubelet(reader: ClusterReader, node: str) -> KubeletReach:
 
 def kubelet_problems(node: str, facts: KubeletReach, before: KubeletReach | None) -> Iterator[str]:
     """Yield why the kubelet is unreachable, if it was reachable `before`. Without a baseline, compare with a peer."""
-    if facts.failure is None or facts.failure == CONNECTED:
+    if facts.result is None or facts.result == CONNECTED:
         return
-    should_be_reachable = facts.reaches_peer if before is None else before.failure == CONNECTED
+    should_be_reachable = facts.reaches_peer if before is None else before.result == CONNECTED
     if should_be_reachable:
-        yield _describe_kubelet_error(node, facts.failure)
+        yield _describe_kubelet_error(node, facts.result)
 
 
 def _describe_kubelet_error(node: str, error: str) -> str:

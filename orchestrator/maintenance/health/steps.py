@@ -29,8 +29,8 @@ from orchestrator.maintenance.components.static_pods import (
 )
 from orchestrator.maintenance.custom_checks.model import HealthCheck, OldProblems, check_names
 from orchestrator.maintenance.custom_checks.watch import CheckWatch
+from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.health.baseline import Baseline, waiting_text
 from orchestrator.maintenance.health.conditions import (

@@ -41,7 +41,7 @@ class HoldGate:
             return
         if hold.state is HoldState.HELD:
             what = "maintenance of this cluster" if hold.subject == CLUSTER else f"rollout {hold.subject}"
-            raise Paused(f"{what} was {hold}", remedy=f"to lift the hold: {hold.continuing}")
+            raise Paused(f"{what} was {hold}", remedy=f"to lift the hold: {hold.continue_command}")
         undo = suggest.orchestrator("undo", self._run, "--abandon")
         remedy = f"to close the run and uncordon its nodes: {undo}" if self._run else "start a new run"
         raise Abandoned(f"{hold.subject} was {hold}", remedy=remedy)
@@ -90,7 +90,7 @@ class HoldGate:
 
 
 def _has_held_command(plan: Plan) -> bool:
-    return any(" ".join(getattr(step.params, "words", ())).startswith(_HELD_COMMANDS) for step in plan.steps())
+    return any(" ".join(getattr(step.params, "args", ())).startswith(_HELD_COMMANDS) for step in plan.steps())
 
 
 def _origin(run: str) -> tuple[str, str]:

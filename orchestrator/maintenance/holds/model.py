@@ -43,7 +43,7 @@ class Hold(msgspec.Struct, frozen=True):
         return self.state is not HoldState.CONTINUED
 
     @property
-    def continuing(self) -> suggest.Suggestion:
+    def continue_command(self) -> suggest.Suggestion:
         """The command that lifts the hold."""
         if self.subject == CLUSTER:
             return suggest.orchestrator("continue")

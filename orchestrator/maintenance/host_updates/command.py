@@ -264,18 +264,18 @@ def check_hosts(
     say: Callable[[str], None],
     *,
     rebooting: Collection[str],
-    all_answer: bool = True,
+    require_reachable: bool = True,
 ) -> tuple[Finding, ...]:
     """Find what a reboot would break, and other activity on the hosts. Except in a dry run, wait for that to finish.
 
-    Without `all_answer`, unreachable hosts are skipped.
+    Without `require_reachable`, unreachable hosts are skipped.
     """
     if not names:
         return ()
     deadline = app.clock.now() + BUSY_WAIT_S
     reported = ""
     while True:
-        findings = _read_findings(app, names, rebooting, skip_unreachable=not all_answer)
+        findings = _read_findings(app, names, rebooting, skip_unreachable=not require_reachable)
         busy = [f"{f.where}: {f.text}" for f in findings if f.check in TRANSIENT and f.check not in accept]
         if not busy or app.settings.dry_run is not DryRun.NONE or app.clock.now() >= deadline:
             return tuple(findings)
@@ -393,7 +393,7 @@ def _reboot_refusals(reader: ClusterReader, nodes: Sequence[Node], options: Host
         if node.name in containers:
             problem = f"{node.name} cannot reboot: it is a container that shares its host's kernel"
             remedy = f"exclude it with --skip-node {node.name}"
-        elif options.here(node):
+        elif options.is_local(node):
             problem = f"{node.name} cannot reboot while this command is running on it"
             remedy = f"run the command on another machine, or exclude the node with --skip-node {node.name}"
         else:

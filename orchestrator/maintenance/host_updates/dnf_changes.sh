@@ -4,7 +4,7 @@
 skip_unavailable_flag() { ! is_dnf5 || echo --setopt=skip_unavailable=1; }
 upgrade_with_dnf() (
   # Options are passed on as they are, and NAME=VERSION becomes dnf's NAME-VERSION.
-  dnf_output=$(in_turn dnf upgrade -y $(skip_unavailable_flag) --setopt='*.excludepkgs=' \
+  dnf_output=$(after_rpm_lock dnf upgrade -y $(skip_unavailable_flag) --setopt='*.excludepkgs=' \
     $(for arg; do case $arg in -*) echo "$arg" ;; *) echo "${arg%%=*}-${arg#*=}" ;; esac; done)); rc=$?
   echo "$dnf_output" | without_credentials
   # With that flag, dnf 5 also succeeds if a version is no longer available.

@@ -20,7 +20,7 @@ updates_of_dnf() {
   heading security; ask_dnf -q updateinfo list --updates --security 2> /dev/null | body
   heading newer
   [ "$selection" = names ] ||
-    with_temp_cache unheld -q repoquery --upgrades ${dnf_flags#--nobest} --qf '%{name}\n' 2> /dev/null | body
+    with_temp_cache dnf_without_holds -q repoquery --upgrades ${dnf_flags#--nobest} --qf '%{name}\n' 2> /dev/null | body
   heading release; newer_release | body
   heading free; disks "$(dnf_cache)" | body
   # The packages whose scriptlets restart a service. `@NAME` starts the scriptlets of each package.

@@ -149,12 +149,12 @@ def parse_updates(node: str, output: str) -> HostUpdates:
     system = parts.text("system")
     if not system:
         raise FactUnreadable(f"{node} did not report its operating system", remedy=f"check /etc/os-release on {node}")
-    if not parts["system"][0].words:
+    if not parts["system"][0].fields:
         raise Refused(
             f"{node} runs {system}, which has neither apt nor dnf",
             remedy=f"exclude it with --skip-node {node}, and update it with its own tools",
         )
-    family = parts["system"][0].words[0]
+    family = parts["system"][0].fields[0]
     if "failed" in parts:
         why = " ".join(parts.text("failed").split()) or "no reason was given"
         remedy = f"run `{'apt-get update' if family == 'apt' else 'dnf makecache'}` on {node}"
@@ -239,7 +239,7 @@ def parse_installed_updates(output: str, updates: Sequence[str]) -> UpdateFacts:
     new_packages = set(names) - set(packages)
     automatic = new_packages.union(parts.text("auto").split()) if "auto" in parts else set()
     return UpdateFacts(
-        missing=[name for name in names if name not in reached or not packages[name].whole],
+        missing=[name for name in names if name not in reached or not packages[name].fully_installed],
         held=[name for name in names if name in packages and packages[name].held],
         auto=[name for name in names if name in automatic],
         services=parts.text("services").split(),
@@ -297,7 +297,7 @@ _SECURITY = re.compile(r"(^|, )Debian-Security:|-security(,|$)")
 def _parse_apt(node: str, parts: Sections) -> _Simulation:
     _check_known(node, parts.text("absent").split())
     simulated = parts["simulated"][0]
-    if simulated.words != ("0",):
+    if simulated.fields != ("0",):
         why = simulated.text.rpartition("unmet dependencies:")[2]
         raise Refused(
             f"{node}: apt cannot install the updates: {' '.join(why.split())}",

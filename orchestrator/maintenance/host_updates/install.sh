@@ -25,12 +25,12 @@ install_updates() {
   if [ "$(os_family)" = dnf ]; then
     eval "$MARK_REBOOT_REQUIRED"
     # An interrupted dnf can leave two versions of a package installed.
-    for name in $(doubled); do case " $* " in *" $name="*) undouble "$name" || exit ;; esac; done
+    for name in $(duplicate_packages); do case " $* " in *" $name="*) forget_duplicates "$name" || exit ;; esac; done
     upgrade_with_dnf "$@"; exit
   fi
   repair
   # If a simulation with these versions fails, use the downloaded files.
   install_with_apt -s "$@" > /dev/null 2>&1 || set -- $(for item; do downloaded_file "$item"; done)
-  patient install_with_apt "$@" || exit
+  retry_while_locked install_with_apt "$@" || exit
   [ -z "$auto" ] || apt-mark auto $auto > /dev/null
 }

@@ -31,7 +31,7 @@ case $family in
     state=$(
       rpm -q --qf '%{NAME}\t%{EVR}\tinstall ok installed\n' $(for item; do echo "${item%%=*}"; done) | sed -n "s/${tab}0:/$tab/; /$tab/p"
       # Report packages that are installed twice as half installed.
-      doubled | sed "s/\$/${tab}0${tab}install ok half-installed/"
+      duplicate_packages | sed "s/\$/${tab}0${tab}install ok half-installed/"
     )
     ;;
 esac

@@ -32,7 +32,7 @@ class HostOptions:
     policy: RebootPolicy = RebootPolicy.NEVER
     command: HostCommand | None = None  # for `node run`
     #: Whether a node runs on this machine.
-    here: Callable[[Node], bool] = shares_kernel
+    is_local: Callable[[Node], bool] = shares_kernel
 
 
 @dataclass(frozen=True, slots=True)

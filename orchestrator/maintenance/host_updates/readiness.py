@@ -167,7 +167,7 @@ def other_activity(node: str, parts: Sections) -> Iterator[Finding]:
     """Find processes that are changing packages or blocking a shutdown."""
     lock_holders = set()
     for section in parts.get("lock", ()):
-        file, process = section.words
+        file, process = section.fields
         if process not in lock_holders:
             text = f"process {process} ({section.text.strip()}) holds the lock on {file}"
             yield Finding("PackageLock", Severity.ERROR, node, text, _package_job_hint(file))

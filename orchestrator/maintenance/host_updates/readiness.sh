@@ -172,6 +172,6 @@ ask temporary until_boot
 
 case $family in
   apt) ask unfinished audit ;;
-  dnf) ask doubled doubled ;;
+  dnf) ask doubled duplicate_packages ;;
 esac
 describe_activity

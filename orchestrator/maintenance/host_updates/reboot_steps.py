@@ -117,7 +117,7 @@ class Reboot(Converge):
                 message = f"has been unreachable since {datetime.fromtimestamp(last_seen, UTC):%H:%M:%S} UTC: {err}"
             return self.Facts(connection_error=message)
         self._last_seen[step.node] = self.clock.wall()
-        units = {section.words[0]: section.words[1] for section in parts.get("unit", ())}
+        units = {section.fields[0]: section.fields[1] for section in parts.get("unit", ())}
         boot = parts.text("boot")
         facts = self.Facts(boot=boot, units=units)
         return facts if step.params.bare else self._with_api_facts(reader, step, facts)

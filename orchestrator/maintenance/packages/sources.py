@@ -2,7 +2,7 @@
 
 | script          | does |
 |-----------------|------|
-| `installed.sh`  | prints the installed versions, holds, unfinished work, and repositories, for `queries.LOOK` |
+| `installed.sh`  | prints installed versions, holds, unfinished work and repositories, for `queries.HOST_VERSIONS` |
 | `offers.sh`     | prints the versions that the repository of a minor version offers |
 | `unpack.sh`     | puts a new kubeadm into a temporary directory, for its preflight checks |
 | `prefetch.sh`   | downloads packages, and the images of a control plane, while the node is in service |
@@ -24,7 +24,7 @@ INSTALL_AND_RESTART = "install_and_restart.sh"
 
 
 @dataclass(frozen=True, slots=True)
-class ProgramSource:
+class BinarySource:
     """One way to get binaries onto a host."""
 
     name: str  # as `HostFacts.source`, and the directory of the scripts
@@ -51,9 +51,9 @@ class ProgramSource:
         return script(__file__, *before, f"{self.name}/install.sh", entry)
 
 
-APT = ProgramSource("apt", "`dpkg --audit`, `df -h` and `apt-get update`", "apt-cache madison kubeadm")
-DNF = ProgramSource(
+APT = BinarySource("apt", "`dpkg --audit`, `df -h` and `apt-get update`", "apt-cache madison kubeadm")
+DNF = BinarySource(
     "dnf", "`dnf check`, `df -h` and `dnf makecache`", "dnf repoquery --setopt='disable_excludes=all,*' kubeadm"
 )
-FILES = ProgramSource("files", "`df -h`", "ls $(dirname $(which kubelet))/.orchestrator")
+FILES = BinarySource("files", "`df -h`", "ls $(dirname $(which kubelet))/.orchestrator")
 SOURCES = {source.name: source for source in (APT, DNF, FILES)}

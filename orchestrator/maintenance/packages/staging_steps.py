@@ -22,7 +22,7 @@ from orchestrator.engine.plan import (
 )
 from orchestrator.errors import Refused
 from orchestrator.maintenance.packages.files.checksums import digest
-from orchestrator.maintenance.packages.files.facts import ImageArchive, ProgramFile
+from orchestrator.maintenance.packages.files.facts import BinaryFile, ImageArchive
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
 
@@ -50,7 +50,7 @@ class StageFiles(Converge):
     class Params(StepParams, frozen=True):
         """Files on this machine."""
 
-        programs: tuple[ProgramFile, ...] = ()
+        programs: tuple[BinaryFile, ...] = ()
         images: tuple[ImageArchive, ...] = ()
 
     class Facts(StepFacts, frozen=True, kw_only=True):
@@ -60,7 +60,9 @@ class StageFiles(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         binaries = step.params.programs
         parts = sections(
-            reader.ask(step.node, STAGED, *(f"{binary.version}:{binary.place or binary.name}" for binary in binaries))
+            reader.ask(
+                step.node, STAGED, *(f"{binary.version}:{binary.host_path or binary.name}" for binary in binaries)
+            )
         )
         staged = [section.text.split("\n")[:3] for section in parts.get("staged", ())]  # path, checksum, version
         host_images = set(parts.text("images").split())
@@ -103,7 +105,7 @@ class StageFiles(Converge):
         drop_cached_facts(writer, step.node)
 
 
-def _unchanged(file: ProgramFile | ImageArchive) -> Path:
+def _unchanged(file: BinaryFile | ImageArchive) -> Path:
     """Return the path of a file, or raise if it is no longer what the plan verified."""
     path = Path(file.path)
     try:

@@ -6,6 +6,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
+import msgspec
+
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts import packages, queries
 from orchestrator.cluster.facts.host import HostFacts, parse_host
@@ -25,7 +27,7 @@ from orchestrator.engine.plan import (
 )
 from orchestrator.errors import CommandTimedOut, CommandVanished, FactUnreadable
 from orchestrator.kube.versions import Version, minor, parse
-from orchestrator.maintenance.packages.sources import FILES, SOURCES, ProgramSource
+from orchestrator.maintenance.packages.sources import FILES, SOURCES, BinarySource
 from orchestrator.shell import invocation
 
 REPOSITORY_TIMEOUT_S = 120.0
@@ -46,7 +48,7 @@ def wanted_version(step: Step[Any]) -> Version | None:
 
 def host_facts(reader: ClusterReader, node: str) -> HostFacts:
     """Read the versions and packages of a node's host."""
-    return parse_host(node, reader.ask(node, queries.LOOK))
+    return parse_host(node, reader.ask(node, queries.HOST_VERSIONS))
 
 
 class PackageFacts(StepFacts, frozen=True, kw_only=True):
@@ -54,10 +56,10 @@ class PackageFacts(StepFacts, frozen=True, kw_only=True):
 
     installed: dict[str, str] = {}  # package -> its version
     held: list[str] = []  # including dependencies, because the installation may change them
-    whole: bool = False  # all of them are completely installed
-    source: str = "apt"  # the name of the `ProgramSource`
+    fully_installed: bool = msgspec.field(default=False, name="whole")  # all of them are completely installed
+    source: str = "apt"  # the name of the `BinarySource`
     sources: list[str] = []  # the files that configure the repository
-    trace: str = "absent"  # the `JobStatus.state` of the command
+    job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the command
     fetched: bool = False  # the command succeeded
 
 
@@ -70,10 +72,11 @@ def package_state(reader: ClusterReader, step: Step[Any]) -> PackageFacts:
     return PackageFacts(
         installed={name: str(_without_vendor(package.version)) for name, package in installed.items()},
         held=sorted(name for name, package in host.packages.items() if package.held and name in related),
-        whole=all(package.whole for package in installed.values()) and len(installed) == len(step.params.packages),
+        fully_installed=all(package.fully_installed for package in installed.values())
+        and len(installed) == len(step.params.packages),
         source=host.source,
         sources=[source.path for source in host.sources if source.used],
-        trace=job.state,
+        job_state=job.state,
         fetched=job.succeeded,
     )
 
@@ -87,7 +90,7 @@ def held_before(facts: PackageFacts, step: Step[Any], history: History) -> list[
     return (recorded(history, step.id, PackageFacts) or facts).held
 
 
-def source_of(facts: PackageFacts | SetPackageRepository.Facts) -> ProgramSource:
+def source_of(facts: PackageFacts | SetPackageRepository.Facts) -> BinarySource:
     """Return where a host's binaries come from."""
     return SOURCES[facts.source]
 
@@ -98,7 +101,7 @@ def package_problem(facts: PackageFacts, names: tuple[str, ...], version: Versio
     mismatched = [f"{name} {present}" for name, present in installed.items() if present != str(version)]
     if mismatched:
         return f"{', '.join(mismatched)} → {version}"
-    if not facts.whole:
+    if not facts.fully_installed:
         return "partly installed"
     lost = sorted(set(held) - set(facts.held))
     return f"no longer held: {', '.join(lost)}" if lost else ""
@@ -190,7 +193,7 @@ class SetPackageRepository(Converge):
         minor: str
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        source: str = "apt"  # the name of the `ProgramSource`
+        source: str = "apt"  # the name of the `BinarySource`
         sources: dict[str, list[str]] = {}  # file -> the minor versions that it refers to
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
@@ -249,11 +252,11 @@ def install(
     command: str = "",
     remedy: str = "",
 ) -> None:
-    """Install the step's packages by `command`, a script of `ProgramSource.install`."""
+    """Install the step's packages by `command`, a script of `BinarySource.install`."""
     held = " ".join(run.first_facts(facts).held)
     command = command or source_of(facts).install()
     argv = invocation(command, held=held, sources=" ".join(facts.sources), packages=_with_versions(step))
-    result = run_installation(writer, step, argv, facts.trace, run)
+    result = run_installation(writer, step, argv, facts.job_state, run)
     remedy = remedy or f"check {source_of(facts).checks} on {step.node}, then resume"
     check_result(writer.host(step.node), result, remedy=remedy)
 

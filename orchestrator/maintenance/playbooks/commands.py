@@ -17,7 +17,7 @@ NOT_STEPS = frozenset(
     | {"hold", "continue", "abandon"}
 )
 #: Options that apply to the whole playbook.
-OF_PLAY = frozenset(
+PLAYBOOK_OPTIONS = frozenset(
     {
         "--yes",
         "--dry-run",
@@ -42,7 +42,7 @@ _OLD_ARGUMENTS = {"resources diff": ("a", "as", "b", "bs"), "hosts trust": ("nam
 _MAX_NAMES = 40
 
 
-def words_of(task: Task, root: Any) -> tuple[tuple[str, ...], list[Mistake]]:
+def command_line_of(task: Task, root: Any) -> tuple[tuple[str, ...], list[Mistake]]:
     """Return the command line of a step, without the program's name, and the mistakes in it."""
     path = tuple(task.command.split())
     command = root
@@ -81,11 +81,11 @@ def _command_line(task: Task, command: Any, path: tuple[str, ...]) -> tuple[tupl
         if key.lower() in arguments or not key:
             positional += [value.text for value in values]
             mistakes += _unsplit_arguments(values, is_node="nodes" in arguments and "--nodes" not in options)
-        elif option in OF_PLAY:
+        elif option in PLAYBOOK_OPTIONS:
             play = suggest.orchestrator("play FILE", option).plain()
             mistakes.append((line, f"`{key}` applies to the whole playbook: {play}"))
         elif option not in options:
-            known = [name[2:] for name in options if name not in OF_PLAY and is_current(name, options[name])]
+            known = [name[2:] for name in options if name not in PLAYBOOK_OPTIONS and is_current(name, options[name])]
             mistakes.append((line, f"`{task.command}` has no key `{key}`{_name_hint(key, known)}"))
         else:
             flags += _option(option, options, values, mistakes)

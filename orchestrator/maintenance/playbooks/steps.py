@@ -7,6 +7,8 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+import msgspec
+
 from orchestrator import suggest
 from orchestrator.child_process import own_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -97,15 +99,15 @@ class PlayCommand(_Task):
     class Params(TaskParams, frozen=True):
         """A command of this program, as it would be typed, without the program's name."""
 
-        words: tuple[str, ...]
+        args: tuple[str, ...] = msgspec.field(name="words")
         connection: tuple[str, ...] = ()  # the flags that lead any command to the same cluster
         asks: bool = False  # it would ask for confirmation
         can_be_quiet: bool = False  # it has `--quiet`
 
         def line(self, *flags: str) -> list[str]:
             """Return the command line with more flags, which go before the arguments."""
-            end_of_flags = self.words.index("--") if "--" in self.words else len(self.words)
-            return [*self.words[:end_of_flags], *self.connection, *flags, *self.words[end_of_flags:]]
+            end_of_flags = self.args.index("--") if "--" in self.args else len(self.args)
+            return [*self.args[:end_of_flags], *self.connection, *flags, *self.args[end_of_flags:]]
 
         def unattended(self, *, quiet: bool) -> list[str]:
             """Return the command line without a question: the playbook was confirmed as a whole."""

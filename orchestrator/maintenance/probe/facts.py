@@ -93,7 +93,7 @@ def parse_network(requests: Sequence[NetworkRequest], answer: str) -> ProbeResul
     parts = sections(answer)
     if "impossible" in parts:
         return ProbeResult(passed=(START,), not_checked=parts.text("impossible"))
-    outputs = {int(section.words[0]): section.text.strip() for section in parts.get("request", ())}
+    outputs = {int(section.fields[0]): section.text.strip() for section in parts.get("request", ())}
     errors = {request.check: outputs.get(number, "no result") for number, request in enumerate(requests)}
     return ProbeResult(
         passed=(START, *(check for check, error in errors.items() if not error)),
@@ -129,7 +129,7 @@ def nodes_to_retry(results: Mapping[str, ProbeResult]) -> set[str]:
     return {node for node, result in results.items() if not expected.isdisjoint(result.failed)}
 
 
-def why_limited(before: ProbeResult) -> str:
+def why_checks_are_skipped(before: ProbeResult) -> str:
     """Return why later probes of a node leave out checks; "" if they leave out none of the basic ones."""
     if BASIC_CHECKS.isdisjoint(before.failed):
         return before.not_checked

@@ -133,7 +133,7 @@ class Prober:
         if START not in started.passed:
             return started
         if "lacks" in host_facts:
-            return replace(started, not_checked=f"the host has no {host_facts['lacks'][0].words[0]}")
+            return replace(started, not_checked=f"the host has no {host_facts['lacks'][0].fields[0]}")
         return self._try_network(node.name, uid, checks, targets)
 
     def _wait_for_start(self, uid: str) -> ProbeResult:

@@ -10,7 +10,7 @@ from html import escape
 from importlib.resources import files
 
 from orchestrator.engine.plan import display_title
-from orchestrator.maintenance.reports import words
+from orchestrator.maintenance.reports import formatting
 from orchestrator.maintenance.reports.schema import RunCommand, RunDetails, RunNode, RunStep
 from orchestrator.output.text import count
 
@@ -29,19 +29,19 @@ def render(run: RunDetails) -> str:
         '<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">\n'
         f'<meta http-equiv="Content-Security-Policy" content="{_POLICY}">\n'
         '<meta name="viewport" content="width=device-width, initial-scale=1">\n'
-        f"<title>{escape(display_title(run.title))}: {words.state(run.state, run.id)}</title>\n"
+        f"<title>{escape(display_title(run.title))}: {formatting.state(run.state, run.id)}</title>\n"
         f"<style>\n{style}</style>\n</head>\n<body>\n<main>\n"
     )
     return head + "\n".join(_run(run, level=1)) + "\n</main>\n</body>\n</html>\n"
 
 
 def _run(run: RunDetails, level: int) -> Iterator[str]:
-    state = words.state(run.state, run.id)
+    state = formatting.state(run.state, run.id)
     title = f'{escape(display_title(run.title))} <span class="state {run.state}">{state}</span>'
     yield f"<section>\n<h{level}>{title}</h{level}>"
     yield from _failure(run)
     yield '<dl class="facts">'
-    yield from (f"<div><dt>{label}</dt><dd>{escape(value)}</dd></div>" for label, value in words.facts(run))
+    yield from (f"<div><dt>{label}</dt><dd>{escape(value)}</dd></div>" for label, value in formatting.facts(run))
     yield "</dl>"
     yield from _timeline(run)
     yield from _shortages(run)
@@ -56,14 +56,14 @@ def _run(run: RunDetails, level: int) -> Iterator[str]:
 
 
 def _failure(run: RunDetails) -> Iterator[str]:
-    remedies = words.remedies(run)
+    remedies = formatting.remedies(run)
     if not run.error and not remedies:
         return
     yield '<div class="failure">'
     if run.error:
         yield f"<pre>{escape(run.error)}</pre>"
     yield from (f"<p><strong>{label}:</strong> {escape(line)}</p>" for label, line in remedies)
-    yield from (_command(run, command, expanded=True) for command in words.failed_commands(run))
+    yield from (_command(run, command, expanded=True) for command in formatting.failed_commands(run))
     yield "</div>"
 
 
@@ -77,7 +77,7 @@ def _timeline(run: RunDetails) -> Iterator[str]:
     for node in run.nodes:
         bars = "".join(_bar(step, total_s) for step in node.steps if step.start_s is not None)
         yield f'<div class="row"><span class="name">{escape(node.name)}</span><span class="track">{bars}</span></div>'
-    ends = f"<span>{words.moment(run, 0)}</span><span>{words.moment(run, total_s)} UTC</span>"
+    ends = f"<span>{formatting.moment(run, 0)}</span><span>{formatting.moment(run, total_s)} UTC</span>"
     yield f'<div class="row"><span class="name"></span><span class="axis">{ends}</span></div>\n</div>'
 
 
@@ -90,8 +90,8 @@ def _bar(step: RunStep, total_s: float) -> str:
     start = min(100 - _MIN_PERCENT, 100 * (step.start_s or 0.0) / total_s)
     end = 100.0 if step.took_s is None else min(100.0, 100 * _end(step) / total_s)
     width = max(_MIN_PERCENT, end - start)
-    took = "" if step.took_s is None else f", {words.span(step.took_s)}"
-    title = escape(f"{words.step_name(step)}: {step.state}{took}")
+    took = "" if step.took_s is None else f", {formatting.span(step.took_s)}"
+    title = escape(f"{formatting.step_name(step)}: {step.state}{took}")
     return f'<i class="{step.state}" style="left:{start:.2f}%;width:{width:.2f}%" title="{title}"></i>'
 
 
@@ -99,11 +99,11 @@ def _shortages(run: RunDetails) -> Iterator[str]:
     """Yield a table of the workloads that had too few Ready pods."""
     if not run.availability:
         return
-    open_attribute = " open" if len(run.availability) <= words.SHORTAGES else ""
+    open_attribute = " open" if len(run.availability) <= formatting.SHORTAGES else ""
     yield f"<details{open_attribute}>\n<summary>too few Ready pods: {len(run.availability)}</summary>"
     yield "<table>\n<thead><tr><th>lowest</th><th>below for</th><th>kind</th><th>name</th></tr></thead>\n<tbody>"
     for row in run.availability:
-        *cells, name, notes = map(escape, words.shortage(row))
+        *cells, name, notes = map(escape, formatting.shortage(row))
         small = f"<small>{notes}</small>" if notes else ""
         leading_cells = "".join(f"<td>{cell}</td>" for cell in cells)
         yield f"<tr>{leading_cells}<td>{name}{small}</td></tr>"
@@ -111,21 +111,21 @@ def _shortages(run: RunDetails) -> Iterator[str]:
 
 
 def _node(run: RunDetails, node: RunNode) -> Iterator[str]:
-    version_changes = words.versions(node)
+    version_changes = formatting.versions(node)
     versions = f" <small>{escape(version_changes)}</small>" if version_changes else ""
     needs_attention = any(step.state in _EXPANDED_STATES for step in node.steps)
     open_attribute = " open" if needs_attention or len(run.nodes) <= OPEN_NODES else ""
     yield f"<details{open_attribute}>\n<summary>{escape(node.name)}{versions}</summary>"
     yield "<table>\n<thead><tr><th>started</th><th>took</th><th>state</th><th>step</th></tr></thead>\n<tbody>"
     for step in node.steps:
-        started, took = words.step_times(run, step)
-        text = "".join(f"<small>{escape(note)}</small>" for note in words.step_notes(run, step))
+        started, took = formatting.step_times(run, step)
+        text = "".join(f"<small>{escape(note)}</small>" for note in formatting.step_notes(run, step))
         state = f'<td><span class="state {step.state}">{step.state}</span></td>'
-        yield f"<tr><td>{started}</td><td>{took}</td>{state}<td>{escape(words.step_name(step))}{text}</td></tr>"
+        yield f"<tr><td>{started}</td><td>{took}</td>{state}<td>{escape(formatting.step_name(step))}{text}</td></tr>"
     yield "</tbody>\n</table>"
     if node.packages:
         yield f"<details>\n<summary>{count(len(node.packages), 'package')}</summary>\n<ul>"
-        yield from (f"<li>{escape(line)}</li>" for line in words.packages(node))
+        yield from (f"<li>{escape(line)}</li>" for line in formatting.packages(node))
         yield "</ul>\n</details>"
     yield from _commands(run, node.name)
     yield "</details>"
@@ -141,10 +141,10 @@ def _commands(run: RunDetails, host: str, label: str = "") -> Iterator[str]:
 
 
 def _command(run: RunDetails, command: RunCommand, *, expanded: bool = False) -> str:
-    when = f"{words.moment(run, command.start_s)}, {words.command_outcome(command)}"
+    when = f"{formatting.moment(run, command.start_s)}, {formatting.command_outcome(command)}"
     output = f'<pre tabindex="0">{escape(command.output)}</pre>' if command.output else "<p>no output was saved</p>"
     open_attribute = " open" if expanded else ""
     return (
-        f'<details class="command"{open_attribute}><summary><code>{escape(words.command(command))}</code> '
+        f'<details class="command"{open_attribute}><summary><code>{escape(formatting.command(command))}</code> '
         f"<small>{when}</small></summary>{output}</details>"
     )

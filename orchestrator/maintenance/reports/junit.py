@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 from xml.etree import ElementTree as ET
 
-from orchestrator.maintenance.reports import words
+from orchestrator.maintenance.reports import formatting
 from orchestrator.maintenance.reports.schema import RunDetails, RunStep
 
 #: State of a step that was not carried out -> why.
@@ -37,7 +37,7 @@ def render(run: RunDetails) -> str:
         hostname=run.machine,
     )
     properties = ET.SubElement(suite, "properties")
-    for label, value in words.facts(run):
+    for label, value in formatting.facts(run):
         ET.SubElement(properties, "property", name=label, value=run.state if label == "state" else value)
     suite.extend(cases)
     if shortages := "\n".join(_shortages(run)):
@@ -58,7 +58,7 @@ def _number_duplicates(cases: list[ET.Element]) -> None:
 
 def _shortages(run: RunDetails) -> Iterator[str]:
     """Yield a line for each workload that had too few Ready pods, including in the runs of a playbook's commands."""
-    rows, more = words.shortages(run.availability or ())
+    rows, more = formatting.shortages(run.availability or ())
     yield from (f"{kind} {name}: {lowest} for {took}" for lowest, took, kind, name in rows)
     if more:
         yield more
@@ -77,14 +77,14 @@ def _cases(run: RunDetails) -> Iterator[ET.Element]:
 
 
 def _case(run: RunDetails, node: str, step: RunStep) -> ET.Element:
-    case = ET.Element("testcase", classname=node, name=words.step_name(step), time=f"{step.took_s or 0:.3f}")
+    case = ET.Element("testcase", classname=node, name=formatting.step_name(step), time=f"{step.took_s or 0:.3f}")
     if step.state == "failed":
-        output = "\n".join(command.output for command in words.failed_commands(run) if command.host == node)
+        output = "\n".join(command.output for command in formatting.failed_commands(run) if command.host == node)
         _add_failure(case, step.error, output)
     elif step.state in _SKIP_REASONS:
         ET.SubElement(case, "skipped", message=_SKIP_REASONS[step.state])
     if step.waits:
-        ET.SubElement(case, "system-out").text = "\n".join(map(words.wait, step.waits))
+        ET.SubElement(case, "system-out").text = "\n".join(map(formatting.wait, step.waits))
     return case
 
 

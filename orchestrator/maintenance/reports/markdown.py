@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 
 from orchestrator.engine.plan import display_title
-from orchestrator.maintenance.reports import words
+from orchestrator.maintenance.reports import formatting
 from orchestrator.maintenance.reports.schema import RunDetails
 
 #: Characters that can begin something other than text within a line. Colons begin URLs and emojis, but not in times.
@@ -43,24 +43,24 @@ def block(text: str) -> str:
 
 
 def _lines(run: RunDetails, heading: str) -> Iterator[str]:
-    yield from (f"{heading} {escaped(display_title(run.title))}: {words.state(run.state, run.id)}", "")
+    yield from (f"{heading} {escaped(display_title(run.title))}: {formatting.state(run.state, run.id)}", "")
     if run.error:
         yield from (block(run.error), "")
-    for label, line in words.remedies(run):
+    for label, line in formatting.remedies(run):
         yield f"- {label}: {escaped(line)}"
-    for command in words.failed_commands(run):
-        outcome = f"{words.command(command)}: {words.command_outcome(command)}"
+    for command in formatting.failed_commands(run):
+        outcome = f"{formatting.command(command)}: {formatting.command_outcome(command)}"
         yield from ("", f"{escaped(command.host)}: {escaped(outcome)}", "", block(command.output))
-    yield from ("", *_table(("", ""), words.facts(run)), "")
+    yield from ("", *_table(("", ""), formatting.facts(run)), "")
     if run.availability:
-        rows, more = words.shortages(run.availability)
+        rows, more = formatting.shortages(run.availability)
         yield from _table(("lowest", "below for", "kind", "name"), rows)
         yield ""
         if more:
             yield escaped(more)
             yield ""
     yield from _table(("node", "step", "state", "started", "took", "notes"), _steps(run))
-    updates = [(node.name, line) for node in run.nodes for line in words.packages(node)]
+    updates = [(node.name, line) for node in run.nodes for line in formatting.packages(node)]
     if updates:
         yield from ("", *_table(("node", "package"), updates))
     for child in run.runs:
@@ -70,10 +70,10 @@ def _lines(run: RunDetails, heading: str) -> Iterator[str]:
 def _steps(run: RunDetails) -> Iterator[Sequence[str]]:
     """Yield a row for each step. The first one of a node has the node's versions."""
     for node in run.nodes:
-        version_changes = words.versions(node)
+        version_changes = formatting.versions(node)
         for step in node.steps:
-            notes = [version_changes, *words.step_notes(run, step)]
-            cells = (words.step_name(step), step.state, *words.step_times(run, step))
+            notes = [version_changes, *formatting.step_notes(run, step)]
+            cells = (formatting.step_name(step), step.state, *formatting.step_times(run, step))
             yield (node.name, *cells, "; ".join(note for note in notes if note))
             version_changes = ""
 

@@ -9,6 +9,7 @@ import posixpath
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC
@@ -167,15 +168,15 @@ def parse_paths(host: str, answer: str) -> Listing:
     lines = (line.partition("  ") for section in parts.get("path", ()) for line in section.text.splitlines())
     entries = {}
     for section in parts.get("directory", ()):
-        entries[" ".join(section.words)] = tuple(map(posixpath.basename, section.text.splitlines()))
+        entries[" ".join(section.fields)] = tuple(map(posixpath.basename, section.text.splitlines()))
     return Listing(
-        existing=tuple(" ".join(section.words) for section in parts.get("path", ())),
+        existing=tuple(" ".join(section.fields) for section in parts.get("path", ())),
         checksums={path: checksum for checksum, _, path in lines},
         entries=entries,
     )
 
 
-def for_new_node(text: str, old_address: str, new_address: str) -> str:
+def replace_address(text: str, old_address: str, new_address: str) -> str:
     """Return the text of a manifest with a node's own IP address replaced."""
     if not old_address:
         return text
@@ -184,24 +185,31 @@ def for_new_node(text: str, old_address: str, new_address: str) -> str:
     return re.sub(rf"(?<![\w.]){re.escape(old_address)}{ending}", new_address, text)
 
 
-def copy_for(peers: Mapping[str, tuple[str, Manifest | None]], address: str) -> tuple[str, str]:
+class ManifestCopy(NamedTuple):
+    """A static pod's manifest for a new node."""
+
+    text: str  # "" if it cannot be copied
+    problem: str  # why it cannot be copied
+
+
+def manifest_for_new_node(peers: Mapping[str, tuple[str, Manifest | None]], address: str) -> ManifestCopy:
     """Return the manifest of a static pod for a new node with this address; or "", and why it cannot be copied.
 
     `peers` has the address of each control plane node, and its manifest of that pod.
     """
     pods = {node: pod for node, (_, pod) in peers.items() if pod}
     if len(pods) < len(peers):
-        return "", f"it only runs on {', '.join(pods)}"
+        return ManifestCopy("", f"it only runs on {', '.join(pods)}")
     first = next(iter(pods.values()))
     if "keepalived" in first.image:
-        return "", "each keepalived needs its own priority and peers"
+        return ManifestCopy("", "each keepalived needs its own priority and peers")
     if any(re.search(rf"(?<![\w/-]){re.escape(node)}(?![\w-])", pod.text) for node, pod in pods.items()):
-        return "", "it contains the name of its node"
+        return ManifestCopy("", "it contains the name of its node")
     # Source: kube-vip/kube-vip#684: the first node often has super-admin.conf in its manifest. No other has that file.
     as_is = {node: pod.text.replace("/super-admin.conf", "/admin.conf") for node, pod in pods.items()}
-    adapted = [for_new_node(text, peers[node][0], address) for node, text in as_is.items()]
+    adapted = [replace_address(text, peers[node][0], address) for node, text in as_is.items()]
     # The nodes have to agree: either apart from their own addresses, or exactly.
     for texts in (adapted, list(as_is.values())):
         if all(Manifest("", text).document == Manifest("", texts[0]).document for text in texts):
-            return texts[0], ""
-    return "", "it differs between the control plane nodes"
+            return ManifestCopy(texts[0], "")
+    return ManifestCopy("", "it differs between the control plane nodes")

@@ -171,7 +171,7 @@ _ALWAYS_CHANGING = frozenset({"Node", "Pod", "Endpoints", "EndpointSlice"})
 class ChangeGroup(msgspec.Struct, frozen=True, kw_only=True):
     """Objects of one kind and namespace with the same outcome."""
 
-    fate: str  # `LOST`, `BACK` or `DIFFERENT`
+    outcome: str = msgspec.field(name="fate")  # `LOST`, `BACK` or `DIFFERENT`
     kind: str
     namespace: str  # "" without one
     objects: int
@@ -190,8 +190,8 @@ class RestoreDiff(msgspec.Struct, frozen=True, kw_only=True):
     nodes: dict[str, tuple[str, ...]] = {}
     volumes: dict[str, tuple[str, ...]] = {}
 
-    def total(self, fate: str) -> int:
-        return sum(group.objects for group in self.groups if group.fate == fate)
+    def total(self, outcome: str) -> int:
+        return sum(group.objects for group in self.groups if group.outcome == outcome)
 
 
 class _GroupKey(NamedTuple):
@@ -228,7 +228,7 @@ def summarize(changes: Iterable[Change], before: str, revision: int) -> RestoreD
         before_revision=revision,
         groups=tuple(
             ChangeGroup(
-                fate=group.outcome,
+                outcome=group.outcome,
                 kind=group.kind,
                 namespace=group.namespace,
                 objects=counts[group],

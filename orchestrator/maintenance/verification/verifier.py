@@ -16,7 +16,13 @@ from orchestrator.maintenance.health.baseline import waiting_text
 from orchestrator.maintenance.health.excuses import UNHEALTHY, accepted_in
 from orchestrator.maintenance.health.steps import MAX_PROBLEMS
 from orchestrator.maintenance.probe.cleanup_steps import ProbeMark, may_have_objects, probe_owner
-from orchestrator.maintenance.probe.facts import BASIC_CHECKS, START, ProbeResult, required_checks, why_limited
+from orchestrator.maintenance.probe.facts import (
+    BASIC_CHECKS,
+    START,
+    ProbeResult,
+    required_checks,
+    why_checks_are_skipped,
+)
 from orchestrator.maintenance.probe.prober import START_S, Prober, may_be_blocked_by_policy
 from orchestrator.maintenance.verification import notes
 from orchestrator.maintenance.verification.facts import HealthTracker, Regression, RestartWatch, RunScope, compare
@@ -141,7 +147,7 @@ class Verifier:
     def _record_pass(self, node: str, result: ProbeResult) -> None:
         before = self.baseline.probes or {}
         earlier = [before[node]] if node in before else before.values()
-        why = result.not_checked or next(filter(None, map(why_limited, earlier)), "")
+        why = result.not_checked or next(filter(None, map(why_checks_are_skipped, earlier)), "")
         self._run.note(notes.PROBED + node, NodeProbe(step=self._run.step.id, passed=result.passed, not_checked=why))
         self.passed_nodes.add(node)
 

@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from orchestrator.cli.playbooks import shipped
+from orchestrator.cli.playbooks import built_in_playbooks
 from tests.fakes.add_ons import WORKERS
 from tests.fakes.site_outcome import shortcomings
 
@@ -27,7 +27,7 @@ def install(machine, version, _job):
         machine.restart_kubelet()
 
 
-@pytest.mark.parametrize("name", sorted(set(shipped()) - {BACKUP}))
+@pytest.mark.parametrize("name", sorted(set(built_in_playbooks()) - {BACKUP}))
 def test_playbook_drains_all_workers_once_it_may_delete_empty_dirs(simulation, site, name):
     variables = VARIABLES.get(name, "")
     for machine in site.machines.values():

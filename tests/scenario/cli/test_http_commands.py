@@ -649,7 +649,7 @@ def test_resuming_a_run_without_the_api_needs_no_credentials(cluster, tmp_path):
 
     app.use_cluster_of_run(read(tmp_path / "r"))
 
-    assert app.machines.places() == {"n1": ("198.18.0.11", "")}
+    assert app.machines.locations() == {"n1": ("198.18.0.11", "")}
 
 
 def test_a_run_notes_where_hosts_are_and_a_resume_without_an_api_server_finds_them(cluster, tmp_path):
@@ -658,16 +658,16 @@ def test_a_run_notes_where_hosts_are_and_a_resume_without_an_api_server_finds_th
     app.machines.add_nodes([Node.at("n1", "198.18.0.11", "kind://docker/k/n1")])
     step = steps.step("node.cordon", "n1", owner="ann", without_api=True)
     plan = Plan("rollback", "back", (Wave((Lane("n1", (step,)),)),))
-    with Journal.create(tmp_path / "r", "r", plan, meta={"server": api.url, "hosts": app.machines.places()}):
+    with Journal.create(tmp_path / "r", "r", plan, meta={"server": api.url, "hosts": app.machines.locations()}):
         pass
 
     later.use_cluster_of_run(read(tmp_path / "r"))
     plan = planners.cordon(["n1"], owner="ann", reason="")
     cordon = app.perform(plan, on_preview=lambda _: None, metadata={runs.METRICS: "/srv/etcd.prom"})
 
-    assert later.machines.places() == {"n1": ("198.18.0.11", "kind://docker/k/n1")}
+    assert later.machines.locations() == {"n1": ("198.18.0.11", "kind://docker/k/n1")}
     meta = read(runs.directory(cordon.run)).meta
-    assert {name: tuple(place) for name, place in meta["hosts"].items()} == app.machines.places()
+    assert {name: tuple(place) for name, place in meta["hosts"].items()} == app.machines.locations()
     assert meta[runs.METRICS] == "/srv/etcd.prom"
     assert runs.owner_process_dead(cordon.run)
 

@@ -107,7 +107,7 @@ def test_only_the_clusters_own_static_pods_make_a_control_plane(host):
     host.start("kube-apiserver", cgroup="0::/kubepods.slice/kubepods-pod3f2504e0_4f89_11d3_9a0c_0305e82c3301.slice/x")
     host.start("etcd")
 
-    found = parse_host("node-1", host.do(queries.LOOK.script))
+    found = parse_host("node-1", host.do(queries.HOST_VERSIONS.script))
 
     assert (found.components, found.services) == ({"kube-scheduler": None}, {"etcd"})
     assert not found.control_plane
@@ -127,12 +127,12 @@ def test_kubeadm_that_shadows_the_packaged_one_is_detected(host):
     host.program("kubeadm")
     shadow = host.program("/usr/local/bin/kubeadm")
 
-    strangers = parse_host("cp-1", host.do(queries.EXAMINE.script)).other_programs
+    strangers = parse_host("cp-1", host.do(queries.EXAMINE.script)).shadowing_binaries
     shadow.unlink()
     shadow.symlink_to("/usr/bin/kubeadm")
 
     assert strangers == {"kubeadm": "/usr/local/bin/kubeadm"}
-    assert parse_host("cp-1", host.do(queries.EXAMINE.script)).other_programs == {}
+    assert parse_host("cp-1", host.do(queries.EXAMINE.script)).shadowing_binaries == {}
 
 
 @pytest.mark.parametrize("told", [True, False])
@@ -265,7 +265,7 @@ def test_kube_proxy_counts_as_started_when_it_has_written_its_rules(host, metric
         answer = sections(host.do(BOOT.script.replace("/10249", f"/{server.server_port}")))
         server.shutdown()
 
-    assert [section.words[0] for section in answer.get("unit", ())] == units
+    assert [section.fields[0] for section in answer.get("unit", ())] == units
 
 
 def test_connections_are_tried_and_nothing_is_sent(host):

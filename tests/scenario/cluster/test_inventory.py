@@ -143,7 +143,7 @@ def test_nodes_without_an_address_are_asked_by_name(desk):
     etcd = offline.read_status(desk.app, desk.library(), (), desk.said.append)
 
     assert list(etcd.hosts) == ["cp-1", "cp-2"]
-    assert desk.app.machines.places()["cp-2"] == ("cp-2", "")
+    assert desk.app.machines.locations()["cp-2"] == ("cp-2", "")
     with pytest.raises(ApiUnreachable) as caught:
         cached(desk, "cp-1")
     assert ": cp-2;" in caught.value.__notes__[0]
@@ -166,7 +166,7 @@ def test_single_host_is_located_through_the_saved_list(desk):
     offline.ensure_address_known(desk.app, "cp-1", record, desk.said.append, chosen=False)
     offline.ensure_address_known(desk.app, "cp-2", record, desk.said.append, chosen=False)
 
-    assert desk.app.machines.places()["cp-1"] == (desk.site.machines["cp-1"].address, "")
+    assert desk.app.machines.locations()["cp-1"] == (desk.site.machines["cp-1"].address, "")
     assert [line.rpartition(" from ")[2] for line in desk.said] == [inventory.SAVED, f"snapshot {record.name}"]
 
 
@@ -183,7 +183,7 @@ def test_only_control_plane_node_is_found_in_the_saved_list_without_any_run(desk
     cluster = cached(desk, "cp-1")
 
     assert [(node.name, node.kubelet_version) for node in cluster.nodes] == [("cp-1", ""), ("node-1", "v1.36.3")]
-    assert cluster.over
+    assert cluster.no_upgrade_in_progress
 
 
 @pytest.mark.parametrize(

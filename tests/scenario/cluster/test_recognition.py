@@ -141,7 +141,7 @@ def recognize_in(app, machine, boot_id):
 def host(name, ca_sha256=CA_SHA256, place="ssh 198.18.3.13"):
     """The host of node-1, with its own name and its CA."""
     answer = SimpleNamespace(text=f"{name}\n{ca_sha256}  /etc/kubernetes/pki/ca.crt")
-    return SimpleNamespace(name="node-1", transport=SimpleNamespace(place=place), run=lambda *_, **__: answer)
+    return SimpleNamespace(name="node-1", transport=SimpleNamespace(description=place), run=lambda *_, **__: answer)
 
 
 @pytest.mark.parametrize(

@@ -240,7 +240,7 @@ def test_held_unit_is_a_state_until_the_hold_is_removed(host, plan, state):
 
 
 def test_manifest_that_a_restore_moved_is_a_state(host):
-    host.do(scripts.using("cluster/facts/places.sh", f'use_plan {RUN}; mkdir "$aside"; mv "$pods/etcd.yaml" "$aside"'))
+    host.do(scripts.using("cluster/facts/paths.sh", f'use_plan {RUN}; mkdir "$aside"; mv "$pods/etcd.yaml" "$aside"'))
 
     assert refusal(host, "upgrade apply")[0].startswith(f"orchestrator resume {RUN}")
 

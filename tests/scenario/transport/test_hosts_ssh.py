@@ -454,13 +454,13 @@ def greeted(stream):
 def test_subsystem_exchanges_data(config, server):
     server.subsystems["echo"] = "cat"
 
-    assert over_ssh(config).converse("echo", greeted, silence_s=LONG_S) == b"hello\n"
+    assert over_ssh(config).with_subsystem("echo", greeted, silence_s=LONG_S) == b"hello\n"
 
 
 def test_closed_subsystem_returns_eof(config, server):
     server.subsystems["nothing"] = "exit 0"
 
-    assert over_ssh(config).converse("nothing", lambda stream: stream.receive(100), silence_s=LONG_S) == b""
+    assert over_ssh(config).with_subsystem("nothing", lambda stream: stream.receive(100), silence_s=LONG_S) == b""
 
 
 def test_missing_subsystem_is_reported_without_retries(config, server):
@@ -468,7 +468,7 @@ def test_missing_subsystem_is_reported_without_retries(config, server):
     host = over_ssh(config, retry_timeout_s=20.0, clock=clock)
 
     with pytest.raises(HostLacks, match=r"^node-1: .* sftp$") as caught:
-        host.converse("sftp", greeted, silence_s=LONG_S)
+        host.with_subsystem("sftp", greeted, silence_s=LONG_S)
 
     assert "`Subsystem sftp internal-sftp` in node-1's sshd_config" in caught.value.remedy
     assert not clock.slept
@@ -485,7 +485,7 @@ def test_subsystem_session_is_retried_after_a_lost_connection(config, server):
             server.cut()
         return greeted(stream)
 
-    assert over_ssh(config, retry_timeout_s=20.0).converse("echo", talk, silence_s=LONG_S) == b"hello\n"
+    assert over_ssh(config, retry_timeout_s=20.0).with_subsystem("echo", talk, silence_s=LONG_S) == b"hello\n"
     assert len(held) == 2
 
 
@@ -493,21 +493,21 @@ def test_silent_subsystem_times_out(config, server):
     server.subsystems["sleep"] = "sleep 20"
 
     with pytest.raises(HostUnreachable, match="timed out"):
-        over_ssh(config).converse("sleep", lambda stream: stream.receive(1), silence_s=0.3)
+        over_ssh(config).with_subsystem("sleep", lambda stream: stream.receive(1), silence_s=0.3)
 
 
 def test_unanswered_subsystem_request_times_out(config, server):
     server.silent.set()
 
     with pytest.raises(HostUnreachable, match="timed out"):
-        over_ssh(config).converse("sftp", greeted, silence_s=0.3)
+        over_ssh(config).with_subsystem("sftp", greeted, silence_s=0.3)
 
 
 def test_callback_errors_are_passed_on(config, server):
     server.subsystems["echo"] = "cat"
 
     with pytest.raises(FileNotFoundError):
-        over_ssh(config).converse("echo", lambda _: Path("/no/such").read_bytes(), silence_s=LONG_S)
+        over_ssh(config).with_subsystem("echo", lambda _: Path("/no/such").read_bytes(), silence_s=LONG_S)
 
 
 @pytest.mark.parametrize("sessions", [1, 10])
@@ -518,7 +518,7 @@ def test_subsystems_count_as_sessions(config, server, sessions):
     host = over_ssh(config)
 
     with ThreadPoolExecutor(16) as pool:
-        said = list(pool.map(lambda _: host.converse("echo", greeted, silence_s=LONG_S), range(16)))
+        said = list(pool.map(lambda _: host.with_subsystem("echo", greeted, silence_s=LONG_S), range(16)))
 
     assert said == [b"hello\n"] * 16
     assert len(server.transports) == 1
@@ -545,4 +545,4 @@ def test_server_that_ran_commands_before_is_retried(config, server):
 
 def test_a_machine_without_ssh_has_no_services():
     with pytest.raises(HostLacks, match="this machine: sftp needs SSH"):
-        local().converse("sftp", greeted, silence_s=LONG_S)
+        local().with_subsystem("sftp", greeted, silence_s=LONG_S)

@@ -71,7 +71,7 @@ def test_a_control_plane_reports_what_runs_and_what_is_installed(plane):
     assert not plane.replaced
     assert plane.arguments[0] == "--bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf"
     assert set(plane.packages) == {"kubeadm", "kubelet", "kubectl"}
-    assert all(p.held and p.whole and p.revision == "1.36.3-1.1" for p in plane.packages.values())
+    assert all(p.held and p.fully_installed and p.revision == "1.36.3-1.1" for p in plane.packages.values())
     assert plane.unfinished == ""
     assert [s.minors for s in plane.sources] == [("1.36",)]
 
@@ -148,7 +148,7 @@ def test_trouble_on_a_host_is_found():
 def test_binary_that_shadows_the_packaged_one_is_detected():
     found = host.parse_host("n", "@@stranger kubeadm /usr/local/bin/kubeadm\n@@stranger kubelet\n")
 
-    assert found.other_programs == {"kubeadm": "/usr/local/bin/kubeadm"}
+    assert found.shadowing_binaries == {"kubeadm": "/usr/local/bin/kubeadm"}
 
 
 def test_what_commands_left_on_a_host_is_known_by_plan():
@@ -487,8 +487,8 @@ def test_long_failure_keeps_its_end():
 def test_images_that_a_new_version_wants_are_those_that_its_kubeadm_names():
     answer = "@@wanted\n registry.k8s.io/etcd:3.7.0-0\n registry.k8s.io/pause:3.10.2\n@@preflight 0\n@@end\n"
 
-    assert kubeadm.parse_wanted(answer) == ("registry.k8s.io/etcd:3.7.0-0", "registry.k8s.io/pause:3.10.2")
-    assert kubeadm.parse_wanted("@@preflight 0\n") == ()
+    assert kubeadm.parse_required_images(answer) == ("registry.k8s.io/etcd:3.7.0-0", "registry.k8s.io/pause:3.10.2")
+    assert kubeadm.parse_required_images("@@preflight 0\n") == ()
     assert kubeadm.parse_unlisted(answer) == kubeadm.parse_unlisted("@@wanted 0\n@@unlisted\n W1 x\n") == ""
     assert kubeadm.parse_unlisted("@@wanted 1\n@@unlisted\n no such config map\n") == "no such config map"
     assert kubeadm.parse_unlisted("@@wanted 1\n@@unlisted\n") == kubeadm.NO_MESSAGE

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.cluster.facts.host import HostFacts, parse_at_work, parse_connections
-from orchestrator.cluster.facts.kubeadm import parse_kept
+from orchestrator.cluster.facts.host import HostFacts, parse_connections, parse_running_commands
+from orchestrator.cluster.facts.kubeadm import parse_backups
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.packages import Package
 from orchestrator.kube.versions import parse
@@ -33,7 +33,7 @@ ANSWER = f"""@@manifest {TMP}/kubeadm-backup-manifests-2026-11-24-10-10-51/etcd.
 
 
 def test_the_latest_upgrade_comes_first_with_its_copy_of_the_data():
-    latest, earlier = parse_kept(ANSWER)
+    latest, earlier = parse_backups(ANSWER)
 
     assert str(latest.version) == "v1.36.3"
     assert {name: str(v) for name, v in latest.versions.items()} == {"etcd": "v3.6.8", "kube-apiserver": "v1.36.3"}
@@ -45,19 +45,19 @@ def test_the_latest_upgrade_comes_first_with_its_copy_of_the_data():
 def test_data_copy_may_be_a_second_newer_than_its_manifests(second, name):
     copy = f"{TMP}/kubeadm-backup-etcd-2026-11-24-10-10-"
 
-    latest, _ = parse_kept(ANSWER.replace(f"{copy}51/etcd {copy}51", f"{copy}{second}/{name} {copy}{second}"))
+    latest, _ = parse_backups(ANSWER.replace(f"{copy}51/etcd {copy}51", f"{copy}{second}/{name} {copy}{second}"))
 
     assert latest.data == (f"{copy}{second}/{name}" if name else "")
 
 
 def test_an_upgrade_that_changed_etcd_only_has_no_version_of_kubernetes():
-    [only] = parse_kept(f"@@manifest {TMP}/b-1/etcd.yaml {TMP}/b-1\n spec: {{containers: [image: etcd:3.6.8-0]}}\n")
+    [only] = parse_backups(f"@@manifest {TMP}/b-1/etcd.yaml {TMP}/b-1\n spec: {{containers: [image: etcd:3.6.8-0]}}\n")
 
     assert only.version is None
 
 
 def test_no_backups_give_an_empty_result():
-    assert parse_kept("@@end\n") == ()
+    assert parse_backups("@@end\n") == ()
 
 
 @pytest.mark.parametrize(
@@ -78,7 +78,7 @@ def test_a_kubelet_asks_its_own_api_server_or_the_clusters_endpoint(asks, itself
 
 
 def test_running_commands_are_listed_with_their_process():
-    assert parse_at_work("@@work kubeadm 812\n@@work upgrade-1/kubelet 9\n@@end\n") == (
+    assert parse_running_commands("@@work kubeadm 812\n@@work upgrade-1/kubelet 9\n@@end\n") == (
         "kubeadm (process 812)", "upgrade-1/kubelet (process 9)",
     )  # fmt: skip
 
@@ -90,8 +90,10 @@ def test_connections_are_reported_with_their_errors():
 
 
 def test_a_host_has_one_version_if_all_its_packages_agree():
-    packages = {name: Package(name, "1.34.3-1.1", held=True, whole=True) for name in ("kubeadm", "kubelet")}
+    packages = {name: Package(name, "1.34.3-1.1", held=True, fully_installed=True) for name in ("kubeadm", "kubelet")}
     facts = HostFacts("n1", running=parse("v1.34.3"), packages=packages)
-    mixed = replace(facts, packages={**packages, "kubectl": Package("kubectl", "1.33.4-1.1", held=True, whole=True)})
+    mixed = replace(
+        facts, packages={**packages, "kubectl": Package("kubectl", "1.33.4-1.1", held=True, fully_installed=True)}
+    )
 
     assert (facts.installed_version, mixed.installed_version) == (parse("v1.34.3"), None)

@@ -18,7 +18,7 @@ def captured(name):
 
 
 def test_preflight_errors_are_parsed_from_colored_output_fatal_first():
-    found = kubeadm.parse_complaints(captured("preflight.refused.txt"))
+    found = kubeadm.parse_failed_checks(captured("preflight.refused.txt"))
 
     assert [(c.check, c.fatal) for c in found] == [("SystemVerification", True), ("ContainerRuntimeVersion", False)]
     assert found[0].text.startswith("cgroups v1 support is deprecated")
@@ -27,11 +27,11 @@ def test_preflight_errors_are_parsed_from_colored_output_fatal_first():
 def test_a_complaint_that_is_printed_twice_is_one():
     twice = captured("preflight.refused.txt") * 2
 
-    assert kubeadm.parse_complaints(twice) == kubeadm.parse_complaints(captured("preflight.refused.txt"))
+    assert kubeadm.parse_failed_checks(twice) == kubeadm.parse_failed_checks(captured("preflight.refused.txt"))
 
 
 def test_a_run_without_complaints_has_none():
-    assert [c for c in kubeadm.parse_complaints(captured("node.txt")) if c.fatal] == []
+    assert [c for c in kubeadm.parse_failed_checks(captured("node.txt")) if c.fatal] == []
 
 
 def test_certificates_are_sorted_by_expiry():

@@ -22,7 +22,7 @@ def test_installed_packages_have_version_and_hold():
     assert {name: str(found[name].version) for name in packages.KUBERNETES} == dict.fromkeys(
         packages.KUBERNETES, "v1.36.3-1.1"
     )
-    assert all(found[name].held and found[name].whole for name in packages.KUBERNETES)
+    assert all(found[name].held and found[name].fully_installed for name in packages.KUBERNETES)
     assert not found["containerd"].held
 
 
@@ -30,7 +30,7 @@ def test_installed_packages_have_version_and_hold():
 def test_a_package_that_is_half_installed_is_not_whole(state):
     found = packages.parse_installed(f"kubelet\t1.36.3-1.1\t{state}\n")
 
-    assert not found["kubelet"].whole
+    assert not found["kubelet"].fully_installed
 
 
 def test_what_is_offered_has_the_newest_revision_of_each_version():

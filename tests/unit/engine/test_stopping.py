@@ -7,7 +7,7 @@ import pytest
 from orchestrator.engine.plan import Step
 from orchestrator.engine.runs import PLAYBOOK_RUN
 from orchestrator.engine.stopping import SIGNALS, Stop, stopping
-from orchestrator.output.console import doing, place, stopping_text
+from orchestrator.output.console import describe_failure_location, doing, stopping_text
 
 
 @pytest.fixture(autouse=True)
@@ -89,4 +89,4 @@ def test_stop_message_lists_the_running_steps():
     ],
 )
 def test_failed_step_is_described_in_words(note, shown):
-    assert place(note) == shown
+    assert describe_failure_location(note) == shown

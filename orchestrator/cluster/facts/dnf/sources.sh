@@ -13,10 +13,10 @@ in_dnf_sources() {
 }
 setting() { in_dnf_sources "^($1)\$" "${2:-}" $files; }
 repository_ids() { echo "$known" | sed -n 's/^ \[\([^]]*\)\].*/\1/p'; }
-# `despite_others ARGUMENT…` is `unheld`, and only the Kubernetes repositories must be reachable.
+# `despite_others ARGUMENT…` is `dnf_without_holds`, and only the Kubernetes repositories must be reachable.
 # Source: dnf.conf(5): a repository's own setting overrides the global one.
 despite_others() {
-  unheld --setopt='*.skip_if_unavailable=1' $(repository_ids | sed 's/.*/--setopt=&.skip_if_unavailable=0/') "$@"
+  dnf_without_holds --setopt='*.skip_if_unavailable=1' $(repository_ids | sed 's/.*/--setopt=&.skip_if_unavailable=0/') "$@"
 }
 find_dnf_sources() {
   files='' ids='' known=''

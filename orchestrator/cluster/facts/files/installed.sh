@@ -1,9 +1,9 @@
 # Describe unpackaged binaries in the same format as dpkg's packages.
 . ./cluster/facts/frame.sh
-. ./cluster/facts/files/places.sh
+. ./cluster/facts/files/paths.sh
 installed_by_files() {
   for name in kubeadm kubelet kubectl; do
-    path=$(place_of "$name") && version=$(version_of "$path")
+    path=$(binary_path_of "$name") && version=$(version_of "$path")
     [ -n "$version" ] || continue
     heading installed; printf '%s\t%s\tinstall ok installed\n' "$name" "${version#v}" | body
     [ -w "${path%/*}" ] || heading readonly "$path"

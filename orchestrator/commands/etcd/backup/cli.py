@@ -18,13 +18,13 @@ from orchestrator.cli.options import (
     Common,
     DryRunChoice,
     From,
+    HashCheck,
     Identity,
     Keep,
     MetricsFile,
     Quiet,
     Recipient,
     Snapshot,
-    Trailer,
 )
 from orchestrator.cli.output import discard, say, show
 from orchestrator.commands.etcd.backup import monitoring
@@ -223,7 +223,7 @@ def verify(
     snapshot: Snapshot,
     source: From = None,
     identity: Identity = None,
-    trailer: Trailer = True,
+    trailer: HashCheck = True,
     deep: Annotated[bool, typer.Option("--deep", help="Also show the contents by kind.")] = False,
     *,
     common: Common,
@@ -281,7 +281,7 @@ def prune(
     is_dry_run = dry_run is not DryRunChoice.NONE
     # `source` may also come from the environment or the settings, which does not limit the command to it.
     line = command_line.process.line
-    has_from = line is not None and any(arg.partition("=")[0] == "--from" for arg in line.words)
+    has_from = line is not None and any(arg.partition("=")[0] == "--from" for arg in line.args)
     results = backups.prune(repository, policy, now, dry_run=is_dry_run, automatic=not has_from)
     text = "\n\n".join(
         report.format_pruned(url, decisions, now, dry_run=is_dry_run, wide=common.wide) for url, decisions in results

@@ -190,7 +190,7 @@ def _list_problems(snapshots: Sequence[_ListedSnapshot], catalogues: Sequence[Ca
     """Describe damaged copies, failed drills, invalid records and files without a record, in that order."""
     problems = []
     for _, copies in snapshots:
-        problems += [f"{copy.url}: {copy.wrong}" for copy in copies.values() if not copy.is_complete]
+        problems += [f"{copy.url}: {copy.problem}" for copy in copies.values() if not copy.is_complete]
     for record, _ in snapshots:
         if record.drill and not record.drill.ok:
             problems.append(f"{record.name} failed its last drill: {record.drill.text}")
@@ -222,7 +222,7 @@ def _row(
         "yes" if record.pin else "-",
         ago(now - _verified_at(copies)),
         drill,
-        ", ".join(f"{numbers[url]}{' (DAMAGED)' if copy.wrong else ''}" for url, copy in copies.items()),
+        ", ".join(f"{numbers[url]}{' (DAMAGED)' if copy.problem else ''}" for url, copy in copies.items()),
     )
 
 
@@ -279,7 +279,7 @@ def _snapshot(record: Record, copies: Mapping[str, StoredSnapshot]) -> SnapshotS
         members=[peer.name for peer in record.members],
         verified=iso(_verified_at(copies)) or "",
         drill=DrillShape(iso(drill.at) or "", drill.ok, drill.where, drill.text) if drill else None,
-        places=[PlaceShape(url, s.wrong, iso(s.record.verified_at) or "") for url, s in copies.items()],
+        places=[PlaceShape(url, s.problem, iso(s.record.verified_at) or "") for url, s in copies.items()],
     )
 
 

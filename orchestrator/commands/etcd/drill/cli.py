@@ -12,17 +12,17 @@ import typer
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import (
+    BinaryDirs,
     Common,
     Encryption,
     From,
+    HashCheck,
     Here,
     Identity,
     MetricsFile,
     OnNode,
-    Programs,
     Quiet,
     Snapshot,
-    Trailer,
 )
 from orchestrator.cli.output import discard, say, show, write
 from orchestrator.commands.etcd.drill import command as drills
@@ -58,9 +58,9 @@ def drill(
     ] = False,
     node: OnNode = "",
     here: Here = False,
-    programs: Programs = None,
+    programs: BinaryDirs = None,
     encryption: Encryption = None,
-    trailer: Trailer = True,
+    trailer: HashCheck = True,
     metrics_file: MetricsFile = None,
     quiet: Quiet = False,
     *,
@@ -123,9 +123,9 @@ def extract(
     identity: Identity = None,
     node: OnNode = "",
     here: Here = False,
-    programs: Programs = None,
+    programs: BinaryDirs = None,
     encryption: Encryption = None,
-    trailer: Trailer = True,
+    trailer: HashCheck = True,
     quiet: Quiet = False,
     output: Annotated[
         OutputFormat, typer.Option("--output", "-o", metavar="FORMAT", help="yaml or json.")

@@ -29,7 +29,7 @@ def find_obstacles(
         obstacles: list[Finding] = []
         if node in restarted:
             obstacles += facts.host_obstacles(hosts[node], output, members=members, now=now)
-        if hosts[node].servers:
+        if hosts[node].etcd_servers:
             error, _ = parse_api(reader.ask(node, queries.API, "0"))
             obstacles += facts.api_check_obstacles(node, output, error, now=now)
         return obstacles

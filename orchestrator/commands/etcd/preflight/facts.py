@@ -48,10 +48,10 @@ def host_obstacles(host: EtcdHost, output: str, *, members: int, now: float) -> 
         yield _obstacle(
             node, "MissingBinary", f"{node} has no {', '.join(missing)}", f"on {node}, install {' '.join(missing)}"
         )
-    has_static_pods = host.manifest is not None or (host.servers and "kube-apiserver" not in host.units)
+    has_static_pods = host.manifest is not None or (host.etcd_servers and "kube-apiserver" not in host.units)
     if has_static_pods:
         yield from _static_pod_obstacles(node, parts)
-    if host.certificate_expires is not None and host.certificate_expires <= now and host.how:
+    if host.certificate_expires is not None and host.certificate_expires <= now and host.start_method:
         yield _obstacle(node, "ExpiredCertificate", f"etcd's certificate on {node} has expired", host.renewal)
     # A single member is reached on loopback.
     if host.certificate_mismatch and members > 1:
@@ -74,14 +74,14 @@ def api_check_obstacles(node: str, output: str, error: str, *, now: float) -> It
     if not error:
         return
     parts = sections(output)
-    expired = [section.words[0] for section in parts.get("certificate", ()) if _has_expired(section.text, now)]
+    expired = [section.fields[0] for section in parts.get("certificate", ()) if _has_expired(section.text, now)]
     cannot_check = f"the API server of {node} cannot be checked"
     if set(_API_CLIENTS) <= _missing(parts):
         yield _obstacle(
             node, "MissingBinary", f"{cannot_check}: there is no kubectl or curl", f"on {node}, install curl"
         )
     elif "no-kubeconfig" in parts:
-        path = parts["no-kubeconfig"][0].words[0]
+        path = parts["no-kubeconfig"][0].fields[0]
         remedy = f"copy an admin kubeconfig to {path} on {node}; the recovery set contains one"
         yield _obstacle(node, "NoKubeconfig", f"{cannot_check}: {path} is missing", remedy)
     elif expired:
@@ -101,7 +101,7 @@ def api_check_obstacles(node: str, output: str, error: str, *, now: float) -> It
 
 
 def _missing(parts: Sections) -> set[str]:
-    return {section.words[0] for section in parts.get("missing", ())}
+    return {section.fields[0] for section in parts.get("missing", ())}
 
 
 def _has_expired(pem: str, now: float) -> bool:

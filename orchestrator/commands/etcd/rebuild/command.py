@@ -158,9 +158,9 @@ def _read_snapshot(repository: Repository, wanted: str, name: str, identities: S
         file = str(stored)
     else:
         found = repository.find(wanted)
-        if found.wrong:
+        if found.problem:
             raise SnapshotInvalid(
-                f"{found.url}: {found.wrong}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
+                f"{found.url}: {found.problem}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
             )
         record = found.record
         display_name = found.record.name

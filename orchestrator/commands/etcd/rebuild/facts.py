@@ -61,8 +61,8 @@ def parse_machine(node: str, output: str) -> MachineState:
         kubelet=text("kubelet").removeprefix("Kubernetes "),
         runtime="active" in text("runtime").split(),
         kubectl=bool(text("kubectl")),
-        occupied=tuple(" ".join(section.words) for section in parts.get("occupied", ())),
-        processes=tuple(sorted({section.words[0] for section in parts.get("process", ())})),
+        occupied=tuple(" ".join(section.fields) for section in parts.get("occupied", ())),
+        processes=tuple(sorted({section.fields[0] for section in parts.get("process", ())})),
         manifests=tuple(manifest_names(text("manifests"))),
         aside=tuple(manifest_names(text("aside"))),
         claimed="own" in parts,
@@ -127,8 +127,8 @@ def parse_heartbeats(output: str) -> tuple[KubeletHeartbeat, ...] | None:
     parts = sections(output)
     if "end" not in parts:
         return None
-    ages = {lease.words[0]: int(lease.words[1]) for lease in parts.get("lease", ()) if lease.words[1:]}
+    ages = {lease.fields[0]: int(lease.fields[1]) for lease in parts.get("lease", ()) if lease.fields[1:]}
     return tuple(
-        KubeletHeartbeat(node.words[0], ages.get(node.words[0]), "True" in node.words[1:], node.text.strip())
+        KubeletHeartbeat(node.fields[0], ages.get(node.fields[0]), "True" in node.fields[1:], node.text.strip())
         for node in parts.get("node", ())
     )

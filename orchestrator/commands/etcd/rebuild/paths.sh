@@ -1,7 +1,7 @@
 # The paths of a rebuild, which `use_rebuild PLAN DATA` sets; DATA is etcd's data directory. Each file that a plan puts on
 # a machine is listed in `$mark` first. `resume` recognizes the plan's own files by that list, and `undo` removes
 # them. A rebuild creates kubeadm's default paths: `recovery_set.why_not_rebuilt` refuses sets with others.
-. ./cluster/facts/places.sh
+. ./cluster/facts/paths.sh
 components='etcd kube-apiserver kube-controller-manager kube-scheduler'
 use_rebuild() {
   use_plan "$1"

@@ -21,11 +21,11 @@ from orchestrator.cli.options import (
     Common,
     DryRunChoice,
     From,
+    HashCheck,
     Identity,
     Output,
     RunId,
     Snapshot,
-    Trailer,
 )
 from orchestrator.cli.output import discard, say, warn
 from orchestrator.cluster.connection import DryRun
@@ -108,7 +108,7 @@ def restore(
             help="The recovery set for --onto.",
         ),
     ] = None,
-    trailer: Trailer = True,
+    trailer: HashCheck = True,
     mode: Annotated[
         DataDirMode,
         typer.Option(

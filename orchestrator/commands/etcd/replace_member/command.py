@@ -38,7 +38,7 @@ from orchestrator.maintenance.etcd.members import (
     Member,
     MemberStatus,
     keys_differ,
-    serves,
+    serves_reads_despite,
 )
 from orchestrator.maintenance.etcd.quorum import ask_members
 from orchestrator.maintenance.etcd.status import hashes, read_hosts
@@ -79,18 +79,18 @@ class ClusterState:
     @property
     def responding_nodes(self) -> tuple[str, ...]:
         """The nodes of the other members that respond."""
-        return tuple(name for name, host in self.hosts.items() if host.status and host.health != STRAY)
+        return tuple(name for name, host in self.hosts.items() if host.status and host.problem != STRAY)
 
     @property
     def is_stray(self) -> bool:
         """Whether the node's etcd serves a different cluster."""
-        return self.host.health == STRAY
+        return self.host.problem == STRAY
 
     @property
     def lost(self) -> tuple[str, ...]:
         """The hex IDs of other members that do not respond either."""
         others = (m for m in self.facts.members if m not in self.own)
-        return tuple(f"{m.id:x}" for m in others if m.id not in self.facts.answered)
+        return tuple(f"{m.id:x}" for m in others if m.id not in self.facts.status_by_id)
 
     @property
     def others(self) -> tuple[MemberStatus, ...]:
@@ -137,7 +137,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         old=() if joined else state.own_ids,
         # Behind a load balancer, requests may go to a stray's API server, which does not have the Lease.
         without_api=bool(state.facts.alarms) or state.is_stray,
-        units=state.host.unit_words,
+        units=state.host.unit_args,
     )
     _refuse_missing_files(reader, node, member, stops)
     if member.without_api:
@@ -145,7 +145,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
             app.check_not_locked()
     # An API server does not respond if its only member is lost as well.
     with_member = (node, *state.responding_nodes)
-    api_hosts = [name for name in hosts if hosts[name].servers]
+    api_hosts = [name for name in hosts if hosts[name].etcd_servers]
     servers = tuple(name for name in api_hosts if name in with_member or not _uses_only_own_member(hosts[name]))
     if preflight.ACCEPT not in accept:
         checked = {name: hosts[name] for name in (node, *servers)}
@@ -177,7 +177,7 @@ def settle(app: Connection, plan: Plan, say: Callable[[str], None]) -> str | Non
 
 def _uses_only_own_member(host: EtcdHost) -> bool:
     """Return whether the host's API server uses only the host's own member."""
-    return bool(host.how and host.servers) and "," not in host.servers
+    return bool(host.start_method and host.etcd_servers) and "," not in host.etcd_servers
 
 
 def _dependent_servers(host: EtcdHost) -> tuple[str, ...]:
@@ -245,24 +245,26 @@ def _read_state(
     refuse_foreign_data(host)
     if services and not host.managed:
         others = ", ".join(name for name, other in hosts.items() if other.managed)
-        what = "its etcd is not a systemd service" if host.how else "it has no etcd member"
+        what = "its etcd is not a systemd service" if host.start_method else "it has no etcd member"
         raise Refused(f"{node}: {what}", remedy=f"the members are on {others}: {suggest.orchestrator('etcd status')}")
     if not host.managed:
-        where = f"runs on other machines ({host.servers})" if host.external else "is not a static pod there"
+        where = f"runs on other machines ({host.etcd_servers})" if host.external else "is not a static pod there"
         raise Refused(f"{node} has no etcd.yaml: etcd {where}", remedy=_moved_manifest_hint(node))
     if not host.name or not host.peer_urls or not _data_directory(host):
         raise Refused(
             f"{node}: etcd's name, peer URL or data directory is unknown", remedy=f"check {host.settings} on {node}"
         )
-    hosts = {name: other for name, other in hosts.items() if other.how}
+    hosts = {name: other for name, other in hosts.items() if other.start_method}
     for other in (host, *hosts.values()):
         if other.service and "etcdctl" not in other.tools:
-            raise Refused(f"{other.node} has no etcdctl, which a replacement needs", remedy=other.install("etcdctl"))
-    _, facts = ask_members(reader, [name for name, other in hosts.items() if other.health != STRAY])
-    gone = {m.name for m in facts.members if m.started and m.id not in facts.answered}
+            raise Refused(
+                f"{other.node} has no etcdctl, which a replacement needs", remedy=other.install_hint("etcdctl")
+            )
+    _, facts = ask_members(reader, [name for name, other in hosts.items() if other.problem != STRAY])
+    gone = {m.name for m in facts.members if m.started and m.id not in facts.status_by_id}
     # An unreachable host cannot report the name of its member, so every responding member must have a known host.
     urls = {url for other in (host, *hosts.values()) for url in other.peer_urls}
-    all_hosts_known = services and all(urls & set(m.peer_urls) for m in facts.members if m.id in facts.answered)
+    all_hosts_known = services and all(urls & set(m.peer_urls) for m in facts.members if m.id in facts.status_by_id)
     for name, error in failed.items():
         if name not in gone and not all_hosts_known:
             raise Refused(
@@ -345,7 +347,7 @@ def _status(state: ClusterState) -> MemberStatus | None:
 
 def _refuse_needless(reader: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
     status = _status(state)
-    if HEALTHY in accept or status is None or state.facts.alarms or not serves(state.host.health):
+    if HEALTHY in accept or status is None or state.facts.alarms or not serves_reads_despite(state.host.problem):
         return
     facts = state.facts
     others = [f"{m.id:x}" for m in facts.members if m not in state.own]
@@ -379,7 +381,7 @@ def _check_host(state: ClusterState) -> None:
         _check_service(host, host.service)
     else:
         membership.manifest_for_join(text, node)  # refuses now if it cannot edit the manifest
-    version = host.manifest.version if host.manifest else host.program
+    version = host.manifest.version if host.manifest else host.binary_version
     for storage in [parse(s.storage_version or "3.5.0") for s in state.others]:
         if storage and version and version.line < storage.line:
             where = "its manifest"
@@ -391,9 +393,10 @@ def _check_host(state: ClusterState) -> None:
                 f"{node}: etcd {version} in {where} cannot read the other members' data ({storage})", remedy=remedy
             )
     needed = 2 * max(s.db_size_bytes for s in state.others) + _LOG_BYTES
-    if host.place and host.place.disk.free_bytes < needed:
+    if host.data_directory and host.data_directory.disk.free_bytes < needed:
         raise Refused(
-            f"{node}: {host.place.path} has {size(host.place.disk.free_bytes)} free, but the new data needs "
+            f"{node}: {host.data_directory.path} has {size(host.data_directory.disk.free_bytes)} free, "
+            "but the new data needs "
             f"{size(needed)}",
             remedy=f"free some space on {node}",
         )
@@ -421,7 +424,7 @@ def _refuse_missing_files(reader: ClusterReader, node: str, member: MemberParams
     output = sections(reader.ask(node, MEMBER_HOST, *query_args(member)))
     if stops and SERVERS[0] not in parse_static_pods(output).manifests:
         raise Refused(f"{node} has no {SERVERS[0]}.yaml", remedy=_moved_manifest_hint(node))
-    missing = [section.words[0] for section in output.get("lacks", ())]
+    missing = [section.fields[0] for section in output.get("lacks", ())]
     if missing:
         raise Refused(
             f"missing on {node}: {', '.join(missing)}",

@@ -14,7 +14,7 @@ plan=$1 units=$4 cluster=$5
 find_join_files
 [ "$service" = "$(unit_of etcd)" ] || { echo "$(unit_of etcd) no longer starts the cluster's etcd" >&2; exit 8; }
 rm -f -- "$join.members" "$join.conf"; systemctl daemon-reload
-arguments=$(unit_words "$service" | sed -n 's/^arg //p')
+arguments=$(unit_env_and_args "$service" | sed -n 's/^arg //p')
 quoted=$(printf '%s' "$cluster" | sed 's/[\\"]/\\&/g')
 command_line() {
   systemctl cat -- "$service" | awk '

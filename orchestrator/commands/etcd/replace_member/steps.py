@@ -67,8 +67,8 @@ def read_member_host(reader: ClusterReader, step: Step[Any]) -> MemberHostFacts:
         **msgspec.structs.asdict(static_pods.parse_static_pods(output)),
         has_data_dir="there" in output,
         manifest=manifest[0].text if manifest else "",
-        manifest_stat=list(manifest[0].words) if manifest else [],
-        missing_files=sorted({section.words[0] for section in output.get("lacks", ())}),
+        manifest_stat=list(manifest[0].fields) if manifest else [],
+        missing_files=sorted({section.fields[0] for section in output.get("lacks", ())}),
         drop_in_members=output.text("joins"),
     )
 
@@ -143,8 +143,8 @@ class RemoveMember(MemberListStep):
             return blocked
         if not facts.old:
             return Done("already removed from the etcd cluster")
-        if facts.lacking:
-            return Blocked("; ".join(facts.lacking), str(suggest.orchestrator("etcd status")))
+        if facts.unhealthy:
+            return Blocked("; ".join(facts.unhealthy), str(suggest.orchestrator("etcd status")))
         then = f"remove member {', '.join(facts.old)}"
         if facts.runs:
             return Blocked(f"{step.node}: etcd is running", "resume the run", until=step.params.stopped, then=then)
@@ -326,7 +326,7 @@ class PromoteLearner(MemberListStep):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberListFacts, run: StepContext) -> None:
         if facts.new and facts.behind is not None and facts.behind <= RAFT_LAG:
             change_members(writer, step, facts, run, "promote", facts.new)
-        drop_cached_facts(writer, step.node, facts.speaker)
+        drop_cached_facts(writer, step.node, facts.responding_node)
 
 
 class RequireListedMember(MemberListStep):

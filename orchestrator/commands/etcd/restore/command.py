@@ -151,9 +151,11 @@ def _read_control_planes(app: Connection, situation: Situation) -> list[ControlP
         _, version = parse_api(app.reader.ask(node, queries.API, "0"))
         return version is not None
 
-    with_static_pod = [name for name, host in situation.hosts.items() if host.servers and SERVERS[0] not in host.units]
+    with_static_pod = [
+        name for name, host in situation.hosts.items() if host.etcd_servers and SERVERS[0] not in host.units
+    ]
     serving = run_all(with_static_pod, api_serves)
-    locations = app.machines.places()
+    locations = app.machines.locations()
     is_stacked = any(host.stacked for host in situation.member_hosts.values())
     return [
         control_plane(host, locations[name], api_serves=serving.get(name, False), is_stacked=is_stacked)

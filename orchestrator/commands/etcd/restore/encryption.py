@@ -25,7 +25,7 @@ class KeyCheck:
         prefix = next((host.prefix for host in hosts.values() if host.prefix), "")
         self._app = app
         self._snapshot = snapshot
-        self._servers = [node for node, host in hosts.items() if host.servers]
+        self._servers = [node for node, host in hosts.items() if host.etcd_servers]
         self._stored = check.stored_in_snapshot(snapshot.path, trailer=snapshot.trailer, prefix=prefix)
         self._providers = {objects.cipher.provider for objects in self._stored if objects.cipher}
         self._keys = check.read_server_keys(app.reader, self._stored, self._servers)

@@ -22,7 +22,7 @@ from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.components.static_pod_steps import SERVERS, ControlPlane
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_host
-from orchestrator.maintenance.etcd.members import serves
+from orchestrator.maintenance.etcd.members import serves_reads_despite
 from orchestrator.maintenance.etcd.queries import ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.findings import Finding
@@ -107,7 +107,7 @@ def skip_hint(name: str) -> str:
 
 def members_without_host(reader: ClusterReader, hosts: Mapping[str, EtcdHost]) -> dict[str, str]:
     """Return name -> peer URL of the members on none of these hosts. Without quorum, read the hosts' settings."""
-    serving = [name for name, host in hosts.items() if host.status and serves(host.health)]
+    serving = [name for name, host in hosts.items() if host.status and serves_reads_despite(host.problem)]
     members = {member.label: member.peer_urls for member in read_members(reader, serving).members}
     members = members or {name: (url,) for host in hosts.values() for name, url in host.listed}
     urls = {url for host in hosts.values() for url in host.peer_urls}
@@ -128,7 +128,7 @@ def _read_host(reader: ClusterReader, node: str) -> EtcdHost:
 def control_plane(host: EtcdHost, location: tuple[str, str], *, api_serves: bool, is_stacked: bool) -> ControlPlane:
     """Return what the plan needs to know about a host. With a stacked etcd, every host has all components."""
     servers: tuple[str, ...] = SERVERS
-    if SERVERS[0] in host.units or (not is_stacked and not host.servers):
+    if SERVERS[0] in host.units or (not is_stacked and not host.etcd_servers):
         servers = tuple(name for name in SERVERS if name in host.units)
     configured = host.manifest.data_dir if host.manifest else host.data
     address, provider = location
@@ -141,8 +141,8 @@ def control_plane(host: EtcdHost, location: tuple[str, str], *, api_serves: bool
         address=address or destination,  # `resume` finds hosts by the addresses in the steps
         provider=provider,
         api_serves=api_serves,
-        components=("etcd", *servers) if host.how else servers,
-        units=host.unit_words,
+        components=("etcd", *servers) if host.start_method else servers,
+        units=host.unit_args,
         link="" if configured == host.data else configured,
     )
 
@@ -206,7 +206,7 @@ def foreign_host_findings(app: Connection, hosts: Mapping[str, EtcdHost]) -> Ite
         return
     # Behind a proxy, the kubeconfig has the proxy's CA. Then the saved node list shows that a host is the right one.
     saved = {(node.name, network_address(node)) for node in topology.saved_hosts(app).values()}
-    addresses = {name: address for name, (address, _) in app.machines.places().items()}
+    addresses = {name: address for name, (address, _) in app.machines.locations().items()}
     for name, host in hosts.items():
         is_saved = name in addresses and (name, addresses[name]) in saved
         if host.ca_sha256 not in ("", app.session.ca_sha256) and not is_saved:

@@ -26,7 +26,7 @@ def plan_version(
     reader: ClusterReader, hosts: Mapping[str, EtcdHost], configuration: str
 ) -> tuple[KeepKubeadmVersion.Params | None, list[str]]:
     """Return the step that a snapshot with this ClusterConfiguration needs, if any, and warnings."""
-    servers = [host for host in hosts.values() if host.servers and "kube-apiserver" not in host.units]
+    servers = [host for host in hosts.values() if host.etcd_servers and "kube-apiserver" not in host.units]
     running = _running_version(servers)
     if running is None or not running.differs_from(configuration):
         return None, []

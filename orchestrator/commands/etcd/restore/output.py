@@ -40,7 +40,7 @@ def report(
         before=changes.before or None,
         before_revision=changes.before_revision or None,
         **{change: changes.total(change) for change in HEADS},
-        groups=[build(RestoreGroupShape, g, namespace=g.namespace or None) for g in changes.groups],
+        groups=[build(RestoreGroupShape, g, fate=g.outcome, namespace=g.namespace or None) for g in changes.groups],
         diff=diff,
         findings=tuple(findings),
         old_data=tuple(old_data),

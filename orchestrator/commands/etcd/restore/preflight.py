@@ -91,9 +91,9 @@ def _topology_findings(situation: Situation) -> Iterator[Finding]:
     """Check that both etcd and API servers were found."""
     hosts = situation.hosts
     if not situation.member_hosts:
-        text = f"no etcd host was found ({next(iter(hosts.values())).servers})"
+        text = f"no etcd host was found ({next(iter(hosts.values())).etcd_servers})"
         yield _forbidden("NoEtcdHost", CLUSTER, text, f"{etcds.NAME_HOSTS}\nor {_by_hand()}")
-    if all(host.managed and not host.servers for host in hosts.values()):
+    if all(host.managed and not host.etcd_servers for host in hosts.values()):
         text = f"no API server was found on {', '.join(hosts)}, and a restore has to stop the API servers"
         yield _forbidden("NoApiServer", CLUSTER, text, f"for the control plane, {etcds.NAME_HOSTS}")
 
@@ -111,11 +111,11 @@ def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
     """Check that the host's member can be restored from a snapshot with this storage version."""
     node = host.node
     if not host.managed:
-        text = "etcd is neither a static pod nor a systemd service" if host.how else "etcd was not found"
+        text = "etcd is neither a static pod nor a systemd service" if host.start_method else "etcd was not found"
         yield _forbidden("UnmanagedComponent", node, text, _by_hand())
         return
-    if host.moved:
-        yield _forbidden("ChangedAddress", node, host.moved, OLD_ADDRESS)
+    if host.address_problem:
+        yield _forbidden("ChangedAddress", node, host.address_problem, OLD_ADDRESS)
     if not _is_identified(host):
         text = "etcd's data directory or member name is unknown"
         yield _forbidden("UnknownMember", node, text, f"check {host.settings} on {node}")
@@ -123,10 +123,12 @@ def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
     if wal_dir := host.flags.get("wal-dir"):
         yield _forbidden("SeparateWal", node, f"etcd has a separate --wal-dir {wal_dir}", _by_hand())
     if host.service and "etcdctl" not in host.tools:
-        yield _forbidden("RestoreTool", node, f"{node} has no etcdctl, which a restore needs", host.install("etcdctl"))
+        yield _forbidden(
+            "RestoreTool", node, f"{node} has no etcdctl, which a restore needs", host.install_hint("etcdctl")
+        )
     storage = parse(storage_version or "3.5.0")
-    if storage and host.program and host.program.line < storage.line:
-        text = f"etcd {host.program} cannot read a snapshot with storage version {storage_version}"
+    if storage and host.binary_version and host.binary_version.line < storage.line:
+        text = f"etcd {host.binary_version} cannot read a snapshot with storage version {storage_version}"
         yield _forbidden("NewerSnapshot", node, text, "upgrade the control plane first, or use an older snapshot")
 
 
@@ -165,7 +167,7 @@ def _quorum_findings(hosts: Mapping[str, EtcdHost], gone: Sequence[str]) -> Iter
 
 
 def _is_healthy(host: EtcdHost) -> bool:
-    health_error = host.health
+    health_error = host.problem
     return host.status is not None and not health_error
 
 

@@ -10,7 +10,7 @@ from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.etcd.hosts import (
     EtcdHost,
 )
-from orchestrator.maintenance.etcd.members import is_corrupt, serves
+from orchestrator.maintenance.etcd.members import is_corrupt, serves_reads_despite
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,6 +34,6 @@ class Situation:
         corrupt = {
             name: is_corrupt(host.status)
             for name, host in self.member_hosts.items()
-            if host.status and serves(host.health)
+            if host.status and serves_reads_despite(host.problem)
         }
         return min(corrupt, key=lambda node: corrupt[node], default=None)

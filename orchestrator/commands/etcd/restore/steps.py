@@ -15,7 +15,7 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.etcd.restore.kubeadm_config import read_configuration, require_configuration
 from orchestrator.commands.etcd.restore.new_manifest import manifest_for_target, write_manifest_for_target
-from orchestrator.commands.etcd.steps import FULL
+from orchestrator.commands.etcd.steps import MAX_QUOTA_USAGE
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.host import STATE
 from orchestrator.engine.plan import (
@@ -41,7 +41,7 @@ from orchestrator.maintenance.components.static_pod_steps import (
 )
 from orchestrator.maintenance.etcd.hosts import parse_hash
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
-from orchestrator.maintenance.etcd.members import NOSPACE, EtcdFacts, find_problems, keys_differ, serves
+from orchestrator.maintenance.etcd.members import NOSPACE, EtcdFacts, find_problems, keys_differ, serves_reads_despite
 from orchestrator.maintenance.etcd.queries import ETCD_HASH
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.snapshot_format import diff
@@ -222,7 +222,7 @@ class WaitForQuorum(Converge):
             problems = _health_problems(reader, nodes, facts) or _data_problems(reader, step.params, facts)
         except (FactUnreadable, HostError) as err:
             return self.Facts(problems=[str(err)], alarms=[], quota_used=0.0)
-        quota_used = max((s.full for s in facts.statuses), default=0.0)
+        quota_used = max((s.quota_usage for s in facts.statuses), default=0.0)
         return self.Facts(problems=problems, alarms=list(facts.alarms), quota_used=quota_used)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -237,7 +237,9 @@ class WaitForQuorum(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Clear the alarms once all members agree. Everything else resolves itself."""
         run.waiting()
-        alarm_would_return = facts.quota_used >= FULL and all(alarm.startswith(NOSPACE) for alarm in facts.alarms)
+        alarm_would_return = facts.quota_used >= MAX_QUOTA_USAGE and all(
+            alarm.startswith(NOSPACE) for alarm in facts.alarms
+        )
         if not facts.problems and facts.alarms and not alarm_would_return:
             argv = invocation(ETCDCTL, timeout="5s", arguments=["alarm", "disarm"])
             run_command(writer, step.node, argv, timeout_s=30.0, remedy=f"check etcd's log on {step.node}")
@@ -246,7 +248,7 @@ class WaitForQuorum(Converge):
 
 def _health_problems(reader: ClusterReader, nodes: Sequence[str], facts: EtcdFacts) -> list[str]:
     """Return why not all members serve. Alarms do not count, because they come with the snapshot."""
-    problems = [problem for problem in find_problems(facts) if not serves(problem)]
+    problems = [problem for problem in find_problems(facts) if not serves_reads_despite(problem)]
     if len(facts.statuses) < len(nodes):
         problems.append(f"{len(facts.statuses)} of {len(nodes)} members respond")
     return [*_crashes_of_etcd(reader, nodes), *problems] if problems else []

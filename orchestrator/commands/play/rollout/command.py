@@ -11,7 +11,7 @@ from pathlib import Path
 
 from orchestrator import suggest
 from orchestrator.cli import command_line, playbooks
-from orchestrator.cli.context import ask_to_proceed, attended
+from orchestrator.cli.context import ask_to_proceed, has_terminal
 from orchestrator.cli.detach import detach
 from orchestrator.cli.fleet import load_fleet
 from orchestrator.cli.metrics_file import check_output_file
@@ -112,7 +112,7 @@ def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tupl
     fleet_file = request.fleet.resolve()
     path = playbooks.playbook_path(playbook).resolve()
     # A built-in playbook has another path after each installation.
-    name = playbook if playbook in playbooks.shipped() and not Path(playbook).is_file() else str(path)
+    name = playbook if playbook in playbooks.built_in_playbooks() and not Path(playbook).is_file() else str(path)
     clusters, commands = prepare.read_clusters(path, fleet, variables, request.on)
     assignments = playbooks.as_assignments(variables)
     line = command_line.process.line
@@ -220,7 +220,7 @@ class _RolloutCall:
             )
 
     def _confirmed_plans(self, new: list[str], planned: dict[str, str], risks: str) -> dict[str, str]:
-        if not self.common.yes and not attended():
+        if not self.common.yes and not has_terminal():
             raise Refused(
                 f"{self.rollout.title}: confirmation is required, but there is no terminal to ask on",
                 remedy="pass --yes, or --dry-run to see what would be done",
@@ -310,7 +310,7 @@ class _RolloutCall:
     def report_refusal(self, err: OrchestratorError) -> None:
         """Announce an error that ended the call. Somebody at a terminal has just seen it."""
         self._write_metrics("refused")
-        if not attended():
+        if not has_terminal():
             notifications.notify_refusal(
                 self.rollout, self.file.record, output.RolloutVerdict("refused", err.exit_code, str(err))
             )

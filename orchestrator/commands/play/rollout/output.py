@@ -139,7 +139,7 @@ def _held(standing: Standing) -> RolloutVerdict | None:
         return None
     if hold.state is HoldState.HELD:
         return RolloutVerdict(
-            "held", Paused.exit_code, f"the rollout was {hold}", f"to lift the hold: {hold.continuing.plain()}"
+            "held", Paused.exit_code, f"the rollout was {hold}", f"to lift the hold: {hold.continue_command.plain()}"
         )
     hint = f"remove its timer; to start over, {_AGAIN} with --rollout NAME"
     return RolloutVerdict("abandoned", Refused.exit_code, f"the rollout was {hold}", hint)

@@ -9,7 +9,7 @@ import typer
 
 from orchestrator import suggest
 from orchestrator.cli import perform
-from orchestrator.cli.context import application, attended, split
+from orchestrator.cli.context import application, has_terminal, split
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import PARTIAL, Common, ExcludedKinds, From, Identity, Kinds, Namespaces
 from orchestrator.cli.output import warn, write_stderr
@@ -80,7 +80,7 @@ def restore(
             existing=existing,
             decrypt=decryptor(path, identity) if identity else None,
         )
-        if attended():  # thousands of objects take a while
+        if has_terminal():  # thousands of objects take a while
             write_stderr("Validating the objects with the API server...\n")
         prepared = restores.prepare(app, options)
     for note in prepared.notes:

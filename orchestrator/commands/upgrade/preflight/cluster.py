@@ -143,7 +143,7 @@ def _quorum(situation: Situation) -> Iterator[Finding]:
     facts = situation.etcd
     voters = {member.id for member in facts.members if not member.learner}
     healthy = {s.id for s in facts.statuses if facts.health.get(s.endpoint) == ""}  # checked, and no error
-    problem = members.may_stop_one(facts.members, healthy)
+    problem = members.why_none_may_stop(facts.members, healthy)
     if not problem or (len(voters) == 1 and voters <= healthy):
         return  # the finding SingleControlPlane covers a single member
     if voters <= healthy:  # two members: the API is down while one of them restarts, and nothing breaks
@@ -349,7 +349,7 @@ def _blocking_pdbs(situation: Situation, moving: list[Pod]) -> Iterator[str]:
         harmless.update(impact.name for impact in application.impacts if impact.is_harmless)
     replaced_first: set[str] = set()
     for handlings in situation.forecast.handlings.values():
-        replaced_first.update(key for key, handling in handlings.items() if handling.moves_first)
+        replaced_first.update(key for key, strategy in handlings.items() if strategy.moves_first)
     exempt = harmless & replaced_first
     evicted = [pod for pod in moving if pod.key not in exempt]
 

@@ -119,8 +119,8 @@ def keys(situation: Situation) -> Iterator[Finding]:
 def installed(situation: Situation) -> Iterator[Finding]:
     """Find packages that are held, half installed or missing."""
     for host in situation.touched:
-        if host.unfinished or not all(package.whole for package in host.packages.values()):
-            broken = [package.name for package in host.packages.values() if not package.whole]
+        if host.unfinished or not all(package.fully_installed for package in host.packages.values()):
+            broken = [package.name for package in host.packages.values() if not package.fully_installed]
             what = host.unfinished.strip().partition("\n")[0] or named(broken)
             text = f"{'rpm' if host.source == 'dnf' else 'dpkg'} has an unfinished installation: {what}"
             remedy = f"run on the node: `{_REPAIR_COMMANDS[host.source]}`"
@@ -137,7 +137,7 @@ def installed(situation: Situation) -> Iterator[Finding]:
             text = f"{named(host.read_only)} cannot be replaced: the file system is read-only"
             remedy = "upgrade what provides it, such as Flatcar's system extension, or move the binaries to /opt/bin"
             yield Finding("ProgramsReadOnly", Severity.FORBIDDEN, host.node, text, remedy)
-        for binary, path in sorted(host.other_programs.items()):
+        for binary, path in sorted(host.shadowing_binaries.items()):
             text = f"{path} is used instead of the package's /usr/bin/{binary}, and would not be upgraded"
             remedy = f"remove {path}, check `systemctl cat kubelet` for references, then restart the kubelet"
             yield Finding("NotPackaged", Severity.ERROR, host.node, text, remedy)

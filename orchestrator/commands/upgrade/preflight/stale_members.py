@@ -45,7 +45,7 @@ def members_to_check(etcd: EtcdFacts) -> tuple[Member, ...]:
     old_ids = _ids_older_than(etcd, SELF_REPAIRING)
     if not old_ids:
         return ()
-    return tuple(member for member in etcd.members if member.id in old_ids or member.id not in etcd.answered)
+    return tuple(member for member in etcd.members if member.id in old_ids or member.id not in etcd.status_by_id)
 
 
 def findings(etcd: EtcdFacts, survey: MembershipSurvey, commands: RepairCommands) -> Iterator[Finding]:

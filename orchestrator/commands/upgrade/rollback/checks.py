@@ -7,8 +7,8 @@ from collections.abc import Callable, Collection, Iterable
 from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_at_work, parse_host
-from orchestrator.cluster.facts.kubeadm import KubeadmBackup, parse_kept
+from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_host, parse_running_commands
+from orchestrator.cluster.facts.kubeadm import KubeadmBackup, parse_backups
 from orchestrator.cluster.facts.sections import Query
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import Refused
@@ -22,13 +22,13 @@ MISSING_KUBECTL = "missing-kubectl"
 
 def read_control_plane(reader: ClusterReader, node: str, query: Query) -> tuple[HostFacts, tuple[KubeadmBackup, ...]]:
     """Return a host's facts and kubeadm's backups. Raise Refused if commands are still running there."""
-    answer = reader.ask(node, queries.KEPT)
-    if running := parse_at_work(answer):
+    answer = reader.ask(node, queries.KUBEADM_BACKUPS)
+    if running := parse_running_commands(answer):
         raise Refused(
             f"{node}: commands are still running: {', '.join(running)}",
             remedy=f"wait for them, or find their run with `{suggest.orchestrator('runs')}` and resume it",
         )
-    return parse_host(node, reader.ask(node, query)), parse_kept(answer)
+    return parse_host(node, reader.ask(node, query)), parse_backups(answer)
 
 
 def check_kubectl(reader: ClusterReader, node: str, to: Version, accept: Collection[str]) -> None:
@@ -66,7 +66,7 @@ def check_kubelets(nodes: Iterable[Node], to: Version, what: str) -> None:
 def check_old_binaries(host: HostFacts, to: Version) -> None:
     """Raise if a host without packages no longer has the binaries of that version."""
     changed = [name for name, binary in host.packages.items() if binary.version != to]
-    missing = [name for name in changed if (name, str(to)) not in host.spare_programs]
+    missing = [name for name in changed if (name, str(to)) not in host.spare_binaries]
     if host.source == "files" and missing:
         raise Refused(
             f"{host.node}: the {to} binaries are missing: {', '.join(missing)}; nothing was changed",

@@ -123,8 +123,11 @@ def _prepare_node(
     etcd = read_members(reader, control_planes)
     if cached:
         _check_only_member(node, etcd, cached)
-        if cached.unseen:
-            say(f"warning: cannot reach {', '.join(cached.unseen)}; make sure that no kubelet there is newer than {to}")
+        if cached.unreachable:
+            say(
+                f"warning: cannot reach {', '.join(cached.unreachable)}; "
+                f"make sure that no kubelet there is newer than {to}"
+            )
     if target and target.only_etcd and _needs_old_data(host, target, etcd):
         say(f"etcd on {node} keeps its version, because downgrading it would lose data")
         target = target.without_etcd()
@@ -190,7 +193,7 @@ def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Non
             remedy="point --kubeconfig at the API server of another control plane node\n"
             f"to list the members: {suggest.orchestrator('etcd status')}",
         )
-    if not etcd.members and cached.over:
+    if not etcd.members and cached.no_upgrade_in_progress:
         raise Refused(
             f"{node}: neither the API server nor etcd is responding, and other control plane nodes may have joined "
             f"since {cached.source}",
@@ -203,7 +206,7 @@ def _read_target(
     reader: ClusterReader, node: str, nodes: tuple[Node, ...], *, cached: bool
 ) -> tuple[HostFacts, RollbackTarget | None, Version]:
     """Return the host's facts, the files to restore, and their version."""
-    host, backups = read_control_plane(reader, node, queries.LOOK)
+    host, backups = read_control_plane(reader, node, queries.HOST_VERSIONS)
     # An interrupted rollback may have left the host without an API server manifest.
     if not host.control_plane and not cached:
         raise BadUsage(
@@ -240,9 +243,10 @@ def _check_data_directory(reader: ClusterReader, host: HostFacts, target: Rollba
     path = target.files.get("etcd", "") if target else ""
     if path and (other := find_other_data(reader, host, read_etcd_copy(reader, host.node, path).data_dir)):
         raise Refused(
-            f"{host.node}: etcd's data is in {other.now}, but the manifest from before the upgrade would start it on "
-            f"{other.then}, {other.state}",
-            remedy=f"to keep the current data, run on {host.node}: `sed -i 's#{other.then}$#{other.now}#' {path}`",
+            f"{host.node}: etcd's data is in {other.current_dir}, but the manifest from before the upgrade "
+            f"would start it on {other.new_dir}, {other.state}",
+            remedy=f"to keep the current data, run on {host.node}: "
+            f"`sed -i 's#{other.new_dir}$#{other.current_dir}#' {path}`",
         )
 
 

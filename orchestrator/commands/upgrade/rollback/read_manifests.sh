@@ -1,7 +1,7 @@
 # $1 … kubeadm's copies of manifests
 # Prints them, the current manifests, and the host's images. An interrupted rollback may have moved a manifest aside.
 . ./cluster/facts/frame.sh
-. ./cluster/facts/places.sh
+. ./cluster/facts/paths.sh
 set -u
 for file; do
   if [ -f "$file" ]; then heading copy "$(basename -- "$file" .yaml)"; body < "$file"; fi

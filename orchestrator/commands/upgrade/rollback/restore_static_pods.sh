@@ -10,7 +10,7 @@
 # With a copy of the data, the step sets OLDER_DATA_DIR, OLDER_IMAGE, OLDER_NAME and OLDER_PEER_URLS from etcd's older
 # manifest. They are variables because a resumed run recognizes the command of an earlier release by its arguments.
 # Parameters: data plan manifests...
-. ./cluster/facts/places.sh
+. ./cluster/facts/paths.sh
 . ./maintenance/components/require_etcd_data.sh
 . ./maintenance/components/kubelet.sh
 . ./maintenance/etcd/restore_tool.sh

@@ -100,7 +100,7 @@ def read_manifests(
     parts = sections(reader.ask(node, READ_MANIFESTS, *copies))
 
     def manifests_under(heading: str) -> dict[str, str]:
-        return {section.words[0]: f"{section.text}\n" for section in parts.get(heading, ())}
+        return {section.fields[0]: f"{section.text}\n" for section in parts.get(heading, ())}
 
     old = manifests_under("copy")
     names = [basename(path).removesuffix(".yaml") for path in copies]

@@ -107,9 +107,9 @@ class RollBackStaticPods(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodVersions, run: StepContext) -> None:
         # After a success, the command does not run again: only its result is read.
         if step.params.etcd and not facts.succeeded:
-            wait_for_quorum_without(writer, step, facts.trace, run)
+            wait_for_quorum_without(writer, step, facts.job_state, run)
         run.guard()
-        if step.params.keep_settings and facts.trace != "running" and not facts.succeeded:
+        if step.params.keep_settings and facts.job_state != "running" and not facts.succeeded:
             _write_kept_manifests(writer, step)
         uncopied = (kept_manifest(step.params.plan, name) for name in step.params.uncopied)
         manifests = (*step.params.manifests, *uncopied) or (step.params.backup,)
@@ -186,7 +186,7 @@ class ReinstateStaticPods(Converge):
             remedy = f"wait a moment, then try again: {suggest.orchestrator('undo', run)}"
             return Blocked(f"{step.node}: the rollback is still replacing manifests", remedy)
         mismatched = [name for name, version in before.items() if facts.manifests.get(name) != version]
-        if not mismatched and facts.trace != "running":
+        if not mismatched and facts.job_state != "running":
             return Done("the manifests are restored")
         for name in CONTROL_PLANE:
             if (version := facts.manifests.get(name)) not in (None, before.get(name), step.params.version):
@@ -198,12 +198,12 @@ class ReinstateStaticPods(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if facts.manifests.get("etcd") != step.params.before.get("etcd"):
-            wait_for_quorum_without(writer, step, facts.trace, run)
+            wait_for_quorum_without(writer, step, facts.job_state, run)
         run.guard()
         replaced = rollback_directory(step.params.rollback)
         argv = invocation(RESTORE_STATIC_PODS, data="", plan=step.params.plan, manifests=[replaced])
         announce_api_downtime(step, run)
-        result = packages.run_job(writer, step, argv, run, restart=facts.trace == "ended")
+        result = packages.run_job(writer, step, argv, run, restart=facts.job_state == "ended")
         check_result(
             writer.host(step.node),
             result,

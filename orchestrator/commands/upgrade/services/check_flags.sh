@@ -16,7 +16,7 @@ set -u
 component=$1 unit=$2 process=$3 installed=$4
 receive_binary "$component"
 # The copy of the settings has one line for each: `arg --flag=value` or `env NAME=value`.
-if [ "$process" = 0 ]; then unit_words "$unit"; else process_words "$process"; fi > "$dir/settings"
+if [ "$process" = 0 ]; then unit_env_and_args "$unit"; else process_env_and_args "$process"; fi > "$dir/settings"
 flag_value() { flags_of "$component" < "$dir/settings" | sed -n "s/^$1=//p" | tail -n 1; }
 working_dir=$(property "$unit" WorkingDirectory | sed 's/^[-!]*//'); cd "${working_dir:-/}" 2> /dev/null || cd / || exit
 if [ "$component" = etcd ]; then config=$(flag_value config-file); else config=$(flag_value config); fi

@@ -78,7 +78,7 @@ def units(situation: ServiceSituation) -> Iterator[Finding]:
         if host not in situation.layout.selected:
             continue
         if service.installed is None:
-            text = f"{service.unit} starts {service.program}, which is not a {service.component} binary"
+            text = f"{service.unit} starts {service.binary}, which is not a {service.component} binary"
             text += ", so it cannot be upgraded"
             remedy = (
                 f"upgrade it manually, and set services.units to [{host}/{service.component}=none]. See: {SETTINGS}"
@@ -120,7 +120,7 @@ def binaries(situation: ServiceSituation) -> Iterator[Finding]:
     for instance in situation.touched:
         host = instance.host
         binary = instance.program
-        path = instance.service.program
+        path = instance.service.binary
         directory = path.rpartition("/")[0]
         needs[host, directory].append(instance)
         if binary.readonly:
@@ -194,8 +194,8 @@ def etcd_members(situation: ServiceSituation) -> Iterator[Finding]:
         remedy = f"list its host in services.hosts. See: {SETTINGS}"
         yield Finding("EtcdMemberUnknown", Severity.ERROR, CLUSTER, f"{text}, so it would not be upgraded", remedy)
     voters = [member for member in facts.members if not member.learner]
-    healthy = {member.id for member in voters if not facts.health_of(member)}
-    if problem := members.may_stop_one(voters, healthy):
+    healthy = {member.id for member in voters if not facts.problem_of(member)}
+    if problem := members.why_none_may_stop(voters, healthy):
         if len(healthy) < len(voters):
             yield Finding("EtcdQuorum", Severity.FORBIDDEN, CLUSTER, problem, f"repair all members first: {status}")
         else:

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from orchestrator.cluster.protocols import ClusterReader
     from orchestrator.commands.upgrade.options import UpgradeOptions
     from orchestrator.commands.upgrade.preflight.facts import Situation
-    from orchestrator.maintenance.packages.files.facts import ProgramFile
+    from orchestrator.maintenance.packages.files.facts import BinaryFile
 
 #: If a Lease has not been renewed for this long, its component no longer uses leader election.
 _ABANDONED_LEASE_S = 6 * LEADER_LEASE_S
@@ -115,7 +115,7 @@ def read_layout(
 
     members = discovered.hosts_of(ETCD)
     servers = discovered.hosts_of(API_SERVER)
-    locations = [discovered.places[name] for name in dict.fromkeys((*servers, *members))]
+    locations = [discovered.nodes_by_host[name] for name in dict.fromkeys((*servers, *members))]
     layout = ServiceLayout(
         tuple(sorted(instances, key=upgrade_order)),
         frozenset(selected),
@@ -137,7 +137,7 @@ def _read_binaries(
     in_use = list(facts.in_use(discovered, components))
     paths: dict[str, list[str]] = {}
     for host, service in in_use:
-        paths.setdefault(host, []).extend([service.program, *facts.tool_names(discovered, host, service)])
+        paths.setdefault(host, []).extend([service.binary, *facts.tool_names(discovered, host, service)])
     binaries = run_all(paths, lambda host: facts.parse_binaries(reader.ask(host, facts.READ_BINARIES, *paths[host])))
 
     instances = []
@@ -147,7 +147,7 @@ def _read_binaries(
             tool = binaries[host].get(name)
             if tool and not tool.package and not tool.readonly:
                 tools[tool.path.rpartition("/")[2]] = tool.path
-        binary = binaries[host].get(service.program, HostBinary(service.program))
+        binary = binaries[host].get(service.binary, HostBinary(service.binary))
         instances.append(HostService(host, service, binary, tools))
     return instances
 
@@ -172,13 +172,13 @@ class EtcdUpgrade:
     files: ReleaseFiles
     path: tuple[Version, ...]
 
-    def files_for(self, instance: HostService, to: Version) -> tuple[ProgramFile, ...]:
+    def files_for(self, instance: HostService, to: Version) -> tuple[BinaryFile, ...]:
         """Return the verified binary of a service, and those of its client tools that `--files` provides."""
         tools = {name: path for name, path in instance.tools.items() if to in self.files.versions(name, [str(to)])}
         architecture = self.discovered.hosts[instance.host].architecture
         return tuple(
-            msgspec.structs.replace(self.files.program(name, to, architecture), place=path)
-            for name, path in {instance.component: instance.service.program, **tools}.items()
+            msgspec.structs.replace(self.files.binary(name, to, architecture), host_path=path)
+            for name, path in {instance.component: instance.service.binary, **tools}.items()
         )
 
     def add_steps(self, options: UpgradeOptions, kubernetes: UpgradePath, build: PlanBuilder) -> None:
@@ -223,7 +223,7 @@ class EtcdUpgrade:
     def _check_flags(self, reader: ClusterReader, instance: HostService, to: Version) -> tuple[RefusedSetting, ...]:
         service = instance.service
         binary = Path(self.files_for(instance, to)[0].path)
-        args = (service.component, service.unit, str(0 if service.direct else service.pid), service.program)
+        args = (service.component, service.unit, str(0 if service.direct else service.pid), service.binary)
         try:
             return facts.parse_flag_check(reader.ask(instance.host, facts.CHECK_FLAGS, *args, stdin=binary))
         except OrchestratorError as err:

@@ -72,7 +72,7 @@ def parse_binaries(answer: str) -> dict[str, HostBinary]:
             values.setdefault(key, []).append(value)
         fields = {key: texts[-1] for key, texts in values.items()}
         kept_versions = [parse(text) for text in values.get("kept", ())]
-        binaries[" ".join(section.words)] = HostBinary(
+        binaries[" ".join(section.fields)] = HostBinary(
             path=fields.get("path", ""),
             version=parse(fields.get("version", "")),
             kept=tuple(sorted(filter(None, kept_versions))),
@@ -91,8 +91,8 @@ def parse_flag_check(answer: str) -> tuple[RefusedSetting, ...]:
     refused = []
     for kind in ("flag", "item", "ignored", "other"):
         for section in parts.get(kind, ()):
-            name = section.words[0] if section.words else ""
-            refused.append(RefusedSetting(kind, name, file=" ".join(section.words[1:]), message=section.text.strip()))
+            name = section.fields[0] if section.fields else ""
+            refused.append(RefusedSetting(kind, name, file=" ".join(section.fields[1:]), message=section.text.strip()))
     # Source: Kubernetes, "Set Kubelet Parameters Via A Configuration File": later drop-ins override earlier files.
     kubelet_settings: dict[str, object] = {}
     for file in parts.get("kubelet-config", ()):
@@ -115,7 +115,7 @@ def in_use(
 def tool_names(discovered: ClusterServices, host: str, service: SystemdService) -> tuple[str, ...]:
     """Return the clients that follow a service's version, as paths or names for `READ_BINARIES`."""
     if service.component == ETCD:
-        return tuple(f"{service.program.rpartition('/')[0]}/{name}" for name in ("etcdctl", "etcdutl"))
+        return tuple(f"{service.binary.rpartition('/')[0]}/{name}" for name in ("etcdctl", "etcdutl"))
     kubectl_follows = API_SERVER if discovered.hosts[host].of(API_SERVER) else KUBELET
     return ("kubectl",) if service.component == kubectl_follows else ()
 

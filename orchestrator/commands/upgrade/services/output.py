@@ -19,6 +19,7 @@ def document(services: Sequence[HostService]) -> list[RecognisedService]:
         build(
             RecognisedService,
             instance.service,
+            program=instance.service.binary,
             host=instance.host,
             version=str(instance.service.version or ""),
             files=list(filter(None, (*instance.service.files, instance.service.config_file))),
@@ -35,7 +36,7 @@ def table(services: Sequence[HostService], *, wide: bool = False) -> list[str]:
         service = instance.service
         unit = "" if service.unit == f"{service.component}.service" else f" ({service.unit})"
         version = f"{service.version or 'unknown'}{'' if service.runs else ', stopped'}"
-        binary = service.program + ("" if service.user == "root" else f" as {service.user}")
+        binary = service.binary + ("" if service.user == "root" else f" as {service.user}")
         hosts.setdefault((service.component + unit, version, binary), []).append(instance.host)
     rows = [(*row, names(row_hosts)) for row, row_hosts in hosts.items()]
     return columns(("SERVICE", "VERSION", "BINARY", "HOSTS"), rows, optional=("BINARY",), wide=wide)

@@ -26,10 +26,10 @@ if TYPE_CHECKING:
     from orchestrator.kube.versions import Stage, Version
     from orchestrator.maintenance.backup_store.records import RecordedHost
     from orchestrator.maintenance.drain_rules.params import DrainParams
-    from orchestrator.maintenance.packages.files.facts import ProgramFile
+    from orchestrator.maintenance.packages.files.facts import BinaryFile
 
     #: Returns the files that a service needs for a version: its binary first, then its tools.
-    FilesFor = Callable[[HostService, Version], Sequence[ProgramFile]]
+    FilesFor = Callable[[HostService, Version], Sequence[BinaryFile]]
 
 #: The timeout for the restart of a service.
 SWITCH_S = 900.0
@@ -215,7 +215,7 @@ class ServicesMethod(UpgradeMethod):
         for instance in services:
             params = msgspec.structs.replace(
                 _switch_params(self.layout, instance, to, drain),
-                tools=tuple(file.place for file in self.files(instance, to)[1:]),
+                tools=tuple(file.host_path for file in self.files(instance, to)[1:]),
                 servers=None if instance.component == ETCD else servers,
                 after=dict(self._switched_by),
                 close_connections=self.options.close_connections,
@@ -244,7 +244,7 @@ def _switch_params(
     return SwitchService.Params(
         component=instance.component,
         unit=instance.service.unit,
-        program=instance.service.program,
+        program=instance.service.binary,
         version=str(to),
         control_planes=layout.control_planes,
         members=layout.members if restarts_member else (),

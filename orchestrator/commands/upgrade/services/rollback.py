@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from orchestrator import suggest
 from orchestrator.cluster.cached import use_ssh_like
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.host import parse_at_work
+from orchestrator.cluster.facts.host import parse_running_commands
 from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, ClusterServices
 from orchestrator.cluster.inventory import runs_on
 from orchestrator.cluster.topology import Topology, discover_offline
@@ -54,7 +54,7 @@ def prepare(
     etcd_is_uniform = len(versions) == 1 and None not in versions
     if by_kubeadm and discovered.hosts[host].node and etcd_is_uniform:
         return None
-    if running := parse_at_work(reader.ask(host, queries.KEPT)):
+    if running := parse_running_commands(reader.ask(host, queries.KUBEADM_BACKUPS)):
         find = suggest.orchestrator("runs")
         resume = suggest.orchestrator("resume RUN")
         raise Refused(

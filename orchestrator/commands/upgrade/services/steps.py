@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import msgspec
 from msgspec.structs import replace
 
 from orchestrator import suggest
@@ -26,12 +27,12 @@ from orchestrator.engine.plan import (
 from orchestrator.errors import CommandFailed, FactUnreadable, GoalNotReached, HostError, OrchestratorError, Refused
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.api_port import api_port
+from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.members import find_problems, without_absent
-from orchestrator.maintenance.etcd.membership import has_quorum_without
+from orchestrator.maintenance.etcd.membership import quorum_problem_without
 from orchestrator.maintenance.etcd.quorum import QUORUM_WAIT_S, ask_members, read_members, wait_for_quorum_without
 from orchestrator.maintenance.health.baseline import waiting_text
 from orchestrator.maintenance.packages import steps as packages
@@ -80,7 +81,7 @@ class SwitchService(Converge):
         installed: str = ""  # the version of the binary
         running: str = ""  # the version of the process
         switched: bool = False
-        trace: str = "absent"  # the `JobStatus.state` of the switch
+        job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the switch
         problem: str = ""  # after the switch: why the service is not ready
         servers: dict[str, str] = {}  # before the switch: host -> the version of its API server
         unschedulable: bool = True  # False if the node should be drained, but is not cordoned
@@ -95,7 +96,7 @@ class SwitchService(Converge):
             installed=str(service.installed or ""),
             running=str(service.running or ""),
             switched=has_version and not service.replaced and (job.state == "absent" or job.succeeded),
-            trace=job.state,
+            job_state=job.state,
         )
         if facts.switched:
             return replace(facts, problem=_readiness_problem(reader, step, service))
@@ -115,15 +116,15 @@ class SwitchService(Converge):
         if facts.switched:
             return Needed(facts.problem) if facts.problem else Done(f"{params.component} {params.version} is running")
         work = f"{params.component} {facts.running or 'not running'} to {params.version}"
-        if facts.trace == "running":
+        if facts.job_state == "running":
             return Needed(f"{work} (already started)")
         return _skew(facts, step, work) or _not_drained(facts, step, work) or Needed(work)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if not facts.switched:
             if step.params.component != ETCD and step.params.members:  # a new kubelet restarts an etcd in a pod
-                wait_for_quorum_without(writer, step, facts.trace, run)
-            elif step.params.component == ETCD and facts.trace != "running":
+                wait_for_quorum_without(writer, step, facts.job_state, run)
+            elif step.params.component == ETCD and facts.job_state != "running":
                 _wait_for_other_members(writer, step, run)
             run.guard()
             if step.params.component in (ETCD, API_SERVER):
@@ -183,7 +184,7 @@ def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchService.Para
         if not responding_host:
             return "no etcd member responds"
         member = member_of(etcd, service)
-        return has_quorum_without(etcd, [member.id] if member else []) or etcd_skew_problem(etcd, to)
+        return quorum_problem_without(etcd, [member.id] if member else []) or etcd_skew_problem(etcd, to)
 
     # Starting a member that is down cannot cost the quorum.
     if step.params.rollback and not service.runs:
@@ -215,7 +216,7 @@ def _switch(
         tools=params.tools,
     )
     try:
-        result = packages.run_job(writer, step, argv, run, restart=facts.trace == "ended")
+        result = packages.run_job(writer, step, argv, run, restart=facts.job_state == "ended")
     except HostError as err:
         err.remedy = f"{err.remedy}\n{_recovery_hint(step, switched=True)}"
         raise
@@ -281,7 +282,7 @@ def _readiness_problem(reader: ClusterReader, step: Step[SwitchService.Params], 
 def _member_problem(reader: ClusterReader, host: str, service: SystemdService, version: Version | None) -> str:
     etcd = read_members(reader, [host])
     member = member_of(etcd, service)
-    status = etcd.answered.get(member.id) if member else None
+    status = etcd.status_by_id.get(member.id) if member else None
     if status is None or parse(status.version) != version:
         return "its etcd member is not responding yet"
     return "; ".join(find_problems(without_absent(etcd)))

@@ -121,13 +121,13 @@ def not_tried(version: str, node: str, why: str) -> TriedData:
 def parse_try(version: str, node: str, answer: str) -> TriedData:
     """Parse the answer of `try_data.sh`, which calls the two API servers `new` and `present`."""
     parts = sections(answer)
-    asked = {section.words[0] for section in parts.get("asked", ())}
+    asked = {section.fields[0] for section in parts.get("asked", ())}
     if "new" not in asked:
         return not_tried(version, node, _failure(parts))
-    unready = {section.words[0] for section in parts.get("unready", ())}
+    unready = {section.fields[0] for section in parts.get("unready", ())}
     new = dict(map(_parse_rejection, parts.get("new", ())))
     current = dict(map(_parse_rejection, parts.get("present", ())))
-    objects, prefix = parts["objects"][0].words
+    objects, prefix = parts["objects"][0].fields
     problems = []
     for key, rejection in new.items():
         before = current.get(key)
@@ -189,7 +189,7 @@ def _classify_update(new: Rejection, current: Rejection | None) -> tuple[str, tu
 
 def _parse_rejection(section: Section) -> tuple[str, Rejection]:
     key, _, text = section.text.partition("\n")
-    request, code = section.words
+    request, code = section.fields
     try:
         status = decoder(_FailureStatus).decode(text.encode())
     except msgspec.DecodeError:  # none, or cut off
@@ -214,10 +214,10 @@ def _safe_line(message: str, kind: str = "") -> str:
 
 def _failure(parts: Sections) -> str:
     for section in parts.get("missing", ()):
-        return f"the host has no {section.words[0]}"
+        return f"the host has no {section.fields[0]}"
     for section in parts.get("failed", ()):
         last = section.text.strip().rpartition("\n")[2]
-        return f"{_FAILED[section.words[0]]}: {last}" if section.words[0] in _FAILED else last
+        return f"{_FAILED[section.fields[0]]}: {last}" if section.fields[0] in _FAILED else last
     message = _ERROR_PREFIX.sub("", parts.text("ended"))
     return f"the API server stopped: {_safe_line(message)}" if message else "the API server did not respond"
 

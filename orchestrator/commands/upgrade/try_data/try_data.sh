@@ -8,13 +8,13 @@
 . ./commands/upgrade/try_data/ask_server.sh
 . ./commands/upgrade/try_data/impossible.sh
 set -u
-program=$ORCHESTRATOR_SERVER_BINARY kubectl=$ORCHESTRATOR_SERVER_KUBECTL port=$ORCHESTRATOR_SERVER_PORT
-wall=$ORCHESTRATOR_SERVER_WALL token=$(cut -d , -f 1 tokens.csv)
+server_binary=$ORCHESTRATOR_SERVER_BINARY kubectl=$ORCHESTRATOR_SERVER_KUBECTL port=$ORCHESTRATOR_SERVER_PORT
+network_isolation=$ORCHESTRATOR_SERVER_WALL token=$(cut -d , -f 1 tokens.csv)
 at_exit 'kill_server "$server"'
 # This directory is in memory, so that Secrets that are encrypted at rest stay off the disk. The caller deletes it.
 objects=$(mktemp -d /dev/shm/orchestrator-try.XXXXXX) || exit
 configure_curl
-current_binary=$program
+current_binary=$server_binary
 cp flags present.flags; cp flags new.flags
 [ $# = 0 ] || printf '%s\n' "$@" > new.flags
 responds_at() { [ "$(send options --max-time 5 -o /dev/null "$url/$1")" = 200 ]; }
@@ -36,18 +36,18 @@ restart() {
   role=$1
   kill_server "$server"
   cp "$role.flags" flags
-  program=$dir/next-server
+  server_binary=$dir/next-server
   set -- --enable-priority-and-fairness=false
-  [ "$role" = new ] || program=$current_binary
+  [ "$role" = new ] || server_binary=$current_binary
   for name in etcd-prefix service-node-port-range emulated-version; do
     value=$(setting "$name")
     [ -z "$value" ] || [ "$role $name" = "new emulated-version" ] || set -- "$@" "--$name=$value"
   done
   set -- "$@" $(grep -E '^--allow-privileged(=|$)' flags)
   # The admission plugins that `start_server` disables: all that the help lists as defaults, except PodSecurity.
-  off=$("$program" --help 2>&1 | sed -n 's/.*--enable-admission-plugins .*default enabled ones (\([^)]*\)).*/\1/p' |
+  disabled_plugins=$("$server_binary" --help 2>&1 | sed -n 's/.*--enable-admission-plugins .*default enabled ones (\([^)]*\)).*/\1/p' |
     tr -d ' ' | sed 's/,PodSecurity,/,/')
-  [ -n "$off" ] || { echo "error: its help does not list its admission plugins" > server.log; return 1; }
+  [ -n "$disabled_plugins" ] || { echo "error: its help does not list its admission plugins" > server.log; return 1; }
   start_server "$@"
   wait_for_paths 120 version || return
   if grep -q -s '^[^#]*unix://' encryption.yaml && ! { wait_for_paths 15 readyz/kms-providers || responds_at readyz/kms-provider-0; }

@@ -21,6 +21,6 @@ printf %s "$keys_at" > keys-at; printf %s "$sockets" > sockets
 # Source: kube-apiserver 1.33 to 1.37, `Options.Complete`: it makes its own key before it reads that for tokens.
 ln -s certs/apiserver.key accounts.key
 prepare_server
-export ORCHESTRATOR_SERVER_BINARY="$program" ORCHESTRATOR_SERVER_KUBECTL="$kubectl"
-export ORCHESTRATOR_SERVER_PORT="$port" ORCHESTRATOR_SERVER_WALL="$wall"
+export ORCHESTRATOR_SERVER_BINARY="$server_binary" ORCHESTRATOR_SERVER_KUBECTL="$kubectl"
+export ORCHESTRATOR_SERVER_PORT="$port" ORCHESTRATOR_SERVER_WALL="$network_isolation"
 $(tied) "$@"

@@ -13,12 +13,12 @@ fi
 unit=$(server_unit kube-apiserver)
 [ -n "$unit" ] || exit 0
 configuration_flag() { flags_of kube-apiserver | sed -n 's/^encryption-provider-config=//p' | tail -n 1; }
-path=$(unit_words "$unit" | configuration_flag)
+path=$(unit_env_and_args "$unit" | configuration_flag)
 # If a script starts the server, only the process shows the flags.
-if [ -z "$path" ] && [ "$(basename -- "$(program_of "$unit")")" != kube-apiserver ]; then
+if [ -z "$path" ] && [ "$(basename -- "$(binary_of "$unit")")" != kube-apiserver ]; then
   process=$(services kube-apiserver | sed 1q)
   [ -n "$process" ] || { heading unknown; exit 0; }
-  path=$(process_words "$process" | configuration_flag)
+  path=$(process_env_and_args "$process" | configuration_flag)
 fi
 case $path in "" | /*) ;; *) path=$(property "$unit" WorkingDirectory | sed 's/^[-!]*//')/$path ;; esac
 ask service echo "$path"

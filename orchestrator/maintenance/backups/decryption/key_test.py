@@ -38,9 +38,9 @@ def try_keys(
     parts = sections(run_on_temporary_server(host, snapshot, location, _READ_SAMPLES, [path], lines))
     if "unreadable" in parts:
         section = parts["unreadable"][0]  # its heading has the resource and the name
-        objects = encrypted[section.words[0], section.words[1]]
+        objects = encrypted[section.fields[0], section.fields[1]]
         error = shorten(section.text.rpartition("Internal error occurred: ")[2].strip(), _ERROR_CHARACTERS)
         return KeyTestResult(wrong_secret(objects, path, error))
     if "missing" in parts:
-        return KeyTestResult(not_tried=f"{parts['missing'][0].words[0]} is missing")
+        return KeyTestResult(not_tried=f"{parts['missing'][0].fields[0]} is missing")
     return KeyTestResult() if "end" in parts else KeyTestResult(not_tried="a temporary API server did not respond")

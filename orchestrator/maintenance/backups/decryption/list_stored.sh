@@ -6,7 +6,7 @@
 . ./maintenance/etcd/etcdctl.sh
 set -u
 use_external_member
-patience=60s from=$1/ end=${1}0
+etcdctl_timeout=60s from=$1/ end=${1}0
 heading keys
 while :; do
   # One line per key, then `true` or `false`: whether more keys follow. The value starts at column 12.

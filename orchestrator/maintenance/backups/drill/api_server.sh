@@ -1,5 +1,5 @@
-# After `prepare_server`, `start_server FLAG…` starts `$program` as an API server on the temporary etcd, without the
-# admission plugins in `$off`. The server exits with the script.
+# After `prepare_server`, `start_server FLAG…` starts `$server_binary` as an API server on the temporary etcd, without the
+# admission plugins in `$disabled_plugins`. The server exits with the script.
 # The binary comes from the host's own API server, or from its image if that is not running, with the flags that determine
 # which objects it can read and accept. `k` is kubectl for this server. Its token is new, and never on a command line.
 # The server can reach only its etcd, through a socket in the directory, and KMS plugins. If the script runs as root,
@@ -14,11 +14,11 @@
 . ./cluster/facts/processes.sh
 . ./cluster/facts/sockets.sh
 . ./maintenance/etcd/mount_image.sh
-server='' off=''
+server='' disabled_plugins=''
 # `setting NAME` prints a flag of the host's own API server.
 setting() { value_of "$1" < flags; }
 
-# Set `program` and `kubectl`, and write the flags of the host's API server to the file `flags`. `live_pid` is that
+# Set `server_binary` and `kubectl`, and write the flags of the host's API server to the file `flags`. `live_pid` is that
 # server's process, if it is running.
 find_server_binary() {
   live_pid=; : > flags
@@ -29,17 +29,17 @@ find_server_binary() {
       tr '\0' '\n' < "/proc/$live_pid/cmdline" > flags && [ -s flags ]; } 2> /dev/null; then live_pid=; fi
   fi
   if [ -n "$live_pid" ]; then
-    program=$dir/kube-apiserver
+    server_binary=$dir/kube-apiserver
   elif [ -s manifest ]; then
-    mount_of kube-apiserver; program=$mount/usr/local/bin/kube-apiserver
+    mount_of kube-apiserver; server_binary=$mount/usr/local/bin/kube-apiserver
     manifest_flags "$(known_as kube-apiserver)" > flags
   else
-    program=$(find_binary kube-apiserver)
+    server_binary=$(find_binary kube-apiserver)
     # The binary of a stopped service.
     [ -n "$programs" ] || printf '%s' "$server_args" > flags
-    [ ! -s flags ] || program=$(sed 1q flags)
+    [ ! -s flags ] || server_binary=$(sed 1q flags)
   fi
-  [ -x "$program" ] || { heading missing kube-apiserver; exit 0; }
+  [ -x "$server_binary" ] || { heading missing kube-apiserver; exit 0; }
   kubectl=$(find_binary kubectl) || { heading missing kubectl; exit 0; }
 }
 
@@ -57,7 +57,7 @@ find_keys() {
   if [ -f encryption.yaml ] && [ -f sockets ]; then sed -i -f sockets encryption.yaml; fi
 }
 
-# Write the configuration files, and choose a free `port`. `wall` is the command prefix that isolates the network.
+# Write the configuration files, and choose a free `port`. `network_isolation` is the command prefix that isolates the network.
 configure_server() {
   cat > egress.yaml << END
 apiVersion: apiserver.k8s.io/v1beta1
@@ -68,8 +68,8 @@ egressSelections:
 - name: controlplane
   connection: *nowhere
 END
-  wall=
-  if [ "$(id -u)" = 0 ] && command -v ip > /dev/null && unshare --net true 2> /dev/null; then wall="unshare --net"; fi
+  network_isolation=
+  if [ "$(id -u)" = 0 ] && command -v ip > /dev/null && unshare --net true 2> /dev/null; then network_isolation="unshare --net"; fi
   port=
   until [ -n "$port" ] && ! listens "$port"; do
     port=$((20000 + $(od -An -N2 -tu2 /dev/urandom) % 12000))
@@ -102,13 +102,13 @@ serve() {
     [ -z "$value" ] || set -- "$@" "--$name=$value"
   done
   [ ! -f encryption.yaml ] || set -- "$@" --encryption-provider-config=encryption.yaml
-  exec $(limited "$room") $wall sh -c '[ "$1" = no ] || ip link set lo up; shift; exec "$@"' sh "${wall:-no}" \
-    env GOMEMLIMIT="$((room * 9 / 10))" "$program" --etcd-servers=unix://127.0.0.1:1 --bind-address=127.0.0.1 \
+  exec $(limited "$server_memory") $network_isolation sh -c '[ "$1" = no ] || ip link set lo up; shift; exec "$@"' sh "${network_isolation:-no}" \
+    env GOMEMLIMIT="$((server_memory * 9 / 10))" "$server_binary" --etcd-servers=unix://127.0.0.1:1 --bind-address=127.0.0.1 \
     --advertise-address=127.0.0.1 --secure-port="$port" --cert-dir="$dir/certs" --endpoint-reconciler-type=none \
     --watch-cache=false --profiling=false --authorization-mode=AlwaysAllow --anonymous-auth=false \
     --token-auth-file=tokens.csv --service-account-issuer=https://kubernetes.default.svc \
     --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key \
-    --egress-selector-config-file=egress.yaml --disable-admission-plugins="${off#,}" "$@"
+    --egress-selector-config-file=egress.yaml --disable-admission-plugins="${disabled_plugins#,}" "$@"
 }
 start_server() {
   serve "$@" > server.log 2>&1 < /dev/null &
@@ -117,7 +117,7 @@ start_server() {
 
 # Run a command in the server's network namespace.
 next_to_server() {
-  inside=; [ -z "$wall" ] || inside="nsenter --net=/proc/$server/ns/net"
+  inside=; [ -z "$network_isolation" ] || inside="nsenter --net=/proc/$server/ns/net"
   HOME=$dir nice -n 19 $inside "$@"
 }
 k() { next_to_server "$kubectl" --kubeconfig="$dir/kubeconfig" --cache-dir="$dir/cache" "$@"; }

@@ -1,14 +1,14 @@
 # Settings and helpers for a temporary etcd. A script calls `export_copy` to pass these settings to later scripts:
-#   dir       the working directory, which contains `snapshot.db`
-#   programs  directories with binaries, separated by colons; "" to use the host's own
-#   trailer   yes if the snapshot ends with a checksum, otherwise no
-#   memory    etcd's memory limit in bytes
-#   room      the API server's memory limit in bytes
+#   dir            the working directory, which contains `snapshot.db`
+#   programs       directories with binaries, separated by colons; "" to use the host's own
+#   trailer        yes if the snapshot ends with a checksum, otherwise no
+#   memory         etcd's memory limit in bytes
+#   server_memory  the API server's memory limit in bytes
 . ./cluster/facts/frame.sh
 . ./cluster/facts/layout.sh
 . ./maintenance/etcd/member.sh
 dir=${ORCHESTRATOR_COPY_DIRECTORY:-} programs=${ORCHESTRATOR_COPY_PROGRAMS:-} trailer=${ORCHESTRATOR_COPY_TRAILER:-}
-memory=${ORCHESTRATOR_COPY_MEMORY:-} room=${ORCHESTRATOR_COPY_ROOM:-}
+memory=${ORCHESTRATOR_COPY_MEMORY:-} server_memory=${ORCHESTRATOR_COPY_ROOM:-}
 export_copy() {
   export ORCHESTRATOR_COPY_DIRECTORY="$1" ORCHESTRATOR_COPY_PROGRAMS="$2" ORCHESTRATOR_COPY_TRAILER="$3"
   export ORCHESTRATOR_COPY_MEMORY="$4" ORCHESTRATOR_COPY_ROOM="$5"

@@ -56,9 +56,9 @@ def compare(name: str, node: str, output: str, expected: Snapshot, record: Recor
     incomparable = _why_incomparable(hashed, expected.revision, version, record)
     revision = etcd.parse_status(status)[0].revision if status else 0
     counts = {
-        section.words[0]: int(section.text) for section in parts.get("count", ()) if section.text.strip().isdigit()
+        section.fields[0]: int(section.text) for section in parts.get("count", ()) if section.text.strip().isdigit()
     }
-    if failed := [section for section in parts.get("failed", ()) if section.words[0] != _KEYS_STAGE]:
+    if failed := [section for section in parts.get("failed", ()) if section.fields[0] != _KEYS_STAGE]:
         problems = [describe_failure(failed[0])]
     elif "ended" not in parts:
         problems = ["the script did not finish"]
@@ -128,7 +128,7 @@ def _differences(revision: int, counts: Mapping[str, int], expected: Snapshot, v
 def require_binaries(parts: Mapping[str, list[Section]], where: str) -> None:
     if "missing" not in parts:
         return
-    binary = parts["missing"][0].words[0]
+    binary = parts["missing"][0].fields[0]
     remedy = "use a control plane node with --via HOST, or pass --here --binaries DIR"
     if binary == "kubectl":
         remedy = f"install kubectl on {where}, or choose another node with --via HOST"
@@ -139,13 +139,13 @@ def require_binaries(parts: Mapping[str, list[Section]], where: str) -> None:
 
 def check_decryption(parts: Mapping[str, list[Section]], where: str) -> None:
     """Raise BackupError if the encryption keys could not be read. This is not an error of the snapshot."""
-    if "failed" in parts and parts["failed"][0].words[0] == _KEYS_STAGE:
+    if "failed" in parts and parts["failed"][0].fields[0] == _KEYS_STAGE:
         raise BackupError(f"on {where}: {describe_failure(parts['failed'][0])}", remedy=KEYS)
 
 
 def describe_failure(section: Section) -> str:
     """Return the stage that failed, and the end of its output."""
-    return f"{_STAGES[section.words[0]]} failed: {' '.join(section.text.split())[-300:]}"
+    return f"{_STAGES[section.fields[0]]} failed: {' '.join(section.text.split())[-300:]}"
 
 
 # ---- the API server --------------------------------------------------------------------------------------------------
@@ -170,9 +170,9 @@ def add_api_server(result: DrillResult, output: str, kinds: Sequence[Kind]) -> D
         return replace(result, wrong=["the API server did not finish"], ok=False)
     expected = objects_by_resource(kinds)
     server_managed = {_resource(kind) for kind in kinds if kind.kind in _SERVER_MANAGED}
-    counts = {section.words[0]: int(section.words[1]) for section in parts.get("read", ())}
+    counts = {section.fields[0]: int(section.fields[1]) for section in parts.get("read", ())}
     served = {_served_resource(line) for line in parts.text("served").splitlines()}
-    failed = {section.words[0]: " ".join(section.text.split())[-300:] for section in parts.get("unread", ())}
+    failed = {section.fields[0]: " ".join(section.text.split())[-300:] for section in parts.get("unread", ())}
     # These resources cannot be read on a temporary server, but they are not damaged.
     unread = {name: "their API is not served" for name in expected if name not in served}
     unread |= {name: "their conversion webhook is needed" for name, error in failed.items() if _WEBHOOK in error}

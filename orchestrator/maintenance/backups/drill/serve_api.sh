@@ -10,9 +10,9 @@ serve_api() {
   cat > input
   sed -n 's/^definition //p' input > definitions
   heading server-began; clock | body
-  "$program" --help > help 2>&1
+  "$server_binary" --help > help 2>&1
   for plugin in MutatingAdmissionWebhook ValidatingAdmissionWebhook MutatingAdmissionPolicy ValidatingAdmissionPolicy; do
-    ! grep -q "$plugin" help || off=$off,$plugin
+    ! grep -q "$plugin" help || disabled_plugins=$disabled_plugins,$plugin
   done
   etcd_prefix=$(sed -n 's/^prefix //p' input)
   start_server ${etcd_prefix:+"--etcd-prefix=$etcd_prefix"}

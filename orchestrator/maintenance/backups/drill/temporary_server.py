@@ -96,7 +96,7 @@ def run_on_temporary_server(
         programs=":".join(map(str, location.binary_dirs)),
         trailer="yes" if copy.trailer else "no",
         memory=str(etcd_memory_bytes),
-        room=str(api_server_memory_bytes),
+        server_memory=str(api_server_memory_bytes),
         arguments=arguments,
     )
     stdin = "".join(f"{line}\n" for line in input_lines or ()).encode()

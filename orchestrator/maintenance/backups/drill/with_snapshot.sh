@@ -1,5 +1,5 @@
 # Describe an uploaded snapshot for with_etcd.sh, then run a command. copy.sh explains the parameters.
-# Parameters: directory programs trailer memory room
+# Parameters: directory programs trailer memory server_memory
 . ./maintenance/backups/drill/copy.sh
 set -u
 export_copy "$@"

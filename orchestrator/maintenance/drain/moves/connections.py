@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from orchestrator.errors import ApiForbidden
 from orchestrator.maintenance.drain.moves.queue import PROPAGATION_S
-from orchestrator.maintenance.drain_rules.moved_pods import AWAY, HASH_LABEL
+from orchestrator.maintenance.drain_rules.moved_pods import DISCONNECTED_VALUE, HASH_LABEL
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from orchestrator.engine.clock import Clock
     from orchestrator.kube.model import MoveRecord, Pod
     from orchestrator.kube.protocols import KubeReader, KubeWriter
-    from orchestrator.maintenance.drain_rules.handling import Handling
+    from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 
 #: From the moment at which a pod has left its Services until it is evicted: its last connections arrive, and requests
 #: that have begun get their answers. Overloaded nodes have kept sending connections for another 2 s.
@@ -33,9 +33,9 @@ POLL_S = 0.1
 RETRY_TIMEOUT_S = 10.0
 
 
-def quiet_s(handling: Handling, rounds: int = 1) -> float:
+def quiet_s(strategy: EvictionStrategy, rounds: int = 1) -> float:
     """Return how long a pod serves after it has left its Services. The pause is shorter with several rounds."""
-    if handling.headless:
+    if strategy.headless:
         return max(MIN_QUIET_S, DNS_S / rounds)
     return QUIET_S if rounds == 1 else MIN_QUIET_S
 
@@ -45,7 +45,7 @@ def leave(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[str,
 
     One of the `others` is annotated, which makes their PDB count its pods again.
     """
-    changes = {HASH_LABEL: None, **dict.fromkeys(labels, AWAY)}
+    changes = {HASH_LABEL: None, **dict.fromkeys(labels, DISCONNECTED_VALUE)}
     if writer.relabel(pod, changes, replace(record, labels={**record.labels, **labels})) is None:
         return False
     for other in others:

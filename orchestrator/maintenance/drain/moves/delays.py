@@ -11,7 +11,7 @@ from orchestrator.kube.admission import Refusal, RefusedBy
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Pod
-    from orchestrator.maintenance.drain_rules.handling import Handling
+    from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 
 #: Source: kubelet, `pkg/kubelet/images/types.go` and `kuberuntime/kuberuntime_container.go`.
 _NO_IMAGE = frozenset({"ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull"})
@@ -82,10 +82,10 @@ def delay_of(new: Iterable[Pod], refusal: Refusal | None) -> Delay:
     return min(map(delay_of_pod, new), default=missing)
 
 
-def wait_limit_s(delay: Delay, handling: Handling, *, may_stop_first: bool) -> float:
+def wait_limit_s(delay: Delay, strategy: EvictionStrategy, *, may_stop_first: bool) -> float:
     """Return how long the delay may last. `may_stop_first`: a rollout would stop all old pods first."""
-    if delay is Delay.NO_NODE and handling.autoscaled:
+    if delay is Delay.NO_NODE and strategy.autoscaled:
         return math.inf
     if delay is Delay.NOT_READY and may_stop_first:  # it may be waiting for the old pod's leader lease
-        return max(_MIN_START_S, _START_TIME_FACTOR * (handling.start_s or 0.0))
+        return max(_MIN_START_S, _START_TIME_FACTOR * (strategy.start_s or 0.0))
     return _WAIT_LIMITS_S.get(delay, math.inf)

@@ -66,7 +66,7 @@ class Disconnector:
 
     def expect(self, pod: Pod) -> None:
         """Record that the pod has to be prepared for its eviction, if it is in a Service."""
-        if self._drain.handling(pod).in_service:
+        if self._drain.strategy(pod).in_service:
             self._expected.add(pod.uid)
 
     def skip(self, pod: Pod) -> None:
@@ -93,7 +93,7 @@ class Disconnector:
             self.has_relabeled = True
 
         def disconnect() -> TaskResult:
-            if drain.handling(pod).moves_first and others:
+            if drain.strategy(pod).moves_first and others:
                 connections.await_connected(drain.writer, others, self._clock, drain.waits_end_at)
             if not labels:
                 return partial(self._evict_unchanged, pod)
@@ -114,7 +114,7 @@ class Disconnector:
     def _labels_to_change(self, pod: Pod) -> Mapping[str, str]:
         may_leave = self._clock.now() < self._drain.waits_end_at and workload_of(pod) not in self._refused
         if may_leave or lost_service_labels(pod):
-            return self._drain.handling(pod).service_labels
+            return self._drain.strategy(pod).service_labels
         return {}
 
     def _relabel_refused(self, pod: Pod, why: str) -> None:
@@ -128,9 +128,9 @@ class Disconnector:
         self._notify(EvictionDue(pod))
 
     def _left_services(self, pod: Pod, record: MoveRecord) -> None:
-        handling = self._drain.handling(pod)
-        pause_s = connections.quiet_s(handling, self._moves.rounds(pod))
-        self._disconnected[pod.uid] = _DisconnectedPod(pod, record, handling.service_labels, pause_s, self._clock.now())
+        strategy = self._drain.strategy(pod)
+        pause_s = connections.quiet_s(strategy, self._moves.rounds(pod))
+        self._disconnected[pod.uid] = _DisconnectedPod(pod, record, strategy.service_labels, pause_s, self._clock.now())
         self._evictable.add(workload_of(pod))
         self.skip(pod)
         self._notify(LeftServices(pod))

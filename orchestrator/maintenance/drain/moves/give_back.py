@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from orchestrator.engine.actions import StepContext
     from orchestrator.kube.model import Pod
     from orchestrator.kube.protocols import KubeReader, KubeWriter
-    from orchestrator.maintenance.drain_rules.handling import Handling
+    from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 
 #: The timeout of one request.
 TIMEOUT_S = 30.0
@@ -28,7 +28,7 @@ def moving_pods(reader: KubeReader, node: str) -> tuple[Pod, ...]:
     return tuple(p for p in reader.pods_on(node).pods if p.move and p.deleting_since is None and not p.finished)
 
 
-def give_back(writer: KubeWriter, node: str, handlings: Mapping[str, Handling], run: StepContext) -> set[str]:
+def give_back(writer: KubeWriter, node: str, handlings: Mapping[str, EvictionStrategy], run: StepContext) -> set[str]:
     """Give the pods of `node` back to their ReplicaSets. Evict those whose new pods serve, if their PDBs allow it.
 
     `handlings` is by the key of the pod. Return the keys of the evicted pods.
@@ -38,7 +38,7 @@ def give_back(writer: KubeWriter, node: str, handlings: Mapping[str, Handling], 
     ready first. If all are ready, the one that it deletes would lose requests.
     """
     pods = moving_pods(writer, node)
-    movable = [(pod, handling) for pod in pods if (handling := handlings.get(pod.key)) and handling.deployment]
+    movable = [(pod, strategy) for pod in pods if (strategy := handlings.get(pod.key)) and strategy.deployment]
     others = pods_in_namespaces(writer, {pod.namespace for pod, _ in movable})
     moves = MoveQueue(movable, others, max_starting=0, wait_limit_s=0.0, ends_at=0.0, now=0.0, turns={})
     replaced = {pod.uid for pod in moves.replaced(math.inf)}
@@ -53,16 +53,16 @@ def give_back(writer: KubeWriter, node: str, handlings: Mapping[str, Handling], 
     return evicted
 
 
-def _evict(writer: KubeWriter, pod: Pod, handling: Handling, others: Sequence[Pod], run: StepContext) -> bool:
+def _evict(writer: KubeWriter, pod: Pod, strategy: EvictionStrategy, others: Sequence[Pod], run: StepContext) -> bool:
     """Evict a pod whose replacement serves, as a drain does. Return whether it is terminating or gone."""
-    labels = handling.service_labels
+    labels = strategy.service_labels
     record = record_of_move(pod, 0, run.run, run.clock.wall())
     if labels:
         if not connections.leave(writer, pod, record, labels, others):
             return True
         connections.await_disconnected(writer, pod, run.clock)
     # The pause also lets the disruption controller update the PDB before the next eviction.
-    run.clock.sleep(connections.quiet_s(handling) if labels else connections.MIN_QUIET_S)
+    run.clock.sleep(connections.quiet_s(strategy) if labels else connections.MIN_QUIET_S)
     run.guard()
     evicted = writer.evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
     if labels:

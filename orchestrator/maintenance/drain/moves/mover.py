@@ -147,7 +147,7 @@ class Mover:
             try:
                 stored = self._drain.writer.relabel(pod, {HASH_LABEL: None}, record)
             except ApiError as err:
-                if not is_refusal(err) or self._drain.handling(pod).required:
+                if not is_refusal(err) or self._drain.strategy(pod).required:
                     raise
                 why = describe_error(err)
                 return lambda: self._refused(pod, why)
@@ -239,7 +239,7 @@ class Mover:
             self._drain.warn_without(f"a Ready new pod of Deployment {name}", why)
         elif keep:
             why = f"{FAILURES[overdue.delay]}: {overdue.message}"
-            working = [pod.key for pod in overdue.pods if self._drain.handling(pod).moves_first]
+            working = [pod.key for pod in overdue.pods if self._drain.strategy(pod).moves_first]
             self._drain.kept.failed[name] = FailedMove(working, why)
             self._drain.warn_without(f"evicting {name}", why)
         elif overdue.new or overdue.delay is not Delay.STARTING:  # otherwise the replacement is ready, and time is up
@@ -250,7 +250,7 @@ class Mover:
             )
             self._drain.warn_without(f"a Ready new pod of Deployment {name}", why)
         for pod in overdue.pods:
-            if not self._drain.handling(pod).moves_first:  # it has only waited for its turn
+            if not self._drain.strategy(pod).moves_first:  # it has only waited for its turn
                 self._evict_as_usual([pod])
             elif keep:
                 self._notify(Kept(pod))  # `give_back` follows at the end of the drain
@@ -267,7 +267,7 @@ class Mover:
         pod = overdue.pods[0]
         if (
             overdue.delay is not Delay.CRASHES
-            or self._drain.handling(pod).required
+            or self._drain.strategy(pod).required
             or self._drain.shared.has_failed_move
         ):
             return []
@@ -310,7 +310,7 @@ class Mover:
             self._moves.finish(pod, now)
         elif isinstance(answer, Denied):  # it keeps its share of `maxSurge`, so the others cannot move
             for other in self._moves.abandon(pod):
-                if self._drain.handling(other).required:
+                if self._drain.strategy(other).required:
                     self._notify(Kept(other))
                 else:
                     self._notify(Released(other))
@@ -320,7 +320,7 @@ def _create_queue(drain: DrainContext) -> MoveQueue:
     pods = drain.pods_to_relabel
     deadline = math.inf if drain.run.deadline is None else drain.run.deadline
     return MoveQueue(
-        [(pod, drain.handling(pod)) for pod in pods],
+        [(pod, drain.strategy(pod)) for pod in pods],
         pods_in_namespaces(drain.writer, {pod.namespace for pod in pods}),
         max_starting=drain.params.parallel,
         wait_limit_s=drain.params.replacement_timeout_s,

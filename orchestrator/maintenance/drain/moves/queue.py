@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from orchestrator.kube.admission import Refusal
     from orchestrator.kube.model import Deployment, Pod, PodChange
-    from orchestrator.maintenance.drain_rules.handling import Handling
+    from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 
 #: From the moment at which a new pod is listed in an EndpointSlice until every kube-proxy sends it connections.
 PROPAGATION_S = 1.0
@@ -45,7 +45,7 @@ _IN_PROGRESS = (MoveState.DETACHING, MoveState.REPLACING, MoveState.EVICTABLE)
 @dataclass(slots=True, eq=False)
 class _Move:
     pod: Pod
-    handling: Handling
+    strategy: EvictionStrategy
     state: MoveState
 
 
@@ -143,7 +143,7 @@ class MoveQueue:
 
     def __init__(
         self,
-        pods: Iterable[tuple[Pod, Handling]],  # the pods whose labels change
+        pods: Iterable[tuple[Pod, EvictionStrategy]],  # the pods whose labels change
         others: Iterable[Pod],  # all pods of their namespaces
         *,
         max_starting: int,  # how many pods may start concurrently, of all Deployments together
@@ -160,11 +160,11 @@ class MoveQueue:
         self._turns = turns
         self._by_uid: dict[str, _Workload] = {}  # a pod that was given back may not show its Deployment for a moment
         self._workloads: dict[WorkloadKey, _Workload] = {}
-        for pod, handling in sorted(pods, key=_startup_s, reverse=True):  # the slowest get the first slots
-            assert handling.deployment is not None  # noqa: S101  no other pod has its labels changed
-            workload = self._workloads.setdefault(workload_key(pod), _Workload(handling.deployment))
+        for pod, strategy in sorted(pods, key=_startup_s, reverse=True):  # the slowest get the first slots
+            assert strategy.deployment is not None  # noqa: S101  no other pod has its labels changed
+            workload = self._workloads.setdefault(workload_key(pod), _Workload(strategy.deployment))
             self._by_uid[pod.uid] = workload
-            workload.moves[pod.uid] = _Move(pod, handling, MoveState.REPLACING if pod.move else MoveState.WAITING)
+            workload.moves[pod.uid] = _Move(pod, strategy, MoveState.REPLACING if pod.move else MoveState.WAITING)
         members = defaultdict(list)
         for pod in others:
             members[workload_key(pod)].append(pod)
@@ -183,8 +183,8 @@ class MoveQueue:
         """Yield the pods that leave their ReplicaSets now."""
         free_slots = self._max_starting - sum(workload.awaiting_replacement for workload in self._workloads.values())
         for workload in self._workloads.values():
-            waiting = [move for move in workload.moves_in(MoveState.WAITING) if move.handling.moves_first]
-            in_time = [move for move in waiting if now < self._ends_at or move.handling.required]
+            waiting = [move for move in workload.moves_in(MoveState.WAITING) if move.strategy.moves_first]
+            in_time = [move for move in waiting if now < self._ends_at or move.strategy.required]
             for move in self._take_turns(workload, in_time[: max(0, free_slots)]):
                 free_slots -= 1
                 move.state = MoveState.DETACHING
@@ -202,7 +202,7 @@ class MoveQueue:
     def next_disconnects(self, now: float) -> Iterator[Pod]:
         """Yield the pods that need no replacement first, and whose turn it is to leave their Services."""
         for workload in self._workloads.values():
-            waiting = [move for move in workload.moves_in(MoveState.WAITING) if not move.handling.moves_first]
+            waiting = [move for move in workload.moves_in(MoveState.WAITING) if not move.strategy.moves_first]
             for move in self._take_turns(workload, waiting):
                 move.state = MoveState.EVICTABLE
                 workload.record_pod(move.pod, now)
@@ -223,8 +223,8 @@ class MoveQueue:
         """Yield the Deployments that have waited too long for their replacements."""
         for workload in self._workloads.values():
             if now >= self._gives_up_at(workload):
-                handling = workload.moves_in(MoveState.REPLACING)[0].handling
-                keep = handling.required or (workload.delay in FAILURES and not handling.despite)
+                strategy = workload.moves_in(MoveState.REPLACING)[0].strategy
+                keep = strategy.required or (workload.delay in FAILURES and not strategy.despite)
                 pods = self._end(workload, MoveState.WAITING, MoveState.REPLACING)
                 yield Overdue(workload.deployment, pods, workload.delay, workload.starting, workload.refusal, keep)
 
@@ -234,7 +234,7 @@ class MoveQueue:
             return
         for workload in self._workloads.values():
             for move in workload.moves_in(MoveState.WAITING):
-                if not move.handling.required:
+                if not move.strategy.required:
                     move.state = MoveState.DONE
                     yield move.pod
 
@@ -254,12 +254,12 @@ class MoveQueue:
         replacing = workload.moves_in(MoveState.REPLACING)
         if not replacing:
             return math.inf
-        handling = replacing[0].handling
+        strategy = replacing[0].strategy
         may_stop_first = workload.deployment.max_unavailable >= workload.serving
-        by_cause = workload.delayed_since + wait_limit_s(workload.delay, handling, may_stop_first=may_stop_first)
-        if handling.required:
+        by_cause = workload.delayed_since + wait_limit_s(workload.delay, strategy, may_stop_first=may_stop_first)
+        if strategy.required:
             return by_cause if workload.delay in FAILURES else math.inf
-        latest = self._fails_at if workload.delay in FAILURES and not handling.despite else self._ends_at
+        latest = self._fails_at if workload.delay in FAILURES and not strategy.despite else self._ends_at
         return min(by_cause, workload.progress_at + (self._wait_limit_s or math.inf), latest)
 
     # ---- what has happened -------------------------------------------------------------------------------------------
@@ -370,9 +370,9 @@ class MoveQueue:
         return tuple(pods)
 
 
-def _startup_s(move: tuple[Pod, Handling]) -> float:
-    _, handling = move
-    return handling.start_s or 0.0
+def _startup_s(move: tuple[Pod, EvictionStrategy]) -> float:
+    _, strategy = move
+    return strategy.start_s or 0.0
 
 
 def workload_key(pod: Pod) -> WorkloadKey:

@@ -181,7 +181,7 @@ def with_files(machine: planner.NewMachine, files: ReleaseFiles, version: str) -
         return machine
     wanted = _parse_version(version)
     control_plane = machine.role == planner.CONTROL_PLANE
-    binaries = tuple(files.program(name, wanted, machine.architecture) for name in KUBERNETES)
+    binaries = tuple(files.binary(name, wanted, machine.architecture) for name in KUBERNETES)
     images = files.images_of_node(wanted, machine.architecture, control_plane=control_plane)
     return replace(machine, files=StageFiles.Params(programs=binaries, images=images))
 

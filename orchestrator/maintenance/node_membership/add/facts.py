@@ -117,7 +117,7 @@ def parse_machine(host: str, output: str) -> HostState:
         kubeadm=tuple(text("kubeadm").split()),
         bridge="bridge" in parts,
         ca_pem=text("authority"),
-        occupied=tuple(" ".join(section.words) for section in parts.get("occupied", ())),
+        occupied=tuple(" ".join(section.fields) for section in parts.get("occupied", ())),
         other_plans=tuple(text("others").split()),
         claimed="own" in parts,
         prepared="prepared" in parts,
@@ -329,4 +329,4 @@ def parse_endpoint(output: str) -> Route:
 
 def parse_flags(output: str) -> dict[str, str]:
     """Parse the answer to `KUBELET_FLAGS`: flag of the kubelet, without dashes -> value."""
-    return {section.words[0]: section.words[1] for section in sections(output).get("flag", ())}
+    return {section.fields[0]: section.fields[1] for section in sections(output).get("flag", ())}

@@ -13,7 +13,7 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.maintenance.api_address.facts import kube_vip_interface
 from orchestrator.maintenance.api_address.survey import read_addresses
 from orchestrator.maintenance.node_membership.add.facts import HostProblem
-from orchestrator.maintenance.site.facts import copy_for, take_inventory
+from orchestrator.maintenance.site.facts import manifest_for_new_node, take_inventory
 from orchestrator.maintenance.site.survey import list_paths, read_inventory
 from orchestrator.transport.locate import network_address
 
@@ -43,7 +43,7 @@ def read_inheritance(reader: ClusterReader, peers: Sequence[str], host: str, add
         all_pods |= by_name[node]
     for name, pod in all_pods.items():
         variants = {node: (addresses[node], by_name[node].get(name)) for node in peers}
-        text, why = copy_for(variants, address)
+        text, why = manifest_for_new_node(variants, address)
         why = why or _missing_interface(reader, host, pod)
         if not why:
             pods[posixpath.basename(pod.path)] = text

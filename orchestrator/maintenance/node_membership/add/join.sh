@@ -9,7 +9,7 @@ require_own "$added"
 at_exit 'rm -rf -- "$secrets"'
 [ -e "$secrets/join.yaml" ] || { echo "kubeadm's join configuration is gone; resume the run" >&2; exit 6; }
 if [ -e "$added/release" ]; then
-  for name in kubeadm kubelet kubectl; do switch_program "$(place_of "$name")" "$(cat "$added/release")" || exit; done
+  for name in kubeadm kubelet kubectl; do switch_program "$(binary_path_of "$name")" "$(cat "$added/release")" || exit; done
 fi
 if [ -e "$added/joining" ]; then
   kubeadm reset --force --cri-socket "$socket" --skip-phases=remove-etcd-member >&2

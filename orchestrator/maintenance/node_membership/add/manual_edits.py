@@ -15,7 +15,7 @@ from orchestrator.maintenance.edits.patches import patch_files
 from orchestrator.maintenance.edits.queries import read_files
 from orchestrator.maintenance.edits.settings import Document, Edit, as_manifest, component_container, etcd_variable
 from orchestrator.maintenance.edits.survey import FoundEdits, compare_static_pods, kubeadm_of
-from orchestrator.maintenance.site.facts import ENCRYPTION_FLAG, for_new_node
+from orchestrator.maintenance.site.facts import ENCRYPTION_FLAG, replace_address
 
 _API_SERVER = "kube-apiserver"
 _EXISTING_CLUSTER_FLAG = "--initial-cluster-state=existing"
@@ -47,7 +47,7 @@ class ManualEdits:
         """Return the patches for the node with the new address, by file name. They may contain secrets."""
 
         def readdressed(value: Any) -> Any:
-            return json.loads(for_new_node(json.dumps(value, default=str), old_address, new_address))
+            return json.loads(replace_address(json.dumps(value, default=str), old_address, new_address))
 
         planned = {target: readdressed(pod) for target, pod in self.comparison.planned.items()}
         if "etcd" in planned:

@@ -9,7 +9,7 @@
 #   there                            the paths that existed before, which an undo keeps
 #   release                          the Kubernetes version, if it comes as binaries
 #   cluster/                         the settings from collect_settings.sh (`$cluster`)
-. ./cluster/facts/places.sh
+. ./cluster/facts/paths.sh
 data=/var/lib/etcd
 use_addition() {
   use_plan "$1"

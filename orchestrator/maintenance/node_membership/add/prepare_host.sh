@@ -11,7 +11,7 @@ family=$(os_family)
 require_own "$added"
 rm -rf -- "$cluster"; mkdir -m 700 -- "$cluster"
 # Small installations of RHEL have no tar.
-command -v tar > /dev/null || record_installed patient dnf install -y tar
+command -v tar > /dev/null || record_installed retry_while_locked dnf install -y tar
 tar --extract --file="$added/cluster.tar" --directory="$cluster"
 
 # The first boot of a new machine installs packages, and sets its name and network, while SSH already responds.

@@ -17,7 +17,7 @@ import msgspec
 from orchestrator import suggest
 from orchestrator.addresses import join_host_port
 from orchestrator.cluster.commands import drop_cached_facts, run_command
-from orchestrator.cluster.facts.kubeadm import parse_complaints
+from orchestrator.cluster.facts.kubeadm import parse_failed_checks
 from orchestrator.cluster.facts.packages import pattern
 from orchestrator.cluster.nodes import find_node
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -345,7 +345,7 @@ def read_kubelet_flags(reader: ClusterReader, host: str, control_plane: str, clu
 def _check_kubeadm(writer: ClusterWriter, step: Step[JoinCluster.Params], done: Completed) -> None:
     """Raise an error with kubeadm's failed checks, or with the end of its output."""
     output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
-    failed = [complaint for complaint in parse_complaints(output) if complaint.fatal] if done.rc else []
+    failed = [complaint for complaint in parse_failed_checks(output) if complaint.fatal] if done.rc else []
     if failed:
         accept = " ".join(f"--accept {complaint.check}" for complaint in failed)
         raise CommandFailed(

@@ -26,7 +26,7 @@ from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams
 from orchestrator.maintenance.drain_rules.placement import why_no_node
 from orchestrator.maintenance.etcd.member_changes import refuse_own_api_server
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, quorum
-from orchestrator.maintenance.etcd.membership import lacks_quorum_after
+from orchestrator.maintenance.etcd.membership import quorum_problem_after
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.findings import Finding
 from orchestrator.maintenance.forecast.facts import NodeStage, Verdict
@@ -167,7 +167,7 @@ def _check_control_planes(
     for node in control_planes:
         members = [member for member in facts.members if _is_member_of(member, node)]
         removed_ids += [f"{member.id:x}" for member in members]
-        if members and (why := lacks_quorum_after(facts, removed_ids)):
+        if members and (why := quorum_problem_after(facts, removed_ids)):
             raise Refused(
                 f"{node.name} cannot leave etcd: {why}", remedy=f"fix etcd first: {suggest.orchestrator('etcd status')}"
             )
@@ -303,7 +303,7 @@ def _refuse_unschedulable_pods(
     for workload in forecast.applications:
         is_accepted = Verdict.NEVER in accepted or workload.name in accepted
         if not is_accepted:
-            unschedulable += [impact.name for impact in workload.impacts if impact.shut_out]
+            unschedulable += [impact.name for impact in workload.impacts if impact.blocking_taints]
     if unschedulable:
         raise Refused(
             f"{node.name} cannot be removed: {count(len(unschedulable), 'pod')} would fit on no other node: "

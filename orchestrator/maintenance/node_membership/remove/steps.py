@@ -34,7 +34,7 @@ from orchestrator.maintenance.etcd.member_changes import (
     read_member_list,
     without_quorum,
 )
-from orchestrator.maintenance.etcd.membership import lacks_quorum_after
+from orchestrator.maintenance.etcd.membership import quorum_problem_after
 from orchestrator.maintenance.etcd.quorum import ask_members
 from orchestrator.maintenance.packages.steps import job_status, run_job
 from orchestrator.maintenance.rolling.volume_steps import GRACE_S, AwaitDetach
@@ -128,7 +128,7 @@ class LeaveEtcd(MemberListStep):
         )
         return self.Facts(
             **msgspec.structs.asdict(read_member_list(reader, current_step)),
-            quorum_problem=lacks_quorum_after(facts, step.params.old) if facts.members else "",
+            quorum_problem=quorum_problem_after(facts, step.params.old) if facts.members else "",
             api_problem=check_api_servers(reader, current_step.params.others).problem,
             is_leader=bool(leaders & set(step.params.old)),
             next_leader=f"{candidates[0].id:x}" if candidates else "",
@@ -202,7 +202,7 @@ class ResetHost(Converge):
         job = job_status(reader, step)
         if "end" not in output:
             raise FactUnreadable(f"{step.node}: the output is incomplete", remedy=f"check {step.node}, then resume")
-        left = [section.words[0] for section in output.get("left", ())]
+        left = [section.fields[0] for section in output.get("left", ())]
         runs_api_server = "kube-apiserver" in left  # with etcd on other machines, no earlier step has stopped it
         return self.Facts(
             left=left,
@@ -373,7 +373,7 @@ def _removed_part(reader: ClusterReader, step: Step[ReturnNode.Params]) -> str:
     if params.reset:
         left = sections(reader.ask(node, LEFT)).get("left", ())
         started = reader.job_status(node, JobId(params.plan, params.reset)).state != "absent"
-        if started or KUBELET_KUBECONFIG not in {section.words[0] for section in left}:
+        if started or KUBELET_KUBECONFIG not in {section.fields[0] for section in left}:
             return f"its host was reset{remedy}"
     if params.old:
         _, facts = ask_members(reader, _other_control_planes(reader, node))

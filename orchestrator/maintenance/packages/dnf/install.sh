@@ -8,8 +8,8 @@ hold_again() { relock kubeadm kubelet kubectl cri-tools kubernetes-cni; }
 change() (
   set -f
   cached=--cacheonly; ! is_dnf5 || cached=--setopt=cacheonly=metadata  # a key may have to be fetched
-  in_turn despite_others -y "$cached" "$@" > /dev/null 2>&1 && exit
-  output=$(in_turn despite_others -y --refresh "$@"); rc=$?
+  after_rpm_lock despite_others -y "$cached" "$@" > /dev/null 2>&1 && exit
+  output=$(after_rpm_lock despite_others -y --refresh "$@"); rc=$?
   echo "$output" | without_credentials; exit "$rc"
 )
 install_packages() {
@@ -17,7 +17,7 @@ install_packages() {
   find_dnf_sources
   at_exit hold_again
   umask 022
-  undouble kubeadm kubelet kubectl cri-tools kubernetes-cni || exit
+  forget_duplicates kubeadm kubelet kubectl cri-tools kubernetes-cni || exit
   change install $(rpm_names "$@") || exit
   # An installation that was interrupted may have replaced a binary while rpm's database still has the other version.
   for package; do

@@ -25,14 +25,15 @@ _CHECKSUM = re.compile(r"(?<![0-9a-z])([0-9a-f]{128}|[0-9a-f]{64})(?![0-9a-z])",
 _TAGGED_PATH = re.compile(r"^SHA\d+ ?\((.*)\) ?=$", re.IGNORECASE)
 
 
-class ProgramFile(msgspec.Struct, frozen=True, omit_defaults=True):
+class BinaryFile(msgspec.Struct, frozen=True, omit_defaults=True):
     """A binary whose checksum was verified."""
 
     name: str
     version: str
     path: str  # on this machine
     sha256: str
-    place: str = ""  # the path of the binary that it replaces on a host; "" to look it up by name
+    #: The path of the binary that it replaces on a host; "" to look it up by name.
+    host_path: str = msgspec.field(default="", name="place")
 
 
 class ImageArchive(msgspec.Struct, frozen=True):

@@ -7,6 +7,6 @@ install_packages() {
   for wanted; do
     # `kubelet=1.38.0~rc.1-*` has the version `1.38.0-rc.1`.
     version=$(echo "${wanted#*=}" | sed 's/-\*$//; s/~/-/')
-    switch_program "$(place_of "${wanted%%=*}")" "v$version" || exit
+    switch_program "$(binary_path_of "${wanted%%=*}")" "v$version" || exit
   done
 }

@@ -13,7 +13,7 @@ from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.packages.files import mirror
 from orchestrator.maintenance.packages.files.directory import ARCHIVES, FoundFile, read_archive, read_directory
-from orchestrator.maintenance.packages.files.facts import ETCD, ImageArchive, ProgramFile, qualified_image
+from orchestrator.maintenance.packages.files.facts import ETCD, BinaryFile, ImageArchive, qualified_image
 from orchestrator.maintenance.packages.files.node_image import read_node_image
 
 FORMS = "a directory, an archive, a URL, or image:NODE-IMAGE"
@@ -72,7 +72,7 @@ class ReleaseFiles:
                 versions += [server.version(text) for text in asked]
         return frozenset(filter(None, versions))
 
-    def program(self, name: str, version: Version, architecture: str) -> ProgramFile:
+    def binary(self, name: str, version: Version, architecture: str) -> BinaryFile:
         """Return a verified binary."""
         self._read_node_images(architecture)
         binaries = [file for file in self._files if file.name == name and file.architecture == architecture]
@@ -80,7 +80,7 @@ class ReleaseFiles:
         candidates += [file for file in binaries if file.version is None]
         file = candidates[0] if candidates else self._from_mirror(name, version, architecture)
         if file:
-            return ProgramFile(name, str(version), str(file.path), self._verified(file))
+            return BinaryFile(name, str(version), str(file.path), self._verified(file))
         raise Refused(
             f"{self.shown} does not contain {name} {version} for linux/{architecture}; nothing was changed",
             remedy=f"add it with its checksum, as {version}/bin/linux/{architecture}/{name} and {name}.sha256",

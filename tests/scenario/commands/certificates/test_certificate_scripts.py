@@ -138,4 +138,4 @@ def test_missing_binaries_and_a_masked_kubelet_are_reported(host):
 
     answer = sections(host.do(queries.HOST_CHECK.script, "sh", "kubeadm"))
 
-    assert ([part.words for part in answer["missing"]], answer.text("kubelet")) == ([("kubeadm",)], "masked")
+    assert ([part.fields for part in answer["missing"]], answer.text("kubelet")) == ([("kubeadm",)], "masked")

@@ -99,7 +99,7 @@ def test_its_hosts_are_reached_as_a_run_noted_it_of_the_same_address(three):
 
     survey(three)
 
-    assert three.app.machines.places() == {"cp-1": noted["cp-1"], "cp-2": (at["cp-2"], "")}
+    assert three.app.machines.locations() == {"cp-1": noted["cp-1"], "cp-2": (at["cp-2"], "")}
 
 
 def test_snapshots_of_another_cluster_are_ignored(three):
@@ -176,7 +176,7 @@ def test_via_hosts_use_a_recorded_address_or_their_name(three):
 
     survey(three, "cp-1", "cp-2")
 
-    places = three.app.machines.places()
+    places = three.app.machines.locations()
     assert [places[name] for name in ("cp-1", "cp-2")] == [
         (three.site.machines["cp-1"].address, ""),
         ("", "ssh://cp-2"),
@@ -189,7 +189,7 @@ def test_runs_of_unknown_clusters_are_ignored_without_a_kubeconfig(three):
 
     survey(three, "cp-1")
 
-    assert three.app.machines.places() == {"cp-1": ("", "ssh://cp-1")}
+    assert three.app.machines.locations() == {"cp-1": ("", "ssh://cp-1")}
 
 
 # ---- one host, for drills and extracts -----------------------------------------------------------------
@@ -199,7 +199,7 @@ def reached(desk, node, record=None, *, chosen=False):
     """Return the address of a node's host, and the messages about it."""
     desk.app.host = lambda name: desk.app.machines.machine(desk.app.reader, name)
     offline.ensure_address_known(desk.app, node, record, desk.said.append, chosen=chosen)
-    return desk.app.machines.places()[node]
+    return desk.app.machines.locations()[node]
 
 
 def test_a_host_is_where_the_snapshot_of_the_cluster_has_its_member(three):
@@ -382,16 +382,16 @@ def test_members_without_a_quorum_are_reported_each_with_what_it_says(three):
     found = survey(three)
 
     assert "running on cp-1; stopped on cp-2, cp-3" in report.table(found)
-    [problem] = found.troubles
+    [problem] = found.problems
     assert re.match("cp-1: .*no members", problem)
-    [ill] = replace(found, hosts={"cp-1": replace(found.hosts["cp-1"], health="no leader")}).troubles
+    [ill] = replace(found, hosts={"cp-1": replace(found.hosts["cp-1"], problem="no leader")}).problems
     assert re.match("cp-1: .*no leader", ill)
 
 
 def test_a_host_that_is_named_and_has_nothing_of_etcd_is_reported(three):
     found = survey(three, "node-1")
 
-    [problem] = found.troubles
+    [problem] = found.problems
     assert re.match("node-1: .*manifest", problem)
     assert "no member found" in report.table(found)
 

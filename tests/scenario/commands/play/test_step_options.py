@@ -9,11 +9,11 @@ from orchestrator.cli.command_line import find_command
 from orchestrator.cli.drain_flags import DrainFlags
 from orchestrator.cli.drain_settings import DRAIN_VARIABLES
 from orchestrator.cli.main import _command
-from orchestrator.cli.playbooks import given_variables, shipped
+from orchestrator.cli.playbooks import built_in_playbooks, given_variables
 from orchestrator.cli.step_hints import as_play_flags
 from orchestrator.cli.step_options import with_options
 from orchestrator.kube import kubeconfig
-from orchestrator.maintenance.playbooks.commands import words_of
+from orchestrator.maintenance.playbooks.commands import command_line_of
 from orchestrator.maintenance.playbooks.file import parse
 from tests.fakes import wire
 from tests.fakes.server import ok
@@ -25,7 +25,7 @@ def command(name):
 
 def lines(text, *given):
     tasks = with_options(parse(text, {})[0].tasks, given_variables(given), _command())
-    return [" ".join(words_of(task, _command())[0]) for task in tasks]
+    return [" ".join(command_line_of(task, _command())[0]) for task in tasks]
 
 
 @pytest.fixture
@@ -84,9 +84,9 @@ def test_every_drain_option_is_a_setting(name):
     assert set(DRAIN_VARIABLES.values()) <= {option.envvar for option in command(name).params}
 
 
-@pytest.mark.parametrize("name", sorted(set(shipped()) - {"nightly-etcd-backup"}))
+@pytest.mark.parametrize("name", sorted(set(built_in_playbooks()) - {"nightly-etcd-backup"}))
 def test_built_in_playbook_accepts_drain_options(name):
-    steps = lines(shipped()[name].read_text(), "drain.delete-emptydir-data=true")
+    steps = lines(built_in_playbooks()[name].read_text(), "drain.delete-emptydir-data=true")
 
     assert sum("--delete-emptydir-data" in step for step in steps) == 1
 

@@ -89,9 +89,7 @@ def test_drain_whose_node_was_uncordoned_by_hand_is_undone(cli):
 @pytest.mark.parametrize("kind", ["upgrade", "certificates-renew"])
 def test_playbook_stays_open_while_its_command_cannot_be_undone(cli, kind):
     command, _ = failed_run(kind, HOST_WORK, playbook=["play-20270114-0200-7f3a", "p 0/node-1/playbook.command"])
-    playbook, error = failed_run(
-        "play", PlayCommand.Params(plan="p", name=kind, when="ok", variables={}, words=(kind,))
-    )
+    playbook, error = failed_run("play", PlayCommand.Params(plan="p", name=kind, when="ok", variables={}, args=(kind,)))
 
     assert "orchestrator undo" not in error
     cli("undo", playbook, "--yes", code=20)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestrator.cluster.facts.kubeadm import parse_kept
-from orchestrator.cluster.facts.queries import KEPT
+from orchestrator.cluster.facts.kubeadm import parse_backups
+from orchestrator.cluster.facts.queries import KUBEADM_BACKUPS
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.upgrade.rollback.settings import READ_MANIFESTS, read_etcd_copy
 from orchestrator.commands.upgrade.rollback.steps import (
@@ -86,9 +86,9 @@ def test_the_copy_of_etcds_data_is_found_where_each_version_of_kubeadm_makes_it(
         (copy / "etcd-store/member").rename(copy / "member")
         (copy / "etcd-store").rmdir()
 
-    said = host.do(KEPT.script)
+    said = host.do(KUBEADM_BACKUPS.script)
 
-    assert [kept.data for kept in parse_kept(said)] == [f"/{copy.relative_to(host.root)}{copied}"]
+    assert [kept.data for kept in parse_backups(said)] == [f"/{copy.relative_to(host.root)}{copied}"]
 
 
 def test_old_data_is_restored_by_etcdctl_if_the_image_has_no_etcdutl(tmp_path):
@@ -145,8 +145,8 @@ def test_manifest_moved_aside_by_an_interrupted_rollback_counts_as_current(tmp_p
     said = host.do(READ_MANIFESTS.script, *GIVEN)
 
     parts = sections(said)
-    assert [part.words[0] for part in parts["copy"]] == ["etcd", "kube-apiserver"]
-    assert {part.words[0]: part.text for part in parts["current"]}["kube-apiserver"] == today.rstrip("\n")
+    assert [part.fields[0] for part in parts["copy"]] == ["etcd", "kube-apiserver"]
+    assert {part.fields[0]: part.text for part in parts["current"]}["kube-apiserver"] == today.rstrip("\n")
 
 
 @pytest.mark.slow

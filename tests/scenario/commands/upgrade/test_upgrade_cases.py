@@ -242,7 +242,7 @@ def test_a_managed_cluster_is_refused_with_its_own_command(site):
 
 def test_reboot_readiness_blocks_only_an_upgrade_that_reboots(site):
     site.machines["node-1"].readiness = ("@@services\n Id=kubelet.service\n UnitFileState=disabled\n", float("inf"))
-    hosts = HostOptions(policy=RebootPolicy.ALWAYS, here=lambda _: False)
+    hosts = HostOptions(policy=RebootPolicy.ALWAYS, is_local=lambda _: False)
 
     found = [prepared(site).findings, prepared(site, hosts=hosts).findings]
 
@@ -679,7 +679,7 @@ def test_only_control_plane_node_is_rolled_back_without_the_api(site, upgrading,
     assert {"etcd.snapshot", "kubeadm.rollback", "cluster.gate"} <= {*actions}
     assert Mentions("upgrade-1", "cp-1, node-1, node-2") in said
     assert app.settings.ssh
-    assert app.machines.places() == PLACES
+    assert app.machines.locations() == PLACES
 
 
 def test_unreachable_lock_does_not_block_that_rollback(site, upgrading):

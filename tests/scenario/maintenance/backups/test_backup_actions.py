@@ -421,7 +421,7 @@ def test_recovery_set_is_stored_with_the_snapshot(world, recipients):
 
     [found] = held(world)
     assert found.record.recovery.file == f"{record.name}.recovery.tar.zst.age"
-    assert found.wrong == ""
+    assert found.problem == ""
     assert names_in(world) == [f"{record.name}.db.age", f"{record.name}.json", found.record.recovery.file]
 
 

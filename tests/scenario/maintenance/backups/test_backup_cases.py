@@ -351,7 +351,7 @@ def test_hosts_come_from_the_last_snapshot_while_the_api_is_down(away):
     run = away.take()
 
     [[held]] = [c.snapshots for c in backups.result_of_run(away.app, [away.url("a")], run).catalogues]
-    assert (held.record.cluster, held.record.node, held.wrong) == ("prod", "cp-2", "")
+    assert (held.record.cluster, held.record.node, held.problem) == ("prod", "cp-2", "")
     assert any("API server" in line and "cp-1, cp-2, cp-3" in line for line in away.said)
     steps = tuple(away.world.read(run).plan.read(KINDS).steps())
     assert {step.params.lock for step in steps if step.params.without_api} == {"cp-1"}

@@ -178,7 +178,7 @@ def test_a_second_backup_takes_its_own_snapshot(root, identity):
     backups.start(run="run-2")
 
     held = catalogue.read(DirectoryStore(backups.world.destination("a"))).snapshots
-    assert [(h.record.run, h.record.revision, h.wrong) for h in held[:2]] == [("run-2", 9, ""), ("run-1", 4, "")]
+    assert [(h.record.run, h.record.revision, h.problem) for h in held[:2]] == [("run-2", 9, ""), ("run-1", 4, "")]
 
 
 def changed(root):

@@ -58,7 +58,7 @@ def test_file_and_record_are_read_at_the_saved_address(file, error):
 
     with open_verified(Repository(app, ()), f"cp-1:{file}") as verified:
         assert (verified.record.node, verified.location) == ("cp-1", f"cp-1:{file}")
-    assert app.machines.places()["cp-1"][0] == "198.18.0.11"
+    assert app.machines.locations()["cp-1"][0] == "198.18.0.11"
 
 
 def test_unknown_node_is_reached_by_its_name(file):

@@ -148,7 +148,7 @@ def test_flags_variables_and_config_files_give_the_same_facts(host, start):
     assert found.tools["etcdctl"] == f"/proc/{host.process}/root/usr/bin/etcdctl"
     assert (found.name, found.peer_urls) == ("etcd1", ("https://198.18.0.11:2380",))
     assert found.status
-    assert not found.health
+    assert not found.problem
 
 
 def test_only_etcds_own_variables_are_passed_on(host):
@@ -200,7 +200,7 @@ def test_a_member_without_an_ca_of_clients_is_queried_without_one(host):
 
 def test_where_no_etcd_runs_nothing_is_queried(host):
     assert not parse_etcd(host.answer(ETCD)).members
-    assert parse_host("cp-1", host.answer(ETCD_HOST)).how == ""
+    assert parse_host("cp-1", host.answer(ETCD_HOST)).start_method == ""
     assert host.calls("etcdctl") == []
 
 
@@ -324,7 +324,7 @@ def test_a_second_manifest_of_a_static_pod_is_found_whatever_its_file_is_called(
     file = server(host) / name
     file.write_text(text)
 
-    assert parse_host("cp-1", host.answer(ETCD_HOST)).copies == tuple(
+    assert parse_host("cp-1", host.answer(ETCD_HOST)).duplicate_manifests == tuple(
         (each, f"/etc/kubernetes/manifests/{name}") for each in found
     )
 
@@ -420,7 +420,7 @@ def test_a_stopped_service_reports_what_its_process_would(host, make):
     found = parse_host("cp-1", host.answer(ETCD_HOST))
 
     assert {name: value for name, value in found.flags.items() if value} == SERVICE
-    assert (found.how, found.units, found.data) == ("stopped", {"etcd": "etcd.service"}, "/nowhere/etcd")
+    assert (found.start_method, found.units, found.data) == ("stopped", {"etcd": "etcd.service"}, "/nowhere/etcd")
     assert (found.service.home, found.service.wrapped) == ("/opt/etcd/bin", False)
     assert parse_etcd(host.answer(ETCD)).stacked
 
@@ -440,13 +440,13 @@ def test_neither_the_etcd_for_events_nor_a_backup_job_is_the_member(host):
 
     found = parse_host("cp-1", host.answer(ETCD_HOST))
 
-    assert (found.how, found.name, found.units) == ("stopped", "etcd1", {"etcd": "etcd-main.service"})
+    assert (found.start_method, found.name, found.units) == ("stopped", "etcd1", {"etcd": "etcd-main.service"})
 
 
 def test_unconfigured_package_unit_is_not_a_member(host):
     unit(host, "etcd.service", "/usr/bin/etcd", "Environment=ETCD_NAME=cp-1 ETCD_DATA_DIR=/var/lib/etcd/default")
 
-    assert parse_host("cp-1", host.answer(ETCD_HOST)).how == ""
+    assert parse_host("cp-1", host.answer(ETCD_HOST)).start_method == ""
 
 
 @pytest.mark.parametrize(("given", "data"), [("link/", "disk"), ("disk/", "disk"), ("", "etcd1.etcd")])

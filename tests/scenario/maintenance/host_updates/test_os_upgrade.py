@@ -38,7 +38,7 @@ def prepared(desk, *nodes, policy=RebootPolicy.IF_REQUIRED, **how):
         drain_timeout_s=600.0,
         kind="os-upgrade",
         nodes=nodes or tuple(desk.site.machines),
-        hosts=HostOptions(selection=UpdateSelection(), policy=policy, here=lambda _: False),
+        hosts=HostOptions(selection=UpdateSelection(), policy=policy, is_local=lambda _: False),
         **how,
     )
     return prepare(desk.app, options, desk.said.append)
@@ -177,7 +177,7 @@ def test_single_control_plane_node_that_may_reboot_counts_as_downtime(tmp_path):
 def test_local_machine_gets_updates_that_need_no_reboot(tmp_path):
     desk = desk_with(tmp_path, {"curl": "8.1"})
     here = HostOptions(
-        selection=UpdateSelection(), policy=RebootPolicy.IF_REQUIRED, here=lambda node: node.name == "cp-1"
+        selection=UpdateSelection(), policy=RebootPolicy.IF_REQUIRED, is_local=lambda node: node.name == "cp-1"
     )
     options = SystemOptions(
         name="os-1",
@@ -219,7 +219,7 @@ def test_updates_killed_at_any_point_resume_to_their_end_and_no_host_boots_twice
 def replacing(desk, *nodes, here=(), **how):
     """As `orchestrator os-upgrade --create-machine make` prepares it."""
     hosts = HostOptions(
-        selection=UpdateSelection(), policy=RebootPolicy.IF_REQUIRED, here=lambda node: node.name in here
+        selection=UpdateSelection(), policy=RebootPolicy.IF_REQUIRED, is_local=lambda node: node.name in here
     )
     options = SystemOptions(
         name="os-1", owner="ann@laptop", flags=FLAGS, drain_timeout_s=600.0, kind="os-upgrade",

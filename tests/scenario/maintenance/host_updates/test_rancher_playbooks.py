@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from orchestrator.cli.playbooks import shipped
+from orchestrator.cli.playbooks import built_in_playbooks
 from orchestrator.cluster.user_commands import command_argv, exports, used_variables, with_variables
 from orchestrator.maintenance.playbooks.file import parse
 from tests.fakes.shellhost import ShellHost
@@ -71,7 +71,7 @@ class RancherHost(ShellHost):
 
     def play(self, key, *, fails=False, **variables):
         """Run one script of the playbook as `node run` does, and return its output."""
-        text = shipped()[f"{self.name}-upgrade"].read_text()
+        text = built_in_playbooks()[f"{self.name}-upgrade"].read_text()
         playbook, mistakes = parse(text, {"version": VERSIONS[self.name], **variables})
         assert mistakes == []
         command = playbook.tasks[0].flags[key][0].text

@@ -68,7 +68,7 @@ def files(*locations):
 
 
 def content_of(found, name="kubelet", version=NEW, architecture="amd64"):
-    return Path(found.program(name, version, architecture).path).read_bytes()
+    return Path(found.binary(name, version, architecture).path).read_bytes()
 
 
 # ---- directories and archives ---------------------------------------------------------------------------------------
@@ -101,7 +101,7 @@ def test_a_list_of_checksums_above_the_binary_is_read_in_any_encoding(root, enco
     put(root / BIN / "kubelet", program(), checksum=False)
     (root / name).write_text(f"{hashlib.new(algorithm, program()).hexdigest()}  {BIN}/kubelet\r\n", encoding)
 
-    assert files(root).program("kubelet", NEW, "amd64").sha256 == sha256(program())
+    assert files(root).binary("kubelet", NEW, "amd64").sha256 == sha256(program())
 
 
 def test_binary_with_a_missing_or_wrong_checksum_is_refused(root):
@@ -187,7 +187,7 @@ def test_node_image_is_read_for_the_hosts_architecture(root, monkeypatch):
 
     found = files("image:kindest/node:v1.37.2")
 
-    assert Path(found.program("kubelet", NEW, "amd64").path).read_bytes() == program(machine=62)
+    assert Path(found.binary("kubelet", NEW, "amd64").path).read_bytes() == program(machine=62)
     assert [each.images for each in found.images(NEW, "amd64")] == [("localhost/etcd:amd64",)]
     assert (root / "tag").read_text() == "arm64\n"
 

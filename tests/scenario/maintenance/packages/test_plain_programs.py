@@ -8,7 +8,7 @@ import pytest
 from orchestrator.cluster.facts.host import parse_host
 from orchestrator.engine.plan import Blocked, Done, History, Needed, Step
 from orchestrator.errors import Refused
-from orchestrator.maintenance.packages.files.facts import ImageArchive, ProgramFile
+from orchestrator.maintenance.packages.files.facts import BinaryFile, ImageArchive
 from orchestrator.maintenance.packages.sources import FILES, INSTALL_AND_RESTART
 from orchestrator.maintenance.packages.staging_steps import StageFiles
 from tests.fakes import scripts
@@ -47,7 +47,7 @@ class PlainHost(ShellHost):
 
     def file(self, version, says=None):
         path = write(self.root / "here" / version / "kubelet", f"echo Kubernetes {says or version}")
-        return ProgramFile("kubelet", version, str(path), hashlib.sha256(path.read_bytes()).hexdigest())
+        return BinaryFile("kubelet", version, str(path), hashlib.sha256(path.read_bytes()).hexdigest())
 
     def stage(self, *programs, images=()):
         """The decisions before and after the step."""
@@ -79,7 +79,7 @@ def test_binary_is_staged_then_switched_and_can_be_rolled_back(host):
 
     assert [host.install(NEW).returncode for _ in range(2)] == [0, 0]
     assert host.version == NEW
-    assert host.facts().spare_programs == {("kubelet", OLD), ("kubelet", NEW)}
+    assert host.facts().spare_binaries == {("kubelet", OLD), ("kubelet", NEW)}
     assert "systemctl restart kubelet" in host.calls()
 
     assert host.install(OLD).returncode == 0
@@ -93,7 +93,7 @@ def test_only_the_previous_binary_is_kept_and_its_mode_stays(host):
         host.stage(host.file(version))
         host.install(version)
 
-    assert host.facts().spare_programs == {("kubelet", NEW), ("kubelet", NEWER)}
+    assert host.facts().spare_binaries == {("kubelet", NEW), ("kubelet", NEWER)}
     assert host.kubelet.stat().st_mode & 0o777 == 0o750
 
 
@@ -132,7 +132,7 @@ def test_a_file_that_changed_since_the_plan_is_not_sent(host):
     with pytest.raises(Refused, match="changed"):
         host.stage(file)
 
-    assert host.facts().spare_programs == set()
+    assert host.facts().spare_binaries == set()
 
 
 def test_images_are_imported_once_and_get_the_names_that_kubeadm_asks_for(host):

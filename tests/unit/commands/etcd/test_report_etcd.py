@@ -129,14 +129,14 @@ def test_members_that_are_stopped_are_reported_by_their_hosts():
 
 
 def test_a_data_directory_that_cannot_be_seen_is_reported():
-    host = replace(seen().hosts["dev-control-plane"], place=None)
+    host = replace(seen().hosts["dev-control-plane"], data_directory=None)
 
     assert "cannot read the data directory" in etcd.table(seen(hosts={"dev-control-plane": host}))
 
 
 def test_a_data_directory_that_is_a_mount_point_is_reported_as_one():
     host = seen().hosts["dev-control-plane"]
-    mounted = replace(host, place=replace(host.place, mount=True))
+    mounted = replace(host, data_directory=replace(host.data_directory, mount=True))
 
     assert "a mount point" in etcd.table(seen(hosts={"dev-control-plane": mounted}))
 

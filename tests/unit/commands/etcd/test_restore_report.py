@@ -178,7 +178,7 @@ def test_differences_are_counted_by_kind_and_namespace_with_the_first_names_and_
 
     found = diff.summarize(changes, "prod-1", 70)
 
-    assert [(g.fate, g.kind, g.namespace, g.objects) for g in found.groups] == [
+    assert [(g.outcome, g.kind, g.namespace, g.objects) for g in found.groups] == [
         ("lost", "Node", "", 1), ("lost", "Secret", "shop", 9),
         ("back", "Deployment", "shop", 1), ("back", "PersistentVolume", "", 1),
         ("different", "ConfigMap", "shop", 1),
@@ -200,8 +200,8 @@ KNOWN = RestoreDiff(
     before="prod-9",
     before_revision=900,
     groups=(
-        ChangeGroup(fate="lost", kind="Secret", namespace="shop", objects=9, names=("s0", "s1")),
-        *(ChangeGroup(fate="back", kind=f"K{n:02}", namespace="", objects=1, names=("x",)) for n in range(25)),
+        ChangeGroup(outcome="lost", kind="Secret", namespace="shop", objects=9, names=("s0", "s1")),
+        *(ChangeGroup(outcome="back", kind=f"K{n:02}", namespace="", objects=1, names=("x",)) for n in range(25)),
     ),
     routine=7,
 )
@@ -225,8 +225,8 @@ def on_screen(restored):
 def test_screen_after_a_successful_restore(screen):
     run, before, restored = "restore-20261124-0159-7f3a", "prod-20261124T015901Z-r9214", "prod-20261123T230000Z-r8410"
     groups = (
-        ChangeGroup(fate="lost", kind="ConfigMap", namespace="shop", objects=1, names=("banner",)),
-        ChangeGroup(fate="back", kind="Deployment", namespace="shop", objects=2, names=("cart", "web")),
+        ChangeGroup(outcome="lost", kind="ConfigMap", namespace="shop", objects=1, names=("banner",)),
+        ChangeGroup(outcome="back", kind="Deployment", namespace="shop", objects=2, names=("cart", "web")),
     )
     changes = RestoreDiff(before=before, before_revision=9214, groups=groups, routine=41)
     old_data = [OldDataShape(f"cp-{n}", f"/var/lib/etcd.before-{run}", 134_000_000, "") for n in (1, 2, 3)]

@@ -9,7 +9,7 @@ from orchestrator.cli.command_line import find_command, option_names
 from orchestrator.cli.main import app
 from orchestrator.commands.rehearse.cli import with_canonical_flags
 from orchestrator.commands.rehearse.steps import DESTINATIONS, ENTRY_POINTS, LEFT_OUT, steps_for_copy
-from orchestrator.maintenance.playbooks.commands import NOT_STEPS, words_of
+from orchestrator.maintenance.playbooks.commands import NOT_STEPS, command_line_of
 from orchestrator.maintenance.playbooks.file import parse
 
 ROOT = get_command(app)
@@ -18,9 +18,10 @@ ROOT = get_command(app)
 def steps_of(text, **names):
     playbook, mistakes = parse(text, {})
     assert not mistakes
-    assert not [mistake for task in playbook.tasks if not task.shell for mistake in words_of(task, ROOT)[1]]
+    assert not [mistake for task in playbook.tasks if not task.shell for mistake in command_line_of(task, ROOT)[1]]
     tasks = [
-        task if task.shell else with_canonical_flags(ROOT, task, words_of(task, ROOT)[0]) for task in playbook.tasks
+        task if task.shell else with_canonical_flags(ROOT, task, command_line_of(task, ROOT)[0])
+        for task in playbook.tasks
     ]
     return steps_for_copy(tasks, lambda name: option_names(find_command(ROOT, name.split())[0]), names, "/copy")
 

@@ -9,7 +9,7 @@ from orchestrator.kube.model import Budget, CordonRecord, FieldManager, Node, Ow
 from orchestrator.kube.selectors import Requirement, Selector
 from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.drain_rules.budgets import closed
+from orchestrator.maintenance.drain_rules.budgets import why_closed
 
 CONTROL_PLANE = Taint("node-role.kubernetes.io/control-plane", "", "NoSchedule")
 UNSCHEDULABLE = Taint("node.kubernetes.io/unschedulable", "", "NoSchedule", since=500.0)
@@ -295,7 +295,11 @@ def test_a_pdb_that_blocks_evictions_has_its_reason_and_its_unready_pods(fields,
 
     (blocking,) = look(pods=pods, budgets=[budget(**fields)]).blocking_budgets
 
-    assert (blocking.never, blocking.why, blocking.unready) == (never, closed(budget(**fields)).why, ("shop/web-2",))
+    assert (blocking.never, blocking.why, blocking.unready) == (
+        never,
+        why_closed(budget(**fields)).why,
+        ("shop/web-2",),
+    )
 
 
 @pytest.mark.parametrize("ready", [True, False])
@@ -304,7 +308,7 @@ def test_the_unhealthy_pod_policy_is_mentioned_only_if_a_pod_is_unready(ready):
 
     (blocking,) = look(pods=[pod(labels={"app": "web"}, ready=ready)], budgets=[lenient]).blocking_budgets
 
-    assert (blocking.why == closed(lenient).why) is ready
+    assert (blocking.why == why_closed(lenient).why) is ready
 
 
 @pytest.mark.parametrize("fields", [{"allowed": 1}, {"expected": 0, "healthy": 0, "needed": 0}])

@@ -341,8 +341,8 @@ def test_the_worst_finding_counts():
 # ---- unmanaged and doctor -------------------------------------------------------------------------------------
 
 
-def unmanaged_on_w1(*pods, looked_at=9):
-    return UnmanagedResult(("w1",), looked_at, unmanaged(pods, (), (), now=NOW))
+def unmanaged_on_w1(*pods, checked=9):
+    return UnmanagedResult(("w1",), checked, unmanaged(pods, (), (), now=NOW))
 
 
 def test_unmanaged_pods(screen):
@@ -369,17 +369,17 @@ def test_an_unmanaged_pod_is_listed_with_its_problem_and_its_outcome(fields, wor
 
 
 def test_static_pods_are_only_counted():
-    text = output.unmanaged(unmanaged_on_w1(etcd("w1"), looked_at=3))
+    text = output.unmanaged(unmanaged_on_w1(etcd("w1"), checked=3))
 
     assert "etcd-w1" not in text
     assert all(word in text for word in ("2 pods", "1 static pod"))
 
 
 @pytest.mark.parametrize("looked_at", [0, 3])
-def test_without_unmanaged_pods_the_forecast_is_suggested_for_the_other_pods(looked_at):
-    text = output.unmanaged(unmanaged_on_w1(looked_at=looked_at))
+def test_without_unmanaged_pods_the_forecast_is_suggested_for_the_other_pods(checked):
+    text = output.unmanaged(unmanaged_on_w1(checked=checked))
 
-    assert ("orchestrator forecast w1" in text) is bool(looked_at)
+    assert ("orchestrator forecast w1" in text) is bool(checked)
 
 
 def test_a_cordon_of_a_stopped_run_has_the_commands_that_resume_and_undo_it():

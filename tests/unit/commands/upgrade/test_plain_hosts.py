@@ -13,14 +13,14 @@ from orchestrator.engine.plan import Plan
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.findings import Severity
 from orchestrator.maintenance.packages.checks import unusable_repository
-from orchestrator.maintenance.packages.files.facts import ImageArchive, ProgramFile
+from orchestrator.maintenance.packages.files.facts import BinaryFile, ImageArchive
 from orchestrator.maintenance.packages.staging_steps import StageFiles
 from tests.fakes.situations import plane, situation, worker
 from tests.fakes.world import FLAGS
 from tests.unit.commands.upgrade.test_upgrade_plan import V137, plan
 
 PROXY = ImageArchive(("registry.k8s.io/kube-proxy:v1.37.2",), "/proxy.tar", "ab")
-SENT = StageFiles.Params(programs=(ProgramFile("kubelet", "v1.37.2", "/kubelet", "cd"),), images=(PROXY,))
+SENT = StageFiles.Params(programs=(BinaryFile("kubelet", "v1.37.2", "/kubelet", "cd"),), images=(PROXY,))
 
 
 def actions(made, node):
@@ -89,7 +89,9 @@ def test_hint_for_a_full_disk_uses_the_hosts_package_manager(source, managers):
 
 
 def test_hints_for_dnf_hosts_use_dnf():
-    host = worker(source="dnf", packages={"kubelet": Package("kubelet", "1.36.3-150500.1.1", held=False, whole=False)})
+    host = worker(
+        source="dnf", packages={"kubelet": Package("kubelet", "1.36.3-150500.1.1", held=False, fully_installed=False)}
+    )
     made = situation(plane(), host)
 
     assert "dnf remove --duplicates" in findings(made, "UnfinishedPackages")[0].remedy

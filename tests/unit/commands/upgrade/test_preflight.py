@@ -403,7 +403,7 @@ def test_kubelet_that_was_not_restarted_is_reported(changes, told):
 
 
 def test_skew_policy_covers_kube_proxy_and_kubectl():
-    old = Package("kubectl", "1.34.1-1.1", held=False, whole=True)
+    old = Package("kubectl", "1.34.1-1.1", held=False, fully_installed=True)
     host = worker(proxy=parse("v1.32.1"), packages={**worker().packages, "kubectl": old})
 
     now = found(situation(plane(), host), "Skew")

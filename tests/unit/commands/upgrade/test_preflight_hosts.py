@@ -181,7 +181,8 @@ def test_workers_need_only_the_versions_that_they_get():
         (
             {
                 "packages": {
-                    n: Package(n, "1.36.3-1.1", held=False, whole=n != "kubelet") for n in ("kubeadm", "kubelet")
+                    n: Package(n, "1.36.3-1.1", held=False, fully_installed=n != "kubelet")
+                    for n in ("kubeadm", "kubelet")
                 }
             },
             "UnfinishedPackages",
@@ -189,7 +190,7 @@ def test_workers_need_only_the_versions_that_they_get():
         ),
         ({"packages": {}}, "NotPackaged", "kubeadm and kubelet"),
         (
-            {"other_programs": {"kubeadm": "/usr/local/bin/kubeadm"}},
+            {"shadowing_binaries": {"kubeadm": "/usr/local/bin/kubeadm"}},
             "NotPackaged",
             "/usr/local/bin/kubeadm",
         ),
@@ -211,7 +212,7 @@ def test_readiness_findings_are_included_without_duplicates():
 
 
 def test_held_packages_are_a_note():
-    free = {n: Package(n, "1.36.3-1.1", held=False, whole=True) for n in ("kubeadm", "kubelet")}
+    free = {n: Package(n, "1.36.3-1.1", held=False, fully_installed=True) for n in ("kubeadm", "kubelet")}
 
     assert [f.where for f in found(situation(plane(), worker(packages=free)), "HeldPackages")] == ["cp1"]
 

@@ -20,7 +20,7 @@ from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member
 from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
-from orchestrator.maintenance.packages.files.facts import ProgramFile
+from orchestrator.maintenance.packages.files.facts import BinaryFile
 from tests.fakes.services import members, placed, section
 from tests.fakes.steps import decision_of
 from tests.fakes.world import FLAGS
@@ -40,8 +40,8 @@ def layout(*changed, planes=("a", "b", "c"), workers=("w",), without=(), **more)
 
 
 def files(service, to):
-    places = {service.component: service.service.program, **service.tools}
-    return [ProgramFile(name, str(to), f"/files/{name}", "0", place) for name, place in places.items()]
+    places = {service.component: service.service.binary, **service.tools}
+    return [BinaryFile(name, str(to), f"/files/{name}", "0", place) for name, place in places.items()]
 
 
 def made(of, etcd=(ETCD,), path=(Stage(NEW, workers=True),), **options):  # noqa: B008

@@ -72,7 +72,7 @@ def test_snapshot_with_all_files_has_no_problem():
 
     [held] = catalogue.read(Shelf(one)).snapshots
 
-    assert (held.record, held.url, held.file, held.wrong) == (one, "mem://backups", f"{one.name}.json", "")
+    assert (held.record, held.url, held.file, held.problem) == (one, "mem://backups", f"{one.name}.json", "")
 
 
 def test_the_record_is_the_last_of_its_files():
@@ -101,7 +101,7 @@ def test_missing_file_is_reported(part):
 
     [held] = catalogue.read(shelf).snapshots
 
-    assert held.wrong == f"{name} is missing"
+    assert held.problem == f"{name} is missing"
 
 
 @pytest.mark.parametrize("size_bytes", [0, 99, 101])
@@ -111,7 +111,7 @@ def test_wrong_file_size_is_reported(size_bytes):
 
     [held] = catalogue.read(shelf).snapshots
 
-    assert held.wrong == f"{one.data.file} has {size_bytes} bytes, not 100"
+    assert held.problem == f"{one.data.file} has {size_bytes} bytes, not 100"
 
 
 def test_snapshots_are_sorted_newest_first_then_by_name():
@@ -149,7 +149,7 @@ def test_snapshot_without_kubernetes_keys_is_not_good():
 
     found = catalogue.read(Shelf(one, other))
 
-    assert {held.record.revision: "Kubernetes" in held.wrong for held in found.snapshots} == {1: False, 2: True}
+    assert {held.record.revision: "Kubernetes" in held.problem for held in found.snapshots} == {1: False, 2: True}
 
 
 @pytest.mark.parametrize(
@@ -159,7 +159,7 @@ def test_any_etcd_prefix_is_accepted(prefix):
     """As `--etcd-prefix` of the API server says."""
     [held] = catalogue.read(Shelf(record(prefixes={prefix: 3}))).snapshots
 
-    assert held.wrong == ""
+    assert held.problem == ""
 
 
 def test_snapshots_from_other_tools_are_listed_without_their_other_files():
@@ -207,12 +207,12 @@ def test_plain_file_keeps_the_name_that_the_user_chose():
 
     found = catalogue.read(shelf)
 
-    assert [(held.record, held.file, held.wrong) for held in found.snapshots] == [(one, "mine.json", "")]
+    assert [(held.record, held.file, held.problem) for held in found.snapshots] == [(one, "mine.json", "")]
     assert found.strays == ()
 
 
 def test_many_records_are_all_read_each_once():
-    every = [record(n, at=AT - n) for n in range(3 * catalogue.AT_ONCE)]
+    every = [record(n, at=AT - n) for n in range(3 * catalogue.MAX_PARALLEL_READS)]
     shelf = Shelf(*every)
 
     found = catalogue.read(shelf)

@@ -9,7 +9,7 @@ from orchestrator.kube.admission import read_refusal
 from orchestrator.kube.model import Deployment, MoveRecord, OwnerRef, Pod, PodChange
 from orchestrator.maintenance.drain.moves.delays import Delay
 from orchestrator.maintenance.drain.moves.queue import MoveQueue
-from orchestrator.maintenance.drain_rules.handling import Handling
+from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 
 OWNER = OwnerRef("ReplicaSet", "web-5d9c", "apps/v1", "u1")
 LABELS = {"app": "web", "pod-template-hash": "5d9c"}
@@ -28,9 +28,9 @@ def isolated(old, serving):
 def moves(pods, others=(), *, surge=1, ends_at=math.inf, min_ready_s=0.0, unavailable=0, turns=None, **how):
     count = len(pods) + len(others)
     deployment = Deployment("shop", "web", count, count, "RollingUpdate", surge, min_ready_s, unavailable)
-    handling = Handling(**{"moves_first": True, "deployment": deployment, **how})
+    strategy = EvictionStrategy(**{"moves_first": True, "deployment": deployment, **how})
     limits = {"max_starting": 16, "wait_limit_s": 300.0, "ends_at": ends_at, "turns": {} if turns is None else turns}
-    return MoveQueue([(each, handling) for each in pods], [*pods, *others], now=0.0, **limits)
+    return MoveQueue([(each, strategy) for each in pods], [*pods, *others], now=0.0, **limits)
 
 
 def begin(queue, now=0.0):
@@ -66,7 +66,7 @@ def test_slowest_workloads_move_first():
     for name, start_s in {"unknown": None, "quick": 5.0, "slow": 30.0}.items():
         deployment = Deployment("shop", name, 1, 1, "RollingUpdate", 1, 0.0, 0)
         old = pod(name, controller=replace(OWNER, name=f"{name}-5d9c"))
-        pods.append((old, Handling(moves_first=True, deployment=deployment, start_s=start_s)))
+        pods.append((old, EvictionStrategy(moves_first=True, deployment=deployment, start_s=start_s)))
 
     queue = MoveQueue(pods, [], max_starting=2, wait_limit_s=300.0, ends_at=math.inf, now=0.0, turns={})
 

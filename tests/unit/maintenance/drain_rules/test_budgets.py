@@ -4,7 +4,7 @@ import pytest
 
 from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.selectors import Selector
-from orchestrator.maintenance.drain_rules.budgets import OVERLAP_S, closed, explained, permanent_blocker
+from orchestrator.maintenance.drain_rules.budgets import OVERLAP_S, explained, permanent_blocker, why_closed
 
 POD = Pod("shop", "web-1", "u", "n1", "Running", ready=True)
 FAILED = "jobs.batch does not implement the scale subresource"
@@ -19,8 +19,8 @@ def unready(**fields):
 
 
 def test_a_pdb_without_pods_or_with_room_is_not_closed():
-    assert closed(budget(allowed=1)) is None
-    assert closed(budget(expected=0, healthy=0)) is None
+    assert why_closed(budget(allowed=1)) is None
+    assert why_closed(budget(expected=0, healthy=0)) is None
 
 
 def test_a_pdb_with_room_that_somebody_waits_for_is_reported_with_its_numbers():
@@ -66,7 +66,7 @@ def test_a_pod_that_is_not_ready_goes_where_its_pdb_always_lets_it():
     ("rule", "helps"), [("minAvailable: 3", True), ("minAvailable: 100%", False), ("maxUnavailable: 0", False)]
 )
 def test_more_replicas_are_advised_only_where_they_help(rule, helps):
-    blocking = closed(budget(rule=rule))
+    blocking = why_closed(budget(rule=rule))
 
     assert blocking.never
     assert ("replica" in blocking.remedy) is helps

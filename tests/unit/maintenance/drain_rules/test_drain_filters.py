@@ -18,8 +18,8 @@ from orchestrator.maintenance.drain_rules.filters import (
     NO_CONTROLLER_LOST,
     PodAction,
     Rules,
+    classify_pod,
     daemon_sets,
-    judge,
 )
 from tests.fakes.world import FLAGS
 
@@ -38,7 +38,7 @@ def budget(name, **labels):
 
 
 def verdict(subject, *, missing="", budgets=(), now=NOW, **flags):
-    return judge(subject, Rules(**flags), missing={("default", "agent"): missing}, budgets=budgets, now=now)
+    return classify_pod(subject, Rules(**flags), missing={("default", "agent"): missing}, budgets=budgets, now=now)
 
 
 def test_a_pod_of_a_replica_set_is_evicted_without_a_word():

@@ -114,7 +114,7 @@ EMPTY_DIR = "--delete-emptydir-data"
 def test_outcomes_of_a_drain_a_forced_drain_and_a_node_loss(subject, outcomes, flags, data_lost):
     (found,) = judged(subject)
 
-    assert (found.drain.fate, found.forced.fate, found.lost.fate) == outcomes
+    assert (found.drain.outcome, found.forced.outcome, found.lost.outcome) == outcomes
     assert found.drain.flags == flags
     assert all(flag in found.drain.text for flag in flags)
     assert (found.drain.data_lost, found.forced.data_lost, found.lost.data_lost) == (False, False, data_lost)
@@ -126,7 +126,7 @@ def test_a_pod_under_two_pdbs_is_refused_even_with_force():
 
     (found,) = judged(pod(), budgets=budgets)
 
-    assert found.forced.fate is PodOutcome.REFUSED
+    assert found.forced.outcome is PodOutcome.REFUSED
     assert (found.forced.flags, found.drain.flags) == ((), ())
 
 
@@ -143,5 +143,5 @@ def test_a_drain_ends_a_pod_that_an_earlier_one_took_from_its_replica_set():
 
     [found] = judged(moved)
 
-    assert found.drain.fate is PodOutcome.DELETED
+    assert found.drain.outcome is PodOutcome.DELETED
     assert "ReplicaSet" in found.drain.text

@@ -13,8 +13,8 @@ from orchestrator.maintenance.etcd.members import (
     Member,
     absent_members,
     find_problems,
-    may_stop_one,
     quorum,
+    why_none_may_stop,
     without_absent,
 )
 
@@ -38,7 +38,7 @@ def captured(name):
     ],
 )  # fmt: skip
 def test_member_with_only_an_alarm_still_serves(why, only_alarms):
-    assert etcd.serves(why) is only_alarms
+    assert etcd.serves_reads_despite(why) is only_alarms
 
 
 @pytest.mark.parametrize(("flag", "quota"), [("8589934592", 8 * 2**30), ("", 2 * 2**30), ("0", 2 * 2**30)])
@@ -254,7 +254,7 @@ def test_without_responses_every_member_is_reported(members):
 def test_member_may_stop_only_if_quorum_remains(voters, learners, healthy, allowed):
     members = [Member(i, f"m{i}", (), (), learner=i >= voters) for i in range(voters + learners)]
 
-    found = may_stop_one(members, range(healthy))
+    found = why_none_may_stop(members, range(healthy))
 
     assert (found == "") is allowed
 
@@ -262,10 +262,10 @@ def test_member_may_stop_only_if_quorum_remains(voters, learners, healthy, allow
 def test_refusal_has_the_member_counts():
     members = [Member(i, f"m{i}", (), ()) for i in range(3)]
 
-    assert may_stop_one(members, [0, 1]) == (
+    assert why_none_may_stop(members, [0, 1]) == (
         "2 of 3 etcd members healthy; stopping one more would lose quorum (needs 2)"
     )
-    assert "the only member" in may_stop_one(members[:1], [0])
+    assert "the only member" in why_none_may_stop(members[:1], [0])
 
 
 @given(st.integers(1, 9))

@@ -10,9 +10,9 @@ from orchestrator.cluster.facts.host import Disk
 from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.maintenance.etcd.hosts import (
     OLD_ADDRESS,
+    DataDirectory,
     Etcd,
     EtcdHost,
-    Place,
     parse_hash,
     parse_host,
     refuse_foreign_data,
@@ -95,7 +95,7 @@ def captured(node):
 def test_a_control_plane_of_kubeadm_reports_how_its_member_runs_and_where_its_files_are(node):
     found = captured(node)
 
-    assert (found.node, found.how, found.version, found.name) == (node, "static pod", "3.6.8", node)
+    assert (found.node, found.start_method, found.version, found.name) == (node, "static pod", "3.6.8", node)
     assert found.flags["cert-file"] == f"{PKI}/server.crt"
     assert found.flags["peer-trusted-ca-file"] == f"{PKI}/ca.crt"
     assert sorted(found.tools) == ["etcdctl", "etcdutl"]
@@ -105,7 +105,7 @@ def test_a_control_plane_of_kubeadm_reports_how_its_member_runs_and_where_its_fi
 
 
 def test_data_directory_and_free_space_are_parsed():
-    place = captured("dev-control-plane").place
+    place = captured("dev-control-plane").data_directory
 
     assert (place.path, place.owner, place.mode, place.mount) == ("/var/lib/etcd", "0:0", "700", False)
     assert place.disk == Disk("/var", 270553174016, 43838808064)
@@ -115,7 +115,7 @@ def test_data_directory_and_free_space_are_parsed():
 def test_latencies_are_in_seconds():
     found = captured("dev-control-plane")
 
-    assert (found.health, found.took_s) == ("", pytest.approx(0.007902542))
+    assert (found.problem, found.took_s) == ("", pytest.approx(0.007902542))
     assert found.sync_s == pytest.approx(1.9409306750000004 / 1800)
     assert found.commit_s == pytest.approx(1.7647397019999986 / 1011)
     assert (found.defragmented, found.defragmented_at) == (0, None)
@@ -132,13 +132,19 @@ def test_member_status_is_parsed():
 def test_usage_is_relative_to_the_quota_or_2_gib(quota_bytes, share):
     status = structs.replace(captured("dev-control-plane").status, in_use_bytes=1073741824, quota_bytes=quota_bytes)
 
-    assert status.full == share
+    assert status.quota_usage == share
 
 
 def test_a_worker_has_no_etcd():
     found = captured("dev-worker")
 
-    assert (found.how, found.runs, found.manifest, found.place, found.status) == ("", False, None, None, None)
+    assert (found.start_method, found.runs, found.manifest, found.data_directory, found.status) == (
+        "",
+        False,
+        None,
+        None,
+        None,
+    )
     assert not found.external
 
 
@@ -148,7 +154,7 @@ def test_a_worker_has_no_etcd():
 def test_a_member_that_systemd_runs_is_a_service():
     found = parse_host("n1", SERVICE)
 
-    assert (found.how, found.runs, found.manifest, found.version) == ("service", True, None, "3.5.21")
+    assert (found.start_method, found.runs, found.manifest, found.version) == ("service", True, None, "3.5.21")
     assert found.peer_urls == ("https://10.0.0.1:2380", "https://[fd00::1]:2380")
     assert found.tools == {"etcdctl": "/usr/local/bin/etcdctl"}
     assert found.took_s == pytest.approx(0.00085)
@@ -157,7 +163,7 @@ def test_a_member_that_systemd_runs_is_a_service():
 
 def test_a_data_directory_that_is_a_mount_point_is_reported_as_one():
     """It cannot be renamed, which a restore would do with it."""
-    place = parse_host("n1", SERVICE).place
+    place = parse_host("n1", SERVICE).data_directory
 
     assert (place.mount, place.owner, place.disk.mount) == (True, "998:998", "/srv/etcd")
 
@@ -185,10 +191,10 @@ def test_metrics_with_labels_and_exponents_are_read():
 def test_a_manifest_without_a_process_is_a_member_that_is_stopped():
     found = parse_host("cp-1", MANIFEST + PLACE)
 
-    assert (found.how, found.runs, found.external) == ("stopped", False, False)
+    assert (found.start_method, found.runs, found.external) == ("stopped", False, False)
     assert (found.name, found.peer_urls) == ("cp-1", ("https://10.0.0.1:2380",))
     assert found.flags["cert-file"] == f"{PKI}/server.crt"
-    assert (found.health, found.place.path) == ("not running", "/var/lib/etcd")
+    assert (found.problem, found.data_directory.path) == ("not running", "/var/lib/etcd")
 
 
 @pytest.mark.parametrize(
@@ -208,8 +214,8 @@ def test_external_etcd_is_detected(servers, external):
 def test_a_member_that_does_not_respond_is_unhealthy():
     found = parse_host("cp-1", f"{RUNS}@@status\n@@health\n@@metrics\n{PLACE}")
 
-    assert (found.how, found.runs) == ("static pod", True)
-    assert (found.health, found.took_s, found.status) == ("not responding", None, None)
+    assert (found.start_method, found.runs) == ("static pod", True)
+    assert (found.problem, found.took_s, found.status) == ("not responding", None, None)
 
 
 def test_a_member_that_says_why_it_is_unhealthy_is_quoted():
@@ -219,7 +225,7 @@ def test_a_member_that_says_why_it_is_unhealthy_is_quoted():
 
     found = parse_host("cp-1", f"{RUNS}@@health\n {health}\n{PLACE}")
 
-    assert (found.health, found.took_s) == ("context deadline exceeded", 5.0012)
+    assert (found.problem, found.took_s) == ("context deadline exceeded", 5.0012)
 
 
 @pytest.mark.parametrize("section", ["status", "health"])
@@ -231,11 +237,11 @@ def test_a_response_in_another_form_is_an_error_and_not_a_member_without_one(sec
 def test_plain_process_is_detected():
     answer = SERVICE.replace("0::/system.slice/etcd.service", "0::/user.slice/session-2.scope")
 
-    assert parse_host("n1", answer).how == "process"
+    assert parse_host("n1", answer).start_method == "process"
 
 
 def test_vanished_data_directory_is_unknown():
-    assert parse_host("n1", SERVICE.partition(" yes\n")[0]).place is None
+    assert parse_host("n1", SERVICE.partition(" yes\n")[0]).data_directory is None
 
 
 # ---- hashes ---------------------------------------------------------------------------------------------------
@@ -277,8 +283,8 @@ def test_the_member_of_a_real_cluster_is_on_the_node_that_it_is_named_after_and_
 
     [only] = facts.members
     assert found.node_of(only) == "dev-control-plane"
-    assert found.facts.answered[only.id].id == only.id
-    assert (found.facts.health_of(only), found.troubles) == ("", ())
+    assert found.facts.status_by_id[only.id].id == only.id
+    assert (found.facts.problem_of(only), found.problems) == ("", ())
 
 
 def test_member_is_matched_by_peer_url():
@@ -304,14 +310,14 @@ def test_a_member_that_gave_no_answer_is_unhealthy():
         [], [member(1), member(2), member(3)], {"https://10.0.0.1:2379": "", "https://10.0.0.2:2379": "slow"}
     )
 
-    assert [found.facts.health_of(member(n)) for n in (1, 2, 3)] == ["", "slow", "not responding"]
-    assert found.facts.answered == {}
+    assert [found.facts.problem_of(member(n)) for n in (1, 2, 3)] == ["", "slow", "not responding"]
+    assert found.facts.status_by_id == {}
 
 
 def test_problems_list_each_missing_member_and_unhealthy_endpoint():
     found = cluster([], [member(1), member(2, name="")], {"https://10.0.0.1:2379": "slow"})
 
-    reported = found.troubles
+    reported = found.problems
 
     assert "member 2 has never started" in reported
     assert "member m1 does not respond" in reported
@@ -320,7 +326,7 @@ def test_problems_list_each_missing_member_and_unhealthy_endpoint():
 
 def test_no_members_means_no_member_problems():
     """The report already says that no member responds."""
-    assert cluster([], []).troubles == ()
+    assert cluster([], []).problems == ()
 
 
 def test_a_manifest_names_the_members_that_there_were_when_it_was_written():
@@ -332,8 +338,8 @@ def test_a_manifest_names_the_members_that_there_were_when_it_was_written():
 
 
 def test_version_comes_from_the_manifest_if_etcd_is_stopped():
-    assert str(parse_host("cp-1", MANIFEST).program) == "v3.6.8-0"
-    assert parse_host("cp-1", "@@end\n").program is None
+    assert str(parse_host("cp-1", MANIFEST).binary_version) == "v3.6.8-0"
+    assert parse_host("cp-1", "@@end\n").binary_version is None
 
 
 def test_the_version_of_the_api_server_is_that_of_its_manifest():
@@ -360,8 +366,8 @@ def listening(*urls):
 def test_a_control_plane_that_lost_its_address_is_reported_with_the_ones_that_it_has():
     host = listening("https://127.0.0.1:2379", "https://10.0.0.1:2379")
 
-    assert re.search(r"10\.0\.0\.1.*cp-1.* 10\.0\.0\.7, fd00::7$", host.moved)
-    assert OLD_ADDRESS in Etcd("dev", 0.0, {"cp-1": host}, EtcdFacts()).troubles[0]
+    assert re.search(r"10\.0\.0\.1.*cp-1.* 10\.0\.0\.7, fd00::7$", host.address_problem)
+    assert OLD_ADDRESS in Etcd("dev", 0.0, {"cp-1": host}, EtcdFacts()).problems[0]
 
 
 @pytest.mark.parametrize(
@@ -374,37 +380,40 @@ def test_a_control_plane_that_lost_its_address_is_reported_with_the_ones_that_it
     ],
 )
 def test_configured_addresses_that_exist_are_fine(urls):
-    assert listening(*urls).moved == ""
+    assert listening(*urls).address_problem == ""
 
 
 def test_without_its_addresses_a_host_is_not_suspected():
-    assert parse_host("cp-1", SERVICE).moved == ""
+    assert parse_host("cp-1", SERVICE).address_problem == ""
 
 
 def test_expired_certificates_share_one_hint():
     hosts = {name: EtcdHost(name, "static pod", certificate_expires=100.0) for name in ("cp-1", "cp-2")}
 
-    [ended, *_] = Etcd("dev", 200.0, hosts, EtcdFacts()).troubles
+    [ended, *_] = Etcd("dev", 200.0, hosts, EtcdFacts()).problems
 
     assert re.search("cp-1, cp-2 .*expired.*orchestrator certificates renew", ended)
-    assert not [text for text in Etcd("dev", 50.0, hosts, EtcdFacts()).troubles if "certificates" in text]
+    assert not [text for text in Etcd("dev", 50.0, hosts, EtcdFacts()).problems if "certificates" in text]
 
 
 def test_a_host_of_another_cluster_is_known_by_its_ca():
     host = EtcdHost("cp-1", ca_sha256="aa")
 
-    assert (host.foreign(()), host.foreign(["aa"]), host.foreign(["bb"])) == (False, False, True)
+    assert (host.is_foreign(()), host.is_foreign(["aa"]), host.is_foreign(["bb"])) == (False, False, True)
 
 
 def with_entries(*entries):
     return EtcdHost(
-        "cp-1", place=Place("/data", "0:0", "700", mount=False, disk=Disk("/", 1, 1), size_bytes=0, entries=entries)
+        "cp-1",
+        data_directory=DataDirectory(
+            "/data", "0:0", "700", mount=False, disk=Disk("/", 1, 1), size_bytes=0, entries=entries
+        ),
     )
 
 
 @pytest.mark.parametrize("entries", [(), ("lost+found",), ("member", "notes.txt")])
 def test_empty_directory_and_etcds_data_may_be_moved(entries):
-    assert with_entries(*entries).place.foreign_entries == ()
+    assert with_entries(*entries).data_directory.foreign_entries == ()
     refuse_foreign_data(with_entries(*entries))
 
 

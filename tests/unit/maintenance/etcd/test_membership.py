@@ -6,14 +6,21 @@ import pytest
 
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.errors import Refused
-from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus, is_stray, main_cluster, serves
+from orchestrator.maintenance.etcd.members import (
+    EtcdFacts,
+    Member,
+    MemberStatus,
+    is_stray,
+    main_cluster,
+    serves_reads_despite,
+)
 from orchestrator.maintenance.etcd.membership import (
-    has_quorum_without,
     initial_cluster,
     joins,
-    lacks_quorum_after,
     manifest_for_join,
     members_of_node,
+    quorum_problem_after,
+    quorum_problem_without,
     tolerates_new_member,
     unhealthy_members,
 )
@@ -65,7 +72,7 @@ def test_member_is_matched_to_its_node_by_name_or_address():
     ],
 )
 def test_an_alarm_is_reported_by_every_member_whoever_raised_it(why, does):
-    assert serves(why) is does
+    assert serves_reads_despite(why) is does
 
 
 def test_third_member_may_be_removed_if_two_are_healthy():
@@ -232,7 +239,7 @@ FIVE = tuple(member(number, name=f"cp-{number}") for number in range(1, 6))
 def test_the_member_that_a_quorum_needs_must_not_restart(members, well, mine, may):
     health = {client(m.id): "" if m.id in well else "context deadline exceeded" for m in members}
 
-    why = has_quorum_without(EtcdFacts(members, [status(number) for number in well], health), mine)
+    why = quorum_problem_without(EtcdFacts(members, [status(number) for number in well], health), mine)
 
     assert (why == "") is may
     if why and members == THREE and mine == [1]:
@@ -243,7 +250,7 @@ def test_the_member_that_a_quorum_needs_must_not_restart(members, well, mine, ma
 def test_unhealthy_member_does_not_count_toward_quorum():
     health = {client(1): "", client(2): "", client(3): "context deadline exceeded"}
 
-    why = has_quorum_without(EtcdFacts(THREE, [status(number) for number in (1, 2, 3)], health), [1])
+    why = quorum_problem_without(EtcdFacts(THREE, [status(number) for number in (1, 2, 3)], health), [1])
 
     assert why.startswith("member cp-3 is not healthy: context deadline exceeded: 1 of 3 ")
 
@@ -271,7 +278,7 @@ FIVE = (*THREE, member(4, name="cp-4"), member(5, name="cp-5"))
 def test_a_member_leaves_only_if_the_others_have_a_healthy_majority(members, well, removed, said):
     facts = EtcdFacts(members, [status(n) for n in well], {client(n): "" for n in well})
 
-    assert lacks_quorum_after(facts, removed) == said
+    assert quorum_problem_after(facts, removed) == said
 
 
 def status_of(cluster, revision):

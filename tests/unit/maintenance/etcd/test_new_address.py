@@ -34,7 +34,7 @@ def test_single_member_that_is_healthy_on_loopback_is_healthy():
     facts = parse_etcd(answer([NEW], {LOOPBACK: ""}))
 
     assert find_problems(facts) == ()
-    assert facts.health_of(facts.members[0]) == facts.health[facts.statuses[0].endpoint] == ""
+    assert facts.problem_of(facts.members[0]) == facts.health[facts.statuses[0].endpoint] == ""
 
 
 def test_timeout_is_replaced_by_the_cause_in_the_clients_log():
@@ -50,7 +50,7 @@ def test_timeout_is_replaced_by_the_cause_in_the_clients_log():
 def test_status_names_both_addresses_and_the_renewal(tmp_path, urls, is_reported):
     moved = host(Certificates(tmp_path).issue("127.0.0.1")[0].read_text())
 
-    troubles = Etcd("prod", 0.0, {"cp-1": moved}, parse_etcd(answer(urls, {urls[-1]: ""}))).troubles
+    troubles = Etcd("prod", 0.0, {"cp-1": moved}, parse_etcd(answer(urls, {urls[-1]: ""}))).problems
 
     assert any("127.0.0.1, not 198.18.0.7: orchestrator certificates renew" in t for t in troubles) is is_reported
 

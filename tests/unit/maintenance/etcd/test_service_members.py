@@ -32,11 +32,16 @@ def stopped(more="", *, flags="", holds=""):
 def test_a_stopped_service_is_known_by_its_unit():
     host = stopped("@@unit kube-apiserver api.service\n@@release\n Kubernetes v1.34.3\n@@servers\n https://a:2379\n")
 
-    assert (host.how, host.name, host.data, host.settings) == ("stopped", "etcd1", "/data/etcd", "etcd.service")
+    assert (host.start_method, host.name, host.data, host.settings) == (
+        "stopped",
+        "etcd1",
+        "/data/etcd",
+        "etcd.service",
+    )
     assert (host.managed, host.stacked, host.external) == (True, False, False)
-    assert (str(host.program), str(host.kubernetes)) == ("v3.6.5", "v1.34.3")
+    assert (str(host.binary_version), str(host.kubernetes)) == ("v3.6.5", "v1.34.3")
     assert host.listed == (("etcd1", "https://a:2380"), ("etcd2", "https://b:2380"))
-    assert host.unit_words == ("etcd=etcd.service", "kube-apiserver=api.service")
+    assert host.unit_args == ("etcd=etcd.service", "kube-apiserver=api.service")
     refuse_services(host)
 
 
@@ -78,7 +83,7 @@ def test_the_status_names_units_holds_and_a_missing_client():
     runs = parse_host("b", f"@@unit etcd etcd.service\n{UNIT}@@process 7\n{FLAGS}@@cgroup\n 0::/etcd.service\n")
     etcd = Etcd("prod", 0.0, {"a": stopped(holds=f" {HOLD}\n"), "b": runs}, EtcdFacts())
 
-    assert etcd.troubles[:2] == (
+    assert etcd.problems[:2] == (
         "a: `cluster stop` or an unfinished run keeps its services stopped; see `orchestrator status`",
         "b has no etcdctl to query its member: copy etcdctl from etcd-v3.6.5-linux-*.tar.gz to /opt/etcd on b",
     )

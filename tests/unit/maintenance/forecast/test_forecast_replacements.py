@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.kube.admission import read_refusal
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.drain_rules.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.forecast import drains, plan, replacements
 from orchestrator.maintenance.forecast.facts import Verdict
 from orchestrator.maintenance.forecast.replacements import RiskKind
@@ -32,7 +32,7 @@ def mounting(source, *, read_only=False, **of):
 
 def facts_of(*objects, nodes=NODES, unread=(), refused=""):
     facts = m.facts(nodes, *objects, unread=unread)
-    refusals = {application(pod): read_refusal(refused) for pod in facts.pods if refused}
+    refusals = {workload_key_of(pod): read_refusal(refused) for pod in facts.pods if refused}
     return replace(facts, refused_pods=refusals)
 
 

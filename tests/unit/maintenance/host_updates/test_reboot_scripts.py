@@ -37,7 +37,7 @@ def test_kube_proxy_is_found_if_it_listens_on_ipv6_only(host):
 
     units = sections(host.do(BOOT.script))["unit"]
 
-    assert [unit.words for unit in units] == [("kube-proxy", "active")]
+    assert [unit.fields for unit in units] == [("kube-proxy", "active")]
 
 
 @pytest.mark.parametrize(("mount_point", "own"), [("/proc/sys/kernel/random/boot_id", True), ("/proc/sys", False)])

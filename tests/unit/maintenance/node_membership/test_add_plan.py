@@ -7,7 +7,7 @@ import pytest
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import Refused
 from orchestrator.maintenance.node_membership.add.plan import AddRequest, NewMachine, add_nodes, add_steps, undo
-from orchestrator.maintenance.packages.files.facts import ProgramFile
+from orchestrator.maintenance.packages.files.facts import BinaryFile
 from orchestrator.maintenance.packages.staging_steps import StageFiles
 from tests.fakes.steps import KINDS
 
@@ -47,7 +47,7 @@ def test_a_machine_is_prepared_joined_labelled_and_checked():
 
 
 def test_a_machine_without_packages_gets_its_files_before_it_joins():
-    files = StageFiles.Params(programs=(ProgramFile("kubelet", "v1.36.3", "/kubelet", "ab"),))
+    files = StageFiles.Params(programs=(BinaryFile("kubelet", "v1.36.3", "/kubelet", "ab"),))
 
     steps = list(add_steps(PlanBuilder(plan="p"), replace(machine("w-1"), files=files), REQUEST))
 

@@ -9,10 +9,10 @@ import yaml
 from lab.installation import CHECKOUT
 from orchestrator.cli.command_line import find_command
 from orchestrator.cli.main import _command
-from orchestrator.cli.playbooks import shipped
+from orchestrator.cli.playbooks import built_in_playbooks
 from orchestrator.commands.play.schema import schema
 from orchestrator.features import features, permissions
-from orchestrator.maintenance.playbooks.commands import OF_PLAY, argument_keys, is_current
+from orchestrator.maintenance.playbooks.commands import PLAYBOOK_OPTIONS, argument_keys, is_current
 from tests.unit.maintenance.playbooks.test_playbook_file import lines
 
 HERE = Path(__file__).parent
@@ -39,7 +39,7 @@ def test_every_released_key_is_still_in_the_schema(steps):
         for path, flags in RELEASED_FLAGS.items()
         if path in steps
         for name in (name for flag in flags for name in flag["names"] if name.startswith("--"))
-        if name not in (*OF_PLAY, "--help") and name[2:] not in keys_of(steps[path])
+        if name not in (*PLAYBOOK_OPTIONS, "--help") and name[2:] not in keys_of(steps[path])
     ]
 
     assert missing == []
@@ -110,9 +110,9 @@ def test_schema_marks_old_names_as_deprecated(steps):
     assert all(steps[name]["deprecated"] for name in hidden if name in steps)
 
 
-@pytest.mark.parametrize("name", shipped())
+@pytest.mark.parametrize("name", built_in_playbooks())
 def test_built_in_playbook_uses_current_names(steps, name):
-    for step in yaml.safe_load(shipped()[name].read_text())["steps"]:
+    for step in yaml.safe_load(built_in_playbooks()[name].read_text())["steps"]:
         for command, flags in step.items():
             assert "deprecated" not in steps[command]
             assert [key for key in flags if "deprecated" in keys_of(steps[command])[key]] == []

@@ -5,7 +5,7 @@ import pytest
 from orchestrator.cli.main import _command
 from orchestrator.cli.playbooks import given_variables
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.playbooks.commands import words_of
+from orchestrator.maintenance.playbooks.commands import command_line_of
 from orchestrator.maintenance.playbooks.file import parse
 from orchestrator.yaml_file import read_text
 
@@ -32,7 +32,7 @@ def lines(text, **given):
     playbook, mistakes = parse(text, given)
     words, wrong = [], []
     for task in playbook.tasks:
-        found, more = words_of(task, _command()) if task.command else ((task.shell,), [])
+        found, more = command_line_of(task, _command()) if task.command else ((task.shell,), [])
         words.append(found)
         wrong += more
     return words, [f"{line + 1}: {what}" for line, what in sorted({*mistakes, *wrong})]

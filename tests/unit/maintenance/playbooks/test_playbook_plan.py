@@ -4,7 +4,7 @@ from orchestrator.maintenance.playbooks.file import Playbook, Task
 from orchestrator.maintenance.playbooks.plan import play, undo
 from orchestrator.maintenance.playbooks.steps import PlayCommand, RunShell, UndoCommand
 
-COMMAND = PlayCommand.Params(name="first", when="ok", variables={}, words=("status",))
+COMMAND = PlayCommand.Params(name="first", when="ok", variables={}, args=("status",))
 PLAN = play(
     Playbook("x", "", "", {}, (Task(1, "first", "status"), Task(2, "a/b", shell="true"))),
     {1: COMMAND},

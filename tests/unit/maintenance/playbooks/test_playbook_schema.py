@@ -4,15 +4,15 @@ import pytest
 import yaml
 
 from orchestrator.cli.main import _command
-from orchestrator.cli.playbooks import shipped
+from orchestrator.cli.playbooks import built_in_playbooks
 from orchestrator.commands.play.schema import schema
 
 
-@pytest.mark.parametrize("name", shipped())
+@pytest.mark.parametrize("name", built_in_playbooks())
 def test_the_playbooks_of_the_package_use_keys_that_it_has(name):
     known = schema(_command())["properties"]
     steps = known["steps"]["items"]["anyOf"][0]["properties"]
-    playbook = yaml.safe_load(shipped()[name].read_text())
+    playbook = yaml.safe_load(built_in_playbooks()[name].read_text())
 
     assert set(playbook) <= set(known)
     for step in playbook["steps"]:

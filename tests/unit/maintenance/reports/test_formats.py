@@ -11,7 +11,7 @@ from orchestrator.commands.runs import text
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import GoalNotReached, Locked
-from orchestrator.maintenance.reports import html, junit, markdown, report, words
+from orchestrator.maintenance.reports import formatting, html, junit, markdown, report
 from orchestrator.maintenance.reports.schema import RunWait
 from tests.fakes import steps
 from tests.unit.maintenance.reports.conftest import drain
@@ -128,7 +128,7 @@ def test_markdown_keeps_texts_as_text(hostile):
     assert blocks == [f"{SHOWN}\n```\n# second line\n", f"```\n{SHOWN}\n````\n"]
     cells = ["".join(child.content for child in token.children) for token in inline if token.level == 4]
     assert cells.count(SHOWN) == 2
-    assert len(cells) == 2 + 2 * len(words.facts(hostile)) + 6 * 3
+    assert len(cells) == 2 + 2 * len(formatting.facts(hostile)) + 6 * 3
 
 
 def test_markdown_shows_the_failure_first(failed):
@@ -236,19 +236,19 @@ def test_time_in_which_nobody_watched_is_named(begin):
     work.clock.sleep(30)
     work.emit("availability.ended")
 
-    assert re.search("1 PDB.*30s", words.available(report.load("upgrade-1")))
+    assert re.search("1 PDB.*30s", formatting.available(report.load("upgrade-1")))
 
 
 def test_a_long_list_is_cut_with_its_count_for_people_and_whole_for_programs(upgraded):
-    found = upgraded(*(short(f"shop/web-{number:02}") for number in range(words.SHORTAGES + 5)))
+    found = upgraded(*(short(f"shop/web-{number:02}") for number in range(formatting.SHORTAGES + 5)))
 
     for form in (text, markdown, junit):
         shown = form.render(found)
-        assert shown.count("shop/web-") == words.SHORTAGES
+        assert shown.count("shop/web-") == formatting.SHORTAGES
         assert "… and 5 more" in shown
-    assert len(found.availability) == words.SHORTAGES + 5
+    assert len(found.availability) == formatting.SHORTAGES + 5
     folded = html.render(found)
-    assert folded.count("<td>shop/web-") == words.SHORTAGES + 5
+    assert folded.count("<td>shop/web-") == formatting.SHORTAGES + 5
     assert re.search(r"<details>\n<summary>[^<]*25</summary>", folded)
 
 
@@ -287,13 +287,13 @@ def test_junit_has_the_workloads_of_a_playbook_s_commands(begin):
     [(0.04, "0.0s"), (9.94, "9.9s"), (41.2, "41s"), (59.7, "1m"), (192, "3m12s"), (7500, "2h5m")],
 )
 def test_time_spans_are_in_their_largest_units(seconds, shown):
-    assert words.span(seconds) == shown
+    assert formatting.span(seconds) == shown
 
 
 def test_of_many_pods_a_few_are_named():
     waited = RunWait("no room", "", ["a", "b", "c"], count=9, start_s=0, took_s=60)
 
-    assert words.wait(waited).endswith("(a, b, c and 6 more)")
+    assert formatting.wait(waited).endswith("(a, b, c and 6 more)")
 
 
 @pytest.mark.parametrize("form", [html, markdown])

@@ -7,7 +7,7 @@ import yaml
 
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.errors import FactUnreadable
-from orchestrator.maintenance.site.facts import certificate_readers, copy_for, parse_paths, take_inventory
+from orchestrator.maintenance.site.facts import certificate_readers, manifest_for_new_node, parse_paths, take_inventory
 from tests.fakes.static_pods import static_pod
 
 PKI, ADMIN = "/etc/kubernetes/pki", "/etc/kubernetes/admin.conf"
@@ -68,15 +68,17 @@ def test_pod_that_reads_a_certificate_is_found_in_any_layout(dump, mount):
     ],
 )
 def test_pod_is_copied_only_if_the_nodes_differ_in_nothing_but_their_address(first, second, copy):
-    text, why = copy_for({"cp-1": ("198.18.0.1", pod("vip", first)), "cp-2": ("198.18.0.2", pod("vip", second))}, NEW)
+    text, why = manifest_for_new_node(
+        {"cp-1": ("198.18.0.1", pod("vip", first)), "cp-2": ("198.18.0.2", pod("vip", second))}, NEW
+    )
 
     assert (text, bool(why)) == ((static_pod("vip", copy), False) if copy else ("", True))
 
 
 def test_keepalived_and_the_pods_of_single_nodes_are_not_copied():
-    assert not copy_for({"cp-1": ("", pod("ka", image="osixia/keepalived:2"))}, NEW)[0]
-    assert not copy_for({"cp-1": ("", pod("vip")), "cp-2": ("", None)}, NEW)[0]
-    assert copy_for({"cp-1": ("", pod("vip"))}, NEW) == (static_pod("vip"), "")
+    assert not manifest_for_new_node({"cp-1": ("", pod("ka", image="osixia/keepalived:2"))}, NEW)[0]
+    assert not manifest_for_new_node({"cp-1": ("", pod("vip")), "cp-2": ("", None)}, NEW)[0]
+    assert manifest_for_new_node({"cp-1": ("", pod("vip"))}, NEW) == (static_pod("vip"), "")
 
 
 def test_listing_has_checksums_and_entries_and_must_be_complete():

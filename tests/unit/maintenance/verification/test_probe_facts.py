@@ -13,7 +13,7 @@ from orchestrator.maintenance.probe.facts import (
     nodes_to_retry,
     parse_network,
     required_checks,
-    why_limited,
+    why_checks_are_skipped,
 )
 
 SERVER = Pod("kube-system", "dns", "", "n2", "Running", ready=True, endpoints=(("198.19.0.2", 53), ("fd00::2", 53)))
@@ -57,8 +57,8 @@ def test_only_what_passed_before_is_required(node, required):
 
 
 def test_missing_internet_access_is_not_worth_a_line():
-    assert why_limited(ProbeResult(failed={UPSTREAM: "SERVFAIL"})) == ""
-    assert "SERVFAIL" in why_limited(ProbeResult(failed={DNS: "SERVFAIL"}))
+    assert why_checks_are_skipped(ProbeResult(failed={UPSTREAM: "SERVFAIL"})) == ""
+    assert "SERVFAIL" in why_checks_are_skipped(ProbeResult(failed={DNS: "SERVFAIL"}))
 
 
 def test_baseline_is_only_repeated_where_a_failure_may_be_chance():

@@ -4,6 +4,6 @@
 uninstall_with_dnf() {
   record_new_packages
   installed=$(sort -u "$added/packages" | while read -r name; do ! rpm -q --quiet "$name" || echo "$name"; done)
-  [ -z "$installed" ] || patient rpm --erase $installed >&2
+  [ -z "$installed" ] || retry_while_locked rpm --erase $installed >&2
   case $installed in *containerd*) rm -f /etc/containerd/config.toml.rpmsave /etc/containerd/config.toml.rpmnew ;; esac
 }

@@ -15,10 +15,10 @@ from orchestrator.errors import BadUsage
 from orchestrator.maintenance.backup_store.catalogue import StoredSnapshot
 from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, default_directory
-from orchestrator.maintenance.etcd.hosts import EtcdHost, Place
+from orchestrator.maintenance.etcd.hosts import DataDirectory, EtcdHost
 
-PLACE = Place("/var/lib/etcd", "0:0", "700", mount=False, disk=Disk("/", 1, 1), size_bytes=1)
-HOST = EtcdHost("cp-1", "static pod", flags={"data-dir": "/var/lib/etcd"}, place=PLACE)
+PLACE = DataDirectory("/var/lib/etcd", "0:0", "700", mount=False, disk=Disk("/", 1, 1), size_bytes=1)
+HOST = EtcdHost("cp-1", "static pod", flags={"data-dir": "/var/lib/etcd"}, data_directory=PLACE)
 
 
 class Reader:

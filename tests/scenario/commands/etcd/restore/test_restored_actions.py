@@ -119,7 +119,7 @@ def test_the_old_state_is_compared_with_the_restored_one_once(site, trailer):
 
     assert isinstance(action.decide(action.probe(site, step), step, History()), Done)
     reported = found(site)
-    assert [(g.fate, g.kind, g.names) for g in reported.groups] == [
+    assert [(g.outcome, g.kind, g.names) for g in reported.groups] == [
         ("lost", "ConfigMap", ("a",)),
         ("back", "ConfigMap", ("c",)),
     ]

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from orchestrator.kube.model import Budget, Pod, PodList
 from orchestrator.kube.products import Trait, has_trait
 from orchestrator.kube.protocols import KubeReader
-from orchestrator.maintenance.drain_rules.filters import PodAction, PodVerdict, daemon_sets, judge
+from orchestrator.maintenance.drain_rules.filters import PodAction, PodVerdict, classify_pod, daemon_sets
 from orchestrator.maintenance.drain_rules.interrupts import is_interrupted, serves_volumes
 from orchestrator.maintenance.drain_rules.params import DrainParams
 
@@ -51,7 +51,7 @@ def classify_pods(reader: KubeReader, node: str, params: DrainParams, now: float
     def classify(pod: Pod, budgets: tuple[Budget, ...]) -> PodVerdict:
         if is_interrupted(pod, params.interrupt):
             budgets = ()
-        return judge(pod, rules, missing=missing, budgets=budgets, now=now)
+        return classify_pod(pod, rules, missing=missing, budgets=budgets, now=now)
 
     verdicts = tuple(classify(pod, budgets=()) for pod in pods.pods)
     if all(verdict.outcome is PodAction.LEAVE for verdict in verdicts):  # no need to read the PDBs

@@ -18,7 +18,7 @@ class Obstacle:
 
 
 @dataclass(frozen=True, slots=True)
-class Handling:
+class EvictionStrategy:
     """What the drain does with one pod. By default it evicts the pod, as kubectl does."""
 
     has_room: bool = True  # another node can run its replacement, or an autoscaler may add one
@@ -45,4 +45,4 @@ class Handling:
         return self.moves_first or bool(self.service_labels)
 
 
-EVICTION = Handling()
+EVICTION = EvictionStrategy()
