@@ -74,6 +74,11 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     #: Like `only_if`, but this step is skipped if `needed` is true.
     unless: str = ""
 
+    @property
+    def is_undo(self) -> bool:
+        """Whether the step belongs to a plan that undoes another run."""
+        return bool(self.of_run)
+
     def skipped(self, history: History) -> bool:
         """Return whether the facts that an earlier step recorded make this step unnecessary."""
         if self.unless and history.get(self.unless, {}).get("needed", False):

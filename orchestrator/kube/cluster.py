@@ -140,6 +140,7 @@ class ApiReader:
     def as_of_now(self) -> Self:
         view = self._view
         if view is None:
+            self._budgets = (0.0, None)
             return self
         reader = copy.copy(self)
         reader._moment = view.catch_up()  # noqa: SLF001  of this class

@@ -159,7 +159,7 @@ def test_patch_fails_instead_of_replacing_another_flag(host):
     host.configuration["etcd"] = {"local": {"extraArgs": [{"name": "heartbeat-interval", "value": "200"}]}}
 
     with pytest.raises(FactUnreadable, match="test failed"):
-        survey.lost_despite(host.kubeadm()[0], found.edits, files)
+        survey.render_with_patches(host.kubeadm()[0], found.edits, files)
 
 
 def test_error_about_a_patch_does_not_quote_it(host):

@@ -22,7 +22,7 @@ from orchestrator.engine.plan import Decision, Done, History, Needed, Step, Step
 from orchestrator.errors import ApiError, GoalNotReached
 from orchestrator.kube.causes import why_short
 from orchestrator.kube.permissions import LEADERS
-from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names, shorten
 
@@ -285,7 +285,7 @@ class RestartPods(Converge):
                 asked_at = run.clock.now()
             return f"{controller} still has old pods" + (f" ({cause})" if cause else "")
 
-        if why := poll_until_clear(run, check, ROLLOUT_S):
+        if why := problem_after_polling(run, check, ROLLOUT_S):
             namespace, name = controller.split("/", 1)
             watch = suggest.kubectl("rollout status", name, "-n", namespace)
             raise GoalNotReached(

@@ -54,7 +54,7 @@ from orchestrator.engine.plan import (
 )
 from orchestrator.errors import HostError, Refused
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
-from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.maintenance.site.facts import certificate_readers, paths_in
 from orchestrator.maintenance.site.survey import read_pods
 from orchestrator.shell import invocation, script
@@ -371,7 +371,7 @@ class RestartReaders(Converge):
             peer = _serving_peer(writer, step.params)
             return "" if peer else "no other API server is ready"
 
-        if why := poll_until_clear(run, check, PEER_WAIT_S):
+        if why := problem_after_polling(run, check, PEER_WAIT_S):
             raise Refused(
                 f"{step.node}: its API server has to restart, but {why}",
                 remedy="repair another control plane node, then resume",

@@ -29,7 +29,7 @@ from orchestrator.kube.lease import RUN_ANNOTATION
 from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.protocols import Denied
 from orchestrator.maintenance.health.leases import LeaseAge, node_problem
-from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.text import elapsed, names, shorten
 
 #: The kinds of runs.
@@ -176,7 +176,7 @@ class DeletePods(Converge):
             decision = self.decide(self.probe(writer, step), step, History())
             return decision.why if isinstance(decision, Needed) else ""
 
-        poll_until_clear(run, delete_next, math.inf if run.deadline is None else run.deadline - run.clock.now())
+        problem_after_polling(run, delete_next, math.inf if run.deadline is None else run.deadline - run.clock.now())
 
 
 class Resign(RunOnce):
@@ -269,7 +269,7 @@ class AwaitNodes(Wait):
             facts = self.probe(reader, step)
             return names(facts.problems, 2)
 
-        problem = poll_until_clear(run, problems, step.timeout_s or math.inf)
+        problem = problem_after_polling(run, problems, step.timeout_s or math.inf)
         if 0 < len(facts.late) < len(step.params.nodes):  # all applications wait for these few
             without_them = start_command([*step.params.absent, *facts.late])
             raise GoalNotReached(
@@ -333,7 +333,7 @@ class AwaitApplications(Wait):
         return Needed(_NO_API if facts.api_down and not history.has_started else facts.problem)
 
     def watch(self, reader: ClusterReader, step: Step[Any], facts: Facts, run: StepContext) -> None:
-        poll_until_clear(run, lambda: self.probe(reader, step).problem, step.timeout_s or math.inf)
+        problem_after_polling(run, lambda: self.probe(reader, step).problem, step.timeout_s or math.inf)
 
 
 class Admit(RunOnce):
@@ -374,7 +374,7 @@ class Admit(RunOnce):
                 return f"{unready}; {refusal}"
             return problem
 
-        if problem := poll_until_clear(run, admit_next, step.params.wait_limit_s):
+        if problem := problem_after_polling(run, admit_next, step.params.wait_limit_s):
             self._admit(writer, applications, run.waiting, in_order=False)
             run.emit("power.late", level="warning", why=problem)
 

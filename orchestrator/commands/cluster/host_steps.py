@@ -35,7 +35,7 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import GoalNotReached, HostUnreachable
-from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.shell import invocation, script
 from orchestrator.text import elapsed, names, shorten
 
@@ -321,7 +321,7 @@ class AwaitServer(Wait):
         return Needed(facts.problem if history.has_started else "until it is ready")
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        problem = poll_until_clear(run, lambda: self.probe(reader, step).problem, step.timeout_s or math.inf)
+        problem = problem_after_polling(run, lambda: self.probe(reader, step).problem, step.timeout_s or math.inf)
         if problem:
             # A kubelet that started without an API server may ignore a changed manifest: see `kubelet.sh`.
             raise GoalNotReached(

@@ -34,7 +34,7 @@ from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
 from orchestrator.maintenance.packages import steps as packages
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
 from orchestrator.maintenance.packages.steps import PackageFacts
-from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.shell import invocation, script
 from orchestrator.text import elapsed, names
 
@@ -122,7 +122,7 @@ class UpgradeWithKubeadm(Converge):
         if control_plane and facts.job_state != "running":
             _check_data_directory(writer, step)
             wait_for_quorum_without(writer, step, facts.job_state, run)
-            poll_until_clear(run, lambda: _missing_mirror_pods(writer, step.node), MIRROR_PODS_S)
+            problem_after_polling(run, lambda: _missing_mirror_pods(writer, step.node), MIRROR_PODS_S)
         run.guard()
         argv = _wrapped_kubeadm(writer, step, control_plane=control_plane)
         lines: list[str] = []

@@ -21,7 +21,7 @@ from orchestrator.engine.plan import (
 from orchestrator.errors import GoalNotReached
 from orchestrator.maintenance.drain_rules.classification import runs_job
 from orchestrator.maintenance.drain_rules.params import AT_RISK
-from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.output.text import ago, count
 from orchestrator.text import elapsed, names
 
@@ -93,7 +93,7 @@ class AwaitJobs(Wait):
             jobs = self._read_jobs(reader, step)
             return f"{count(len(jobs), 'Job')} to finish: {names(jobs)}" if jobs else ""
 
-        poll_until_clear(run, check, (run.deadline or 0.0) - run.clock.now())
+        problem_after_polling(run, check, (run.deadline or 0.0) - run.clock.now())
         if jobs:
             late = f"{count(len(jobs), 'Job')} on {step.node} did not finish within {elapsed(step.timeout_s or 0)}"
             at_risk = accept_flag(AT_RISK, ",".join(job.partition(" ")[0] for job in jobs))

@@ -15,7 +15,7 @@ from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.plan import Decision, Done, History, Needed, Plan, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import ApiNotFound
 from orchestrator.kube.model import EXCLUDE_FROM_BALANCERS, BalancerExclusion, LoadBalancer, Node
-from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.text import elapsed
 
 
@@ -155,4 +155,4 @@ def _waiting(step: Step[Any]) -> str:
 
 def _pause(run: StepContext, seconds: float, why: str) -> None:
     end = run.clock.now() + seconds
-    poll_until_clear(run, lambda: why if run.clock.now() < end else "", seconds)
+    problem_after_polling(run, lambda: why if run.clock.now() < end else "", seconds)

@@ -19,7 +19,7 @@ from orchestrator.maintenance.etcd.members import EtcdFacts, parse_etcd, quota_o
 from orchestrator.maintenance.etcd.membership import members_of_node, quorum_problem_without
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HOST
 from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.poll import problem_after_polling
 
 #: How long to wait for the other members: enough for a brief outage, but short because a node may be drained.
 QUORUM_WAIT_S = 60.0
@@ -111,7 +111,7 @@ def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], job_state: s
     control_planes = step.params.control_planes
     if step.node not in control_planes or len(control_planes) < 3 or job_state == "running":
         return
-    if why := poll_until_clear(run, lambda: why_not_restart(writer, step.node, control_planes), QUORUM_WAIT_S):
+    if why := problem_after_polling(run, lambda: why_not_restart(writer, step.node, control_planes), QUORUM_WAIT_S):
         raise Refused(
             f"etcd on {step.node} must restart, but {why}",
             remedy=f"find the unhealthy member: {suggest.orchestrator('etcd status')}\n"

@@ -22,7 +22,7 @@ from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add
 from orchestrator.maintenance.forecast.facts import PodImpact, Verdict, worst
 from orchestrator.maintenance.forecast.handlings import obstacle_of
 from orchestrator.maintenance.forecast.lookup import NAMESPACE_NAME, Lookup
-from orchestrator.maintenance.forecast.moves import SENTENCE, MoveRules
+from orchestrator.maintenance.forecast.moves import MAX_MESSAGE_LENGTH, MoveRules
 from orchestrator.maintenance.forecast.on_demand import opening_condition, opens_on_demand, operator_of
 from orchestrator.maintenance.forecast.scheduler import Unfit
 from orchestrator.maintenance.forecast.simulations import Departure, Removal
@@ -203,7 +203,7 @@ class ImpactRules:
         refusal = self._rules.refusal_of_new_pod(pod)
         if refusal is None or impact.stops:
             return impact
-        message = shorten(refusal.message, SENTENCE)
+        message = shorten(refusal.message, MAX_MESSAGE_LENGTH)
         if refusal.by is RefusedBy.KUBERNETES:
             why = f"its new pod would be rejected: {message}"
             remedy = "fix its pod template or its namespace"

@@ -30,7 +30,7 @@ from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.text import shorten
 
 #: The longest message of the API server in a reason.
-SENTENCE = 120
+MAX_MESSAGE_LENGTH = 120
 #: Fields of `ClusterFacts` without which a move is not known to be safe.
 _NEEDED = {"workloads": "the other controllers", "services": "the Services"}
 
@@ -137,7 +137,9 @@ class MoveRules:
             if refusal.by is RefusedBy.RBAC:
                 yield Obstacle(f"you are not allowed to patch pods in {pod.namespace}", risk=True, refused=True)
             else:
-                yield Obstacle(f"changing its labels was denied: {shorten(refusal.message, SENTENCE)}", refused=True)
+                yield Obstacle(
+                    f"changing its labels was denied: {shorten(refusal.message, MAX_MESSAGE_LENGTH)}", refused=True
+                )
         if (refusal := self._facts.refused_pods.get(workload_key_of(pod))) and refusal.by is RefusedBy.QUOTA:
             yield Obstacle("a ResourceQuota has no room for an extra pod")
         if self.accepts_refusal(pod):

@@ -16,7 +16,7 @@ from orchestrator.kube.workloads import ApplicationKey, Owners, of_daemon_set, r
 from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.lookup import Lookup
-from orchestrator.maintenance.forecast.moves import SENTENCE
+from orchestrator.maintenance.forecast.moves import MAX_MESSAGE_LENGTH
 from orchestrator.text import names, shorten
 
 K = TypeVar("K")
@@ -157,7 +157,7 @@ def _admission_risks(lookup: Lookup, pod: Pod, *, rollout: bool) -> Iterator[Ris
         rollout and deployment is not None and deployment.strategy == "RollingUpdate" and not deployment.max_unavailable
     )
     if refusal.outlasts_old_pod or (refusal.by is RefusedBy.QUOTA and needs_extra_pod):
-        why = f"a dry run of its new pod was rejected: {shorten(refusal.message, SENTENCE)}"
+        why = f"a dry run of its new pod was rejected: {shorten(refusal.message, MAX_MESSAGE_LENGTH)}"
         yield Risk(pod, RiskKind.NOT_ADMITTED, "new pod refused", why)
 
 

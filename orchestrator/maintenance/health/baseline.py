@@ -53,7 +53,7 @@ class Baseline(StepFacts, frozen=True, kw_only=True):
         )
 
 
-def waiting_text(err: OrchestratorError) -> list[str]:
+def problems_if_temporary(err: OrchestratorError) -> list[str]:
     """Return the error's text if waiting may help: a restarting host or etcd responds only partly, or not at all."""
     # Seen: a kubelet's first start with a new minor restarted etcd between two requests to the same member.
     if err.retryable or isinstance(err, FactUnreadable | HostError):
@@ -127,7 +127,9 @@ def unready_daemons(reader: ClusterReader, node: str) -> list[tuple[str, str]]:
 
 def read_budgets(reader: ClusterReader) -> dict[str, list[int]]:
     """Return each unsatisfied PDB -> Ready and needed pods."""
-    return {budget.key: [budget.healthy, budget.needed] for budget in having(reader.budgets(), _is_unsatisfied)}
+    return {
+        budget.key: [budget.healthy, budget.needed] for budget in having(reader.as_of_now().budgets(), _is_unsatisfied)
+    }
 
 
 def _is_unsatisfied(budget: Budget) -> bool:

@@ -12,7 +12,7 @@ from orchestrator.errors import OrchestratorError
 from orchestrator.kube.model import Budget, Workload
 from orchestrator.kube.snapshot import by_namespace
 from orchestrator.maintenance.health import baseline as compare
-from orchestrator.maintenance.health.baseline import Baseline, waiting_text
+from orchestrator.maintenance.health.baseline import Baseline, problems_if_temporary
 from orchestrator.maintenance.health.etcd import find_absent_members
 from orchestrator.maintenance.health.excuses import workload_key
 from orchestrator.maintenance.health.reachability import (
@@ -114,6 +114,6 @@ def _absent_etcd_peers(reader: ClusterReader, step: Step[NoteBaseline.Params]) -
     try:
         absent = find_absent_members(reader, step.params.control_planes)
     except OrchestratorError as err:
-        waiting_text(err)  # raises the error unless it is temporary
+        problems_if_temporary(err)  # raises the error unless it is temporary
         return []
     return sorted(absent.keys() - {step.node})

@@ -17,7 +17,7 @@ import msgspec
 from orchestrator.cluster.facts import pod_logs, queries
 from orchestrator.cluster.facts.host import parse_endpoint
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.decoding import convert
 from orchestrator.engine.actions import StepContext, Tools, Wait
 from orchestrator.engine.parallel import attempt_all, run_all
@@ -32,7 +32,7 @@ from orchestrator.maintenance.custom_checks.watch import CheckWatch
 from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
 from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.health.baseline import Baseline, waiting_text
+from orchestrator.maintenance.health.baseline import Baseline, problems_if_temporary
 from orchestrator.maintenance.health.conditions import (
     CUSTOM,
     Scope,
@@ -125,7 +125,7 @@ class HealthGate(Wait):
                 if condition.comparison:
                     observed[name] = condition.comparison.read(reader, scope)
         except OrchestratorError as err:
-            problems += waiting_text(err)
+            problems += problems_if_temporary(err)
         now = self.clock.now()
         with self._mutex:
             if problems:
@@ -208,7 +208,7 @@ class HealthGate(Wait):
         try:
             pods = classify_pods(reader, step.node, convert(step.params.drain, DrainParams), self.clock.wall())
         except OrchestratorError as err:
-            return bool(waiting_text(err))
+            return bool(problems_if_temporary(err))
         # A finished pod is deleted immediately, without its kubelet: kubeadm's own health check often leaves one.
         # Source: Kubernetes 1.36, `pkg/registry/core/pod/strategy.go`, `CheckGracefulDelete`.
         return any(not verdict.pod.finished for verdict in pods.having(PodAction.EVICT))
@@ -238,7 +238,7 @@ def _problems(check: Callable[[], list[str]]) -> list[str]:
     try:
         return check()
     except OrchestratorError as err:
-        return waiting_text(err)
+        return problems_if_temporary(err)
 
 
 def _crashes(reader: ClusterReader, step: Step[HealthGate.Params], answers: Mapping[str, list[str]]) -> list[str]:

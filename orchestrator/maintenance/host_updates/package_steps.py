@@ -29,7 +29,7 @@ from orchestrator.maintenance.host_updates.facts import (
     query_arguments,
 )
 from orchestrator.maintenance.packages.steps import job_status, run_installation, run_job
-from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
 
@@ -192,7 +192,7 @@ def _wait_for_earlier_job(
     """
     if facts.job_state != "running":
         return False
-    poll_until_clear(
+    problem_after_polling(
         run, lambda: why if job_status(writer, step).state == "running" else "", step.timeout_s or math.inf
     )
     return True

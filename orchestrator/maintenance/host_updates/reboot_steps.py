@@ -33,7 +33,7 @@ from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
 from orchestrator.maintenance.health.leases import LeaseAge, node_problem
 from orchestrator.maintenance.health.steps import MAX_PROBLEMS
 from orchestrator.maintenance.host_updates.readiness import ACTIVITY, BUSY_WAIT_S, TRANSIENT, other_activity
-from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.shell import command_line, script
 
 #: The boot ID, and the units of the container runtime and of Kubernetes that are not stopped, with their states.
@@ -182,14 +182,14 @@ class Reboot(Converge):
             decision = self.decide(self.probe(writer, step), step, History({step.id: run.before}))
             return "" if isinstance(decision, Done) else decision.why
 
-        poll_until_clear(run, waits_for, step.timeout_s or math.inf)
+        problem_after_polling(run, waits_for, step.timeout_s or math.inf)
 
     def _reboot(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
         def why_busy() -> str:
             findings = other_activity(step.node, sections(writer.ask(step.node, ACTIVITY)))
             return next((f.text for f in findings if f.check in TRANSIENT and f.check not in step.params.accept), "")
 
-        if why := poll_until_clear(run, why_busy, BUSY_WAIT_S):
+        if why := problem_after_polling(run, why_busy, BUSY_WAIT_S):
             raise Refused(f"{step.node} was not rebooted: {why}", remedy="resume the run once that has finished")
         wait_for_quorum_without(writer, step, "", run)
         run.guard()

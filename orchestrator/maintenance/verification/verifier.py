@@ -12,7 +12,7 @@ from orchestrator.engine.actions import StepContext, Tools
 from orchestrator.errors import ApiForbidden, GoalNotReached, OrchestratorError
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.custom_checks.ask import ask_all
-from orchestrator.maintenance.health.baseline import waiting_text
+from orchestrator.maintenance.health.baseline import problems_if_temporary
 from orchestrator.maintenance.health.excuses import UNHEALTHY, accepted_in
 from orchestrator.maintenance.health.steps import MAX_PROBLEMS
 from orchestrator.maintenance.probe.cleanup_steps import ProbeMark, may_have_objects, probe_owner
@@ -157,7 +157,7 @@ class Verifier:
         try:
             problems = check()
         except OrchestratorError as err:
-            problems = [Regression("", text) for text in waiting_text(err)]
+            problems = [Regression("", text) for text in problems_if_temporary(err)]
         if problems:
             self._run.emit("gate.waiting", why="; ".join(each.text for each in problems[:MAX_PROBLEMS]))
         return problems

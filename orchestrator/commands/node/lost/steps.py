@@ -22,7 +22,7 @@ from orchestrator.engine.plan import (
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE, leaving, out_of_service
 from orchestrator.maintenance.health.reachability import kubelet_problems, read_kubelet
-from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.output.text import count
 
 #: The maximum number of names in a message.
@@ -122,7 +122,9 @@ class Follow(Wait):
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Only poll: the control plane moves everything."""
-        poll_until_clear(run, lambda: _describe_remaining(self.probe(reader, step)), step.timeout_s or float("inf"))
+        problem_after_polling(
+            run, lambda: _describe_remaining(self.probe(reader, step)), step.timeout_s or float("inf")
+        )
 
 
 def _describe_remaining(facts: Follow.Facts) -> str:
@@ -187,7 +189,7 @@ class TakeBack(Converge):
             absent = _absences(writer, writer.node(step.node))
             return "; ".join(absent) or ", ".join(_old_pods(writer, step.node))
 
-        if not poll_until_clear(run, remaining, step.timeout_s or float("inf")):
+        if not problem_after_polling(run, remaining, step.timeout_s or float("inf")):
             run.guard()
             writer.remove_taint(writer.node(step.node), OUT_OF_SERVICE)
 

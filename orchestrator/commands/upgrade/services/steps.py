@@ -34,9 +34,9 @@ from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.members import find_problems, without_absent
 from orchestrator.maintenance.etcd.membership import quorum_problem_without
 from orchestrator.maintenance.etcd.quorum import QUORUM_WAIT_S, ask_members, read_members, wait_for_quorum_without
-from orchestrator.maintenance.health.baseline import waiting_text
+from orchestrator.maintenance.health.baseline import problems_if_temporary
 from orchestrator.maintenance.packages import steps as packages
-from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
 
@@ -189,7 +189,7 @@ def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchService.Para
     # Starting a member that is down cannot cost the quorum.
     if step.params.rollback and not service.runs:
         return
-    if why := poll_until_clear(run, find_problem, QUORUM_WAIT_S):
+    if why := problem_after_polling(run, find_problem, QUORUM_WAIT_S):
         status = suggest.orchestrator("etcd status")
         raise Refused(
             f"{step.node}: cannot restart its etcd member: {why}",
@@ -259,11 +259,11 @@ def _wait_until_ready(reader: ClusterReader, step: Step[SwitchService.Params], r
             # The lease of a leader that has exited looks fresh for a few seconds: only a renewal proves leadership.
             lease = reader.leader_lease(params.component)
         except OrchestratorError as err:
-            return waiting_text(err)[0]
+            return problems_if_temporary(err)[0]
         renewals.add(lease.at if lease else 0.0)
         return "" if len(renewals) > 1 else f"no {params.component} has renewed the lease yet"
 
-    if why := poll_until_clear(run, find_problem, READY_S):
+    if why := problem_after_polling(run, find_problem, READY_S):
         raise fail(why)
 
 
