@@ -25,6 +25,7 @@ SHELL = "/bin/sh"
 SHELL_LINES = (SHELL, "-ec")
 #: Starts a program after a line from a pipe. If this process has exited, no line comes. Source: fd(4), `/dev/fd`.
 _START = 'read -r _ < "$0" && exec "$@"'
+#: File descriptors of locks. Each watcher inherits them, and so holds the locks until its program has exited.
 _locks: set[int] = set()
 
 

@@ -1,6 +1,7 @@
 """Parse the command line as it was typed, and render suggested commands with its flags.
 
-A pasted command must go to the same cluster as the one that suggested it.
+A pasted command must go to the same cluster as the one that suggested it. `root` is typer's tree of all commands.
+In `resume` and `undo`, `app.origin` is the journal of the run that they work on.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class Argument:
         if not self.option:
             return (str(self.value),)
         name = self.name or self.option
-        if name == "--dry-run":
+        if name == "--dry-run":  # as in kubectl, it means `client` on its own, and any other value needs `=`
             return (name if self.value == "client" else f"{name}={self.value}",)
         return (name,) if isinstance(self.value, bool) else (name, self.value)
 
@@ -142,13 +143,15 @@ def root_command() -> Any:
 
 def options_of(args: Sequence[str]) -> frozenset[str]:
     """Return the options of the command that the first words name."""
-    return option_names(find_command(root_command(), args)[0])
+    command, _ = find_command(root_command(), args)
+    return option_names(command)
 
 
 def parse(root: Any, args: Sequence[str]) -> ParsedCommand | None:
     """Parse a command line. Return None if there is no such command, or the command would refuse the words."""
     command, path = find_command(root, args)
-    if not path or (hasattr(command, "commands") and not command.invoke_without_command):
+    needs_subcommand = hasattr(command, "commands") and not command.invoke_without_command
+    if not path or needs_subcommand:
         return None
     arguments = _parse_arguments(command, args[len(path) :])
     if arguments is None:
@@ -167,10 +170,10 @@ def _parse_arguments(command: Any, args: Sequence[str]) -> list[Argument] | None
     while remaining:
         arg = remaining.pop(0)
         if arg == "--":
-            arguments += [Argument("", value) for value in remaining]
+            arguments += [Argument(option="", value=value) for value in remaining]
             break
         if not _looks_like_option(arg):
-            arguments.append(Argument("", arg))
+            arguments.append(Argument(option="", value=arg))
             continue
         name, *attached = _split_option(arg, options)
         remaining = attached + remaining
@@ -238,17 +241,21 @@ class CommandLine:
         """
         from orchestrator.engine import runs  # noqa: PLC0415  not for help
 
-        origin = self._original_command()
-        command = origin or self.typed
+        original_command = self._original_command()
+        command = original_command or self.typed
         added = parse(self.root, (*command.path, *_split_flags(flags))) if command else None
         run = self.app.origin.run if self.app and self.app.origin else ""
         kind = run_kind(runs.kind_of(run))
+        # If an undo cannot revert what the run installed, the run has to be given up.
         undo_flags = ["--abandon"] if kind.keeps_versions else []
         undo = self.render(suggest.orchestrator("undo", run, *undo_flags))
-        if command is None or added is None:  # runs of 0.1.0 did not record their command
-            return f"{undo}, then start it again with {' '.join(flags)}" if run and not origin else ""
+        if command is None or added is None:
+            if run and original_command is None:  # runs of 0.1.0 did not record their command
+                return f"{undo}, then start it again with {' '.join(flags)}"
+            return ""
         line = command.with_options([*self._connection_options(command), *added.arguments]).text(self._program(command))
-        return f"{undo} && {line}" if origin and kind.undo else line
+        can_be_undone = bool(kind.undo)
+        return f"{undo} && {line}" if original_command and can_be_undone else line
 
     def render(self, suggestion: suggest.Suggestion) -> str:
         """Return a suggested command with the flags that lead it to the cluster of this command line."""
@@ -258,19 +265,29 @@ class CommandLine:
         command, path = find_command(self.root, args)
         if not path or "--help" in args:
             return f"{self.program} {shlex.join(args)}"
-        parsed = parse(self.root, args) or ParsedCommand(path, (), option_names(command))
-        inherited = self._inherited_options(parsed, suggestion.dropped_options) if suggestion.keeps_options else []
-        present = {argument.option for argument in parsed.arguments}.union(args)
-        missing = [a for a in (*inherited, *self._connection_options(parsed)) if a.option not in present]
-        missing = [a for a in missing if a.option != "--from" or a.value not in parsed.positional]
-        added = replace(parsed, arguments=()).with_options(missing).arguments
+        parsed = parse(self.root, args) or ParsedCommand(path, arguments=(), options=option_names(command))
+        added = self._options_to_add(suggestion, parsed, args)
         end = args.index("--") if "--" in args else len(args)
         args[end:end] = [without_passwords(word) for argument in added for word in argument.args]
         return f"{self._program(parsed)} {shlex.join(args)}"
 
+    def _options_to_add(
+        self, suggestion: suggest.Suggestion, parsed: ParsedCommand, args: Sequence[str]
+    ) -> tuple[Argument, ...]:
+        """Return the options of this command line that a suggestion, with the words `args`, does not have yet."""
+        inherited = self._inherited_options(parsed, suggestion.dropped_options) if suggestion.keeps_options else []
+        present = {argument.option for argument in parsed.arguments}.union(args)
+        missing = []
+        for argument in (*inherited, *self._connection_options(parsed)):
+            repeats_backup_location = argument.option == "--from" and argument.value in parsed.positional
+            if argument.option not in present and not repeats_backup_location:
+                missing.append(argument)
+        deduplicated = replace(parsed, arguments=()).with_options(missing)
+        return deduplicated.arguments
+
     def _kubectl(self) -> str:
         """Return `kubectl` with the flags that lead it to the cluster of this command line."""
-        plain = ParsedCommand((), (), frozenset({"--kubeconfig", "--context"}))
+        plain = ParsedCommand(path=(), arguments=(), options=frozenset({"--kubeconfig", "--context"}))
         return plain.with_options(self._connection_options(plain)).text(self._program(plain, "kubectl"))
 
     def _inherited_options(self, suggested: ParsedCommand, dropped: Sequence[str]) -> list[Argument]:
@@ -306,20 +323,22 @@ class CommandLine:
         arguments += [
             Argument("--from", a.value, repeatable=True) for a in typed if a.option == "--to" and a.repeatable
         ]
-        if self.app and self.app.settings.ssh and not self.settings.get("ORCHESTRATOR_SSH"):
+        ssh_is_in_settings_file = self.settings.get("ORCHESTRATOR_SSH")
+        if self.app and self.app.settings.ssh and not ssh_is_in_settings_file:
             arguments.append(Argument("--ssh", value=True))
-        choice = self._choice()
-        if (
-            choice
-            and not self._value_of("--kubeconfig")
-            and len(choice.files) == 1
-            and _overrides_default_kubeconfig(choice)
-        ):
-            arguments.append(Argument("--kubeconfig", str(choice.files[0])))
-        if choice and not self._value_of("--context") and choice.files and self._has_several_contexts:
-            arguments.append(Argument("--context", choice.context))
+        if choice := self._choice():
+            arguments += self._implicit_cluster_options(choice)
         ordered = sorted(dict.fromkeys(arguments), key=lambda a: CONNECTION.index(a.option))
         return [a for a in ordered if a.option in command.options]
+
+    def _implicit_cluster_options(self, choice: Choice) -> list[Argument]:
+        """Return `--kubeconfig` and `--context` if they were not typed, but another shell could choose differently."""
+        arguments = []
+        if not self._value_of("--kubeconfig") and len(choice.files) == 1 and _overrides_default_kubeconfig(choice):
+            arguments.append(Argument("--kubeconfig", str(choice.files[0])))
+        if not self._value_of("--context") and choice.files and self._has_several_contexts:
+            arguments.append(Argument("--context", choice.context))
+        return arguments
 
     def _program(self, command: ParsedCommand, program: str = "") -> str:
         """Return the program, with KUBECONFIG in front if it lists several files, which no flag accepts."""

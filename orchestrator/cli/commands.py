@@ -1,4 +1,7 @@
-"""All commands, as features declare them. The module of a command is imported when it runs, or shows its help."""
+"""All commands, as features declare them. The module of a command is imported when it runs, or shows its help.
+
+Click sets `ctx.resilient_parsing` during shell completion, when the command line is incomplete.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +55,7 @@ class Group(TyperGroup):
         super().__init__(**settings)
         self.context_settings = {**self.context_settings, "default_map": _FLAGS}
         self._group = group
-        self.extras = extras or HelpExtras(() if group else _EXAMPLES)
+        self.extras = extras or HelpExtras(examples=() if group else _EXAMPLES)
         self.commands = _Commands(group)  # type: ignore[assignment]  # a mapping that imports commands on use
 
     def list_commands(self, ctx: Any) -> list[str]:
@@ -111,7 +114,8 @@ class _Commands(Mapping[str, Any]):
         declared = (
             _import_command(command.function) if command.function else TyperCommand(name, help=f"{command.summary}.")
         )
-        if not command.group:
+        has_subcommands = command.group
+        if not has_subcommands:
             return declared
         return Group(
             name=name,
@@ -137,7 +141,7 @@ class _Commands(Mapping[str, Any]):
 def _commands_in(group: str) -> Iterator[Command]:
     """Yield the commands of a group; "" is the program."""
     commands = (command for feature in features() for command in feature.commands)
-    return (command for command in commands if command.name.rpartition(" ")[0] == group)
+    return (command for command in commands if _parent_group(command) == group)
 
 
 def _similar_commands(group: str, word: str) -> list[str]:
@@ -148,6 +152,11 @@ def _similar_commands(group: str, word: str) -> list[str]:
     commands = (command for feature in features() for command in feature.commands if not command.hidden)
     within = (command for command in commands if not group or command.name.startswith(f"{group} "))
     return [command.name for command in within if _last_word(command) == _SYNONYMS.get(word, word)]
+
+
+def _parent_group(command: Command) -> str:
+    group, _, _ = command.name.rpartition(" ")
+    return group
 
 
 def _last_word(command: Command) -> str:

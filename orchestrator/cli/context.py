@@ -91,7 +91,7 @@ def sink(log_format: LogFormat, *, live: bool = True, verbose: bool = False) -> 
 
 
 def event_notice(text: str) -> None:
-    """Write a notice as a JSON event. It bypasses the sink for the same reason as `console.notice`."""
+    """Write a notice as a JSON event. It bypasses the sink, so that a signal handler can call it."""
     event = {"event": "run.stopping", "level": "warning", "at": datetime.now(UTC).isoformat(), "why": text}
     with contextlib.suppress(OSError):  # stderr is closed
         os.write(2, json.dumps(event).encode() + b"\n")

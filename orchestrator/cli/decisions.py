@@ -1,4 +1,9 @@
-"""Store the operator's decision to hold, continue or abandon a run, a rollout or the maintenance of a cluster."""
+"""Store the operator's decision to hold, continue or abandon a run, a rollout or the maintenance of a cluster.
+
+A `Hold` is any of the three decisions; `hold.stops` unless it is "continue". Its subject is a run's ID, a rollout's key
+or `CLUSTER`. A rollout runs a playbook on a fleet of clusters, and leaves a mark with its progress in each of them.
+A cluster's `Records` contain these holds and marks. `following` dates a decision after the one that it replaces.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +54,7 @@ Target = Annotated[
     ),
 ]  # fmt: skip
 Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", help="Why. Your colleagues see it in status.")]
-EXITS = {20: "It has finished, or was abandoned"}
+EXITS = {Refused.exit_code: "It has finished, or was abandoned"}
 
 #: A rollout's name, followed by a hash.
 _ROLLOUT_KEY = re.compile(r"[a-z0-9-]*-[0-9a-f]{8}")
@@ -66,24 +71,24 @@ def decide(state: HoldState, target: str, reason: str, fleet_flags: FleetFlags, 
     if len(reason) > _MAX_REASON:
         raise BadUsage(f"--reason has {len(reason)} characters", remedy=f"use at most {_MAX_REASON}")
     app = application(common)
-    target, _ = resolve_last(target, releases=False)
+    target, _ = resolve_last(target, releases=False)  # here, `last` never means an undo
     decision = partial(Hold, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
     if key := _rollout_key(target):
         subject = key
         if state is HoldState.ABANDONED and not fleet_flags.given and _has_left_fleet(app, key, common):
-            lines = _abandon_in_removed_cluster(app, decision(key))
+            lines = _abandon_in_removed_cluster(app, decision(subject=key))
         else:
-            lines = _decide_rollout(decision(key), _clusters_of(key, fleet_flags, common))
+            lines = _decide_rollout(decision(subject=key), _clusters_of(key, fleet_flags, common))
     elif fleet_flags.given:
         raise BadUsage("--fleet and --contexts are only for rollouts", remedy="pass a rollout, or use --context")
     else:
         subject = _find_run(app, target, state)
         if state is HoldState.ABANDONED:
-            lines = _abandon_run(app, decision(subject))
-        else:
+            lines = _abandon_run(app, decision(subject=subject))
+        else:  # a run is held and continued through the hold on its cluster
             if target:
                 _refuse_abandoned_run(app, subject)
-            lines = _decide_cluster(app, decision(CLUSTER, run=subject))
+            lines = _decide_cluster(app, decision(subject=CLUSTER, run=subject))
     document = {"kind": "RunResult", "run": subject or None, "command": "hold", "outcome": state.value}
     show(common.output, document, "\n".join(lines))
 
@@ -95,7 +100,7 @@ def _find_run(app: App, target: str, state: HoldState) -> str:
     """Return the run that is meant, and connect to its cluster. Without a `target`, it is the one with the lock."""
     try:
         contents = journal.read(runs.directory(runs.resolve(target)))
-    except BadUsage as err:  # it may be a colleague's, or a Job's
+    except BadUsage as err:  # no journal on this machine: the run may be a colleague's, or a Job's
         lease = app.read_lease()
         hold = in_force(app.records.read(), CLUSTER)
         cluster_runs = [each.run for each in (lease, hold) if each and each.run]
@@ -107,8 +112,9 @@ def _find_run(app: App, target: str, state: HoldState) -> str:
             f"run {contents.run} has already finished", remedy=f"to list the runs: {suggest.orchestrator('runs')}"
         )
     app.use_cluster_of_run(contents)
-    playbook, _ = contents.meta.get(runs.PLAYBOOK) or ("", "")
-    return str(playbook or contents.run)
+    # A decision about a step of a playbook applies to the whole playbook.
+    playbook_run, _step = contents.meta.get(runs.PLAYBOOK) or ("", "")
+    return str(playbook_run or contents.run)
 
 
 def _unknown_run_hint(target: str, err: BadUsage) -> str:
@@ -124,6 +130,7 @@ def _refuse_abandoned_run(app: App, run: str) -> None:
 
 
 def _has_safe_point(run: str) -> bool:
+    """Return whether the run can pause. Backups, repairs and short runs cannot."""
     return run_kind(runs.kind_of(run)).holding is not Holding.NEVER
 
 
@@ -160,7 +167,8 @@ def _describe_lifted_hold(cluster: str, records: Records) -> list[str]:
     earlier = hold_of(records, CLUSTER)
     if earlier and earlier.stops:
         lines = [f"Maintenance of {cluster} may continue."]
-        if earlier.run and not in_force(records, earlier.run):
+        is_abandoned = earlier.run and in_force(records, earlier.run)
+        if earlier.run and not is_abandoned:
             resume = suggest.orchestrator("resume", earlier.run)
             lines.append(f"If its run has paused, resume it where it ran: {resume}")
     else:
@@ -194,20 +202,23 @@ def _local_rollouts() -> list[runs.RunSummary]:
 def _rollout_key(target: str) -> str:
     """Return the key of the rollout that `target` refers to; "" if it refers to something else."""
     rollouts = _local_rollouts()
-    if target == runs.ROLLOUT_KIND:
+    if target == runs.ROLLOUT_KIND:  # the user typed the word `rollout`
         keys = list(dict.fromkeys(run.rollout for run in rollouts if run.open))
         if len(keys) > 1:
             raise BadUsage(f"{len(keys)} rollouts are unfinished", remedy=f"pass one of: {', '.join(keys)}")
         if keys:
             return keys[0]
-    with suppress(BadUsage):
+    with suppress(BadUsage):  # the target is not a run of this machine
         run_id = runs.resolve(target)
         return next((run.rollout for run in rollouts if run.id == run_id), "")
     return target if _ROLLOUT_KEY.fullmatch(target) else ""
 
 
 def _clusters_of(key: str, fleet_flags: FleetFlags, common: Common) -> list[FleetCluster]:
-    """Return the clusters to tell: the selected ones, else those of the rollout's fleet file, else the current one."""
+    """Return the clusters to tell: the selected ones, else those of the rollout's fleet file, else the current one.
+
+    `--context` selects a single cluster, so the fleet file is not read then.
+    """
     if fleet_flags.given:
         return fleet_flags.clusters(common)
     try:
@@ -260,7 +271,7 @@ def _decide_rollout(hold: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
     """Store a decision in the rollout's clusters, and on this machine if it runs here. Return the lines to show."""
     key = hold.subject
     by_name = {cluster.name: cluster for cluster in clusters}
-    is_local = (runs.rollouts() / key).is_dir()
+    runs_here = (runs.rollouts() / key).is_dir()
 
     def read(name: str) -> Records:
         with records_of(by_name[name]) as store:
@@ -275,25 +286,27 @@ def _decide_rollout(hold: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
     earlier = latest([local_hold(key), *(hold_of(records, key) for records in cluster_records.values())])
     if earlier and earlier.state is HoldState.ABANDONED and hold.state is not HoldState.ABANDONED:
         raise Refused(f"rollout {key} was {earlier}", remedy="to start it over, add --rollout NAME to its play command")
-    if hold.stops and by_name and all(_is_finished_in(cluster_records.get(name, {}), key) for name in by_name):
+    finished_in_each = (_is_finished_in(cluster_records.get(name, {}), key) for name in by_name)
+    if hold.stops and clusters and all(finished_in_each):
         raise Refused(
             f"rollout {key} has already finished in {names(list(by_name))}",
             remedy="if it has other clusters, select them with --fleet FILE",
         )
     hold = following(hold, earlier)
-    if is_local:
+    if runs_here:
         save_local_hold(hold)
-    members = [name for name, records in cluster_records.items() if is_local or _includes_rollout(records, key)]
+    # A rollout that does not run on this machine is only known by its marks.
+    members = [name for name, records in cluster_records.items() if runs_here or _includes_rollout(records, key)]
     failures = {each.item: each.error for each in answers if each.error}
     failures |= {each.item: each.error for each in attempt_all(members, write) if each.error}
     updated = [name for name in members if name not in failures]
-    if not updated and not is_local:
+    if not updated and not runs_here:
         remedy = f"to list a cluster's rollouts: {suggest.orchestrator('status')}"
         raise merge_errors([*failures.values()] or [BadUsage(f'rollout "{key}" not found', remedy=remedy)])
     for name, error in failures.items():
         warn(f"warning: {name} was not told: {error}")
     lines = [f"Rollout {key} {_ROLLOUT_EFFECTS[hold.state]}"]
-    if hold.stops and not is_local and len(clusters) == 1:
+    if hold.stops and not runs_here and len(clusters) == 1:
         lines.append(f"Only {names(updated)} was told. To also stop runs in progress elsewhere, add --fleet FILE.")
     if hold.state is HoldState.HELD:
         lines.append(f"To lift the hold: {hold.continue_command}")

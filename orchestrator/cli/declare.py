@@ -16,6 +16,9 @@ from orchestrator.cli.exit_codes import exit_codes
 from orchestrator.cli.help_layout import COMMON, HelpExtras, LaidOutCommand
 from orchestrator.paths import user_directory
 
+#: Key of click's `context.meta`: the settings file that the user chose, or None.
+_NAMED_SETTINGS = __name__
+
 
 @dataclass(frozen=True, slots=True)
 class _OptionGroup:
@@ -77,7 +80,7 @@ def command(
             if values.get("detach"):
                 from orchestrator.cli.detach import run_detached  # noqa: PLC0415  only for this flag
 
-                run_detached()
+                run_detached()  # returns only in the background process
             values |= {name: group.build(values) for name, group in groups.items()}
             function(**{name: values[name] for name in signature.parameters})
 
@@ -115,16 +118,18 @@ def settings_path() -> Path:
 
 def named_settings(context: typer.Context) -> Path | None:
     """Return the settings file from the command line or the environment."""
-    path: Path | None = context.meta.get(__name__)
+    path: Path | None = context.meta.get(_NAMED_SETTINGS)
     return path
 
 
 def _read_settings(context: typer.Context, value: str | None) -> None:
     """Make the values of a settings file the defaults. Flags and environment variables override the file."""
-    if context.resilient_parsing or context.meta.get(__name__):
+    is_shell_completion = context.resilient_parsing
+    is_already_read = named_settings(context) is not None
+    if is_shell_completion or is_already_read:
         return
     path = Path(value) if value else None
-    context.meta[__name__] = path
+    context.meta[_NAMED_SETTINGS] = path
     if path:
         _apply_settings(context, path)
 
@@ -133,7 +138,8 @@ def _read_inventory_or_default(context: typer.Context, value: str | None) -> Non
     """Read the file of `--inventory`, the old name of `--config`. Without either option, read the default file."""
     _read_settings(context, value)
     path = settings_path()
-    if not context.resilient_parsing and not context.meta[__name__] and path.exists():
+    is_shell_completion = context.resilient_parsing
+    if not is_shell_completion and named_settings(context) is None and path.exists():
         _apply_settings(context, path)
 
 

@@ -24,9 +24,10 @@ from orchestrator.cli.output import OutputClosed, OutputFailed, say, settle, sho
 from orchestrator.engine import runs
 from orchestrator.engine.events import Event, Sink
 
-#: The descriptor of the pipe on which the second process reports that its run has started.
+#: The variable with the descriptor of the pipe on which the second process reports that its run has started.
 _PIPE = "ORCHESTRATOR_DETACHED"
-_pipes: list[int] = []  # in the second process, until it has detached
+#: Contains that one descriptor in the second process, until it has detached. Otherwise it is empty.
+_pipes: list[int] = []
 
 
 def console_log(run: str) -> Path:

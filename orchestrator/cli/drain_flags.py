@@ -146,7 +146,7 @@ class DrainFlags:
 
     force: Force = False
     delete_emptydir_data: EmptyDir = False
-    grace_period: Grace = -1
+    grace_period: Grace = -1  # as in kubectl, a negative value means each pod's own
     drain_timeout: DrainTimeout = "30m"
     replacement_timeout: ReplacementTimeout = "5m"
     move_first: MoveFirstOption = MoveFirst.AUTO

@@ -71,7 +71,7 @@ class FleetFlags:
         refuse_with_fleet("--context")
         known = kubeconfig.contexts(str(common.kubeconfig) if common.kubeconfig else None)
         names: list[str] = []
-        for value in split(self.contexts) or ("",):
+        for value in split(self.contexts) or ("",):  # an empty --contexts is refused below, because it matches nothing
             name = value.strip()
             if name and "*" not in name:
                 names.append(name)
@@ -106,7 +106,7 @@ def _with_defaults(cluster: FleetCluster, common: Common) -> FleetCluster:
 
 def _typed_command() -> command_line.ParsedCommand:
     line = command_line.process.line
-    return line.typed if line and line.typed else command_line.ParsedCommand((), (), frozenset())
+    return line.typed if line and line.typed else command_line.ParsedCommand(path=(), arguments=(), options=frozenset())
 
 
 def refuse_with_fleet(*options: str) -> None:
@@ -147,7 +147,8 @@ def repeat_for(cluster: FleetCluster) -> ChildResult:
     error = first_error(child.stderr.decode(errors="replace").splitlines())
     if child.returncode and not error and not child.stdout:
         error = f"the command exited with code {child.returncode}"
-    return ChildResult(child.returncode if child.returncode >= 0 else 1, child.stdout, error)
+    killed_by_signal = child.returncode < 0
+    return ChildResult(1 if killed_by_signal else child.returncode, child.stdout, error)
 
 
 def first_error(lines: Sequence[str]) -> str:
@@ -162,7 +163,7 @@ def read_rows(clusters: Sequence[FleetCluster], read: Callable[[FleetCluster], R
         for cluster in clusters:
             workers.submit(cluster.name, partial(read, cluster))
         while len(rows) < len(clusters):
-            row = workers.take(1.0)
+            row = workers.take(timeout_s=1.0)
             if isinstance(row, TaskFailed):
                 raise row.error
             if row is not None:

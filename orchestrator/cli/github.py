@@ -26,7 +26,8 @@ def report_exit(run: str, exit_code: int, error: str) -> None:
     """Report the result of a command. `run` is "" if no run began, and `error` if nothing went wrong."""
     if error and exit_code not in (Interrupted.exit_code, Paused.exit_code):
         annotate(error)
-    if run and not runs.playbook_step()[0]:  # a playbook's report includes the runs of its commands
+    playbook_run, _ = runs.playbook_step()
+    if run and not playbook_run:  # a playbook's report includes the runs of its commands
         from orchestrator.maintenance.reports.saved import save  # noqa: PLC0415  not for commands without a run
 
         report = save(run)
@@ -54,5 +55,5 @@ def add_summary(report: bytes) -> bool:
                 file.write(report + b"\n")
     except OSError as err:
         warn(f"warning: cannot write {SUMMARY}: {err.strerror}")
-        return True
+        return True  # so that the caller does not also warn about the size
     return fits

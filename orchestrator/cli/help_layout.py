@@ -43,7 +43,8 @@ class LaidOutCommand(TyperCommand):
         for parameter in self.get_params(ctx):
             if parameter.param_type_name == "argument":
                 piece = _metavar(parameter) if parameter.required else f"[{_metavar(parameter)}]"
-                pieces.append(f"{piece}..." if parameter.nargs < 0 else piece)
+                is_variadic = parameter.nargs < 0
+                pieces.append(f"{piece}..." if is_variadic else piece)
         return pieces
 
     def format_help_text(self, ctx: Any, formatter: Any) -> None:
@@ -82,7 +83,7 @@ def parameter_sections(command: Any, ctx: Any) -> dict[str, list[tuple[str, str]
         text = _DESCRIBED_DEFAULT.sub(r"default: \1", text)
         if parameter.param_type_name == "argument":
             sections[ARGUMENTS].append((_metavar(parameter), text.removesuffix(" [required]")))
-        elif name:
+        elif name:  # a hidden option has no help record
             is_common = parameter.name == "help" and COMMON in sections
             heading = COMMON if is_common else parameter.rich_help_panel or OPTIONS
             sections.setdefault(heading, []).append((_current_spelling(parameter, name), text))

@@ -54,7 +54,7 @@ class HookFlags:
 
 def read_hooks(flags: HookFlags) -> NodeHooks:
     """Return the hooks. Raise BadUsage for an invalid one."""
-    timeout_s = duration(flags.hook_timeout, "--hook-timeout") or _TIMEOUT_S
+    timeout_s = duration(flags.hook_timeout, "--hook-timeout") or _TIMEOUT_S  # 0 means the default
 
     def hook(option: str, text: str) -> HookCommand | None:
         if not text.strip():

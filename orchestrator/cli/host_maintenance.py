@@ -98,21 +98,22 @@ class _Wording:
     command: str
     kind: str  # of its runs
     reason: str  # on cordons
-    run: str  # in a refusal
+    noun: str  # in a refusal
     done: str  # the outcome in JSON
 
 
 _UPDATES = _Wording(
-    "os-upgrade", kind="os-upgrade", reason="operating system updates", run="the OS upgrade", done="updated"
+    "os-upgrade", kind="os-upgrade", reason="operating system updates", noun="the OS upgrade", done="updated"
 )
-_REBOOT = _Wording("reboot", kind="reboot", reason="reboot", run="the reboot", done="rebooted")
-_COMMAND = _Wording("node run", kind=KIND, reason="node run", run="the command", done="finished")
+_REBOOT = _Wording("reboot", kind="reboot", reason="reboot", noun="the reboot", done="rebooted")
+_COMMAND = _Wording("node run", kind=KIND, reason="node run", noun="the command", done="finished")
 
 
 def _wording_for(hosts: HostOptions) -> _Wording:
     if hosts.command:
         return _COMMAND
-    return _UPDATES if hosts.selection else _REBOOT
+    installs_updates = bool(hosts.selection)
+    return _UPDATES if installs_updates else _REBOOT
 
 
 def maintain_hosts(
@@ -136,7 +137,7 @@ def maintain_hosts(
     soak_s = duration(flags.soak, "--soak")
     reboot_timeout_s = _parse_reboot_timeout(flags.reboot_timeout)
     params = drain_params(drains)
-    drain_timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None
+    drain_timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None  # 0 means no timeout
     metadata = run_metrics.begin(flags.metrics_file, common, command=wording.command)
     app = application(common, quiet=flags.quiet)
     options = SystemOptions(
@@ -181,10 +182,8 @@ def _plan_and_run(app: App, options: SystemOptions, common: Common, metadata: di
             for blocked in precheck(app, drains_only(options, options.nodes)):
                 log(blocked.why)
         raise
-    refuse_unaccepted(prepared.findings, accept, wording.run)
-    past_durations = durations(
-        run for history in ("upgrade", "os-upgrade", "reboot") for run in runs.durations(history)
-    )
+    refuse_unaccepted(prepared.findings, accept, wording.noun)
+    past_durations = durations(run for kind in ("upgrade", "os-upgrade", "reboot") for run in runs.durations(kind))
     if app.settings.verbose or app.settings.dry_run is not DryRun.NONE:
         log(report.text(prepared.work, past_durations))
     else:
@@ -192,8 +191,8 @@ def _plan_and_run(app: App, options: SystemOptions, common: Common, metadata: di
             log(warning)
     if findings := findings_to_show(app, prepared.findings, accept):
         say(findings)
-    if prepared.why:
-        log(f"Using strategy {prepared.strategy}: {prepared.why}")
+    if strategy_reason := prepared.why:
+        log(f"Using strategy {prepared.strategy}: {strategy_reason}")
     summary = report.confirmation(
         prepared, options, app.cluster_label, past_durations, estimated_duration(prepared.plan, past_durations)
     )
@@ -204,7 +203,10 @@ def _plan_and_run(app: App, options: SystemOptions, common: Common, metadata: di
 
 
 def _accepted(values: list[str] | None) -> tuple[str, ...]:
-    """Return the accepted checks. Other names are passed on to kubeadm, whose checks run on new machines."""
+    """Return the accepted checks. Other names are passed on to kubeadm, whose checks run on new machines.
+
+    Only AT_RISK can be limited to one workload, as `NAME=SUBJECT`. It is not returned, because the drain reads it.
+    """
     kubeadm_checks = [name for name in split(values) if "=" not in name and name != AT_RISK]
     check_accepted(kubeadm_checks)
     return accepted_names(
@@ -217,7 +219,7 @@ def last_lines(app: App, work: maintenance.HostWork, outcome: RunOutcome, comman
     if work.idle:
         if command:
             state = f"already at {command.kubelet_version}"
-        elif any(host.system for host in work.hosts.values()):
+        elif any(host.system for host in work.hosts.values()):  # the OS name is only read along with the updates
             state = "already up to date"
         else:
             state = "no reboot is pending"
@@ -235,7 +237,7 @@ def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict
 
 def _result(work: maintenance.HostWork, outcome: RunOutcome, took_s: float | None) -> str:
     applied = journal.read(runs.directory(outcome.run)).history
-    skipped = noted_nodes(applied, DELETED)
-    work = replace(work, targets=tuple(target for target in work.targets if target.name not in skipped))
+    deleted_nodes = noted_nodes(applied, DELETED)
+    work = replace(work, targets=tuple(target for target in work.targets if target.name not in deleted_nodes))
     rebooted = {step.node for step in outcome.plan.steps_of(Reboot.Params) if step.id in applied}
     return f"{report.result(work, rebooted, took_s)}\nReport: {perform.report_command(outcome)}"

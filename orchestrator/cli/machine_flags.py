@@ -76,7 +76,8 @@ def read_machines(flags: MachineFlags, timeout: str) -> Machines:
 
 def _hosts(text: str) -> str:
     path = Path(text).expanduser()
-    if not text or ("/" not in text and not path.is_file()):
+    is_file_name = bool(text) and ("/" in text or path.is_file())
+    if not is_file_name:
         return text
     try:
         return decode_text(path.read_bytes())

@@ -76,25 +76,26 @@ def main(argv: Sequence[str] | None = None, *, make_app: Callable[..., App] | No
 def _report_exit(code: int, error: str) -> None:
     """Report the exit to monitoring and GitHub Actions, and run the `on-end` hook after a run or a refusal."""
     line = command_line.process.line
-    run = line.app.begun if line and line.app else None
+    journal = line.app.begun if line and line.app else None  # None unless the command began a run
     refused = False
-    if line and not run and code not in (0, BROKEN_PIPE):
+    if line and not journal and code not in (0, BROKEN_PIPE):
         from orchestrator.cli.refusal import is_refusal  # noqa: PLC0415  only after a failure
 
         refused = is_refusal(line, code, error)
-    if line and (line.metrics or run or refused or line.notifies_itself):
+    # A rollout `notifies_itself`: it writes its own metrics, but those of an earlier refusal have to be removed.
+    if line and (line.metrics or journal or refused or line.notifies_itself):
         from orchestrator.cli import run_metrics  # noqa: PLC0415  not for commands that only read
 
         run_metrics.write(line, code)
     if os.environ.get("GITHUB_STEP_SUMMARY"):
         from orchestrator.cli import github  # noqa: PLC0415  only there
 
-        github.report_exit(run.run if run else "", code, error)
-    if line and (run or refused):
+        github.report_exit(journal.run if journal else "", code, error)
+    if line and (journal or refused):
         from orchestrator.cli import on_end  # noqa: PLC0415  not for commands that only read
 
-        if line.app and run:
-            on_end.report_exit(line.app, run, line.settings, code, error)
+        if line.app and journal:
+            on_end.report_exit(line.app, journal, line.settings, code, error)
         else:
             on_end.report_refusal(line, code, error)
 
@@ -109,7 +110,8 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
     try:
         code: int = command(args=expanded_args, prog_name=name, standalone_mode=False) or 0
     except typer.TyperException as err:
-        mistake = _as_bad_usage(err, " ".join([name, *command_line.find_command(command, expanded_args)[1]]))
+        _, path = command_line.find_command(command, expanded_args)
+        mistake = _as_bad_usage(err, " ".join([name, *path]))
         write_stderr(explain(mistake))
         return BadUsage.exit_code, str(mistake)
     except OrchestratorError as err:
@@ -133,7 +135,10 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
 def _explain_outage(err: OrchestratorError) -> None:
     """Say why the API is down, if that kept a command from starting and the hosts know the reason."""
     line = command_line.process.line
-    if isinstance(err, ApiUnreachable) and line and line.typed and line.app and line.app.connected and not err.run:
+    run_has_started = bool(err.run)
+    if run_has_started or not isinstance(err, ApiUnreachable):
+        return
+    if line and line.typed and line.app and line.app.connected:
         from orchestrator.cli.outage import explain_outage  # noqa: PLC0415  only for this error
 
         with contextlib.suppress(KeyboardInterrupt):  # the error is still worth printing
@@ -181,8 +186,8 @@ def explain(err: OrchestratorError) -> str:
     lines = [f"{_error_label(err)}{err}"]
     lines += [f"  {describe_failure_location(note)}" for note in getattr(err, "__notes__", ())]
     lines += [f"hint: {line}" for line in _remedy(err)]
-    is_step, _ = runs.playbook_step()  # the playbook resumes and undoes its commands
-    can_resume = not is_step and not isinstance(err, Abandoned)
+    playbook_run, _ = runs.playbook_step()  # the playbook resumes and undoes its commands
+    can_resume = not playbook_run and not isinstance(err, Abandoned)
     next_steps = _next_lines(err.run, lines) if err.run and can_resume else []
     if retry := command_line.retry_command(err):
         lines.append(f"hint: {retry}")
@@ -200,8 +205,9 @@ def _next_lines(run: str, shown: Sequence[str]) -> list[str]:
     from orchestrator.maintenance import undo  # noqa: PLC0415  not for help
 
     def is_shown(command: str) -> bool:
-        hint = f"hint: {command.partition('    #')[0]}"
-        return any(line.startswith(hint) and " && " not in line for line in shown)
+        without_comment, _, _ = command.partition("    #")
+        single_commands = (line for line in shown if " && " not in line)
+        return any(line.startswith(f"hint: {without_comment}") for line in single_commands)
 
     return undo.aligned((label, command) for label, command in undo.next_commands(run) if not is_shown(command))
 

@@ -61,7 +61,7 @@ class NodeSelection:
     def _named(self, app: App) -> tuple[str, ...]:
         try:
             return tuple(app.reader.node(name).name for name in _without_kind(self.nodes or ()))
-        except ApiNotFound:
+        except ApiNotFound:  # check against the whole list, for an error that suggests similar names
             return known_nodes(self.nodes or (), [node.name for node in app.reader.nodes()])
 
 

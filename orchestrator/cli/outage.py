@@ -15,6 +15,8 @@ from orchestrator.kube.failures import outage_remedy
 
 #: The states that take the API down.
 _WITHOUT_API = (UnfinishedState.STOPPED, UnfinishedState.RESTORING)
+#: The keys of REFUSED_IN are the commands that check the hosts for unfinished states.
+_COMMANDS_USING_HOSTS = (*REFUSED_IN, "upgrade plan", "status")
 
 
 def explain_outage(app: Connection, typed: ParsedCommand, err: ApiUnreachable) -> None:
@@ -31,7 +33,7 @@ def explain_outage(app: Connection, typed: ParsedCommand, err: ApiUnreachable) -
     if command == "status" and not typed.value_of("--hosts"):
         err.remedy += f"\nto see if the cluster is stopped or being restored: {suggest.orchestrator('status --hosts')}"
         return
-    if command not in (*REFUSED_IN, "upgrade plan", "status"):
+    if command not in _COMMANDS_USING_HOSTS:
         return
     app.machines.add_nodes(control_planes)
     answers = attempt_all([host.name for host in control_planes], app.read_only.ask_whether_up)

@@ -1,4 +1,8 @@
-"""What all commands that make changes share: show the plan, run it, and show the result."""
+"""What all commands that make changes share: show the plan, run it, and show the result.
+
+In a `RunOutcome`, `run` is the run's ID, or "" if none started. `exit_code` is 0 except for a dry run that found work:
+failures are raised. A step's `params.ON_NODE` is False if its lane is not a node, such as a step of a playbook.
+"""
 
 from __future__ import annotations
 
@@ -124,8 +128,12 @@ def undo_run(app: App, run: str, output: Output, *, abandon: bool = False) -> No
         lines = [f"Nothing was undone: the changes of run {open_run} cannot be reverted.", *aligned(commands)]
         finish(app, outcome, output, "not released", table="\n".join(lines))
         return
-    undo_result = run_kind(runs.kind_of(outcome.plan.of_run)).undo_result
-    done, table = load(undo_result)(app, outcome) if undo_result else ("as it was found", _undo_table(app, outcome))
+    undone_run = outcome.plan.of_run
+    if result_function := run_kind(runs.kind_of(undone_run)).undo_result:
+        done, table = load(result_function)(app, outcome)
+    else:
+        done = "as it was found"
+        table = _undo_table(app, outcome)
     finish(app, outcome, output, done, table=table)
 
 
@@ -133,9 +141,10 @@ def _undo_table(app: App, outcome: RunOutcome) -> str:
     """Return what an undo did to each node's cordon, and a last line if it did more than that."""
     plan = outcome.plan
     dry_run_suffix = suffix(app)
-    if not plan.of_run:
+    undone_run = plan.of_run  # the steps store it, so it is "" for an empty plan
+    if not undone_run:
         return f"{display_title(plan.title)}: nothing to do{dry_run_suffix}"
-    original = journal.read(runs.directory(plan.of_run))
+    original = journal.read(runs.directory(undone_run))
     drained = {step.node for step in original.plan.steps() if step.action == _DRAIN and step.id in original.history}
     lines = []
     for preview in outcome.previews:
@@ -147,16 +156,21 @@ def _undo_table(app: App, outcome: RunOutcome) -> str:
         else:
             pods = "; evicted pods are not moved back" if node in drained else ""
             lines.append(f"node/{node} {_would_be('uncordoned', dry_run_suffix)}{pods}{dry_run_suffix}")
-    if lines and len(lines) == len(outcome.previews):
+    only_restores_scheduling = len(lines) == len(outcome.previews)
+    if lines and only_restores_scheduling:
         return "\n".join(lines)
     run = f"run {original.run} ({display_title(original.plan.title)})"
-    if outcome.exit_code:
+    if _dry_run_found_work(outcome):
         lines.append(f"Would undo {run}{dry_run_suffix}")
     elif outcome.run:
         lines.append(f"Undid {run} in {elapsed(outcome.took_s)}.")
     else:
         lines.append(f"Nothing is left to undo for {run}{dry_run_suffix}.")
     return "\n".join(lines)
+
+
+def _dry_run_found_work(outcome: RunOutcome) -> bool:
+    return outcome.exit_code != 0
 
 
 def _hides_plan(app: App) -> bool:
@@ -214,15 +228,18 @@ def finish(
     if answers:
         write_stderr(plans.answers_text(answers))
         _refuse_denied(answers)
-    if outcome.exit_code or not app.settings.quiet or not output.for_people:
+    is_quiet = app.settings.quiet and output.for_people
+    if _dry_run_found_work(outcome) or not is_quiet:
         result = table or _table(app, outcome, shown or done)
         fields, checked = verification_result(outcome)
         document = {**_document(app, outcome, done), **(more or {}), **fields}
         show(output, document, "\n".join(filter(None, (result, text, checked))))
         if output.for_people and not table and not isinstance(app.sink, JsonLines):  # stderr is for events then
             _say_duration(outcome)
-    elif ignored := verification_result(outcome, only_ignored=True)[1]:
-        write_stderr(f"{ignored}\n")
+    else:  # even --quiet reports the problems that the health checks ignored
+        _, ignored = verification_result(outcome, only_ignored=True)
+        if ignored:
+            write_stderr(f"{ignored}\n")
     if outcome.exit_code:
         raise typer.Exit(outcome.exit_code)
 
@@ -273,7 +290,11 @@ def _table(app: App, outcome: RunOutcome, done: str) -> str:
 
 
 def _node_result(node: str, previews: Sequence[Preview], done: str, dry_run_suffix: str) -> str:
-    """Return a line such as `node/node-1 drained`. A step may supply its own explanation or result."""
+    """Return a line such as `node/node-1 drained`.
+
+    A step that only `VERIFIES` the others does not count. If a step that `EXPLAINS` has nothing to do, its reason is
+    shown instead. A step's `RESULT`, such as `added`, replaces `done`.
+    """
     steps = [p for p in previews if p.step.node == node and not p.step.params.VERIFIES]
     explanations = [p.decision.why for p in steps if p.step.params.EXPLAINS and isinstance(p.decision, Done)]
     if explanations and explanations[0]:
@@ -296,6 +317,6 @@ def _document(app: App, outcome: RunOutcome, done: str) -> dict[str, Any]:
         "run": outcome.run or None,
         "command": outcome.plan.kind,
         "dryRun": app.settings.dry_run.value,
-        "outcome": done if not outcome.exit_code else "needed",
+        "outcome": "needed" if _dry_run_found_work(outcome) else done,
         "steps": [plans.step_body(p) for p in outcome.previews],
     }

@@ -1,4 +1,7 @@
-"""Find and read playbooks, for the commands that take one."""
+"""Find and read playbooks, for the commands that take one.
+
+`--var` sets either a variable of the playbook, or a step option: a flag of its commands, as `drain.KEY` or `stepN.KEY`.
+"""
 
 from __future__ import annotations
 

@@ -97,7 +97,7 @@ class LocalSettings:
         variable = VARIABLES["backup.recipients"]
         recipients = self.listed(variable)
         # A path that does not exist here may be meant for the pod.
-        paths = [each[1:] for each in recipients if each.startswith("@")]
+        paths = [each.removeprefix("@") for each in recipients if each.startswith("@")]
         if paths and all(map(os.path.isfile, paths)):
             files[_RECIPIENTS_FILE] = "".join(f"{key}\n" for key in check_recipients(recipients))
             variables = {**variables, variable: f"@{FILES}/{_RECIPIENTS_FILE}"}

@@ -14,7 +14,10 @@ from orchestrator.text import without_passwords
 
 def is_refusal(line: CommandLine, exit_code: int, error: str) -> bool:
     """Return whether this process has to report that its command failed without a run."""
-    if not _starts_run(line) or line.notifies_itself or runs.playbook_step()[0] or runs.rollout_member()[0]:
+    playbook_run, _ = runs.playbook_step()
+    rollout_key, _ = runs.rollout_member()
+    is_reported_elsewhere = line.notifies_itself or playbook_run or rollout_key
+    if not _starts_run(line) or is_reported_elsewhere:
         return False
     if line.declined or (exit_code == Interrupted.exit_code and has_terminal()):  # Ctrl-C is a way to decline
         return False
@@ -28,7 +31,8 @@ def _starts_run(line: CommandLine) -> bool:
     command, path = find_command(line.root, line.args)
     if any(word.partition("=")[0] == "--dry-run" and word != "--dry-run=none" for word in line.args):
         return False
-    return path == ("resume",) or {"--yes", "--dry-run"} <= option_names(command)
+    options_of_changing_commands = {"--yes", "--dry-run"}
+    return path == ("resume",) or options_of_changing_commands <= option_names(command)
 
 
 def title_of(line: CommandLine) -> str:

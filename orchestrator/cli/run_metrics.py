@@ -45,13 +45,13 @@ def write(line: command_line.CommandLine, exit_code: int) -> None:
     target = line.metrics or (run.meta.get(KEY) if run else None)
     if not target and not run:
         target = _target_from_arguments(line)
-    if not target or line.declined:
+    if not target or line.declined:  # answering no at the confirmation is not a result
         return
     path = Path(target["file"])
     labels = target["labels"]
     now = time.time()
-    if line.notifies_itself:  # the rollout's own metrics replace an earlier refusal
-        add_to_file(path, "", without=_series(labels))
+    if line.notifies_itself:  # a rollout writes its own metrics, so only remove those of an earlier refusal
+        add_to_file(path, new="", without=_series(labels))
         return
     new = render(labels, ended=now, duration_s=now - target["began"], exit_code=exit_code)
     add_to_file(path, new, without=_series({**labels, "context": _UNKNOWN}))
@@ -78,6 +78,7 @@ def _target_from_arguments(line: command_line.CommandLine) -> dict[str, Any] | N
 
 
 def _series(labels: Mapping[str, str]) -> set[str]:
+    """Return the series that a run with these labels writes. The values do not matter."""
     return series_in(render(labels, ended=0.0, duration_s=0.0, exit_code=0))
 
 

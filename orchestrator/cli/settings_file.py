@@ -2,6 +2,9 @@
 
 Flags and environment variables override the file. The cluster is chosen by the kubeconfig, not by this file.
 `docs/reference/settings.md` lists the keys; `settings.schema.json` of the package is for editors.
+
+The keys in `roll.KEYS`, such as `health-checks`, have no flags, and are parsed separately into `RollSettings`.
+A `Mistake` is a zero-based line number and a message.
 """
 
 from __future__ import annotations
@@ -150,11 +153,13 @@ def _parse(path: Path) -> _ParsedSettings:
         path, kind="settings file", remedy=f"check the path, or create it: {suggest.orchestrator('config init', path)}"
     )
     root, data, mistakes = load(text)
-    roll_settings, unusable = roll.read(root, path)
+    roll_settings, roll_mistakes = roll.read(root, path)
     if isinstance(data, dict):
         data = {key: value for key, value in data.items() if key not in roll.KEYS}
     parsed, type_errors = _convert(root, {} if data is None else data)
-    return _ParsedSettings(parsed, roll_settings, [*mistakes, *type_errors, *_unusable_values(root, parsed), *unusable])
+    return _ParsedSettings(
+        parsed, roll_settings, [*mistakes, *type_errors, *_unusable_values(root, parsed), *roll_mistakes]
+    )
 
 
 def _convert(root: yaml.Node | None, data: Any) -> tuple[SettingsFile, list[Mistake]]:
@@ -220,9 +225,9 @@ def _unparsable(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mistak
     for index, text in _items(parsed.interrupt):
         checks.append((["interrupt", index], partial(parse_workloads, [text])))
     for index, text in _items(parsed.accept_at_risk):
-        checks.append((["accept-at-risk", index], partial(parse_risk, "value ", text)))
+        checks.append((["accept-at-risk", index], partial(parse_risk, flag="value ", subject=text)))
     for key in ("wait-for-jobs", "drain-timeout", "replacement-timeout"):
-        text = getattr(parsed, key.replace("-", "_")) or "0"
+        text = getattr(parsed, key.replace("-", "_")) or "0"  # an unset key is checked as a valid duration
         checks.append(([key], partial(duration, text, key)))
     for key_path, check in checks:
         try:
@@ -238,13 +243,15 @@ def _explain(message: str) -> tuple[str, list[str | int]]:
     key_path: list[str | int] = [name or int(index) for name, index in _PATH_SEGMENT.findall(path)]
     unknown = re.fullmatch(r"Object contains unknown field `(.*)`", problem)
     if unknown:
-        normalized = unknown[1].strip().lower().replace("_", "-")
+        key = unknown[1]
+        normalized = key.strip().lower().replace("_", "-")
         known = {k for kind in (SettingsFile, Backup, Services) for k in kind.__struct_encode_fields__}
         known.update(roll.KEYS)
-        hint = f": did you mean `{normalized}`?" if normalized in known and normalized != unknown[1] else ""
-        return f"`{unknown[1]}` is not a setting{hint}", [*key_path, unknown[1]]
+        hint = f": did you mean `{normalized}`?" if normalized in known and normalized != key else ""
+        return f"`{key}` is not a setting{hint}", [*key_path, key]
     if types := re.fullmatch(r"Expected `(\w+)`, got `(\w+)`", problem):
-        advice = "it has no value" if types[2] == "null" else _TYPES.get(types[1], "")
+        expected, actual = types.groups()
+        advice = "it has no value" if actual == "null" else _TYPES.get(expected, "")
         problem += f": {advice}" if advice else ""
     name = ".".join(str(segment) for segment in key_path)
     return f"{name}: {problem}" if name else problem, key_path

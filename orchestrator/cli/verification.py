@@ -1,4 +1,7 @@
-"""Add cluster-wide health checks to the plan of a command, and report their result."""
+"""Add cluster-wide health checks to the plan of a command, and report their result.
+
+A baseline is the cluster's health before a run. The checks compare with it to find what the run has broken.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ def _earlier_baseline(app: App, plan: Plan, mode: Verification) -> RunBaseline |
     unfinished = unfinished_run(plan.kind, app.session.server)
     if unfinished is None:
         return None
-    if not plan.nodes():
+    if not plan.nodes():  # "nothing to do" must not hide that the unfinished run left the cluster unhealthy
         refuse_if_unverified(unfinished)
         return None
     earlier = inherited_baseline(unfinished)

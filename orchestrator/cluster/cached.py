@@ -18,6 +18,8 @@ from orchestrator.kube.model import Node
 
 #: An older run may not know all current control plane nodes.
 RECENT_S = 86400.0
+#: The argument of `queries.API`: for how many seconds to keep checking.
+_CHECK_ONCE = "0"
 
 
 def use_ssh_like(app: Connection, run: Contents) -> None:
@@ -62,7 +64,7 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
         use_ssh_like(app, run)
     app.session.answered = True  # so that an API server that comes back gets its time to start
     app.machines.add_nodes([n for n in nodes if n.addresses])
-    _, served_version = parse_api(app.reader.ask(node, queries.API, "0"))
+    _, served_version = parse_api(app.reader.ask(node, queries.API, _CHECK_ONCE))
     if served_version:
         why.add_note(f"the API server responds on {node} itself; check the network path to {app.session.server}")
         raise why
@@ -71,15 +73,16 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
 
     def kubelet_version(other_node: Node) -> str:
         host = parse_host(other_node.name, app.reader.ask(other_node.name, queries.HOST_VERSIONS))
-        return str(max((v for v in (host.running, host.kubelet) if v), default=""))
+        running_and_installed = (host.running, host.kubelet)
+        return str(max((v for v in running_and_installed if v), default=""))
 
     answers = attempt_all([n for n in nodes if n.name != node], kubelet_version)
     reachable = [replace(a.item, kubelet_version=a.value) for a in answers if a.value is not None]
-    unseen = tuple(a.item.name for a in answers if a.error)
+    unreachable = tuple(a.item.name for a in answers if a.error)
     control_plane = next(n for n in nodes if n.name == node)
     return CachedCluster(
         (control_plane, *reachable),
-        unseen,
+        unreachable,
         source,
         no_upgrade_in_progress=run is None or not _in_progress(app, run, node),
     )

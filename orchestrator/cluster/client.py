@@ -1,4 +1,8 @@
-"""Read and change a cluster together with its hosts: the classes behind `cluster.protocols`."""
+"""Read and change a cluster together with its hosts: the classes behind `cluster.protocols`.
+
+A job is a command that runs detached on its host, so that it survives a broken connection. Its files there record how
+it ended, and it can only start again after `detached.clean` has removed them.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +54,13 @@ def this_machine(clock: Clock, env: Mapping[str, str] | None = None) -> Machine:
     """Return this machine as a host, on which commands run as the operator. This needs no cluster."""
     environment = Layouts().environment
     return Machine(
-        platform.node(), LocalTransport(env), Secrets(), clock, 0.0, uses_sudo=False, environment=environment
+        platform.node(),
+        LocalTransport(env),
+        Secrets(),
+        clock,
+        retry_timeout_s=0.0,
+        uses_sudo=False,
+        environment=environment,
     )
 
 
@@ -70,9 +80,9 @@ class NodeHosts:
 
     def __post_init__(self) -> None:
         self._nodes: dict[str, tuple[Node, Machine]] = {}
-        self._answers: dict[tuple[str, ...], tuple[float, str]] = {}
+        self._answers: dict[tuple[str, ...], tuple[float, str]] = {}  # (node, query, …) -> (time, answer)
         self._query_locks: dict[tuple[str, ...], threading.Lock] = {}
-        self._invalidated: Counter[str] = Counter()
+        self._invalidations: Counter[str] = Counter()
         self._mutex = threading.Lock()
 
     def machine(self, reader: ApiReader, node: str) -> Machine:
@@ -83,7 +93,8 @@ class NodeHosts:
             self.add_nodes([self._find(reader, node)])
             with self._mutex:
                 known = self._nodes[node]
-        return known[1]
+        _, host = known
+        return host
 
     def _find(self, reader: ApiReader, node: str) -> Node:
         """Read the node. For a machine that a run created and that has not joined yet, only the address is known."""
@@ -116,22 +127,22 @@ class NodeHosts:
             query_lock = self._query_locks.setdefault(key, threading.Lock())
         with query_lock:
             with self._mutex:
-                at, known = self._answers.get(key, (0.0, ""))
-                if known and self.clock.now() - at < FRESH_S:
-                    return known
-                invalidated = self._invalidated[node]
+                answered_at, cached_answer = self._answers.get(key, (0.0, ""))
+                if cached_answer and self.clock.now() - answered_at < FRESH_S:
+                    return cached_answer
+                invalidations_before = self._invalidations[node]
             argv = command_line(query.script, args)
             done = check_result(host, host.run(argv, timeout_s=query.timeout_s, stdin=stdin or b"", repeatable=True))
             answer = done.stdout.decode(errors="replace")
             with self._mutex:
-                if self._invalidated[node] == invalidated:
+                if self._invalidations[node] == invalidations_before:  # otherwise, the answer may be stale already
                     self._answers[key] = (self.clock.now(), answer)
             return answer
 
     def invalidate_cache(self, node: str) -> None:
         """Drop the answers of a host, because a command may change the host."""
         with self._mutex:
-            self._invalidated[node] += 1
+            self._invalidations[node] += 1
             self._answers = {key: value for key, value in self._answers.items() if key[0] != node}
 
 
@@ -142,6 +153,7 @@ class ReadClient(KubeMaintenance, KubeAddons):
         super().__init__(*cluster, **options)
         self._machines = machines
         self._saved_nodes = NodeListSaver(self._session)
+        # Health checks get their KUBECONFIG from `local_environment`.
         self._check_variables = {name: value for name, value in check_variables if name != "KUBECONFIG"}
 
     def nodes(self, selector: str = "") -> tuple[Node, ...]:
@@ -186,7 +198,9 @@ class ReadClient(KubeMaintenance, KubeAddons):
         def host(location: str) -> Host:
             if location.startswith("sftp://"):
                 return self._machines.external_host(location)
-            return self._host(node if location == "node" else location)
+            if location == "node":  # in a store's URL, this word is a placeholder for the given node
+                return self._host(node)
+            return self._host(location)
 
         return open_store(url, host=host)
 
@@ -206,7 +220,10 @@ class WriteClient(ReadClient, ApiWriter):
 
     @contextlib.contextmanager
     def recording(self, directory: Path, journal: Journal, sink: Sink) -> Iterator[None]:
-        """Record all commands on hosts in a run's directory and its open journal, and keep the run's view."""
+        """Record all commands on hosts in a run's directory and its open journal.
+
+        Meanwhile, API objects are cached in a view, so that repeated reads of a large cluster transfer only changes.
+        """
 
         def emit(name: str, *, level: str = "info", **fields: Any) -> None:
             sink.emit(Event(name, {"run": journal.run, **fields}, level))
@@ -248,12 +265,19 @@ class WriteClient(ReadClient, ApiWriter):
         on_line: Callable[[str], None] | None = None,
         waiting: Callable[[Exception, float], None] | None = None,
     ) -> Completed:
+        """Run a job, or reattach to it. One that failed starts again; with `restart`, so does one that succeeded.
+
+        With `once`, a job only starts again after a call has returned its failure.
+        """
         self._machines.invalidate_cache(node)
         machine = self._machines.machine(self, node)
         unit = detached.Unit(job.plan, job.step)
         state, rc = detached.state(machine, unit)
         host = self._host(node)
-        if not once and (state in ("late", "vanished") or (state == "ended" and (rc or restart))):
+        was_killed = state in ("late", "vanished")  # after its timeout, or without leaving an exit code
+        has_failed = state == "ended" and bool(rc)
+        is_restarted = state == "ended" and restart
+        if not once and (was_killed or has_failed or is_restarted):
             detached.clean(host, unit)
 
         def run(on_line: Callable[[str], None] | None) -> Completed:

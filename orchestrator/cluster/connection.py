@@ -143,7 +143,7 @@ class Connection:
 
     @property
     def reader(self) -> ClusterReader:
-        """Reads for a command. A dry run cannot write; other commands reuse the results for the run."""
+        """The client for planning. Except in a dry run, it is the writer, so that the run reuses what it has read."""
         return self.writer if self.settings.dry_run is DryRun.NONE else self.read_only
 
     @cached_property
@@ -207,7 +207,7 @@ class Connection:
         return ServerInfo(self.session, self.clock, retry_timeout_s=self.settings.retry_timeout_s)
 
     def recognize(self, host: Machine, boot_id: str) -> None:
-        """Raise OtherMachine unless the host, whose boot ID is not the expected one, is the node of its name."""
+        """Check a host with an unexpected boot ID. Raise OtherMachine if it is not the node that it should be."""
         from orchestrator.cluster import recognition  # noqa: PLC0415
 
         recognition.recognize(self.session, lambda: self.read_only.nodes(), host, boot_id)  # noqa: PLW0108  lazy
@@ -278,25 +278,30 @@ class Connection:
         except ApiUnreachable as err:  # there is no kubeconfig
             err.remedy, err.with_flags = _kubeconfig_of(run)
             raise
-        self.session.answered = True  # it did when the run started, so it is expected to come back
-        server = run.meta.get("server")
-        current_server = self.session.server
-        if not is_of_cluster(run, self.session) and not (
-            server == current_server and run_kind(run.plan.kind).changes_ca
-        ):
-            which = f"the cluster at {server}, but this context points to {current_server}"
-            if server == current_server:
-                which = f"a different cluster at {server}: its CA differs from that of this context"
-            remedy, flags = _kubeconfig_of(run)
-            raise BadUsage(f"run {run.run} belongs to {which}", remedy=remedy, with_flags=flags)
+        self.session.answered = True  # the API server responded when the run started, so wait for it if it is down
+        self._refuse_other_cluster(run)
         self.origin = run
         addresses = {step.node: (step.params.address, step.params.provider) for step in steps if step.params.address}
-        if without_api:
+        if without_api:  # the addresses of the other nodes cannot be looked up, so use those that the run recorded
             addresses = {**run.meta.get(runs.HOSTS, {}), **addresses}
         self.machines.add_nodes(saved_other_hosts(self.session))
         boot_ids = {node.name: node.boot_id for node in saved_nodes(self.session)}
         nodes = [Node.at(name, address, provider) for name, (address, provider) in addresses.items()]
         self.machines.add_nodes([replace(node, boot_id=boot_ids.get(node.name, "")) for node in nodes])
+
+    def _refuse_other_cluster(self, run: Contents) -> None:
+        server = run.meta.get("server")
+        current_server = self.session.server
+        if is_of_cluster(run, self.session):
+            return
+        if server != current_server:
+            which = f"the cluster at {server}, but this context points to {current_server}"
+        elif run_kind(run.plan.kind).changes_ca:
+            return  # only the CA differs, and the run itself replaces that
+        else:
+            which = f"a different cluster at {server}: its CA differs from that of this context"
+        remedy, flags = _kubeconfig_of(run)
+        raise BadUsage(f"run {run.run} belongs to {which}", remedy=remedy, with_flags=flags)
 
     def _open_session(self, *, without_api: bool, had_server: bool) -> None:
         """Open the session. A run without the API only needs the server's URL, if it began with one."""

@@ -11,6 +11,7 @@ while :; do
     heading broken readyz; echo "$output" | tail -n 1 | body
     ask failing failing_checks "$output"
     crash_logs etcd kube-apiserver
+    # If the informers do not sync, the log may list the objects that the API server cannot read.
     case $output in *informer-sync*) ask server-log log_tail kube-apiserver ;; esac
     exit 0
   }

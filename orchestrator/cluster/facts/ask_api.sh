@@ -3,7 +3,8 @@
 . ./cluster/facts/own_api.sh
 . ./cluster/facts/node_programs.sh
 api() { own_api --request-timeout=3s "$@" 2>&1; }
-# The host runs an etcd member, and is not meant to run an API server.
+# The host runs an etcd member, and is not meant to run an API server. own_api.sh sets `address` to that of the host's
+# API server, if it has one.
 only_etcd() { [ -z "$address" ] && [ ! -f /etc/kubernetes/admin.conf ] && [ -n "$(unit_of etcd)" ]; }
 # `failing_checks ANSWER` prints the checks that fail in an answer to /readyz, on one line.
 # Source: kube-apiserver lists each as `[-]NAME failed: REASON`; kubectl quotes that list in its error.

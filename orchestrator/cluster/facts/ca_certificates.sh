@@ -5,6 +5,7 @@
 . ./cluster/facts/kubeconfig.sh
 . ./cluster/facts/services_unit.sh
 sha256sum /etc/kubernetes/pki/ca.crt
+# `find_rancher` succeeds on k3s and RKE2, and sets `rancher_data` to their data directory.
 if find_rancher; then
   sha256sum "$rancher_data/agent/server-ca.crt"
 elif unit=$(unit_of kubelet) && [ -n "$unit" ]; then

@@ -4,6 +4,8 @@
 # Source: cgroups(7): the control group of a service's process is named after the unit.
 . ./cluster/facts/processes.sh
 . ./cluster/facts/services_unit.sh
+# `services NAME` (processes.sh) prints the IDs of the processes of that name that belong to no pod.
+# `starts UNIT NAME` succeeds if the unit starts that binary.
 # A shell that starts the binary counts, as in Fedora's unit. A backup job that only mentions /var/lib/etcd does not.
 starts() { property "$1" ExecStart | grep -q -E "path=([^ ]*/)?($2 |(ba)?sh .*bin/$2[\" ])"; }
 # The process may belong to the unit of cron, sshd or a supervisor.

@@ -3,6 +3,7 @@
 # Runs after: cluster/facts/with_own_api.sh
 . ./cluster/facts/ask_api.sh
 set -u
+# own_api.sh sets `api_config` to a kubeconfig, and `api_url` to the host's own API server, which api.sh checks.
 endpoint=$(kubeconfig_value "$api_config" server)
 if [ "$endpoint" = "$api_url" ] || only_etcd; then exit 0; fi
 read_it() { cluster_api --request-timeout=3s get --raw '/api/v1/namespaces?limit=1' 2>&1; }

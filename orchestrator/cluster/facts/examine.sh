@@ -4,6 +4,7 @@
 . ./cluster/facts/node.sh
 . ./cluster/facts/manifest_values.sh
 set -u
+# with_packages.sh sets this to where the binaries come from: apt, dnf or files.
 source=$ORCHESTRATOR_SOURCE_KIND
 describe_node
 for pid in $(pidof kube-proxy); do
@@ -17,7 +18,7 @@ ask sizes du -s -D -B1 "${data:-/var/lib/etcd}" /etc/kubernetes/tmp
 ask swap sh -c 'tail -n +2 /proc/swaps'
 ask selinux cat /sys/fs/selinux/enforce
 ask cgroup stat -f -c %T /sys/fs/cgroup
-# Files whose contents the preflight checks read, as `HostFacts.files`.
+# Files whose contents the preflight checks read, as `HostFacts.files`. layout.sh sets both variables.
 for file in "$kubelet_config" $kubelet_env_files; do
   if [ -f "$file" ]; then heading file "$file"; body < "$file"; fi
 done
@@ -26,6 +27,7 @@ ask images ctr --namespace k8s.io images ls -q
 # An upgrade does not change a kubeadm that shadows the package's, or a kubelet that a unit starts from elsewhere.
 [ "$source" != files ] && kubeadm_path=$(command -v kubeadm) && [ -x /usr/bin/kubeadm ] &&
   [ "$(readlink -f -- "$kubeadm_path")" != "$(readlink -f /usr/bin/kubeadm)" ] && heading stranger kubeadm "$kubeadm_path"
+# `describe_node` has set `exe` to the binary of the running kubelet.
 case ${exe:-/usr/bin/kubelet} in
   /usr/bin/kubelet*) ;;
   *) [ "$source" = files ] || [ ! -x /usr/bin/kubelet ] || heading stranger kubelet "${exe% (deleted)}" ;;

@@ -1,4 +1,7 @@
-"""The facts of a host, parsed from the answers of `cluster.facts.queries`. Pure."""
+"""The facts of a host, parsed from the answers of `cluster.facts.queries`. Pure.
+
+An answer consists of named sections. A section's `fields` are the words after its name, such as a path or an exit code.
+"""
 
 from __future__ import annotations
 
@@ -94,6 +97,7 @@ class HostFacts:
     def installed_version(self) -> Version | None:
         """The version of the running kubelet, if all installed packages of Kubernetes have this version."""
         versions = {p.version for p in self.packages.values() if p.name in packages.KUBERNETES}
+        # `vendor` is the suffix after the version number, which is not compared.
         installed = {replace(version, vendor="") if version else None for version in versions}
         fully_installed = not self.replaced and all(p.fully_installed for p in self.packages.values())
         return self.running if fully_installed and installed == {self.running} else None
@@ -117,8 +121,9 @@ def parse_host(node: str, answer: str) -> HostFacts:
         return {section.fields[0]: section.text for section in parts.get(name, ())}
 
     running = parts.get("running", [])
-    certificate_check_failed = any(section.fields not in ((), ("0",)) for section in parts.get("certificates", ()))
+    certificate_check_failed = any(map(kubeadm.has_failed, parts.get("certificates", ())))
     certificate_error = (text("unread") or kubeadm.NO_MESSAGE) if certificate_check_failed else ""
+    has_certificates = bool(text("certificates")) and not certificate_error
     sizes = [line.split("\t", 1) for line in text("sizes").splitlines() if "\t" in line]
     return HostFacts(
         node,
@@ -131,8 +136,8 @@ def parse_host(node: str, answer: str) -> HostFacts:
         kubeadm=_version(text("kubeadm")),
         kubelet=_version(text("kubelet")),
         running=_version(running[0].text) if running else None,
-        replaced=any("(deleted)" in section.fields for section in running),
-        arguments=tuple(text("arguments").split("\n")[1:]),
+        replaced=any("(deleted)" in section.fields for section in running),  # the kernel adds it to /proc/PID/exe
+        arguments=tuple(text("arguments").split("\n")[1:]),  # without the program
         packages=packages.parse_installed(text("installed")),
         unfinished=text("unfinished"),
         sources=packages.parse_sources(parts),
@@ -151,9 +156,7 @@ def parse_host(node: str, answer: str) -> HostFacts:
         images=frozenset(text("images").split()),
         api_server=text("server"),
         job_plans=frozenset(text("left").split()),
-        certificates=kubeadm.parse_certificates(text("certificates"))
-        if text("certificates") and not certificate_error
-        else (),
+        certificates=kubeadm.parse_certificates(text("certificates")) if has_certificates else (),
         certificates_unread=certificate_error,
         proxy=_version(text("proxy")),
         missing_binaries=frozenset(section.fields[0] for section in parts.get("lacks", ())),
@@ -232,7 +235,7 @@ def parse_running_commands(answer: str) -> tuple[str, ...]:
 
 
 def parse_watches(answer: str) -> int | None:
-    """Return the number of watches in the answer of `queries.WATCHES`; None if it is unknown."""
+    """Return the number of watches in the answer of `queries.WATCHES`; None if it is missing or 0."""
     text = sections(answer).text("watches")
     is_number = re.fullmatch(r"\d+(\.\d+)?(e\+?\d+)?", text)  # awk prints large sums with an exponent
     return int(float(text)) if is_number and float(text) != 0 else None

@@ -1,4 +1,7 @@
-"""The static pod manifests of a host. Pure."""
+"""The static pod manifests of a host. Pure.
+
+Scripts do not parse manifests. The values that they need are parsed here, and passed in an environment variable.
+"""
 
 from __future__ import annotations
 
@@ -57,12 +60,13 @@ class HostManifests:
         return "\n".join(line for line in lines if line.isprintable())
 
     def _values(self, component: str) -> Iterator[tuple[str, str, str]]:
+        """Yield subject, key and value. `uid` and `similar-pod` let scripts tell the component's pod from others."""
         if manifest := self.of(component):
             yield from ((component, key, value) for key, value in _values_of(manifest))
         for each in (*self.pods, *self.aside):
             if each.path.endswith(f"/{component}.yaml"):
                 yield component, "uid", str(each.metadata.get("uid") or "")
-                if component == "etcd":
+                if component == "etcd":  # by path, because the active manifest and one that is aside may differ
                     yield each.path, "data-dir", each.data_dir
             elif each.pod_name.startswith(f"{component}-"):
                 yield component, "similar-pod", each.pod_name
@@ -108,7 +112,7 @@ def script_environment(argv: Sequence[str], ask: Callable[..., str]) -> dict[str
     def mentions(text: str) -> bool:
         return any(text in arg for arg in argv)
 
-    if etcd_config.ETCD_CONFIGS.script in argv:
+    if etcd_config.ETCD_CONFIGS.script in argv:  # this function runs that query itself, and must not recurse
         return {}
     variables = {}
     etcd = None

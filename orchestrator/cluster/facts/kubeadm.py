@@ -17,7 +17,7 @@ import yaml
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.manifest import Manifest
-from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.facts.sections import Section, sections
 from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import Version
@@ -37,6 +37,9 @@ BACKUPS = "/etc/kubernetes/tmp"
 SYSTEM_VERIFICATION = "SystemVerification"
 NO_MESSAGE = "kubeadm failed without a message"
 
+#: The `fields` of a section, which are the words after its name, if its command succeeded.
+_EXIT_CODE_0 = ("0",)
+_MAX_ERROR_LENGTH = 512
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 _PREFLIGHT_LINE = re.compile(r"^\s*\[(ERROR|WARNING) (\w[\w-]*)\]: (.*)$")
 _REPLACED = re.compile(
@@ -45,6 +48,11 @@ _REPLACED = re.compile(
 _RECOVERED = "kubeadm has tried to recover everything into the earlier state"
 #: Source: kubeadm 1.36, `CreateTimestampDir`.
 _TIMESTAMP = re.compile(r"(\d{4}-\d\d)-(\d\d)-(\d\d)-(\d\d)-(\d\d)$")
+
+
+def has_failed(section: Section) -> bool:
+    """Whether a section's heading has an exit code, and it is not 0."""
+    return bool(section.fields) and section.fields != _EXIT_CODE_0
 
 
 # ---- backups of manifests --------------------------------------------------------------------------------------------
@@ -69,10 +77,13 @@ def parse_backups(answer: str) -> tuple[KubeadmBackup, ...]:
     parts = sections(answer)
     directories: dict[str, dict[str, Version]] = {}
     for section in parts.get("manifest", ()):
-        manifest = Manifest(section.fields[0], section.text)
+        path, directory = section.fields[:2]
+        manifest = Manifest(path, section.text)
         if manifest.version:
-            directories.setdefault(section.fields[1], {})[manifest.name] = replace(manifest.version, vendor="")
-    data = {_creation_time(section.fields[1]): section.fields[0] for section in parts.get("data", ())}
+            without_suffix = replace(manifest.version, vendor="")
+            directories.setdefault(directory, {})[manifest.name] = without_suffix
+    etcd_copies = (section.fields[:2] for section in parts.get("data", ()))
+    data = {_creation_time(backup_dir): data_path for data_path, backup_dir in etcd_copies}
 
     def data_of(directory: str) -> str:
         """Return the etcd backup of the same kubeadm run, which is named up to two seconds later."""
@@ -87,7 +98,7 @@ def _creation_time(directory: str) -> tuple[str, int]:
     """Return the month and the second in the month at which kubeadm made a directory, from its name."""
     match = _TIMESTAMP.search(directory)
     if match is None:
-        return directory, 0
+        return directory, 0  # without a timestamp, it matches no other directory
     day, hour, minute, second = map(int, match.groups()[1:])
     return match[1], ((day * 24 + hour) * 60 + minute) * 60 + second
 
@@ -115,14 +126,16 @@ def parse_preflight(answer: str) -> tuple[tuple[PreflightError, ...], str]:
     """Parse the answer of `preflight.sh`: the failed checks, and why kubeadm did not run its checks."""
     parts = sections(answer)
     if failed := parts.get("failed"):
-        return (), failed[0].text.strip()[-512:]
+        return (), failed[0].text.strip()[-_MAX_ERROR_LENGTH:]
     checked = parts.get("preflight", [])
     if not checked:
         return (), "no response"
     failed_checks = parse_failed_checks(checked[0].text)
-    if checked[0].fields == ("0",) or any(c.fatal for c in failed_checks):
+    ran_its_checks = checked[0].fields == _EXIT_CODE_0 or any(c.fatal for c in failed_checks)
+    if ran_its_checks:
         return failed_checks, ""
-    return failed_checks, parts.text("end") if "end" in parts else NO_MESSAGE
+    last_output_lines = parts.text("end") if "end" in parts else NO_MESSAGE
+    return failed_checks, last_output_lines
 
 
 def parse_required_images(answer: str) -> tuple[str, ...]:
@@ -133,7 +146,8 @@ def parse_required_images(answer: str) -> tuple[str, ...]:
 def parse_unlisted(answer: str) -> str:
     """Return the error in the answer of `preflight.sh` if the images could not be listed."""
     parts = sections(answer)
-    if all(section.fields in ((), ("0",)) for section in parts.get("wanted", ())):
+    image_listing_failed = any(map(has_failed, parts.get("wanted", ())))
+    if not image_listing_failed:
         return ""
     return "\n".join(section.text for section in parts.get("unlisted", ())).strip() or NO_MESSAGE
 
@@ -262,7 +276,11 @@ class OtherData:
 def parse_other_data(answer: str, current_dir: str) -> OtherData | None:
     """Parse the answer of `queries.OTHER_DATA`; None if both are one directory."""
     others = sections(answer).get("other", [])
-    return OtherData(current_dir, others[0].fields[0], others[0].text.strip()) if others and others[0].fields else None
+    return (
+        OtherData(current_dir, new_dir=others[0].fields[0], written=others[0].text.strip())
+        if others and others[0].fields
+        else None
+    )
 
 
 def keep_data(node: str, data: OtherData, configuration: str, directories: Iterable[str]) -> str:

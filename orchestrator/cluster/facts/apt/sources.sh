@@ -8,6 +8,8 @@
 # Repository": only the minor in the URL changes. Mirrors have the minor elsewhere in the path, in the suite or in a
 # component. Busybox and mawk do not support `{2}`.
 . ./cluster/facts/minors.sh
+# `minors` (from minors.sh) and `entries` are awk code; the loader replaces the quoted line with that file.
+# Call `find_apt_sources` first: it also sets `how` and `uris`, which say how to recognize the entries.
 entries='
 . ./cluster/facts/apt/sources.awk
 '

@@ -1,4 +1,4 @@
-# Describe unpackaged binaries in the same format as dpkg's packages.
+# Describe unpackaged binaries in the same format as dpkg's packages. A `spare` is a version that is stored next to one.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/files/paths.sh
 installed_by_files() {
