@@ -25,10 +25,10 @@ from orchestrator.transport.locate import network_address, provider_of
 if TYPE_CHECKING:
     from orchestrator.kube.session import Session
 
-SAVED = "the saved node list"
+SAVED = "the saved node list"  # what messages call the file
 CONTROL_PLANE = "control-plane"
 WORKER = "worker"
-_OTHER_HOSTS = ".hosts"
+_OTHER_HOSTS = ".hosts"  # the suffix of a second file, for hosts that are not nodes
 
 
 class SavedNode(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -82,7 +82,7 @@ class NodeListSaver:
         self._ca_sha256 = ""  # a new CA means a new file
 
     def save(self, nodes: Sequence[Node]) -> None:
-        """Save the list. In a run's view, unchanged nodes are the same objects, and need no comparison."""
+        """Save the list. During a run, unchanged nodes are the same objects, and need no comparison."""
         last, ca_sha256 = self._last, self._session.ca_sha256
         same = (old is new or _saved(old) == _saved(new) for old, new in zip(last, nodes, strict=True))
         if ca_sha256 != self._ca_sha256 or len(last) != len(nodes) or not all(same):
@@ -124,8 +124,8 @@ def is_of_cluster(run: Contents, session: Session) -> bool:
     """Return whether a run belongs to this cluster, not to an earlier one at its URL. Old runs have only the URL."""
     run_ca = run.meta.get(runs.CA_SHA256)
     session_ca = session.ca_sha256
-    same_ca = not run_ca or not session_ca or run_ca == session_ca
-    return run.meta.get("server") == session.server and same_ca
+    has_other_ca = run_ca and session_ca and run_ca != session_ca
+    return run.meta.get("server") == session.server and not has_other_ca
 
 
 def runs_on(session: Session) -> Iterator[Contents]:

@@ -32,7 +32,8 @@ class Layouts:
 
     def environment(self, host: Host, argv: Sequence[str]) -> Mapping[str, str]:
         """Return the variables for a command whose script includes `layout.sh` or one of the `*_values.sh`."""
-        layout = self.of(host).environment() if any(MARK in arg for arg in argv) else {}
+        includes_layout_sh = any(MARK in arg for arg in argv)
+        layout = self.of(host).environment() if includes_layout_sh else {}
         # Runs and operators change manifests at any time, so they are read for each command.
         return layout | script_environment(argv, partial(ask_privately, host))
 

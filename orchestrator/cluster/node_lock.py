@@ -39,11 +39,11 @@ class NodeLock:
     def __init__(self, host: Host, clock: Clock, directory: str = "") -> None:
         self._host = host
         self._clock = clock
-        self._directory = directory
+        self._directory = directory  # "" for /var/lib/orchestrator
 
     def read(self) -> LeaseRecord | None:
         """Return the record, or None."""
-        _, _, text = self._run("read", "", "").partition("\n")
+        _version_line, _, text = self._run("read").partition("\n")
         if not text.strip():
             return None
         try:
@@ -57,18 +57,18 @@ class NodeLock:
     def create(self, record: LeaseRecord) -> LeaseRecord:
         """Create the record, and return the stored version. Raise ApiConflict if there is a record."""
         stored = replace(record, uid=secrets.token_hex(8), resource_version=secrets.token_hex(8))
-        self._run("create", "", _file_content(stored))
+        self._run("create", content=_file_content(stored))
         return stored
 
     def replace(self, record: LeaseRecord) -> LeaseRecord:
         """Replace the record if it was not changed since `record` was read, and return the stored version."""
         stored = replace(record, resource_version=secrets.token_hex(8))
-        self._run("replace", _version(record), _file_content(stored))
+        self._run("replace", expected_version=_version(record), content=_file_content(stored))
         return stored
 
     def delete(self, record: LeaseRecord) -> None:
         """Delete the record if it was not changed since `record` was read."""
-        self._run("delete", _version(record), "")
+        self._run("delete", expected_version=_version(record))
 
     def watch(self, since: LeaseRecord, timeout_s: float) -> Iterator[LeaseRecord | None]:
         """Yield the changes of the record for `timeout_s`. Yield None if the record was deleted."""
@@ -84,8 +84,9 @@ class NodeLock:
                 yield record
             self._clock.sleep(POLL_S)
 
-    def _run(self, action: str, version: str, text: str) -> str:
-        args = [action, version, text]
+    def _run(self, action: str, *, expected_version: str = "", content: str = "") -> str:
+        """Run the script. Failures become API errors, because `Lease` handles those for every store."""
+        args = [action, expected_version, content]
         if self._directory:
             args.append(self._directory)
         argv = command_line(_SCRIPT, args)
@@ -122,13 +123,13 @@ def hold_api_lock_too(store: LeaseStore, lease: Lease, run: str, sink: Sink, *, 
 
     The run continues if it loses the Lease, because the run itself stops the API servers.
 
-    The store of the Lease is asked once, without waiting for an API server that is down. If `binding`, another holder
-    blocks this run. It does not block an undo: the failed run may still have the Lease.
+    If another run holds the Lease, raise Locked. An undo passes `binding=False` to continue anyway, because the failed
+    run may still hold it.
     """
     began = lease.clock.wall()
     with contextlib.ExitStack() as held:
         try:
-            store.read()
+            store.read()  # fails without waiting if the API server is down
             held.enter_context(lease)
         except Locked:
             if binding:
@@ -136,7 +137,7 @@ def hold_api_lock_too(store: LeaseStore, lease: Lease, run: str, sink: Sink, *, 
         except ApiError as err:
             sink.emit(Event("lease.unseen", {"run": run, "why": str(err)}, "warning"))
         yield
-    if lease.turns_back:
+    if lease.turns_back:  # the run may have reverted etcd to an earlier state
         _delete_restored_lease(store, began)
 
 

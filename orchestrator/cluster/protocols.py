@@ -68,7 +68,7 @@ class CheckSource(Protocol):
 
 
 class ProbeObjects(Protocol):
-    """Creates and deletes the objects of probes. `owner` is the value of their label."""
+    """Creates and deletes the temporary pods and Services that test nodes. `owner` is the value of their label."""
 
     def dns_service(self) -> DnsService | None:
         """Return the Service of the cluster's DNS servers; None if there is none."""
@@ -173,14 +173,16 @@ class ClusterWriter(ClusterReader, KubeWriter, Protocol):
     ) -> Completed:
         """Run a command on the node's host once and to completion, even if the connection breaks.
 
-        A command that still runs is found again. A command that failed before is started again. With `restart`, a
-        command that succeeded is also started again, because its changes were undone.
+        If this `job` was started before:
+        - and still runs, the call waits for it.
+        - and succeeded, it only starts again with `restart`, which is for changes that were undone.
+        - and failed, it starts again. With `once`, it only does so after a call has returned that failure.
 
-        With `once`, a command only starts again after a call has returned its failure.
+        `on_line` receives each line of output. `waiting` is called after each failure to reach the host.
         """
 
     def probes(self) -> ProbeObjects:
-        """Return a client for the objects of probes."""
+        """Return a client for the temporary pods and Services that test nodes."""
 
     def reload_credentials(self) -> None:
         """Read the kubeconfig again, because the run may have changed its certificates."""
@@ -192,4 +194,7 @@ class ClusterWriter(ClusterReader, KubeWriter, Protocol):
         """Open a backup destination for writing, like `read_store`."""
 
     def download(self, node: str, path: str, name: str, *, timeout_s: float, compared: bool = True) -> Path:
-        """Download a file from the node's host. `local_file` finds it later. `compared` is as for `Host.fetch`."""
+        """Download a file from the node's host. `local_file` finds it later.
+
+        `compared=False` skips the comparison of checksums, for files that contain their own.
+        """

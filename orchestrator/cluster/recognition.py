@@ -16,6 +16,7 @@ ASK_S = 30.0
 #: The host's name, and its cluster's CA. Only root may read that with k3s and RKE2, and on hardened hosts. No password
 #: is sent to a host that is not recognized yet.
 _ASK = 'uname -n; set -- sh -c "$1"; { "$@" | grep . || sudo -n "$@"; } 2> /dev/null'
+#: `$1` above is this script, which prints the digests of the CAs. If it prints nothing, it is repeated with sudo.
 ASK_IDENTITY = tuple(command_line(_ASK, [script(__file__, "facts/ca_certificates.sh")]))
 
 
@@ -47,7 +48,8 @@ def recognize(session: Session, list_nodes: Callable[[], Sequence[Node]], host: 
         # The CAs cannot be compared. The hostname is enough only while the API is down and kubelets cannot report.
         in_cluster = not api_answers and name.lower() == host.name
     actual_node = find_node(nodes, name.lower(), boot_id, ours=in_cluster)
-    if not in_cluster or actual_node not in ("", host.name):
+    is_other_node = actual_node and actual_node != host.name
+    if is_other_node or not in_cluster:
         alternative_hint = f"if the cluster's CA was replaced: rm {path_of(session)}"
         if api_answers:
             check = suggest.kubectl("get node", host.name)

@@ -45,7 +45,8 @@ def check_destination(text: str) -> str:
 
 def read_service(reader: ClusterReader, host: str, component: str, unit: str) -> SystemdService | None:
     """Read one service whose unit is known; None if the unit is gone."""
-    return parse_services(host, reader.ask(host, SERVICES, "only", f"{component}={unit}")).of(component)
+    answer = reader.ask(host, SERVICES, "only", f"{component}={unit}")  # `only`: do not search for other units
+    return parse_services(host, answer).of(component)
 
 
 def find_services(
@@ -70,19 +71,19 @@ def find_services(
     search.ask_others(saved_destinations, optional=api)
     search.ask_addresses(addresses)
     servers = ClusterServices(search.hosts).etcd_servers
-    etcd_addresses = [split_url(url)[0] for url in servers if not url.startswith("unix")]
+    etcd_addresses = [_host_of(url) for url in servers if not url.startswith("unix")]
     search.ask_addresses(etcd_addresses)
     hosts = {name: without_other_etcds(host, servers) for name, host in search.hosts.items()}
     # The settings file does not say which cluster it is for, and a saved host may have moved to another cluster.
+    # Without the API, there are no advertised addresses to check against, so the saved hosts are assumed to belong.
     trusted = () if api else [host.name for host in saved]
     members = _cluster_members(hosts, addresses, app.session.ca_sha256, trusted)
     hosts = {name: host for name, host in hosts.items() if name in members}
     known = {node.name: node for node in nodes} | search.non_nodes
     if api:
         unreached_saved = [host for host in saved if host.name not in search.hosts]
-        save_other_hosts(
-            app.session, [*(search.non_nodes[n] for n, host in hosts.items() if not host.node), *unreached_saved]
-        )
+        reached_non_nodes = [search.non_nodes[name] for name, host in hosts.items() if not host.node]
+        save_other_hosts(app.session, [*reached_non_nodes, *unreached_saved])
     return ClusterServices(hosts, search.unreached, {name: known[name] for name in hosts})
 
 
@@ -104,15 +105,20 @@ def _cluster_members(
             urls.update(hosts[name].etcd_servers)
             if etcd := hosts[name].of(ETCD):
                 urls.update(peer.partition("=")[2] for peer in etcd.urls("initial-cluster"))  # each is `NAME=URL`
-        members |= {name for name, host in hosts.items() if any(_serves(host, split_url(url)[0]) for url in urls)}
+        members |= {name for name, host in hosts.items() if any(_serves(host, _host_of(url)) for url in urls)}
     return members
+
+
+def _host_of(url: str) -> str:
+    host, _port = split_url(url)
+    return host
 
 
 def _serves(host: HostServices, address: str) -> bool:
     """Return whether an address belongs to the host, or is advertised by its API server or etcd."""
     etcd = host.of(ETCD)
     server = host.of(API_SERVER)
-    advertised = [split_url(url)[0] for url in etcd.urls("advertise-client-urls")] if etcd else []
+    advertised = [_host_of(url) for url in etcd.urls("advertise-client-urls")] if etcd else []
     advertised += server.urls("advertise-address") if server else ()
     return host.has_address(address) or (address in advertised and not is_loopback(address))
 
@@ -124,7 +130,7 @@ class _HostSearch:
         self.app = app
         self.nodes = nodes
         self.hosts: dict[str, HostServices] = {}
-        self.unreached: dict[str, tuple[str, str]] = {}
+        self.unreached: dict[str, tuple[str, str]] = {}  # name or destination -> the error and its remedy
         self.non_nodes: dict[str, Node] = {}  # how to reach the hosts that are not nodes
 
     def _ask(self, name: str, *other_names: str) -> HostServices:
@@ -159,11 +165,15 @@ class _HostSearch:
         return not any(_serves(host, address) for host in self.hosts.values())
 
     def ask_others(self, destinations: Iterable[str], *, optional: bool = False) -> None:
-        """Ask hosts by `[USER@]HOST[:PORT]`. Each is named after its hostname, unless that name is taken."""
+        """Ask hosts by `[USER@]HOST[:PORT]`. Each is named after its hostname, unless that name is taken.
+
+        If they are `optional`, those that do not respond are left out of `unreached`.
+        """
 
         def ask(destination: str) -> HostServices:
             self.app.machines.add_nodes([node_at_destination(destination, destination)])
             host = self._ask(destination)
+            # The settings may list units under the hostname, which only the first answer reveals.
             units = self.app.settings.service_units
             has_same_units = known_units(units, destination) == known_units(units, destination, host.hostname)
             return host if has_same_units else self._ask(destination, host.hostname)
@@ -189,7 +199,8 @@ class _HostSearch:
         if node := next((n for n in self.nodes if n.name == name and host.has_address(n.internal_ip)), None):
             self.ask_nodes([node])
             return
-        if name in ("", "localhost", *self.hosts, *(node.name for node in self.nodes)):
+        is_taken = name in self.hosts or any(node.name == name for node in self.nodes)
+        if is_taken or name in ("", "localhost"):
             name = destination
         self.non_nodes[name] = node_at_destination(name, destination)
         self.app.machines.add_nodes([self.non_nodes[name]])

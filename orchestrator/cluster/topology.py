@@ -2,6 +2,8 @@
 
 Without the API, the hosts are the ones that the user passes, and those from the first source that has a control plane
 node: the saved node list, a snapshot's record, an earlier run on this machine, `services.hosts` in the settings.
+
+`named` always means the hosts that the user passes with `--via`.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from orchestrator.errors import ApiError, BadUsage
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.transport.locate import node_at_destination, parse_destination
 
+#: The sources of hosts, as messages name them.
 API = "the API"
 NAMED = "--via"
 SAVED = inventory.SAVED
@@ -58,7 +61,7 @@ class Topology:
     @property
     def hosts(self) -> dict[str, Node]:
         """All hosts by name."""
-        # Another source is used only if nothing is saved, or if it was chosen instead.
+        # `other_hosts` are saved with the node list. Any other source replaces both.
         others = self.other_hosts if self.source in (API, SAVED) else ()
         return {host.name: host for host in (*self.named, *self.nodes, *others)}
 
@@ -116,11 +119,11 @@ def discover_offline(
         return replace(topology, nodes=record.hosts, source=record.source)
     runs = list(inventory.runs_on(app.session))
     runs_with_roles = [run for run in runs if any(node.control_plane for node in inventory.nodes_of_run(run))]
-    if saved and not runs_with_roles:
+    if saved and not runs_with_roles:  # neither knows a control plane node, so the saved list comes first again
         return replace(topology, nodes=saved, source=SAVED)
     if runs:
-        run = (runs_with_roles or runs)[0]
-        use_ssh_like(app, run)
+        run = (runs_with_roles or runs)[0]  # the newest
+        use_ssh_like(app, run)  # if that run used SSH, so does this command
         return replace(topology, nodes=inventory.nodes_of_run(run), source=f"run {run.run}")
     if app.settings.service_hosts and not named:
         service_hosts = topology.services().nodes_by_host.values()
@@ -172,6 +175,7 @@ def find_host(app: Connection, name: str, record: RecordedHosts | None) -> tuple
         return saved, SAVED
     from_run = inventory.nodes_of_runs(app.session).get(name)
     recorded = next((host for host in record.hosts if host.name == name), None) if record else None
+    # A record that may belong to another cluster is the last resort.
     if record and recorded and (record.certain or not from_run):
         return recorded, record.source
     return (from_run, EARLIER_RUN) if from_run else None

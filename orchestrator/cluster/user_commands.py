@@ -35,6 +35,8 @@ _REFERENCE = re.compile(r"\$(?:\{#?)?(\w+)")
 _QUOTED = re.compile(r"""'[^']*'|"(?P<expanded>(?:\\.|[^"\\])*)"|\\.""")
 #: Hooks of earlier releases had no shell, so their URLs may lack quotes.
 _URL_QUERY = re.compile(r"://[^\s?|&;<>$`]*\?(?:[^\s|&;<>$`]|&(?=\w))*")
+#: Replaces text whose special characters are not shell syntax.
+_PLAIN_WORD = "x"
 #: An operator, expansion or glob anywhere; or an assignment, subshell or builtin at the start.
 _SHELL_SYNTAX = re.compile(r"[\n|&;<>$`*?~]|^\w+=|^\(|^(?:[!.:]|cd|command|eval|exec|exit|type)(?:\s|$)")
 
@@ -43,10 +45,10 @@ def needs_shell(text: str) -> bool:
     """Return whether a command is more than a program and its arguments."""
     if any(re.search("[$`]", quoted["expanded"] or "") for quoted in _QUOTED.finditer(text)):
         return True
-    unquoted = _QUOTED.sub("x", text.strip())
+    unquoted = _QUOTED.sub(_PLAIN_WORD, text.strip())
     if "#" in unquoted and "\n" in text.strip():  # an apostrophe in a comment looks like a quote
         return True
-    return bool(_SHELL_SYNTAX.search(_URL_QUERY.sub("x", unquoted)))
+    return bool(_SHELL_SYNTAX.search(_URL_QUERY.sub(_PLAIN_WORD, unquoted)))
 
 
 def script_argv(text: str) -> tuple[str, ...]:
@@ -61,14 +63,16 @@ def command_argv(text: str) -> tuple[str, ...]:
     """
     if not needs_shell(text):
         return tuple(shlex.split(text))
-    if not re.search(r"[\n`#]|\$[(']", text.strip()):  # otherwise, only a shell can pair the quotes
-        shlex.split(text)
+    only_shell_can_pair_quotes = re.search(r"[\n`#]|\$[(']", text.strip())
+    if not only_shell_can_pair_quotes:
+        shlex.split(text)  # raises if a quote is not closed
     return ("sh", "-ec", text)
 
 
 def used_variables(text: str, environment: Mapping[str, str] = os.environ) -> Variables:
     """Return the variables of the enclosing playbook that a command refers to."""
     names = sorted(set(_REFERENCE.findall(text)) - MACHINE_VARIABLES)
+    # A command may refer to a variable with or without the prefix.
     keys = {name: VARIABLE_PREFIX + name.removeprefix(VARIABLE_PREFIX) for name in names}
     return tuple((name, environment[key]) for name, key in keys.items() if key in environment)
 

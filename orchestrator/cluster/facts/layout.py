@@ -10,7 +10,7 @@ from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.shell import script
 
 LAYOUT = define("layout", script(__file__, "describe_layout.sh"), 30.0)
-#: Occurs in every script that includes `layout.sh`.
+#: The variable for `pki`. It also marks the scripts that need a layout: it occurs in each that includes `layout.sh`.
 MARK = "ORCHESTRATOR_HOST_PKI"
 
 _KUBEADM_KUBELET_CONF = "/etc/kubernetes/kubelet.conf"
@@ -91,7 +91,8 @@ def _certificate_directory(parts: Sections) -> str:
     ca_file = kubelet.get("client-ca-file") or in_config
     # Source: Kubespray, `preinstall/tasks/0050-create_directories.yml`: `pki` is a link to the real directory. If it
     # leads elsewhere, the kubelet was given another CA for its clients, and kubeadm's files are in the default place.
-    if parts.text("default-ca") not in ("", ca_file):
+    resolved_default_ca = parts.text("default-ca")  # where /etc/kubernetes/pki/ca.crt leads, if it exists
+    if resolved_default_ca and resolved_default_ca != ca_file:
         return ""
     return _directory_of(ca_file, "ca.crt")
 
@@ -113,4 +114,5 @@ def _flags(parts: Sections, component: str) -> dict[str, str]:
 
 
 def _binaries(parts: Sections, section: str) -> dict[str, str]:
+    """Return the name -> the path of each binary in these sections."""
     return {part.fields[0]: part.text.strip() for part in parts.get(section, ())}

@@ -82,7 +82,9 @@ class Manifest:
     @property
     def version(self) -> Version | None:
         """The version in the image's tag."""
-        return parse(self.image.partition("@")[0].rpartition(":")[2])
+        without_digest, _, _ = self.image.partition("@")
+        _, _, tag = without_digest.rpartition(":")
+        return parse(tag)
 
     @property
     def variables(self) -> dict[str, str]:
@@ -95,7 +97,8 @@ class Manifest:
         variables = self.variables
 
         def expand(reference: re.Match[str]) -> str:
-            return variables.get(reference[1], reference[0]) if reference[1] else "$"
+            name = reference[1]  # None for `$$`
+            return variables.get(name, reference.group()) if name else "$"
 
         args = [*_list(self.container.get("command")), *_list(self.container.get("args"))]
         return tuple(_REFERENCE.sub(expand, str(arg)) for arg in args)
@@ -150,7 +153,7 @@ class Manifest:
         """
         # Source: kubeadm 1.36 and 1.37, `phases/etcd/local.go`, `GetEtcdPodSpec`.
         old = self.data_dir
-        if self.flag("data-dir").rstrip("/") != old or (old, old) not in self.mounts:
+        if self.flag("data-dir").rstrip("/") != old or dict(self.mounts).get(old) != old:
             raise ValueError("its --data-dir, volume mount and hostPath are not the same directory, as kubeadm's are")
         document = copy.deepcopy(self.document)
         container = document["spec"]["containers"][self.spec["containers"].index(self.container)]
@@ -178,10 +181,12 @@ def parse_flags(args: Iterable[str]) -> tuple[tuple[str, str], ...]:
     needs_value = False
     for word in args:
         if flag := _FLAG.fullmatch(word):
-            needs_value = flag[2] is None
-            flags.append((flag[1], "true" if needs_value else flag[2]))
-        elif needs_value:
-            flags[-1] = (flags[-1][0], word)
+            name, value = flag.groups()
+            needs_value = value is None
+            flags.append((name, "true" if needs_value else value))
+        elif needs_value:  # the form `--name value`
+            name, _ = flags[-1]
+            flags[-1] = (name, word)
             needs_value = False
     return tuple(flags)
 

@@ -1,5 +1,6 @@
 # awk functions: `masked` hides the credentials in URLs. `moved` changes minor versions to `to`, and collects them in
 # `minors`. A match such as `1.36` is skipped if it is part of a longer number, such as an IP address.
+# The caller sets the awk variable `to`. If it is empty, the text stays as it is.
 minors='
 function masked(text) { gsub(/\/\/[^\/@ \t]*@/, "//…@", text); return text }
 function moved(text,   out, minor) {

@@ -1,4 +1,5 @@
 # `describe_node` reports versions, manifests and processes. It sets `exe` to the binary of the running kubelet.
+# `ask NAME COMMAND…` prints a section with a command's output. `left` lists what runs have left on this host.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/processes.sh
 . ./cluster/facts/kubeconfig.sh
@@ -21,6 +22,7 @@ describe_node() {
     if [ -f "$file" ]; then heading manifest "$file"; body < "$file"; fi
   done
   for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
+    # `services` and `pids_of` print process IDs: those outside of pods, and those of the static pod.
     [ -f "/etc/kubernetes/manifests/$name.yaml" ] || [ -z "$(services "$name")" ] || heading service "$name"
     manifest_values "$name" duplicate | while read -r file; do heading stray "$file"; done
     for pid in $(pids_of "$name"); do

@@ -12,6 +12,7 @@ api_client() {
 }
 # Hosts do not need kubectl. This replacement supports `get --raw PATH`, and passes the key to curl through a pipe.
 curl_api() (
+  # For `--connect-to`, `:::` changes nothing, and `::HOST:PORT` redirects every connection.
   url=$(kubeconfig_value "$api_config" server) to=:::
   # `--server` becomes curl's `--connect-to`. After the loop, `$word` is the last argument: the request's path.
   for word; do case $word in --server=*) to=::${word#*//} ;; esac; done

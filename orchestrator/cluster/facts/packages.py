@@ -103,20 +103,25 @@ class AvailablePackages:
     keys: Mapping[str, float] = field(default_factory=dict)
     keyrings: Mapping[str, tuple[PgpKey, ...]] = field(default_factory=dict)  # file -> all keys that apt trusts by it
     published: tuple[PgpKey, ...] = ()  # the keys that the repository offers for download
-    with_key: str = ""  # the key, in base64, without which apt refuses the repository until the host's copy is renewed
+    #: The repository's key in base64, if the host's copy has to be renewed before apt accepts the repository.
+    with_key: str = ""
 
 
 def parse_sources(parts: Mapping[str, Sequence[Section]]) -> tuple[RepositoryFile, ...]:
     """Parse the sections of `queries.SOURCES`."""
-    used = (RepositoryFile(s.fields[0], tuple(s.text.splitlines()), s.fields[1:]) for s in parts.get("source", ()))
-    return (*used, *(RepositoryFile(s.fields[0], used=False) for s in parts.get("unused", ())))
+    used = (
+        RepositoryFile(path=s.fields[0], entries=tuple(s.text.splitlines()), minors=s.fields[1:])
+        for s in parts.get("source", ())
+    )
+    unused = (RepositoryFile(path=s.fields[0], used=False) for s in parts.get("unused", ()))
+    return (*used, *unused)
 
 
-def parse_offered(stdout: str, package: str = KUBERNETES[0]) -> Mapping[Version, str]:
+def parse_offered(stdout: str, package: str = "kubeadm") -> Mapping[Version, str]:
     """Parse the answer of `apt-cache madison`: version -> the newest package version. Empty without package lists."""
     offered: dict[Version, str] = {}
     for line in stdout.splitlines():
-        fields = [field.strip() for field in line.split("|")]
+        fields = [field.strip() for field in line.split("|")]  # PACKAGE | REVISION | REPOSITORY
         version = version_of(fields[1]) if len(fields) == 3 else None
         if version is None:
             raise FactUnreadable(f"apt-cache madison printed {line[:80]!r}", remedy="run it manually on that host")
@@ -126,7 +131,7 @@ def parse_offered(stdout: str, package: str = KUBERNETES[0]) -> Mapping[Version,
 
 
 def parse_available(answer: str) -> AvailablePackages:
-    """Parse the answer of an `offers.sh`."""
+    """Parse the answer of an `offers.sh`, which updates the package lists and then prints the offered versions."""
     parts = sections(answer)
     update = parts.get("update", [])
     listed = parts.get("madison", [])
@@ -142,7 +147,8 @@ def parse_available(answer: str) -> AvailablePackages:
     error = "; ".join(errors)
     absent = _is_absent(output, errors)
     requested_minor = parts["asked"][0].fields[0] if "asked" in parts else ""
-    if not error and requested_minor and not any(minor(version) == requested_minor for version in complete):
+    minor_is_missing = requested_minor and requested_minor not in map(minor, complete)
+    if minor_is_missing and not error:  # the update succeeded, so the repository files have to explain it
         sources = parse_sources(parts)
         error = "; ".join(f"{source.path} {_why_no_packages(source, requested_minor)}" for source in sources)
         absent = bool(error) and all(source.used for source in sources)  # a disabled source may have the minor
@@ -170,6 +176,7 @@ def _update_errors(output: list[str], exit_code: str) -> list[str]:
 
 
 def _offered_without_vendor(madison: str, package: str) -> dict[Version, str]:
+    """Like `parse_offered`, but without a vendor's suffix in the keys."""
     return {replace(version, vendor=""): revision for version, revision in parse_offered(madison, package).items()}
 
 
@@ -199,4 +206,5 @@ def _is_absent(output: Sequence[str], errors: Sequence[str]) -> bool:
     if any(re.search(r"Status code: 40[34] ", line) for line in output):
         return True
     server_failed = any(_SERVER_TROUBLE.match(line) for line in output)
-    return bool(errors) and not server_failed and all(line.startswith("Err") or _NO_RELEASE in line for line in errors)
+    only_release_missing = all(line.startswith("Err") or _NO_RELEASE in line for line in errors)
+    return bool(errors) and only_release_missing and not server_failed

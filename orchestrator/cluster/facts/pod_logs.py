@@ -23,6 +23,7 @@ _ERROR = re.compile(r'[EF]\d{4} |Error: |panic: |fatal error: |\{"level":"(?:fat
 #: Source: kube-apiserver, `storage/cacher`: the cache of a resource whose objects cannot be decrypted or decoded logs
 #: this and tries again. Meanwhile only the check `informer-sync` fails.
 _UNREADABLE = re.compile(r"cacher \([^)]*\): unexpected ListAndWatch error: (.*?)(?:; reinitializing.*)?$")
+#: The start of a log entry of any severity, from klog or etcd.
 _LOGGED = re.compile(r'[IWEF]\d{4} |\{"level":')
 
 

@@ -18,6 +18,7 @@ programs() {
 pids_of() (
   candidates=$(programs "$1")
   [ -n "$candidates" ] || exit 0
+  # Similar pods are other static pods whose names begin with `NAME-`, such as `etcd-events`.
   manifest_uid=$(manifest_value "$1" uid) similar_pods=$(manifest_values "$1" similar-pod)
   for process in $candidates; do
     uid=$(sed -n -E 's#.*pod([0-9a-f]{8}[-_0-9a-f]{24,28})([./].*)?$#\1#p' "/proc/$process/cgroup" 2> /dev/null |

@@ -19,4 +19,5 @@ for unit in $(units_of etcd); do
   path=$({ unit_env_and_args "$unit" | grep '^env '; unit_arguments "$unit" | sed 's/^/arg /'; } | config_flag)
   print_config "$unit" "$path" "" "$(property "$unit" WorkingDirectory | sed 's/^[-!]*//')"
 done
+# `has_embedded_etcd` sets `embedded` to the path of the file.
 if has_embedded_etcd; then print_config embedded "$embedded" "" ""; fi

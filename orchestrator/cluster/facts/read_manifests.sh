@@ -11,11 +11,13 @@ print_file() {
   [ -f "$2" ] || return 0
   heading "$1" "$2"; head -c 1048576 -- "$2" 2> /dev/null | body
 }
+# paths.sh sets `pods` to the kubelet's manifest directory.
 for file in "$pods"/*; do print_file pod "$file"; done
 for file in /etc/kubernetes/orchestrator-*/*.yaml; do print_file aside "$file"; done
 if [ "${1:-}" = moved ]; then
   for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
     [ ! -f "$pods/$name.yaml" ] || continue
+    # `etcd.yaml.*-restore-*` are the copies that `etcd restore` keeps.
     find /etc/kubernetes /root /home/* /opt /tmp /var/tmp -maxdepth 2 -type f -user "$(id -u)" ! -perm /022 \
       '(' -name "$name.yaml*" -o -name ".$name.yaml*" ')' ! -path '/etc/kubernetes/tmp/*' \
       ! -path '/etc/kubernetes/etcd.yaml.*-restore-*' ! -path '*[[:space:]]*' 2> /dev/null |

@@ -29,8 +29,10 @@ describe_reboot() {
       *) heading unknown; echo "$said" | tail -n 1 | body ;;
     esac
   elif kernel=$(needrestart -b -k 2> /dev/null | sed -n 's/^NEEDRESTART-KSTA: //p') && [ "${kernel:-0}" != 0 ]; then
+    # KSTA is 1 if the newest kernel runs, and 0 if unknown. An older kernel may have been booted on purpose.
     if [ "$kernel" = 1 ] || [ -z "$(new_kernels)" ]; then heading current; else heading required; fi
   elif [ -e /etc/kernel/postinst.d/unattended-upgrades ] || [ -e /etc/kernel/postinst.d/update-notifier ]; then
+    # These hooks would have written /run/reboot-required.
     heading current
   elif [ -n "$(kernels)" ]; then
     if [ -n "$(new_kernels)" ]; then heading required; else heading current; fi

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from typing import Literal
 
 from orchestrator.addresses import is_loopback, parse_ip, split_url
 from orchestrator.cluster.facts.etcd_config import config_flags
@@ -133,7 +134,7 @@ def parse_services(name: str, answer: str) -> HostServices:
     parts = sections(answer)
     static_pods = frozenset(section.fields[0] for section in parts.get("manifest", ()))
     candidates = (_service(section, parts) for section in parts.get("service", ()))
-    # A unit that neither runs nor starts at a boot is a leftover where kubeadm runs the component.
+    # If a component has a static pod, a unit for it without a process is a leftover.
     services = tuple(s for s in candidates if s.runs or s.component not in static_pods)
     addresses = parts.text("addresses")
     architecture = parts.text("architecture")
@@ -156,10 +157,11 @@ def _service(section: Section, parts: Sections) -> SystemdService:
     component, unit = section.fields
     properties = [line.partition("=") for line in section.text.splitlines()]
     get_property = {key: value for key, _, value in properties}.get
+    # The script adds Direct, Pid, Program, Installed, Running and Replaced to the properties of `systemctl show`.
     direct = get_property("Direct") == "yes"
     pid = int(get_property("Pid") or 0)
-    unit_flags = _flags(parts, "unit", section.fields)
-    process_flags = _flags(parts, "process", section.fields)
+    unit_flags = _flags(parts, "unit", component, unit)
+    process_flags = _flags(parts, "process", component, unit)
     env_files = (value.rpartition(" (ignore_errors")[0] for key, _, value in properties if key == "EnvironmentFiles")
     return SystemdService(
         component,
@@ -175,30 +177,32 @@ def _service(section: Section, parts: Sections) -> SystemdService:
         restarts=int(get_property("NRestarts") or 0),
         user=get_property("User") or "root",
         group=get_property("Group", ""),
-        directory=get_property("WorkingDirectory", "").lstrip("!-"),
+        directory=get_property("WorkingDirectory", "").lstrip("!-"),  # without systemd's prefixes
         files=tuple(
             filter(None, (get_property("FragmentPath", ""), *get_property("DropInPaths", "").split(), *env_files))
         ),
         needs_reload=get_property("NeedDaemonReload") == "yes",
         flags=process_flags if pid else unit_flags,
+        # A wrapper may add flags that the unit does not show, so the running process is the better guess.
         next_flags=unit_flags if direct or not pid else process_flags,
     )
 
 
-def _flags(parts: Sections, kind: str, service: tuple[str, ...]) -> dict[str, str]:
+def _flags(parts: Sections, kind: Literal["unit", "process"], component: str, unit: str) -> dict[str, str]:
     """Return the flags of a unit or a process. Source: etcd ignores flags and variables if it has `--config-file`."""
 
     def text(name: str) -> str:
-        return next((section.text for section in parts.get(name, ()) if section.fields == service), "")
+        return next((section.text for section in parts.get(name, ()) if section.fields == (component, unit)), "")
 
     flags: dict[str, str] = {}
     for name, _, value in (line.partition("=") for line in text(kind).splitlines() if "=" in line):
         # Source: pflag: a flag that takes a list adds to it each time.
-        repeated = name in flags and name in ("etcd-servers", "feature-gates") and service[0] != ETCD
-        flags[name] = f"{flags[name]},{value}" if repeated else value
-    if not (file := text(f"{kind}-file")):
+        uses_pflag = component != ETCD
+        accumulates = uses_pflag and name in ("etcd-servers", "feature-gates")
+        flags[name] = f"{flags[name]},{value}" if accumulates and name in flags else value
+    if not (etcd_config := text(f"{kind}-file")):
         return flags
-    return {"config-file": flags.get("config-file", ""), **config_flags(file)}
+    return {"config-file": flags.get("config-file", ""), **config_flags(etcd_config)}
 
 
 def _version(text: str) -> Version | None:
@@ -209,13 +213,14 @@ def _version(text: str) -> Version | None:
 def without_other_etcds(host: HostServices, servers: Iterable[str]) -> HostServices:
     """Drop the etcds of a host that API servers with these URLs do not use, such as an application's.
 
-    API servers may use a load balancer, or only some members. So a single etcd on the port of the URLs stays.
+    API servers may use a load balancer, or only some members. So only ports are compared, and if no etcd has
+    a matching port, all stay.
     """
-    ports = {split_url(url)[1] for url in servers}
+    ports = {port for _, port in map(split_url, servers)}
 
     def used(service: SystemdService) -> bool:
         urls = service.urls("listen-client-urls") or (_DEFAULT_URL,)
-        return any(split_url(url)[1] in ports for url in urls)
+        return any(port in ports for _, port in map(split_url, urls))
 
     etcds = [service for service in host.services if service.component == ETCD]
     if not any(map(used, etcds)):
@@ -236,7 +241,8 @@ def parse_unit(text: str) -> tuple[str, str, str]:
 
 def known_units(settings: Iterable[str], *names: str) -> tuple[str, ...]:
     """Return the arguments of `SERVICES` for the host with these names. Host-specific entries win."""
-    # Entries with a host sort last, so they overwrite the general ones.
-    units = sorted(map(parse_unit, settings), key=lambda unit: bool(unit[0]))
-    chosen = {component: unit for host, component, unit in units if host in ("", *names)}
+    entries = [parse_unit(text) for text in settings]
+    for_all_hosts = {component: unit for host, component, unit in entries if not host}
+    for_this_host = {component: unit for host, component, unit in entries if host and host in names}
+    chosen = for_all_hosts | for_this_host
     return tuple(f"{component}={unit}" for component, unit in chosen.items())

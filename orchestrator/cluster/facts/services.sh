@@ -9,6 +9,8 @@
 . ./cluster/facts/processes.sh
 . ./cluster/facts/services_unit.sh
 set -u
+# From the libraries: `services NAME` prints the IDs of such processes outside of pods, `property UNIT NAME` a systemd
+# property, and `binary_of UNIT` the program of ExecStart.
 known_units=$*
 # `units_of COMPONENT` prints the units that may run a component. Some may be repeated, or not exist.
 units_of() {
@@ -24,7 +26,7 @@ units_of() {
     /usr/local/lib/systemd/system/*.service /usr/lib/systemd/system/*.service /lib/systemd/system/*.service |
     sed -e 's#.*/##' -e '/@\.service$/d'
 }
-# The unit's main process, or its child if a shell starts the component.
+# `process_of COMPONENT UNIT` prints the unit's main process, or its child if a shell starts the component.
 process_of() (
   main=$(property "$2" MainPID)
   [ "${main:-0}" != 0 ] || exit 0
@@ -41,6 +43,7 @@ starts_itself() { case ${2##*/} in *"$1"*) compiled "$2" ;; *) false ;; esac; }
 version() { if compiled "$1"; then env -i timeout 20 "$1" --version 2> /dev/null | sed 1q; fi; }
 # `settings KIND` reads the output of `unit_env_and_args` or `process_env_and_args`. It prints a section with the flags, and one with
 # etcd's configuration file. Secrets are masked in both.
+# It uses `name` (the component) and `unit` of the loop below.
 settings() {
   flags=$(flags_of "$name")
   heading "$1" "$name" "$unit"; printf '%s\n' "$flags" | without_secrets | body
@@ -70,6 +73,7 @@ for name in etcd kube-apiserver kube-controller-manager kube-scheduler kubelet k
     pid=$(process_of "$name" "$unit") program=$(binary_of "$unit") direct=yes running=
     if ! starts_itself "$name" "$program"; then
       direct=no
+      # A missing file is taken for the component's binary, not for a wrapper.
       [ -e "$program" ] || direct=yes
       wrapped_binary=$(property "$unit" ExecStart | grep -o -E "/[^ \"';=]*/$name( |\$)" | sed -e 's/ $//' -e 1q)
       [ -z "$pid" ] || wrapped_binary=$(readlink "/proc/$pid/exe" | sed 's/ (deleted)$//')

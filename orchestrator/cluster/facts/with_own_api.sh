@@ -9,8 +9,10 @@ address=$(manifest_value kube-apiserver --advertise-address) port=$(manifest_val
 api_config=/etc/kubernetes/admin.conf api_name='' api_url='' api_error=''
 api_kubectl=$(command -v kubectl) || true
 if [ -n "$address" ]; then
+  # A static pod of kubeadm: the values above apply.
   :
 elif find_rancher; then
+  # `find_rancher` has set `rancher` to `k3s` or `rke2`, and `rancher_data` to its data directory.
   # Source: k3s, `pkg/daemons/control/deps`: this file points to the API server on loopback. A server without one
   # forwards requests to the others there. RKE2 keeps kubectl outside of PATH.
   api_config=$rancher_data/server/cred/admin.kubeconfig
@@ -18,6 +20,7 @@ elif find_rancher; then
   if [ "$rancher" = rke2 ]; then api_kubectl=$rancher_data/bin/kubectl
   else api_kubectl=$rancher_data/data/current/bin/kubectl; fi
 elif [ -n "$(unit_of kube-apiserver)" ]; then
+  # The API server is a systemd service. Without admin.conf, borrow the kubeconfig of another component.
   api_process=$(process_of kube-apiserver)
   address=$(argument "$api_process" bind-address) port=$(argument "$api_process" secure-port)
   case $address in '' | 0.0.0.0 | ::) address=127.0.0.1 ;; esac

@@ -1,4 +1,7 @@
-"""Read a cluster's unfinished states, and refuse a command that cannot run in them."""
+"""Read a cluster's unfinished states, and refuse a command that cannot run in them.
+
+An unfinished state is work that has begun and not ended, such as a restore, a CA replacement or a trial upgrade.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +70,10 @@ def _ignored_states() -> set[UnfinishedState]:
 
 
 def _with_run_to_resume(unfinished: Unfinished) -> Unfinished:
-    """Find the run that last worked on a plan. That is its undo, if one started and did not finish."""
+    """Replace the plan name that hosts report in `unfinished.run` with the ID of the run to resume.
+
+    That is the last unfinished run with steps of this plan, which may be its undo.
+    """
     if not unfinished.run:
         return unfinished
     for run in runs.journals():

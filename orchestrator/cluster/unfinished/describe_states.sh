@@ -1,4 +1,6 @@
 # What unfinished work has left on this host.
+# `stray`: other files that define a component. `moved`: manifests that a run moved aside. `holds`: drop-ins that keep
+# units stopped. `next-authorities`: the staged files of a CA replacement.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/manifest_values.sh
 set -u

@@ -22,7 +22,9 @@ STATES = define("unfinished-states", script(__file__, "describe_states.sh"), 30.
 
 #: All stops share this plan name in the drop-ins that keep units down.
 _STOP_PLAN = "cluster-stop"
+#: A systemd drop-in that keeps a unit stopped. Captures the plan that wrote it.
 _HOLD = re.compile(r"/orchestrator-hold-([^/\s]+)\.conf$", re.MULTILINE)
+#: A manifest that was moved aside to stop its static pod. Captures the plan and the component.
 _MOVED = re.compile(r"/orchestrator-([^/\s]+)/([^/\s]+)\.yaml$", re.MULTILINE)
 
 
@@ -110,7 +112,7 @@ def states_of_host(node: str, answer: str) -> tuple[Unfinished, ...]:
     plans |= {plan for plan, component in _MOVED.findall(parts.text("moved")) if component not in active_manifests}
     states = [stopped() if plan == _STOP_PLAN else restoring(plan) for plan in sorted(plans)]
     states += _stray_manifests(node, parts, active_manifests)
-    if "next-authorities" in parts:
+    if "next-authorities" in parts:  # the directory in which new CAs are staged
         states.append(replacing_ca())
     if trial := running_trial(manifests):
         states.append(on_trial(trial))
@@ -121,6 +123,7 @@ def _stray_manifests(node: str, parts: Sections, active_manifests: set[str]) -> 
     for section in parts.get("stray", ()):
         component = section.fields[0]
         for index, path in enumerate(section.text.splitlines()):
+            # Without a regular manifest, the first stray file takes its place, and the others are duplicates.
             yield stray_manifest(node, component, path, only_manifest=index == 0 and component not in active_manifests)
 
 

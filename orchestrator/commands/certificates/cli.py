@@ -1,4 +1,8 @@
-"""`certificates`, `certificates renew` and `certificates replace-ca`."""
+"""`certificates`, `certificates renew` and `certificates replace-ca`.
+
+A survey has the certificates of all hosts. It is `listed` if an API server listed the nodes, so that none is missing.
+The source is the control plane node that has the CAs. `outcome.run` is the ID of a run, and empty if nothing ran.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +58,7 @@ from orchestrator.text import elapsed
 _NOT_RESTARTED = "not_restarted"
 #: The `outcome` of `replace-ca` in JSON. Scripts compare it, so it keeps its wording.
 _REPLACED = "switched to the new authorities"
-_PODS = "Pods"
+_PODS = "Pods"  # a heading in the help
 
 Via = Annotated[
     list[str] | None,
@@ -121,6 +125,7 @@ def certificates(
     The list includes CAs, kubeconfigs, kubelet certificates and your own. It is read from the hosts, so it works even
     when expired certificates have taken the API down.
     """
+    # Typer also calls this function before a subcommand, which would not see the options in front of it.
     if subcommand := ctx.invoked_subcommand:
         sources = [ctx.get_parameter_source(name) for name in ctx.params]
         if any(source and source.name == "COMMANDLINE" for source in sources):
@@ -130,14 +135,14 @@ def certificates(
             )
         return
     within_s = 0.0 if expires_within is None else long_duration(expires_within, "--expires-within")
-    if several.given:
+    if several.given:  # the flags select several clusters
         refuse_with_fleet("--via", "--metrics-file")
         show_fleet(several.clusters(common), common)
         return
     if metrics_file:
         check_output_file(metrics_file)
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT)
-    survey = hosts.survey_hosts(app, via or (), (), say)
+    survey = hosts.survey_hosts(app, via or (), skip=(), say=say)
     context = app.session.choice.context
     now = app.clock.wall()
     user_config = commands.read_own_kubeconfig(app)
@@ -210,10 +215,11 @@ def renew(
     # Without the API, the list of nodes may be incomplete. A second run renews the rest once the API is back.
     may_miss_nodes = not survey.listed and not only
     metadata = {"seen": sorted(survey.nodes), "accept": accepted} if may_miss_nodes else {}
-    outcomes = [_run(app, prepared, accepted, metadata)]
-    if may_miss_nodes and outcomes[0].run:
-        outcomes += _renew_unseen(app, outcomes[0], list(survey.nodes), accepted)
-    perform.finish(app, outcomes[0], common.output, "renewed", table=_describe_renewal(app, outcomes))
+    first = _run(app, prepared, accepted, metadata)
+    outcomes = [first]
+    if may_miss_nodes and first.run:
+        outcomes += _renew_unseen(app, first, list(survey.nodes), accepted)
+    perform.finish(app, first, common.output, "renewed", table=_describe_renewal(app, outcomes))
 
 
 def _selected_nodes(survey: hosts.Survey, selection: NodeSelection) -> tuple[str, ...]:
@@ -235,10 +241,15 @@ def _selected_nodes(survey: hosts.Survey, selection: NodeSelection) -> tuple[str
     raise typer.Exit
 
 
+def _is_dry_run_with_changes(outcome: RunOutcome) -> bool:
+    """Failures raise, so only such a dry run returns an exit code other than 0."""
+    return outcome.exit_code != 0
+
+
 def _describe_renewal(app: App, outcomes: Sequence[RunOutcome]) -> str:
     """Return the result of a renewal, which can take two runs."""
     nodes = [step.node for outcome in outcomes for step in outcome.plan.steps_of(WriteFiles.Params)]
-    if outcomes[0].exit_code:
+    if _is_dry_run_with_changes(outcomes[0]):
         return "\n".join(f"node/{node} would be renewed{perform.suffix(app)}" for node in nodes)
     if not outcomes[0].run:
         return "No certificate needs to be renewed."
@@ -252,8 +263,9 @@ def _describe_renewal(app: App, outcomes: Sequence[RunOutcome]) -> str:
 def resume_renewal(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
     """Resume a renewal, and then renew the nodes that the run could not know about."""
     outcome = resume_run(run)
-    if app.origin and (seen := app.origin.meta.get("seen")):
-        _renew_unseen(app, outcome, seen, tuple(app.origin.meta.get("accept", ())))
+    resumed_run = app.origin
+    if resumed_run and (seen := resumed_run.meta.get("seen")):
+        _renew_unseen(app, outcome, seen, tuple(resumed_run.meta.get("accept", ())))
     return outcome
 
 
@@ -261,12 +273,12 @@ def _renew_unseen(app: App, outcome: RunOutcome, seen: list[str], accept: tuple[
     """Renew the nodes that only the API knows, now that it is back. The user has already confirmed all nodes."""
     source = next(outcome.plan.steps_of(RestartReaders.Params)).params.source
     survey = hosts.Survey(listed=True)
-    survey.read(app, [node for node in hosts.list_nodes(app, source) if node.name not in seen], ())
+    survey.read(app, [node for node in hosts.list_nodes(app, source) if node.name not in seen], skip=())
     if only := list(survey.hosts):
-        survey.hosts[source] = read_host(app.reader, source)
+        survey.hosts[source] = read_host(app.reader, source)  # only for its CAs: it is not renewed again
         app.settings = replace(app.settings, yes=True)
         options = commands.Options(detour=False, kubeconfig=False, accept=accept)
-        return [_run(app, prepare_renewal(app, survey, only, options), accept, {})]
+        return [_run(app, prepare_renewal(app, survey, only, options), accept, metadata={})]
     for warning in commands.describe_skipped(survey):
         warn(f"warning: {warning}")
     return []
@@ -339,16 +351,16 @@ def replace_ca(
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
     survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), say)
     refuse_unfinished(app.reader, "certificates replace-ca", survey.hosts, survey.nodes.values())
-    outcome = _run(app, prepare_replacement(app, survey, options), options.accept, {})
+    outcome = _run(app, prepare_replacement(app, survey, options), options.accept, metadata={})
     # Without the API, up to two more runs follow: for the nodes that only the API knows, and then for the pods.
     for _ in range(2):
         if not outcome.run or not _awaits_other_nodes(outcome):
             break
         app.settings = replace(app.settings, yes=True)
-        survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), discard)
-        later = _run(app, prepare_replacement(app, survey, options), options.accept, {})
+        survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), say=discard)
+        later = _run(app, prepare_replacement(app, survey, options), options.accept, metadata={})
         outcome = replace(later, took_s=outcome.took_s + later.took_s)
-    if outcome.exit_code:  # a dry run that found something to do
+    if _is_dry_run_with_changes(outcome):
         text = f"The CAs would be replaced{perform.suffix(app)}."
     else:
         _, text, _ = result(app, outcome)
@@ -357,6 +369,7 @@ def replace_ca(
 
 def _awaits_other_nodes(outcome: RunOutcome) -> bool:
     """Return whether a replacement has only repaired hosts, so that other nodes or the pods are left."""
+    # Without the API, a replacement goes straight to the phase that drops the old CAs.
     return {step.params.phase for step in outcome.plan.steps_of(BeginPhase.Params)} == {Phase.DROP}
 
 
@@ -382,7 +395,10 @@ def _run(app: App, prepared: commands.PreparedRun, accepted: Sequence[str], meta
 
 
 def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:  # noqa: ARG001
-    """Return the last lines of a run, with what is left to do: as JSON fields, as text, and the exit code."""
+    """Return the last lines of a run, with what is left to do: as JSON fields, as text, and the exit code.
+
+    This also saves the node list. All kinds of runs share this signature; here, only the text varies.
+    """
     step = next(outcome.plan.steps_of(RestartReaders.Params), None)
     if not outcome.run or not step:
         return {}, "", 0

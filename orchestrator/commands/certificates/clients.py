@@ -1,4 +1,7 @@
-"""The effect of a CA replacement on the cluster's clients: which workloads restart, and who loses access."""
+"""The effect of a CA replacement on the cluster's clients: which workloads restart, and who loses access.
+
+`source` is the control plane node that has the CAs. The cluster is read through its API server.
+"""
 
 from __future__ import annotations
 
@@ -52,11 +55,11 @@ def plan_pod_restarts(
     """Decide which workloads are rolled out: only those whose pods come back with their data."""
     if {CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS}.isdisjoint(cas):
         return PodRestarts()
-    began = source.replacement.began
+    began = source.replacement.began  # phase -> its start time
     tokens = parse_tokens(_query_api(app, source, queries.TOKENS))
     pods = _query_api(app, source, queries.PODS)
-    # Pods from before the `pods` phase are restarted if possible. Only those that also predate the cutoff never
-    # loaded the new CAs, and are reported if they keep running.
+    # Pods from before the `pods` phase (all, if it has not begun) are restarted if possible. Only those that started
+    # before the new CAs were published never loaded them, and are reported if they keep running.
     stale = find_stale_pods(pods, began.get(Phase.PODS, ""), tokens)
     without_new_cas = find_stale_pods(pods, cutoff_of(began), tokens)
     without_rollout = dict.fromkeys(without_new_cas.others, _NO_ROLLOUT)
@@ -137,7 +140,7 @@ def describe_copies(app: Connection, source: HostCertificates, cas: Sequence[CaK
 
 def describe_users(app: Connection, source: HostCertificates) -> str:
     """Return the warning about other kubeconfigs, with the users and groups that have roles."""
-    subjects = set(_query_api(app, source, queries.SUBJECTS).text("people").splitlines()) - {""}
+    subjects = set(_query_api(app, source, queries.SUBJECTS).text("people").splitlines()) - {""}  # each is `KIND NAME`
     bound = sorted(subject for subject in subjects if not subject.partition(" ")[2].startswith(_BUILT_IN))
     who = f" (roles are bound to {names(bound, 10)})" if bound else ""
     return f"all other kubeconfigs for this cluster will stop working, including those in CI{who}"

@@ -1,4 +1,9 @@
-"""The steps that wait for the cluster or change its objects, through the API server of a control plane node."""
+"""The steps that wait for the cluster or change its objects, through the API server of a control plane node.
+
+If that API server fails, a query's answer has the error in the section `broken`. `history.has_started` is false in the
+preview, when earlier steps have not yet repaired the API server or staged the new CAs. Once it is true, missing staged
+files mean that another run has `superseded` this one.
+"""
 
 from __future__ import annotations
 
@@ -90,7 +95,7 @@ class AwaitHeartbeats(Wait):
         kubelets = parse_pairs(answer, "kubelets")
         leaders = parse_pairs(answer, "leaders")
         ready = parse_pairs(answer, "ready")
-        nodes = [node for node in step.params.nodes if node in ready]
+        nodes = [node for node in step.params.nodes if node in ready]  # those that the API lists, Ready or not
         leases = {f"the kubelet of {node}": kubelets.get(node, "") for node in nodes}
         if step.params.leaders:
             leases |= {name: leaders[name] for name in LEADERS if name in leaders}
@@ -137,7 +142,8 @@ class PublishCas(Converge):
         if not facts.old:
             return Done(config_maps)
         # The controller manager updates kube-root-ca.crt by itself, so that one is only waited for.
-        return Needed(", ".join(facts.old), again=facts.old != ["kube-root-ca.crt"])
+        needs_patch = facts.old != ["kube-root-ca.crt"]
+        return Needed(", ".join(facts.old), again=needs_patch)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
@@ -177,7 +183,7 @@ class RenewTokens(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         answer = sections(reader.ask(step.node, queries.TOKENS))
         key = read_replacement(reader, step.node).keys.get(f"{CaKind.SERVICE_ACCOUNTS}.key", "")[:16]
-        tokens = parse_tokens(answer)
+        tokens = parse_tokens(answer)  # Secret -> the word `filled` if it has a token, and its SIGNING_KEY annotation
         return self.Facts(
             api_error=answer.text("broken"),
             key=key,
@@ -192,6 +198,7 @@ class RenewTokens(Converge):
         if history.has_started and not facts.key:
             return superseded()
         if facts.old or facts.empty:
+            # `apply` empties the old ones. Empty ones only have to wait for the controller manager.
             return Needed(names(facts.old or facts.empty), again=bool(facts.old))
         return Done("no Secret has a token signed with the old key")
 
@@ -224,7 +231,7 @@ class RestartPods(Converge):
         controllers: list[str] = []  # the workloads that still have to be rolled out
         #: The stale workloads and pods that are not restarted; None if unknown.
         not_restarted: list[str] | None = msgspec.field(default=None, name="left")
-        rereading: bool = False  # these may not have reloaded their tokens yet
+        rereading: bool = False  # the pods that keep running may not have reloaded their tokens yet
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         began = read_replacement(reader, step.node).began
@@ -236,7 +243,9 @@ class RestartPods(Converge):
         stale = find_stale_pods(answer, since, parse_tokens(tokens))
         clock = answer["clock"][0].fields[0]
         phase_age_s = (datetime.fromisoformat(clock) - datetime.fromisoformat(since or clock)).total_seconds()
-        some_keep_running = bool(stale.others) or not all(map(step.params.restarts, stale.controllers))
+        has_pods_without_rollout = bool(stale.others)
+        some_keep_running = has_pods_without_rollout or not all(map(step.params.restarts, stale.controllers))
+        # Only pods that started before the new CAs were published are reported as not restarted.
         without_new_cas = find_stale_pods(answer, cutoff_of(began), parse_tokens(tokens))
         skipped_workloads = [name for name in without_new_cas.controllers if not step.params.restarts(name)]
         return self.Facts(
@@ -275,6 +284,7 @@ class RestartPods(Converge):
         cause = ""
         asked_at = run.clock.now()
 
+        # Returns what the rollout still waits for; "" once it is done.
         def check() -> str:
             nonlocal cause, asked_at
             latest = self.probe(writer, step)

@@ -1,4 +1,9 @@
-"""What the plans of `certificates renew` and `certificates replace-ca` share."""
+"""What the plans of `certificates renew` and `certificates replace-ca` share.
+
+The source is the control plane node whose CAs a run uses. The detour redirects the clients of a restarting API server
+to another one, with iptables. A file's `users` are the components that read it, and `leaves` are the files that are not
+CAs. `survey.listed` means that an API server has listed the nodes, so that none is missing.
+"""
 
 from __future__ import annotations
 
@@ -47,8 +52,8 @@ class Options:
     """The flags of `renew` and `replace-ca`."""
 
     detour: bool = True
-    kubeconfig: bool = True
-    accept: tuple[str, ...] = ()
+    kubeconfig: bool = True  # update the user's own kubeconfig
+    accept: tuple[str, ...] = ()  # the safety checks to override
 
 
 @dataclass(slots=True)
@@ -69,7 +74,8 @@ def choose_source(survey: Survey) -> HostCertificates:
             )
     if not survey.control_planes:
         refuse_unreached(survey, [name for name in survey.unreached if survey.nodes[name].control_plane])
-        if not survey.listed and not any("kube-apiserver" in file.users for file in survey.files):
+        found_api_server = survey.listed or any("kube-apiserver" in file.users for file in survey.files)
+        if not found_api_server:
             raise Refused(
                 f"no API server on {names(list(survey.hosts))}", remedy="pass a control plane node with --via HOST"
             )
@@ -117,11 +123,12 @@ def plan_rollout(
     serving = run_all(
         control_planes, lambda node: not control_planes[node].has_invalid_server() and serves(app.reader, node)
     )
-    at_once = not any(serving.values())
+    api_is_down = not any(serving.values())
     now = app.clock.wall()
     # With invalid certificates, each call of etcdctl would only wait for its timeout.
     valid = [node for node, host in control_planes.items() if not host.has_invalid_server()]
-    etcd = preflight.read_etcd(app.reader, sorted(valid, key=lambda node: not serving[node]))
+    serving_first = sorted(valid, key=lambda node: not serving[node])
+    etcd = preflight.read_etcd(app.reader, serving_first)
     # Never delay the repair of invalid certificates, because `etcd disarm` may need them too.
     needed = [file for file in survey.files if file.users and not file.is_self_signed]
     urgent = not all(file.is_valid(now) for file in needed)
@@ -136,17 +143,18 @@ def plan_rollout(
         source=source.node,
         servers={node: control_planes[node].api_server for node in restart_order},
         workers=tuple(sorted(workers)),
-        lock=min(control_planes),
+        lock=min(control_planes),  # the first reachable one by name keeps the run lock on its disk
         leader=leader,
-        at_once=at_once,
+        at_once=api_is_down,
         detour=options.detour,
         service=source.service_address,
         unready=_unready_for_other_reasons(survey, now),
     )
-    if restarts_servers and not at_once and len(control_planes) > 1:
+    if restarts_servers and not api_is_down and len(control_planes) > 1:
         rollout = replace(rollout, api_address=find_address(app.reader, control_planes, app.session.server))
     if restarts_servers:
-        notes.summary += _describe_downtime(rollout, stacked="etcd" in source.flags)
+        static_pods = source.flags.keys()
+        notes.summary += _describe_downtime(rollout, stacked="etcd" in static_pods)
     return rollout
 
 
@@ -165,9 +173,10 @@ def _describe_downtime(rollout: planner.Rollout, *, stacked: bool) -> list[str]:
     servers = len(rollout.servers)
     if rollout.at_once:
         return ["API downtime: already down, so all control plane nodes restart at once"]
-    if servers == 1 or (servers == 2 and stacked):
+    if servers == 1 or (servers == 2 and stacked):  # with two members, etcd loses its quorum when one restarts
         return [f"API downtime: during each restart, with only {count(servers, 'control plane node')}"]
-    # The detour also redirects the clients of an address that stays on its node.
+    # The API's address, such as a virtual IP, is only worth a note if it moves to another node, or if there is no
+    # detour to redirect its clients.
     address = rollout.api_address
     moves = address is not None and any(map(address.can_hand_over, address.holders))
     if (moves or not rollout.detour) and (notes := api_address.describe(address, rollout.servers)):

@@ -138,8 +138,9 @@ def missing_names(host: HostCertificates, settings: CertificateSettings) -> dict
     missing: dict[str, tuple[str, ...]] = {}
     for path, wanted in required:
         if path and (file := host.file(path)):
-            absent = [name for name in _valid_names(wanted) if name not in file.first.alternative_names]
-            if absent:
+            certificate = file.first  # the rest of the file is its chain
+            absent = [name for name in _valid_names(wanted) if name not in certificate.alternative_names]
+            if absent:  # several flags may point to one file, so its names add up
                 missing[file.path] = _valid_names([*missing.get(file.path, ()), *absent])
     return missing
 

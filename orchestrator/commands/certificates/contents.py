@@ -49,11 +49,11 @@ def new_contents(  # noqa: C901  a case for each edit
         match change.edit:
             case FileEdit.PUT:
                 files[path] = change.value.encode()
-            case FileEdit.COPY:
+            case FileEdit.COPY:  # the value is the path of a new private key
                 files[path] = read_key(change.value)
-            case FileEdit.EMBED:
+            case FileEdit.EMBED:  # the value has the CAs for a kubeconfig
                 embed(path, "certificate-authority", change.value.encode())
-            case FileEdit.POINT:
+            case FileEdit.POINT:  # the value is the path of the certificate that the controller manager signs with
                 # The flag's value follows `=`, or is the next item of a YAML or JSON list.
                 replace_value(path, rf"""--{SIGNER_FLAG}(?:=|["']?[\s,]+(?:- +)?)""", change.value.encode())
             case FileEdit.REMOVE:
@@ -63,7 +63,7 @@ def new_contents(  # noqa: C901  a case for each edit
             case FileEdit.ISSUE:
                 file = leaves[path]
                 certificates, key = issue(file, change.value)
-                if file.embedded:
+                if file.embedded:  # a kubeconfig
                     embed(path, "client-certificate", certificates)
                     embed(path, "client-key", key)
                 elif file.key == path:

@@ -18,6 +18,7 @@ def find_copies(answer: Sections, old: PemCertificate, new: PemCertificate | Non
 
     They contain a certificate that it has issued, or the CA itself without the new one.
     """
+    # The answer has each certificate once, with a number. A `copy` section says which object contains that number.
     certificates = {}
     for section in answer.get("certificate", ()):
         number, encoded = section.fields
@@ -33,7 +34,7 @@ def _depends_on(held: Sequence[PemCertificate], old: PemCertificate, new: PemCer
     cas = [old, new] if new else [old]
     if any(certificate.is_issued_by(old) and not certificate.is_among(cas) for certificate in held):
         return True
-    return old.is_among(held) and not (new and new.is_among(held))
+    return old.is_among(held) and (new is None or not new.is_among(held))
 
 
 def _parse(encoded: str) -> tuple[PemCertificate, ...]:

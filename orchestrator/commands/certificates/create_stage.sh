@@ -3,6 +3,7 @@
 # Parameters: phase
 . ./commands/certificates/paths.sh
 set -eu; umask 077
+# paths.sh sets `stage` to the staging directory.
 if [ ! -d "$stage" ]; then
   rm -rf "$stage.part"; mkdir "$stage.part"
   while read -r name content; do printf '%s' "$content" | base64 -d > "$stage.part/$name"; done

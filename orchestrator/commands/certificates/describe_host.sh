@@ -8,6 +8,8 @@
 . ./cluster/facts/kubeconfig.sh
 . ./cluster/facts/services_unit.sh
 set -u
+# From the libraries: `pki` and `pods` are the certificate and manifest directories. `find_rancher` sets `rancher` to
+# `k3s`, `rke2` or "", and `rancher_data` to its directory. `describe_stage` reports a CA replacement in progress.
 describe_stage
 # `pem_blocks TYPE` prints the PEM blocks of that type in its input.
 pem_blocks() { tr -d '\r' | sed -n "/^-----BEGIN $1-----/,/^-----END $1-----/p" | body; }
@@ -34,6 +36,7 @@ describe() {
       heading embedded "$1" "$real"; kubeconfig_value "$1" "$field-data" | base64 -d 2> /dev/null | pem_blocks CERTIFICATE
     done
   elif ! grep -q -e 'PUBLIC KEY-----' "$1"; then  # the key of service accounts may have any name
+    # A section without text reports the file as damaged.
     case $1 in *.crt) heading file "$1" "$real" ;; esac
   fi
 }

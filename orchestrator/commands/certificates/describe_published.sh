@@ -2,6 +2,7 @@
 # Runs after: cluster/facts/with_own_api.sh
 . ./commands/certificates/published.sh
 set -u
+# `section NAME COMMAND…` prints a command's output. These commands are functions of published.sh.
 section unpublished unpublished
 section cluster-info value kube-public cluster-info kubeconfig
 section ca encoded_ca

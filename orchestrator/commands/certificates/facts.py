@@ -1,4 +1,8 @@
-"""The certificates on a host, and which of its files a renewal or a new CA changes. Pure."""
+"""The certificates on a host, and which of its files a renewal or a new CA changes. Pure.
+
+A replacement stages the old and the new CAs in a directory of each control plane node, and then goes through the phases
+in `Phase`. The `cross` certificate is the new cluster CA signed by the old one, for clients that only trust the old.
+"""
 
 from __future__ import annotations
 
@@ -190,7 +194,7 @@ class StagedReplacement:
         return parse_certificates(self.public[f"{ca}.{which}"])[0]
 
     def trusted(self, ca: CaKind, phase: Phase) -> tuple[str, ...]:
-        """Return what is trusted in a phase. kubeadm assumes that the first certificate in a file matches the key."""
+        """Return the PEMs that a phase trusts. The one that signs is first: kubeadm assumes that it matches the key."""
         old = self.public[f"{ca}.old"]
         new = self.public[f"{ca}.new"]
         if phase is Phase.TRUST:
@@ -254,6 +258,7 @@ class HostCertificates:
 
     def file(self, path: str) -> CertificateFile | None:
         """Return the certificates in a file. For a kubeconfig, return the client certificate."""
+        # A kubeconfig has up to two entries in `files`: first its CAs, then its client certificate.
         return next((file for file in reversed(self.files) if self.is_same_file(file.path, path)), None)
 
     def ca(self, ca: CaKind) -> PemCertificate:
@@ -332,7 +337,7 @@ def parse_host_certificates(node: str, text: str) -> HostCertificates:
         damaged=tuple(damaged),
         flags=flags,
         keys=_heading_pairs(answer, "key"),
-        token_keys=f"{answer.text('public')}\n".lstrip(),
+        token_keys=f"{answer.text('public')}\n".lstrip(),  # ends with a newline, unless it is empty
         rancher=answer["rancher"][0].fields[0] if "rancher" in answer else "",
         replacement=parse_replacement(answer),
     )
@@ -349,7 +354,7 @@ def _parse_files(answer: Sections) -> tuple[list[CertificateFile], list[str]]:
             path, real_path, *optional_key = section.fields
             if chain := parse_certificates(section.text):
                 users = sorted({user for user, used_path in uses if used_path == real_path})
-                key = path if embedded else "".join(optional_key)
+                key = path if embedded else "".join(optional_key)  # "" if the host found no key file
                 files.append(CertificateFile(path, chain, key=key, embedded=embedded, users=tuple(users)))
             elif section.text or not embedded:  # a kubeconfig does not have to embed a certificate
                 damaged.append(path)
@@ -393,6 +398,7 @@ def is_due(file: CertificateFile, now: float) -> bool:
 def renewal_of(file: CertificateFile, signers: Iterable[CertificateFile]) -> FileChange | None:
     """Return the change that renews a certificate; None if its key or its CA's key is elsewhere."""
     if file.is_self_signed:
+        # The kubelet creates a new one when it restarts.
         return FileChange(file.path, FileEdit.REMOVE)
     signer = next((signer for signer in signers if file.first.is_issued_by(signer.first)), None)
     return FileChange(file.path, FileEdit.ISSUE, signer.path) if signer and file.key else None
@@ -404,7 +410,8 @@ def with_trust(chain: Iterable[PemCertificate], replacement: StagedReplacement, 
     for ca in replacement.cas:
         old_and_new = parse_certificates("".join(replacement.trusted(ca, Phase.TRUST)))
         others = [certificate for certificate in trusted if not certificate.is_among(old_and_new)]
-        if others != trusted:
+        contains_this_ca = others != trusted
+        if contains_this_ca:
             trusted = [*parse_certificates("".join(replacement.trusted(ca, phase))), *others]
     return "".join(certificate.pem for certificate in trusted)
 
@@ -413,7 +420,8 @@ def replacement_changes(host: HostCertificates, replacement: StagedReplacement, 
     """Return what a phase still has to change on a host, in the order in which the files are replaced."""
     changes = []
     for file in host.files:
-        if file.first.is_ca and file.path != host.in_pki(SIGNER):
+        is_trust_bundle = file.first.is_ca and file.path != host.in_pki(SIGNER)
+        if is_trust_bundle:
             wanted = with_trust(file.chain, replacement, phase)
             if wanted != "".join(certificate.pem for certificate in file.chain):
                 changes.append(FileChange(file.path, FileEdit.EMBED if file.embedded else FileEdit.PUT, wanted))
@@ -423,7 +431,8 @@ def replacement_changes(host: HostCertificates, replacement: StagedReplacement, 
         if ca is not CaKind.SERVICE_ACCOUNTS and phase is not Phase.TRUST:
             changes += _certificate_changes(host, replacement, ca, phase)
     signing = list(_signer_changes(host, replacement, phase))
-    # A controller manager that starts in between never signs with a file of two certificates.
+    # The controller manager may start at any time, and cannot sign with a file of two certificates. So it is pointed
+    # away from `ca.crt` before that gets a second CA, and back only after the old CA is dropped.
     return (*changes, *signing) if phase is Phase.DROP else (*signing, *changes)
 
 
@@ -446,7 +455,8 @@ def _certificate_changes(
     old = replacement.certificate(ca, "old")
     for file in host.leaves:
         has_cross_certificate = any(link.pem == replacement.public.get(f"{ca}.cross") for link in file.chain)
-        if file.key and (file.first.is_issued_by(old) or (has_cross_certificate and phase is Phase.DROP)):
+        has_outdated_chain = has_cross_certificate and phase is Phase.DROP
+        if file.key and (file.first.is_issued_by(old) or has_outdated_chain):
             yield FileChange(file.path, FileEdit.ISSUE, ca)
 
 

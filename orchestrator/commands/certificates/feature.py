@@ -4,8 +4,10 @@ from orchestrator.features import Command, Feature, Holding, Run, Verification
 from orchestrator.kube import permissions as need
 
 _RESULT = "commands.certificates.cli:result"
-#: Not part of the role that only lists certificates.
-_OUTCOME = need.only_with("renew", *need.COMPARISON, *need.PROBE)
+_NO_UNDO = ""
+#: To verify the cluster after a change: compare workloads with their earlier state, and start probe pods.
+#: `only_with` keeps these out of the role that only lists certificates.
+_VERIFICATION = need.only_with("renew", *need.COMPARISON, *need.PROBE)
 
 
 FEATURE = Feature(
@@ -25,16 +27,21 @@ FEATURE = Feature(
             "commands.certificates.cli:replace_ca",
         ),
     ),
-    permissions={"certificates": (*need.FINDING, *need.LEASE, *_OUTCOME)},
+    # FINDING lists the nodes, and LEASE takes the run lock.
+    permissions={"certificates": (*need.FINDING, *need.LEASE, *_VERIFICATION)},
     runs={
         "certificates-renew": Run(
             verification=Verification.AT_THE_END,
-            undo="",
+            undo=_NO_UNDO,
             result=_RESULT,
             resume="commands.certificates.cli:resume_renewal",
         ),
         "certificates-replace-ca": Run(
-            holding=Holding.BY_NAME, verification=Verification.AT_THE_END, undo="", result=_RESULT, changes_ca=True
+            holding=Holding.BY_NAME,  # `hold` pauses this run only if it is the one that was held
+            verification=Verification.AT_THE_END,
+            undo=_NO_UNDO,
+            result=_RESULT,
+            changes_ca=True,
         ),
     },
 )

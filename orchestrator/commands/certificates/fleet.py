@@ -18,9 +18,9 @@ def show_fleet(clusters: Sequence[FleetCluster], common: Common) -> None:
 
 
 def _read(cluster: FleetCluster) -> FleetCertificatesRow:
-    result = fleet.repeat_for(cluster)
+    result = fleet.repeat_for(cluster)  # runs this command for one cluster, in a child process
     listing = result.document(CertificateList)
-    if listing is None:
+    if listing is None:  # it failed before it printed the list
         return build(FleetCertificatesRow, cluster, result)
     # A certificate that the kubelet rotates only matters once it is overdue.
     candidates = (each for each in listing.certificates if each.due or not each.rotates)
@@ -40,4 +40,5 @@ def _cells(row: FleetCertificatesRow) -> tuple[str, str, str]:
         return "-", "-", f"none found{gaps}"
     name = row.first.path.rpartition("/")[2] if row.first.node else "your kubeconfig"
     where = f" on {row.first.node}" if row.first.node else ""
-    return row.first.ends.partition("T")[0], str(row.due), f"{name}{where}{gaps}"
+    expiry_date, _, _time = row.first.ends.partition("T")
+    return expiry_date, str(row.due), f"{name}{where}{gaps}"

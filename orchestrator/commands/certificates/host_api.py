@@ -40,7 +40,7 @@ class HostSession(Session):
     """Sends reads and dry runs with the kubectl of a control plane node."""
 
     def __init__(self, reader: ClusterReader, node: str) -> None:
-        super().__init__(kubeconfig.Choice((), f"admin.conf on {node}", "", ""))
+        super().__init__(kubeconfig.Choice(files=(), context=f"admin.conf on {node}", cluster="", user=""))
         self._reader = reader
         self._node = node
 

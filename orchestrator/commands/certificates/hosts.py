@@ -69,7 +69,9 @@ def _read(app: Connection, node: Node) -> HostCertificates:
     """Read a host. Without a boot ID or an explicit destination, its kubelet's certificate has to identify it."""
     app.machines.add_nodes([node])
     host = read_host(app.reader, node.name)
-    if not node.boot_id and not destination_of(node) and host.kubelet_name not in ("", node.name):
+    is_identified = node.boot_id or destination_of(node)
+    has_other_name = host.kubelet_name and host.kubelet_name != node.name
+    if has_other_name and not is_identified:
         raise OtherMachine(
             f"the address of {node.name} leads to {host.kubelet_name}",
             remedy=f"check `Host {node.name}` in ~/.ssh/config",
@@ -103,6 +105,7 @@ def survey_hosts(app: Connection, via: Sequence[str], skip: Collection[str], say
 
 def _has_only_static_pods(survey: Survey) -> bool:
     """Return whether API servers and etcd are on the nodes, so that no other host has certificates."""
+    # `flags` has an entry for each static pod. `rancher` is set on k3s and RKE2, which bring their own control plane.
     return any("etcd" in host.flags or host.rancher for host in survey.hosts.values())
 
 
@@ -118,12 +121,12 @@ def _read_without_api(
     say(f"the API is unavailable ({api_error}); continuing over SSH")
     survey.read(app, [_identify(app, host) for host in _without_boot_ids(cluster.named)], skip)
     survey.read(app, (node for node in saved if node.control_plane), skip)
-    _refuse_other_cluster(app, survey)
+    _refuse_other_cluster(app, survey)  # before these hosts are asked for more hosts
     if nodes := _list_nodes_through_any(app, survey.control_planes):
         gone = survey.unreached.keys() - {node.name for node in nodes}
         survey.unreached = {name: err for name, err in survey.unreached.items() if name not in gone}
         survey.read(app, nodes, skip)
-        for node in nodes:
+        for node in nodes:  # those that were read earlier have neither a status nor labels yet
             survey.nodes[node.name] = replace(survey.nodes[node.name], ready=node.ready, labels=node.labels)
         survey.listed = True
     else:
@@ -192,7 +195,8 @@ def _refuse_other_cluster(app: Connection, survey: Survey) -> None:
         if any(certificate.is_among(cluster_cas) for certificate in staged_cas):
             cluster_cas += staged_cas
     for host in survey.hosts.values():
-        if cluster_cas and (host.kubelet_name or host.is_control_plane) and not host.trusts(cluster_cas):
+        is_node = host.kubelet_name or host.is_control_plane  # an external etcd host need not trust the cluster CA
+        if cluster_cas and is_node and not host.trusts(cluster_cas):
             raise Refused(
                 f"{host.node} does not trust the CA of {ca_origin}: it belongs to a different cluster, or the CA was "
                 "replaced",

@@ -18,6 +18,7 @@ while read -r mode path content; do
   if [ -e "$path" ]; then chown --reference="$path" "$new"; chmod --reference="$path" "$new"; else chmod "$mode" "$new"; fi
   sync -d "$new"
 done
+# This marker file (see paths.sh) exists until the components have restarted.
 : > "$pending"
 for path in $files; do
   new=$(temporary_path "$path")

@@ -69,6 +69,7 @@ class Issuer:
         """Return a certificate for a key, with the subject and the extensions of `template`, and with more names."""
         ca = self.certificate.parsed
         builder = _builder(template.subject, ca.subject, key, now, min(expires, self.certificate.expires))
+        # The template's key identifiers are only right for its own key and issuer. The issuer's is added below.
         same_key = key == template.public_key()
         for extension in _with_names(template, names):
             if isinstance(extension.value, x509.SubjectKeyIdentifier) and not same_key:
@@ -114,7 +115,7 @@ def private_pem(key: PrivateKey) -> bytes:
 
 
 def next_ca(ca: CaKind, old: Issuer, now: float, policy: IssuingPolicy) -> dict[str, bytes]:
-    """Return the files to stage for a new CA.
+    """Return the files of a new CA by name, for the staging directory of a replacement.
 
     The old cluster CA also cross-signs the new one. Servers present that certificate until the old CA is removed, so
     that clients that know only the old CA still trust them. Source: RFC 4210, 4.4, "NewWithOld".

@@ -1,3 +1,4 @@
+# Print the node list as JSON, from this host's own API server.
 # Runs after: cluster/facts/with_own_api.sh
 . ./commands/certificates/ask_cluster.sh
 set -u

@@ -25,7 +25,7 @@ class ListedCertificate:
     name: str  # the file's path without its usual directory
     file: CertificateFile
     certificate: PemCertificate
-    due: bool
+    due: bool  # it expires within `--expires-within`, has expired, or is not valid yet
 
 
 def list_rows(
@@ -35,23 +35,25 @@ def list_rows(
 
     def row(node: str | None, file: CertificateFile, certificate: PemCertificate) -> ListedCertificate:
         # A certificate that the kubelet rotates only counts once the kubelet is late.
-        expires = certificate.expires <= now + within_s and (not file.rotates or is_due(file, now))
+        expires_soon = certificate.expires <= now + within_s and (not file.rotates or is_due(file, now))
         name = survey.hosts[node].short_path(file.path) if node else file.path
-        return ListedCertificate(node, name, file, certificate, due=expires or now < certificate.valid_from)
+        return ListedCertificate(node, name, file, certificate, due=expires_soon or now < certificate.valid_from)
 
     rows = []
-    for node, host in sorted(survey.hosts.items(), key=lambda item: (not item[1].is_control_plane, item[0])):
+    control_planes_first = sorted(survey.hosts, key=lambda node: (not survey.hosts[node].is_control_plane, node))
+    for node in control_planes_first:
+        host = survey.hosts[node]
         leaves = [row(node, file, file.first) for file in host.leaves]
         cas: dict[str, ListedCertificate] = {}
+        # SIGNER is only a temporary copy of the cluster CA, for the controller manager during a replacement.
         ca_files = [file for file in host.files if file.first.is_ca and file.path != host.in_pki(SIGNER)]
         for file in ca_files:
             for certificate in file.chain:
                 cas.setdefault(certificate.fingerprint, row(node, file, certificate))
         rows += sorted([*leaves, *cas.values()], key=lambda r: (day(r.certificate.expires), r.file.path))
     if user_config.client:
-        rows.append(
-            row(None, CertificateFile(f"context {context}", (user_config.client,), users=("you",)), user_config.client)
-        )
+        own_file = CertificateFile(path=f"context {context}", chain=(user_config.client,), users=("you",))
+        rows.append(row(node=None, file=own_file, certificate=user_config.client))
     return rows
 
 
@@ -75,7 +77,7 @@ def table(rows: Sequence[ListedCertificate], now: float, *, wide: bool = False) 
     cells = (
         (
             row.node or "this machine",
-            row.name.removesuffix("-current.pem"),
+            row.name.removesuffix("-current.pem"),  # shortens the kubelet's `kubelet-client-current.pem`
             day(row.certificate.expires),
             _time_left(row.certificate, now),
             _users(row),
@@ -154,6 +156,7 @@ def document(survey: Survey, rows: Sequence[ListedCertificate]) -> CertificateLi
 def metrics(survey: Survey, rows: Sequence[ListedCertificate], context: str, now: float) -> str:
     """Return the text of the metrics file. If a file has two with the same name, the first to expire counts."""
     cluster = {"context": context or "in-cluster"}
+    # The latest expiry comes first, so that an earlier one with the same labels overwrites it.
     expires = {
         (row.node or "", row.file.path, row.certificate.name, str(row.file.rotates).lower()): row.certificate.expires
         for row in sorted(rows, key=lambda row: -row.certificate.expires)

@@ -55,13 +55,15 @@ class OwnKubeconfig:
         """Whether the certificate and key can be replaced without breaking another user with the same key."""
         if not (self.certificate.is_writable and self.key.is_writable):
             return False
+        # An extra copy of the key belongs to a user with another certificate, which the new key would not match.
         return _occurrences(self.key) <= _occurrences(self.certificate)
 
 
 def read_context(files: Sequence[str], context: str) -> OwnKubeconfig:
     """Read a context as it is now."""
     paths = tuple(map(Path, files))
-    choice = kubeconfig.again(kubeconfig.Choice(paths, context, "", ""))
+    unresolved = kubeconfig.Choice(paths, context, cluster="", user="")
+    choice = kubeconfig.again(unresolved)  # reads the context's cluster (`server`) and user (`login`) from the files
 
     def credential(entry: object, name: str) -> Credential:
         """Read the field `NAME_data` of a cluster or user entry, or else the file in its field `NAME`."""

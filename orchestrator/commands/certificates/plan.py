@@ -1,4 +1,8 @@
-"""The plans for a renewal and for a CA replacement. Pure."""
+"""The plans for a renewal and for a CA replacement. Pure.
+
+A replacement has four phases: TRUST adds the new CAs next to the old ones, SWITCH reissues all certificates from them,
+PODS restarts workloads, and DROP removes the old CAs. "Readers" are the components that read a changed file.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +30,7 @@ from orchestrator.maintenance.rolling.steps import TidyHost
 
 RENEW = "certificates-renew"
 REPLACE = "certificates-replace-ca"
+#: The timeouts of steps that write files, restart components, and wait for the cluster.
 FILES_S = 120.0
 RESTART_S = 420.0
 GATE_S = 300.0
@@ -44,7 +49,7 @@ class Rollout:
     lock: str  # the control plane node whose disk holds the run lock
     leader: str = ""  # the node with the etcd leader, which is the last of `servers`
     at_once: bool = False  # no API server is up, so a rolling restart gains nothing
-    detour: bool = True
+    detour: bool = True  # redirect the clients of a restarting API server to another one
     service: str = ""  # the address of the `kubernetes` Service
     unready: frozenset[str] = frozenset()  # nodes that are not Ready for a reason other than their certificates
     kubeconfig: UpdateKubeconfig.Params | None = None  # None if the user's kubeconfig is not changed
@@ -60,6 +65,7 @@ def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, veri
     nodes = [node for node in (*rollout.servers, *rollout.workers) if renewals.get(node)]
     control_planes = [node for node in nodes if node in rollout.servers]
     files = {node: WriteFiles.Params(renewals=renewals[node]) for node in nodes}
+    # etcd rereads certificates by itself, and restarting its leader would fail the reads in flight.
     _change_hosts(build, rollout, files, keep_etcd=[rollout.leader])
     if control_planes and rollout.kubeconfig:
         build.add(control_planes[0], rollout.kubeconfig, FILES_S)
@@ -71,7 +77,9 @@ def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, veri
 
 def phases_left(began: Collection[str], *, at_once: bool, keep_old: bool) -> tuple[Phase, ...]:
     """Return the phases of a run. The latest one that has begun is repeated."""
-    if at_once or Phase.DROP in began:  # without an API, there are no clients to protect, and pods must come last
+    # With the API down (`at_once`), there are no clients to protect, and pods can only restart after the repair.
+    # An earlier run that reached DROP may have taken that shortcut, so PODS follows there too.
+    if at_once or Phase.DROP in began:
         return Phase.DROP, Phase.PODS
     phases = list(Phase)
     first = max((phases.index(Phase(name)) for name in began), default=0)
@@ -100,7 +108,7 @@ def replace_cas(
             if CaKind.SERVICE_ACCOUNTS in cas:
                 build.add(source, RenewTokens.Params(), GATE_S)
             if _affects_pods(cas):
-                build.add(source, pods, None)
+                build.add(source, pods, None)  # no timeout: each workload's rollout has its own
             continue
         control_planes = list(rollout.servers)
         if phase is Phase.DROP and Phase.TRUST in phases:
@@ -108,7 +116,8 @@ def replace_cas(
             # Source: etcd, `longestConnected`: a leader that stops hands over to the member that restarted first.
             control_planes = [*control_planes[1:], control_planes[0]]
         _add_host_phase(build, rollout, cas, phase, control_planes)
-    if Phase.DROP in phases and Phase.PODS in phases:
+    completes_replacement = Phase.DROP in phases and Phase.PODS in phases
+    if completes_replacement:
         for node in (*others, source):
             build.add(node, FinishReplacement.Params(), FILES_S)
     _tidy(build)
@@ -127,11 +136,13 @@ def _add_host_phase(
     if _affects_pods(cas):
         # Kubelets ask for new tokens when they start. Source: `pkg/kubelet/token`: their tokens are only in memory.
         nodes += rollout.workers
+    # etcd only needs a restart when the set of trusted CAs changes, and SWITCH does not change it.
     restarts_etcd = CaKind.ETCD in cas and phase is not Phase.SWITCH
     files = dict.fromkeys(nodes, WriteFiles.Params(phase=phase))
     _change_hosts(build, rollout, files, keep_etcd=() if restarts_etcd else control_planes)
     if rollout.kubeconfig and CaKind.CLUSTER in cas:
         # The user keeps the old client certificate until all servers trust the new CA.
+        # `fingerprint` selects the certificate to replace, and "" selects none.
         fingerprint = "" if phase is Phase.TRUST else rollout.kubeconfig.fingerprint
         build.add(rollout.source, replace(rollout.kubeconfig, phase=phase, fingerprint=fingerprint), FILES_S)
     _wait_for_nodes(build, rollout, nodes)
@@ -159,7 +170,7 @@ def _change_hosts(
 
     def restart(node: str) -> RestartReaders.Params:
         if node not in rollout.servers or rollout.at_once:
-            return RestartReaders.Params()
+            return RestartReaders.Params()  # no running API server stops, so no peer has to take over
         peers = tuple((peer, address) for peer, address in rollout.servers.items() if peer != node)
         spare_etcd = bool(peers) and node in keep_etcd
         return RestartReaders.Params(peers=peers, detour=rollout.detour, service=rollout.service, spare_etcd=spare_etcd)

@@ -30,6 +30,7 @@ def find_stale_pods(answer: Sections, since: str, token_secrets: Collection[str]
         return [line.split("|") for line in answer.text(name).splitlines()]
 
     deployments = {f"{namespace}/ReplicaSet/{name}": owner for namespace, name, owner in rows("replicasets")}
+    # A controller is `held` if a rollout would not replace all its pods: it is paused, OnDelete or partitioned.
     restartable = {f"{namespace}/{name}" for namespace, name, held in rows("controllers") if not held}
     clock = answer["clock"][0].fields[0]
     controllers = set()
@@ -38,7 +39,8 @@ def find_stale_pods(answer: Sections, since: str, token_secrets: Collection[str]
         if not _mounts_token(namespace, volumes.split(), token_secrets):
             continue
         start_times = [_last_start(created, start, clock) for start in started.split()]
-        if not any(not since or start < since for start in start_times):
+        stale_starts = [start for start in start_times if start < since] if since else start_times
+        if not stale_starts:
             continue
         workload = deployments.get(f"{namespace}/{owner}", owner)
         controller = f"{namespace}/{workload}"

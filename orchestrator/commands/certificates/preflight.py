@@ -56,6 +56,8 @@ def check_heartbeats(reader: ClusterReader, source: HostCertificates, *, repairs
     """Refuse if the run could not verify that the nodes come back.
 
     If the run `repairs` the API server or the admin.conf of the source, only its kubectl can be checked now.
+    `source` is the control plane node through which the run reads the cluster. If the verification is `optional`,
+    the error offers `--accept`.
     """
     flags = [accept_flag(UNVERIFIED)] if optional else []
     if not reader.layout(source.node).kubectl:
@@ -125,7 +127,9 @@ def _find_missing(reader: ClusterReader, node: str, control_planes: Collection[s
 def _check_first_restart(reader: ClusterReader, step: Step[RestartReaders.Params]) -> None:
     """Check now what the first restart will check. Later restarts may depend on what earlier ones repair."""
     params = step.params
-    if not params.peers or not serves(reader, step.node):
+    if not params.peers:  # no other API server is expected to take over
+        return
+    if not serves(reader, step.node):  # it is already down, so its restart affects no client
         return
     others = [node for node, _ in params.peers]
     if not any(serves(reader, node) for node in others):
@@ -134,7 +138,9 @@ def _check_first_restart(reader: ClusterReader, step: Step[RestartReaders.Params
             remedy=f"repair {names(others)}, or accept API downtime and continue without them",
             with_flags=[f"--skip-node {node}" for node in others],
         )
-    if params.spare_etcd or len(params.control_planes) < 3:
+    if params.spare_etcd:  # etcd keeps running
+        return
+    if len(params.control_planes) < 3:  # etcd cannot keep its quorum anyway
         return
     if why := why_not_restart(reader, step.node, params.control_planes):
         raise Refused(f"etcd on {step.node} has to restart, but {why}", remedy=suggest.orchestrator("etcd status"))
