@@ -1,5 +1,6 @@
 # Write this node's CAs to the ConfigMaps cluster-info and extension-apiserver-authentication.
 # The input is the merge patch for cluster-info, or nothing if the cluster has none.
+# `kube` is kubectl for the host's own API server, and `pki` is the host's certificate directory.
 # Runs after: cluster/facts/with_own_api.sh
 . ./commands/certificates/published.sh
 set -u

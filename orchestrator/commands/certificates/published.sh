@@ -3,6 +3,7 @@
 # servers add their CAs to `extension-apiserver-authentication`, and remove none before it expires.
 # `rootcacertpublisher`: the controller manager copies its file to `kube-root-ca.crt` in each namespace.
 . ./commands/certificates/ask_cluster.sh
+# That provides `kube` (kubectl), `rows TEMPLATE …` (a line for each object) and `pki` (the certificate directory).
 # `value NAMESPACE CONFIGMAP KEY` prints one value, and `same_lines TEXT FILE` compares lines in any order.
 value() { kube get configmap -n "$1" "$2" --ignore-not-found -o go-template="{{index .data \"$3\"}}"; }
 same_lines() { [ "$(echo "$1" | sort)" = "$(sort "$2")" ]; }

@@ -23,5 +23,5 @@ TOKENS = define("certificates-tokens", script(__file__, "list_tokens.sh"), 120.0
 PODS = define("certificates-pods", script(__file__, "list_pods.sh"), 300.0)
 SUBJECTS = define("certificates-people", script(__file__, "list_subjects.sh"), 120.0)
 COPIES = define("certificates-copies", script(__file__, "list_copies.sh"), 300.0)
-#: The arguments are the method and the path. Steps must not use it: a run records their responses, here the API's.
+#: The arguments are the method and the path. Steps must not use it, or the run would record raw API responses.
 REQUEST = define("certificates-request", script(__file__, "request.sh"), 120.0)

@@ -1,4 +1,8 @@
-"""Run the checks for `certificates renew`, and build its plan."""
+"""Run the checks for `certificates renew`, and build its plan.
+
+`source` is the control plane node whose CAs sign; its `signers` are the CA files whose private key it has.
+`file.first` is the first certificate in a file. A `Rollout` says which nodes restart, and how.
+"""
 
 from __future__ import annotations
 
@@ -43,10 +47,10 @@ from orchestrator.text import names
 
 
 def prepare_renewal(app: Connection, survey: Survey, only: Collection[str], options: Options) -> PreparedRun:
-    """Plan the renewal on these nodes; without any, on all."""
+    """Plan the renewal on the nodes in `only`, or on all nodes if it is empty."""
     source = choose_source(survey)
-    needed = [name for name in survey.unreached if name in only or (not only and survey.nodes[name].control_plane)]
-    refuse_unreached(survey, needed)
+    required = only or [name for name in survey.unreached if survey.nodes[name].control_plane]
+    refuse_unreached(survey, [name for name in survey.unreached if name in required])
     refuse_wrong_clocks(app, survey)
     now = app.clock.wall()
     notes = PlanNotes(warnings=list(describe_skipped(survey)))
@@ -76,8 +80,8 @@ def prepare_renewal(app: Connection, survey: Survey, only: Collection[str], opti
     verify = preflight.UNVERIFIED not in options.accept
     plan = planner.renew(rollout, renewals, verify=verify)
     if renewals and verify:
-        repairs = source.node in renewals and not can_ask_api(app, source)
-        preflight.check_heartbeats(app.reader, source, repairs=repairs, optional=True)
+        repairs_api_access = source.node in renewals and not can_ask_api(app, source)
+        preflight.check_heartbeats(app.reader, source, repairs=repairs_api_access, optional=True)
     preflight.check_restarts(app.reader, plan)
     return PreparedRun(plan, tuple(notes.summary), tuple(notes.warnings))
 
@@ -91,8 +95,9 @@ def _find_renewals(
     due = [file for file in host.leaves if is_due(file, now)]
     for file in due:
         change = renewal_of(file, source.signers)
-        if change and (host.is_control_plane or host.kubelet_name):
-            renewals.append(Renewal(file.path, file.first.fingerprint, change.value))
+        is_node = host.is_control_plane or bool(host.kubelet_name)
+        if change and is_node:
+            renewals.append(Renewal(file.path, file.first.fingerprint, ca_path=change.value))
         else:
             foreign.append(host.short_path(file.path))
     if foreign:

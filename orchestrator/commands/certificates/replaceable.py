@@ -1,4 +1,8 @@
-"""Decide whether a CA can be replaced. It has to be kubeadm's own, and must not sign anything out of our reach."""
+"""Decide whether a CA can be replaced. It has to be kubeadm's own, and must not sign anything out of our reach.
+
+`source` is the control plane node that has the CAs. `ca.public` and `ca.key` are the file names of a CA, and
+`file.first` is the first certificate in a file. `host.flags` maps each static pod of a host to its flags.
+"""
 
 from __future__ import annotations
 
@@ -74,5 +78,6 @@ def _other_uses(hosts: Collection[HostCertificates], source: HostCertificates, c
             if used_by_etcd_service or not leaf.key or not run_updates_host:
                 yield f"it has also issued {leaf.path} on {host.node}, which kubeadm does not manage"
     etcd_ca_file = source.file(source.flags["kube-apiserver"].get("etcd-cafile", ""))
-    if "etcd" not in source.flags and etcd_ca_file and file.first.is_among(etcd_ca_file.chain):
+    etcd_is_external = "etcd" not in source.flags
+    if etcd_is_external and etcd_ca_file and file.first.is_among(etcd_ca_file.chain):
         yield "an external etcd also uses it"

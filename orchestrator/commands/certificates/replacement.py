@@ -1,4 +1,8 @@
-"""Run the checks for `certificates replace-ca`, and build its plan."""
+"""Run the checks for `certificates replace-ca`, and build its plan.
+
+`source` is the control plane node that has the CAs. A replacement in progress is "staged" there: the new CAs, and
+`began`, when each phase started. A `Rollout` says which `servers` (control plane nodes) and workers restart.
+"""
 
 from __future__ import annotations
 
@@ -57,23 +61,25 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
     source = choose_source(survey)
     refuse_unreached(survey, list(survey.unreached))
     staged = source.replacement
+    is_new = not staged.cas
     notes = PlanNotes(warnings=list(describe_skipped(survey)))
     cas = staged.cas or options.only or default_cas(source)
     if options.only and set(options.only) != set(cas):
         raise BadUsage(f"a replacement of {', '.join(cas)} is in progress", remedy="omit --only to finish it")
-    if not staged.cas:
+    if is_new:
         refuse_unreplaceable(survey.hosts.values(), source, cas)
     refuse_wrong_clocks(app, survey)
     rollout = plan_rollout(app, survey, source, planner.REPLACE, options, notes, restarts_servers=True)
     phases = _choose_phases(app, survey, source, rollout, keep_old=options.keep_old)
     # If invalid CAs have taken the API down, this run only repairs the hosts. Clients are checked in the next one.
     only_repairs_hosts = phases == (Phase.DROP,)
-    repairs = only_repairs_hosts or rollout.at_once
+    api_is_down = rollout.at_once
+    repairs = only_repairs_hosts or api_is_down
     preflight.check_heartbeats(app.reader, source, repairs=repairs, optional=False)
-    if not repairs and not staged.cas:
+    if not repairs and is_new:
         preflight.check_leaders(app.reader, source)
     settings = read_settings(app, survey, notes)
-    if settings.policy.ca_validity_s and not staged.cas:
+    if settings.policy.ca_validity_s and is_new:
         notes.summary.append(f"The new CAs are valid for {ago(settings.policy.ca_validity_s)}")
     rollout = with_settings(rollout, settings, survey, _find_reissued(survey, source, cas), notes)
     pods = clients.PodRestarts()
@@ -86,7 +92,7 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
             rollout = _with_own_kubeconfig(app, rollout, source, notes, wanted=options.kubeconfig)
         pods = _check_clients(app, source, cas, options, notes)
     restarts = RestartPods.Params(restart=options.restart_pods, workloads=pods.rollouts)
-    plan = planner.replace_cas(rollout, cas, phases, restarts, create=not staged.cas)
+    plan = planner.replace_cas(rollout, cas, phases, restarts, create=is_new)
     preflight.check_restarts(app.reader, plan)
     lines = [
         f"CAs{' (in progress)' if staged.cas else ''}: {', '.join(cas)}",
@@ -102,7 +108,9 @@ def _choose_phases(
     """Return the phases of this run. If hosts drop the old CAs before the pods restart, that is a separate run."""
     staged = source.replacement
     has_invalid_ca = not all(file.first.is_valid(app.clock.wall()) for file in source.signers)
-    if rollout.at_once and not has_invalid_ca and Phase.DROP not in staged.began:
+    api_is_down = rollout.at_once
+    cas_explain_outage = has_invalid_ca or Phase.DROP in staged.began
+    if api_is_down and not cas_explain_outage:
         raise Refused(
             "no API server is ready",
             remedy=f"if certificates have expired or are not valid yet: {hints.renew()}",
@@ -115,15 +123,16 @@ def _choose_phases(
             "the old CAs cannot be kept: they are not valid, or are already being removed",
             remedy=f"continue without --keep-old: {hints.replace_ca()}",
         )
-    if not survey.listed and not rollout.at_once:
+    api_lists_nodes = survey.listed
+    if not api_is_down and not api_lists_nodes:
         raise Refused(f"{source.node}: admin.conf cannot list the nodes", remedy=hints.renew())
     if phases[0] is Phase.DROP:
-        # Predicting whether a pod comes back needs the API, and all nodes working again.
+        # Pods are left for a later run until the API and all nodes work: only then can their return be predicted.
         hosts = (survey.hosts[node] for node in (*rollout.servers, *rollout.workers))
-        dropped = Phase.DROP in staged.began and not any(
+        old_cas_are_gone = Phase.DROP in staged.began and not any(
             replacement_changes(host, staged, Phase.DROP) for host in hosts
         )
-        if not (dropped and survey.listed):
+        if not (old_cas_are_gone and api_lists_nodes):
             return (Phase.DROP,)
     return phases
 
@@ -144,7 +153,8 @@ def _with_own_kubeconfig(
     user_config = read_own_kubeconfig(app)
     old = clients.old_ca(source, CaKind.CLUSTER)
     client = user_config.client if user_config.client and user_config.client.is_issued_by(old) else None
-    if not old.is_among(user_config.ca.certificates) and not client:
+    depends_on_old_ca = old.is_among(user_config.ca.certificates) or client is not None
+    if not depends_on_old_ca:
         return rollout
     if wanted and user_config.ca.is_writable and (not client or user_config.can_replace_key):
         what = "the CA and your certificate" if client else "the CA"
@@ -167,7 +177,8 @@ def _check_clients(
         app, source, cas, restart=options.restart_pods, delete_emptydir_data=options.delete_emptydir_data
     )
     removes_ca = CaKind.CLUSTER in cas and not options.keep_old
-    if removes_ca and pods.infrastructure and preflight.STALE_PODS not in options.accept:
+    leaves_stale_infrastructure = bool(pods.infrastructure)
+    if removes_ca and leaves_stale_infrastructure and preflight.STALE_PODS not in options.accept:
         _refuse_stale_infrastructure(pods, began)
     if pods.rollouts:
         when = "when you finish the replacement" if options.keep_old else "one at a time"
@@ -189,7 +200,8 @@ def _check_clients(
 def _refuse_stale_infrastructure(pods: clients.PodRestarts, began: Mapping[str, str]) -> NoReturn:
     """Refuse to finish while workloads that others depend on trust only the old CA."""
     lines = [f"  {name}: {pods.not_restarted[name]}" for name in pods.infrastructure]
-    steps = [] if cutoff_of(began) else [f"pause while both CAs work: {hints.replace_ca('--keep-old')}"]
+    new_pods_get_new_cas = bool(cutoff_of(began))
+    steps = [] if new_pods_get_new_cas else [f"pause while both CAs work: {hints.replace_ca('--keep-old')}"]
     steps += [f"restart each of them: {hints.delete_pod()}", f"finish: {hints.replace_ca()}"]
     remedies = [f"{number}. {step}" for number, step in enumerate(steps, start=1)]
     if not set(pods.with_empty_dir).isdisjoint(pods.infrastructure):

@@ -1,6 +1,9 @@
 # Restart the kubelet, and the static pods that read certificates. $1 the address of the `kubernetes` Service, or "";
 # $2 seconds that they have to stay up before the next host may follow; $3 `spare` if etcd keeps running.
-# note_peer.sh has recorded the target of the detour, and the site's own pods.
+# The file `$pending` exists while a restart is due. note_peer.sh has written two lines to it: the API server that gets
+# this host's new connections meanwhile (the "detour"), and the static pods that the site has added to kubeadm's.
+# From the included scripts: `pods` is the manifest directory; `address` and `port` are those of the host's API server
+# (a worker has no address); `grace_s` is the time to stop a component, and `short_grace_s` that for a broken one.
 # The processes are terminated while the kubelet is stopped. A starting kubelet runs them again immediately, without a
 # back-off, and even without an API server.
 # Parameters: service steady_s spare_etcd?
@@ -48,7 +51,6 @@ is_back() {
   }
 }
 
-# `address` is that of the host's API server, from with_own_api.sh. It is empty on a worker.
 at_exit 'start_kubelet; [ -z "$address" ] || end_detour'
 steady=$2 stop_timeout_s=$grace_s
 if [ -n "$address" ]; then

@@ -1,4 +1,5 @@
 # `describe_stage` reports the replacement that is in progress, without its private keys.
+# `stage`, from paths.sh, is its directory. It has the old, new and cross-signed CAs, and a file for each begun phase.
 . ./cluster/facts/frame.sh
 . ./commands/certificates/paths.sh
 digest() { sha256sum < "$1" | cut -d ' ' -f 1; }

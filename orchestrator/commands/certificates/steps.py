@@ -1,4 +1,12 @@
-"""The steps that change files and restart components, on hosts and on this machine."""
+"""The steps that change files and restart components, on hosts and on this machine.
+
+They serve a renewal, which has no phase, and a CA replacement, which goes through the phases in `_GOALS`. Until a
+replacement ends, its CAs are "staged" in a directory on each control plane node. `file.first` is a file's first
+certificate.
+
+`history.has_started` is False in the preview. Earlier steps have not changed anything then, so a step that depends on
+them reports Needed.
+"""
 
 from __future__ import annotations
 
@@ -60,6 +68,7 @@ from orchestrator.maintenance.site.survey import read_pods
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
 
+#: The timeout for reading or writing files on a host.
 FILES_S = 120.0
 #: How long a restart waits for another API server to serve.
 PEER_WAIT_S = 60.0
@@ -85,7 +94,7 @@ def superseded() -> Blocked:
 class CertificateParams(StepParams, frozen=True, kw_only=True):
     """The parameters that all certificate steps share."""
 
-    LOCK = "both"
+    LOCK = "both"  # the run's lock is in the API and on a host's disk, because API servers restart
 
     source: str = ""  # the control plane node that has the CAs, and whose API server is queried
     phase: Phase | None = None  # None in a renewal
@@ -130,7 +139,7 @@ def _is_current(replacement: StagedReplacement, phase: Phase) -> bool:
 
 
 def _read_issuer(writer: ClusterWriter, source: str, name: str) -> issuing.Issuer:
-    """Return a new CA by its name, or one that is in use by the path of its certificate."""
+    """Read a CA with its key. `name` is the path of a current CA's certificate, or the `CaKind` of a staged CA."""
     if name.startswith("/"):
         certificates = parse_certificates(_read_file(writer, source, name).decode(errors="replace"))
         if not certificates:
@@ -152,7 +161,7 @@ class BeginPhase(Converge):
     class Params(CertificateParams, frozen=True, kw_only=True):
         """The phase that begins."""
 
-        CONFIRMED = True
+        CONFIRMED = True  # ask the user, even if only one node changes
 
         create: tuple[CaKind, ...] = ()  # the CAs that this step creates
 
@@ -191,7 +200,7 @@ class BeginPhase(Converge):
                 blocked = superseded()
                 raise Refused(blocked.why, remedy=blocked.remedy)
             files = self._create(writer, step.params, run.clock.wall())
-        elif not facts.began:
+        elif not facts.began:  # this node's first phase: copy the CAs from the source
             staged = read_replacement(writer, source)
             files = {name: text.encode() for name, text in staged.public.items()}
             files |= {name: _read_file(writer, source, f"{STAGE_DIRECTORY}/{name}") for name in staged.keys}
@@ -228,7 +237,7 @@ class WriteFiles(Converge):
     class Params(CertificateParams, frozen=True, kw_only=True):
         """The certificates to renew, or the phase of a replacement."""
 
-        CONFIRMED = True
+        CONFIRMED = True  # ask the user, even if only one node changes
 
         renewals: tuple[Renewal, ...] = ()
         #: Paths, each with the names that its certificate gains.
@@ -257,17 +266,18 @@ class WriteFiles(Converge):
         phase = step.params.phase
         host = read_host(writer, step.node)
         issuer = cache(partial(_read_issuer, writer, source))
-        cross = read_replacement(writer, source).public.get("cluster.cross", "") if phase is Phase.SWITCH else ""
+        # The new cluster CA, signed by the old one.
+        cross_signed = read_replacement(writer, source).public.get("cluster.cross", "") if phase is Phase.SWITCH else ""
 
         def issue(file: CertificateFile, ca: str) -> tuple[bytes, bytes]:
             # kubeadm's settings do not apply to the certificates that the controller manager signs for kubelets.
             policy = IssuingPolicy() if file.rotates else step.params.policy
             added = dict(step.params.added_names).get(file.path, ())
             certificate, key = issuer(ca).reissue(file.first, run.clock.wall(), policy, names=added)
-            if phase is None:
+            if phase is None:  # a renewal keeps the CA, and so the rest of the chain
                 return certificate + "".join(link.pem for link in file.chain[1:]).encode(), key
             if ca == CaKind.CLUSTER and file.first.is_serving:  # for clients that only trust the old CA
-                certificate += cross.encode()
+                certificate += cross_signed.encode()
             return certificate, key
 
         files = new_contents(
@@ -292,7 +302,7 @@ class WriteFiles(Converge):
         for renewal in step.params.renewals:
             file = host.file(renewal.path)
             if file and file.first.fingerprint == renewal.fingerprint:
-                edit = FileEdit.ISSUE if renewal.ca_path else FileEdit.REMOVE
+                edit = FileEdit.ISSUE if renewal.ca_path else FileEdit.REMOVE  # the kubelet recreates it
                 changes.append(FileChange(file.path, edit, renewal.ca_path))
         return changes
 
@@ -336,8 +346,9 @@ class RestartReaders(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         params = step.params
+        is_restarting = facts.job_state == "running"  # an interrupted run has left the job running
         peer = ""
-        if params.peers and facts.job_state != "running":
+        if params.peers and not is_restarting:
             if serves(writer, step.node):  # otherwise no client is affected, and the restart may be the repair
                 if not params.spare_etcd:
                     wait_for_quorum_without(writer, step, facts.job_state, run)
@@ -347,10 +358,10 @@ class RestartReaders(Converge):
         run.guard()
         steady_s = KUBELET_STEADY_S
         if step.node in params.control_planes or params.peers:
-            steady_s = API_SERVER_STEADY_S if params.peers else 0
+            steady_s = API_SERVER_STEADY_S if params.peers else 0  # only a rolling restart waits for load balancers
             run.emit("step.progress", doing="restarting the control plane", api_down=True)
-        # A resumed run finds the command by its arguments. What may differ by then is passed in a file.
-        if facts.job_state != "running":
+        # A resumed run finds the job by its arguments. The peer and the pods may change, so they go into a file.
+        if not is_restarting:
             readers = certificate_readers(read_pods(writer, step.node), writer.layout(step.node).pki)
             pods = " ".join(f"{pod.namespace}_{pod.pod_name}" for pod in readers)
             run_script(writer, step.node, "note_peer.sh", peer=peer if params.detour else "", site_pods=pods)
@@ -410,7 +421,8 @@ class UpdateKubeconfig(Converge):
         new_cas = self._new_cas(reader, step.params, user_config)
         has_old_certificate = bool(user_config.client and user_config.client.fingerprint == step.params.fingerprint)
         paths = []
-        if new_cas or step.params.phase:
+        is_replacement = step.params.phase is not None
+        if new_cas or is_replacement:
             paths.append(user_config.ca.path)
         if has_old_certificate:
             paths.append(user_config.certificate.path)
@@ -420,7 +432,8 @@ class UpdateKubeconfig(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the context has the CAs of the phase, and no longer the old certificate."""
-        if facts.new_cas or facts.has_old_certificate or (step.params.phase and not history.has_started):
+        previews_replacement = step.params.phase is not None and not history.has_started
+        if facts.new_cas or facts.has_old_certificate or previews_replacement:
             return Needed(f"{', '.join(facts.paths)} on this machine; a backup is kept next to it")
         return Done(f"context {step.params.context}")
 
@@ -430,14 +443,16 @@ class UpdateKubeconfig(Converge):
         new: dict[Credential, bytes] = {user_config.ca: facts.new_cas.encode()} if facts.new_cas else {}
         if facts.has_old_certificate and user_config.client:
             admin = read_host(writer, step.node).file(ADMIN_CONF)
-            if admin and admin.embedded and admin.first.name == user_config.client.name == ADMIN:
+            is_admin = user_config.client.name == ADMIN
+            if is_admin and admin and admin.embedded and admin.first.name == ADMIN:  # copy from the new admin.conf
                 certificate = admin.first.pem.encode()
                 key = embedded_key(_read_file(writer, step.node, ADMIN_CONF))
-            else:  # any other user keeps their identity and their expiry date
+            else:  # any other user keeps their identity, and in a replacement also their expiry date
+                is_replacement = params.phase is not None
                 current_ca_path = read_host(writer, params.source).in_pki(CaKind.CLUSTER.public)
-                issuer = _read_issuer(writer, params.source, CaKind.CLUSTER if params.phase else current_ca_path)
+                issuer = _read_issuer(writer, params.source, CaKind.CLUSTER if is_replacement else current_ca_path)
                 client = user_config.client
-                expires = client.expires if params.phase and client.expires > run.clock.wall() else None
+                expires = client.expires if is_replacement and client.expires > run.clock.wall() else None
                 certificate, key = issuer.reissue(client, run.clock.wall(), params.policy, expires=expires)
             if user_config.key == user_config.certificate:  # one file contains both
                 new[user_config.certificate] = certificate + key
@@ -473,7 +488,8 @@ class FinishReplacement(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the staging directory is gone."""
-        if history.has_started and facts.began and Phase.DROP not in facts.began:
+        is_in_earlier_phase = bool(facts.began) and Phase.DROP not in facts.began
+        if history.has_started and is_in_earlier_phase:
             return superseded()
         if facts.began or not history.has_started:
             return Needed(f"remove {STAGE_DIRECTORY}")

@@ -1,5 +1,7 @@
 # Report the state of these units, the running containers (all, and those of each pod), and the mounted volumes.
 # $1 units; $2 … pods, as NAMESPACE/NAME
+# `use_units` sets `unit_names`. `find_runtime_client` sets `client` to crictl or ctr, or to "" if neither works.
+# `hold_of UNIT` is the drop-in that keeps a unit stopped. `ask NAME COMMAND…` prints a section with the output.
 . ./cluster/facts/frame.sh
 . ./commands/cluster/units.sh
 . ./commands/cluster/runtime.sh

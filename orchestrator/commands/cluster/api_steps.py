@@ -1,4 +1,12 @@
-"""The steps that use the API: taint nodes, delete pods, and wait for nodes and applications."""
+"""The steps that use the API: taint nodes, delete pods, and wait for nodes and applications.
+
+Applications stop and start in groups called stages. The taint `STOPPED` keeps their pods pending in between.
+
+These steps concern the whole cluster (`ON_NODE = False`). On the screen, the word "cluster" follows `doing`, and with
+`label_has_mark` the stage follows `label`. A run of only `quick` steps prints no duration.
+
+`run.waiting()` is `run.guard()` for places that are safe to interrupt: it raises at the first request to stop.
+"""
 
 from __future__ import annotations
 
@@ -40,6 +48,7 @@ REQUEST_S = 30.0
 API_RETRY_S = 1.0
 _LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{permissions.NAMESPACE}/leases"
 _RUN_LOCK = f"{_LEASES}/{permissions.NAME}"
+#: What a preview shows for a step while the API is down.
 _NO_API = "once the API is up"
 
 
@@ -140,6 +149,7 @@ class DeletePods(Converge):
         """Return the pods of each application that still run or terminate on the stopping nodes."""
 
         def occupies(pod: Pod) -> bool:
+            # `kept_s` is set once the pod has terminated, and only finalizers keep its object.
             terminating = pod.deleting_since is not None and pod.kept_s(self.clock.wall()) is None
             return pod.node in params.nodes and (terminating or not pod.finished)
 
@@ -167,6 +177,7 @@ class DeletePods(Converge):
                 raise Refused(f"cannot delete pod {pod.key}: {answer.why}", remedy=f"{answer.remedy}\n{keep}")
 
         def delete_next() -> str:
+            """Delete the pods that are due. Return what is left to wait for; "" if nothing is."""
             remaining = self._remaining_pods(writer, step.params)
             run.waiting()
             due: dict[str, Pod] = {}
@@ -270,7 +281,8 @@ class AwaitNodes(Wait):
             return names(facts.problems, 2)
 
         problem = problem_after_polling(run, problems, step.timeout_s or math.inf)
-        if 0 < len(facts.late) < len(step.params.nodes):  # all applications wait for these few
+        only_some_are_late = 0 < len(facts.late) < len(step.params.nodes)
+        if only_some_are_late:  # this timeout gets its own error, because the user can skip these nodes
             without_them = start_command([*step.params.absent, *facts.late])
             raise GoalNotReached(
                 f"some nodes are not Ready after {elapsed(step.timeout_s or 0)}: {problem}",
@@ -285,8 +297,8 @@ def read_application_states(reader: ClusterReader, params: AwaitApplications.Par
     known = {node.name for node in reader.nodes()}
     applications = params.applications
     if applications is None:
-        applications = order.desired_applications(workloads, known - {*params.nodes})
-    return order.application_states(applications, pods, workloads, known & {*params.nodes})
+        applications = order.desired_applications(workloads, absent=known - {*params.nodes})
+    return order.application_states(applications, pods, workloads, nodes=known & {*params.nodes})
 
 
 def _first_cause(reader: ClusterReader, degraded: Sequence[ApplicationState]) -> str:
@@ -295,8 +307,11 @@ def _first_cause(reader: ClusterReader, degraded: Sequence[ApplicationState]) ->
     for each in lacking[:MAX_CAUSES]:
         if each.workload and (says := why_short(reader, each.workload)):
             return f"{each.application.name}: {shorten(says, MAX_CAUSE_LENGTH)}"
-    causes = find_causes(reader, [pod for each in degraded for pod in each.unready], ())
-    return f"{causes[0].of}: {shorten(causes[0].says, MAX_CAUSE_LENGTH)}" if causes else ""
+    causes = find_causes(reader, [pod for each in degraded for pod in each.unready], waiting=())
+    if not causes:
+        return ""
+    subject, message = causes[0].of, causes[0].says
+    return f"{subject}: {shorten(message, MAX_CAUSE_LENGTH)}"
 
 
 class AwaitApplications(Wait):
@@ -375,7 +390,7 @@ class Admit(RunOnce):
             return problem
 
         if problem := problem_after_polling(run, admit_next, step.params.wait_limit_s):
-            self._admit(writer, applications, run.waiting, in_order=False)
+            self._admit(writer, applications, run.waiting, in_order=False)  # time is up: admit all the rest
             run.emit("power.late", level="warning", why=problem)
 
     def result(self, facts: AwaitApplications.Facts, step: Step[Params]) -> str:
@@ -387,7 +402,7 @@ class Admit(RunOnce):
         Source: node lifecycle controller: after its own start, it gives each node `--node-monitor-grace-period` again.
         """
         for node in filter(_is_tainted, writer.nodes()):
-            wanted = STOPPED if node.name in started else LEFT_OUT
+            wanted = STOPPED if node.name in started else LEFT_OUT  # admitted pods tolerate only STOPPED
             if not any((taint.key, taint.value) == (wanted.key, wanted.value) for taint in node.taints):
                 writer.add_taint(node, wanted)
 

@@ -76,9 +76,9 @@ def check_can_power_off(reader: ClusterReader, hosts: Sequence[ClusterHost]) -> 
     """Refuse `--poweroff` for containers such as the nodes of kind."""
     # Source: kind, `providers/docker/provision.go`: the restart policy is `on-failure:1`. Docker assigns addresses in
     # the order in which containers start.
-    if containers := find_unbootable(reader, [host.name for host in hosts]):
+    if container_hosts := find_unbootable(reader, [host.name for host in hosts]):
         raise Refused(
-            f"--poweroff does not work for containers: {names(containers)}\n"
+            f"--poweroff does not work for containers: {names(container_hosts)}\n"
             "the container engine may restart them immediately, or later with different IP addresses",
             remedy="run the command again without --poweroff",
         )

@@ -104,14 +104,15 @@ def stop(
     app = application(common)
     request = power.prepare_stop(app, options, say, warn)
     dry_run = common.dry_run is not DryRunChoice.NONE
-    plan = perform.verified(app, planner.stop(request))
+    plan = perform.verified(app, planner.stop(request))  # adds the checks of the whole cluster
     outcome = _run(app, plan, output.stop_text(request, verbose=dry_run or common.verbose))
-    more = output.document([(each, None) for each in request.record.applications])
+    ready_pods = None  # only a start counts them
+    json_fields = output.document([(each, ready_pods) for each in request.record.applications])
     if dry_run:
         table = f"The cluster would be stopped{perform.suffix(app)}."
     else:
         table = output.stopped_text(request, outcome.took_s, to or [str(runs.snapshots())])
-    perform.finish(app, outcome, common.output, "stopped", more=more, table=table)
+    perform.finish(app, outcome, common.output, "stopped", more=json_fields, table=table)
 
 
 @command(
@@ -149,16 +150,18 @@ def start(
     wait_for_hosts_s = 0.0 if dry_run else timeout_s
     request = power.prepare_start(app, via, split(skip_nodes), timeout_s, wait_for_hosts_s, warn)
     plan = planner.start(replace(request, stage_s=stage_s))
+    # An obstacle, such as expired certificates, keeps the API down. The services start anyway: a repair needs them.
     if not request.obstacle:
         plan = perform.verified(app, plan)
     outcome = _run(app, plan, output.start_text(request, app.cluster_label, verbose=dry_run or common.verbose))
-    if outcome.exit_code:
+    dry_run_found_work = outcome.exit_code != 0
+    if dry_run_found_work:
         table = f"The cluster would be started{perform.suffix(app)}."
-        perform.finish(app, outcome, common.output, "started", table=table)
+        perform.finish(app, outcome, common.output, "started", table=table)  # exits
     if obstacle := request.obstacle:
         raise Refused(f"the services were started, but the API cannot work: {obstacle.why}", remedy=obstacle.remedy)
-    more, table, _ = result(app, outcome)
-    perform.finish(app, outcome, common.output, "started", more=more, table=table)
+    json_fields, table, _ = result(app, outcome)
+    perform.finish(app, outcome, common.output, "started", more=json_fields, table=table)
 
 
 def _run(app: App, plan: Plan, text: str) -> RunOutcome:
@@ -169,7 +172,9 @@ def _run(app: App, plan: Plan, text: str) -> RunOutcome:
 def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
     """Return the result of a start: its extra JSON fields, its text, and the exit code."""
     wait_step = next(outcome.plan.steps_of(AwaitApplications.Params), None)
-    if wait_step is None or not shown:
+    if wait_step is None:  # because of an obstacle, only the services were started
+        return {}, "", 0
+    if not shown:  # the result is not printed
         return {}, "", 0
     states = read_application_states(app.reader, wait_step.params)
     absent = next(outcome.plan.steps_of(UntaintNodes.Params)).params.absent
@@ -180,7 +185,8 @@ def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[s
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     """Return the result of undoing a stop: its JSON outcome, and its text."""
     text = ""
-    if not outcome.exit_code:
+    dry_run_found_work = outcome.exit_code != 0
+    if not dry_run_found_work:
         _, text, _ = result(app, outcome)
     return "as it was found", text
 

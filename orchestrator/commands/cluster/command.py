@@ -1,4 +1,8 @@
-"""Collect the facts of `cluster stop` and `cluster start`, refuse what is impossible, and build their requests."""
+"""Collect the facts of `cluster stop` and `cluster start`, refuse what is impossible, and build their requests.
+
+A stop leaves a "record" of the hosts and applications on each control plane node. A host's "notes" are that record,
+its clock and its certificates' expiry dates. `without` lists the hosts of `--skip-node`.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +63,7 @@ class StopOptions:
 
 def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> StopRequest:
     """Read the cluster. If an earlier stop has taken the API down, its record is used instead."""
-    survey = survey_hosts(app, options.via, options.without, 0.0)
+    survey = survey_hosts(app, options.via, options.without, wait_s=0.0)
     name = runs.plan_name(STOP, app.clock.wall())
     running = None
     backup = None
@@ -125,7 +129,8 @@ def _check_api_is_down(app: Connection, hosts: Sequence[ClusterHost], api_error:
     for host in hosts:
         if not host.has(API_SERVER):
             continue
-        problem = parse_api(app.reader.ask(host.name, queries.API, "0"))[0]
+        keep_checking_s = "0"
+        problem, _version = parse_api(app.reader.ask(host.name, queries.API, keep_checking_s))
         if not problem:
             api_error.add_note(f"the API server responds locally on {host.name}; check your network and kubeconfig")
             raise api_error
@@ -191,6 +196,7 @@ def prepare_start(
     if skewed := sorted(name for name, each in _read_clocks(app, survey).items() if abs(each - now) > MAX_CLOCK_SKEW_S):
         warn(f"warning: the clock on {names(skewed)} differs from this machine's by more than {MAX_CLOCK_SKEW_S:g}s")
     expiry = _first_expiry(survey)
+    # An obstacle is why the API cannot come up. The services start anyway, because a repair needs them.
     obstacle = _lack_of_quorum(record.hosts, without) if record and survey.api_error else None
     if obstacle:
         warn(f"warning: {obstacle.why}")
@@ -215,7 +221,9 @@ def _data_warnings(record: StopRecord | None, without: Sequence[str]) -> Iterato
     # Source: admission plugin DefaultTolerationSeconds: pods tolerate an unreachable node for 300 s.
     for application in record.applications if record else ():
         nodes = [node for node in application.data_on if node in without]
-        if nodes and not application.bound and application.stay_reason != order.NEEDED:
+        can_change_node = not application.bound
+        is_storage_or_system = application.stay_reason == order.NEEDED
+        if nodes and can_change_node and not is_storage_or_system:
             yield (
                 f"{application} has local data on {names(nodes)}, and Kubernetes may restart it elsewhere without"
                 " that data after 5 minutes"
@@ -248,7 +256,10 @@ def check_not_superseded(app: Connection, run: str) -> None:
     run_journal = journal.read(runs.directory(run))
     written = [step for step in run_journal.plan.steps_of(WriteRecord.Params) if step.id in run_journal.done]
     removes_record = any(step.id in run_journal.history for step in run_journal.plan.steps_of(ForgetRecord.Params))
-    if run_journal.ended or run_journal.last == "released" or not written or removes_record:
+    if run_journal.ended:
+        return
+    # A later run shows in a changed record. That proves nothing before this run writes it, or once it removes it.
+    if not written or removes_record:
         return
     app.use_cluster_of_run(run_journal)
     step = min(written, key=lambda each: each.node)
@@ -266,7 +277,8 @@ def check_not_superseded(app: Connection, run: str) -> None:
 
 def stop_before(start: Plan, server: str) -> Contents | None:
     """Return the run that stopped the cluster, if this machine has its journal, and if all nodes are started."""
-    if any(step.params.absent for step in start.steps_of(UntaintNodes.Params)):
+    skips_nodes = any(step.params.absent for step in start.steps_of(UntaintNodes.Params))
+    if skips_nodes:
         return None
 
     def stop_times(plan: Plan) -> set[float]:

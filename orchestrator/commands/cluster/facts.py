@@ -27,7 +27,7 @@ HOST_NOTES = define("power-notes", script(__file__, "notes.sh"), 30.0)
 HOST_ACTIVITY = define("power-activity", script(__file__, "activity.sh"), 120.0)
 
 #: The drop-in that keeps a unit stopped; see units.sh.
-_HOLD = "orchestrator-hold-cluster-stop.conf"
+_KEEP_STOPPED_DROP_IN = "orchestrator-hold-cluster-stop.conf"
 
 
 class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -46,7 +46,7 @@ class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
         """Describe a host, with the units that are running, are enabled, or were stopped by `cluster stop`."""
         units = []
         for service in services.services:
-            held = any(_HOLD in file for file in service.files)
+            held = any(_KEEP_STOPPED_DROP_IN in file for file in service.files)
             if service.runs or service.enabled or held:
                 units.append((service.component, service.unit))
         return cls(

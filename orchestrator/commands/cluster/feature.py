@@ -13,12 +13,12 @@ FEATURE = Feature(
     ),
     permissions={
         "cluster": (
-            *need.FINDING,
-            *need.SCHEDULING,
+            *need.FINDING,  # list nodes
+            *need.SCHEDULING,  # patch nodes, and hold the run's lock
             *need.CONTROLLERS,
             *need.EVENTS,
             *need.KUBEADM,
-            *need.PROBE,
+            *need.PROBE,  # test nodes with a probe pod
             *need.rules("", "pods", "get list patch delete"),
             *need.rules("", "pods", "create", optional=True),  # only for dry runs
             *need.rules("", "services", "list"),
@@ -27,7 +27,9 @@ FEATURE = Feature(
             *need.rules("admissionregistration.k8s.io", "validatingwebhookconfigurations", "list"),
             *need.rules("", "configmaps", "get", namespace=need.NAMESPACE, name="cluster-autoscaler-status"),
             *need.rules(*need.LEASE_KIND, "get", namespace="kube-node-lease"),
-            *need.rules(*need.LEASE_KIND, "patch", namespace=need.NAMESPACE, name=need.LEADERS[0], optional=True),
+            *need.rules(
+                *need.LEASE_KIND, "patch", namespace=need.NAMESPACE, name="kube-controller-manager", optional=True
+            ),
             *(
                 rule
                 for name in need.LEADERS
@@ -37,15 +39,15 @@ FEATURE = Feature(
     },
     runs={
         "cluster-stop": Run(
-            verification=Verification.BY_A_LATER_RUN,
+            verification=Verification.BY_A_LATER_RUN,  # only records the health that the start has to reach
             undo="commands.cluster.plan:undo",
             resume="commands.cluster.cli:resume",
             undo_result="commands.cluster.cli:undo_result",
         ),
         "cluster-start": Run(
-            verification=Verification.AFTER_A_REPAIR,
-            reverses="commands.cluster.command:stop_before",
-            undo="",
+            verification=Verification.AFTER_A_REPAIR,  # checks the cluster at the end, but not beforehand
+            reverses="commands.cluster.command:stop_before",  # finds the stop that recorded this health
+            undo="",  # cannot be undone
             resume="commands.cluster.cli:resume",
             result="commands.cluster.cli:result",
         ),

@@ -1,6 +1,7 @@
 # Stop units so that they stay stopped after a reboot, then stop containers in parallel.
 # $1 units; $2 seconds for a unit to stop; $3 … containers, as ID=SECONDS
 # Units come first: a kubelet would start the containers again.
+# `use_units` sets `unit_names`. `hold` stops a unit, with a drop-in that keeps it from starting.
 # Parameters: units wait_limit_s containers...
 . ./commands/cluster/units.sh
 . ./commands/cluster/runtime.sh

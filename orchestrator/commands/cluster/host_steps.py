@@ -1,4 +1,9 @@
-"""The steps on hosts: record the stop, stop and start units and containers, and power off."""
+"""The steps on hosts: record the stop, stop and start units and containers, and power off.
+
+A unit is "held" while a systemd drop-in keeps it from starting. On the screen, the host's name follows a step's
+`doing`, and with `label_has_mark` the plan completes its `label`, as in "stop etcd". A run of only `quick` steps prints
+no duration.
+"""
 
 from __future__ import annotations
 
@@ -157,10 +162,12 @@ class Halt(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         params = step.params
-        host = read_activity(reader, step.node, params.units, [*dict(params.pods), *params.spared])
+        pods_to_stop = dict(params.pods).keys()
+        host = read_activity(reader, step.node, params.units, [*pods_to_stop, *params.spared])
         grace_periods: dict[str, int] = {}
         if params.others:
-            other_containers = host.containers.difference(*host.pods.values())
+            containers_of_named_pods = host.pods.values()
+            other_containers = host.containers.difference(*containers_of_named_pods)
             grace_periods = dict.fromkeys(other_containers, params.wait_limit_s)
         for pod, grace_s in params.pods:
             grace_periods |= dict.fromkeys(host.pods[pod], grace_s)
@@ -187,7 +194,7 @@ class Halt(Converge):
         return Needed(names([*facts.units, *facts.pods], 3) or "other pods", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        # To timeout(1), 0 means no limit.
+        # At least 1 s: the script uses timeout(1), to which 0 means no limit.
         containers = (f"{container}={max(1, grace_s)}" for container, grace_s in facts.containers.items())
         units = " ".join(facts.units)
         wait_limit_s = str(step.params.wait_limit_s)
@@ -245,7 +252,8 @@ class Flush(RunOnce):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if step.params.poweroff:
-            if facts.connection_error and step.id not in history:
+            was_attempted = step.id in history
+            if facts.connection_error and not was_attempted:
                 return Blocked(facts.connection_error, str(suggest.orchestrator("hosts check", step.node)))
             if facts.powers_off or facts.connection_error:
                 return Done("powering off")
@@ -286,7 +294,8 @@ class Wake(Converge):
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not facts.down:
             return Done("started")
-        if step.id in history:
+        was_attempted = step.id in history
+        if was_attempted:
             return Needed(f"{', '.join(facts.down)} does not start; see journalctl -u {facts.down[0]}")
         return Needed(", ".join(facts.down))
 
@@ -310,7 +319,8 @@ class AwaitServer(Wait):
         problem: str
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        problem = parse_api(reader.ask(step.node, queries.API, "0"))[0]
+        keep_checking_s = "0"
+        problem, _version = parse_api(reader.ask(step.node, queries.API, keep_checking_s))
         if problem:
             problem = failing_unit(reader, step.node, step.params.units) or problem
         return self.Facts(problem=problem)

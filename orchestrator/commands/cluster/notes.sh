@@ -1,6 +1,7 @@
 # Print the record of the last stop, the host's clock, whether it is about to power off, and its certificates.
 # $1 the file of the record
 # The kubelet's file also contains its key, which must not leave the host.
+# `ask NAME COMMAND…` prints a section with the command's output. `pki`, from layout.sh, is the certificate directory.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/layout.sh
 set -u

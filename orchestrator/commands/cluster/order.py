@@ -16,7 +16,8 @@ from orchestrator import suggest
 from orchestrator.errors import BadUsage
 from orchestrator.kube.infrastructure import csi_namespaces, is_system, is_webhook
 from orchestrator.kube.model import CLUSTER_STOPPED, Node, Pod, Service, Taint, Workload
-from orchestrator.kube.workloads import LISTED, SYSTEM_NAMESPACE, ApplicationKey, Owners, of_daemon_set
+from orchestrator.kube.workloads import LISTED as BUILT_IN_CONTROLLERS
+from orchestrator.kube.workloads import SYSTEM_NAMESPACE, ApplicationKey, Owners, of_daemon_set
 from orchestrator.maintenance.forecast.replacements import ReplacementForecast, Risk, RiskKind
 from orchestrator.text import names
 
@@ -31,7 +32,7 @@ STAGES = (CLIENTS, STATEFUL, DATABASES, STORAGE, SYSTEM)
 STOPPED = Taint(CLUSTER_STOPPED, "", "NoSchedule")
 #: Replaces `STOPPED` on the nodes that a start skips. The toleration that the start gives to pods does not cover it.
 LEFT_OUT = Taint(CLUSTER_STOPPED, "left-out", "NoSchedule")
-#: The reason for pods that stay only because of their stage.
+#: The `stay_reason` of all applications in the stages `STORAGE` and `SYSTEM`.
 NEEDED = "needed by others"
 _LOCAL_DATA = frozenset({RiskKind.HOST_PATH, RiskKind.EPHEMERAL, RiskKind.EMPTY_DIR})
 
@@ -73,12 +74,17 @@ class RunningCluster:
     volumes: Mapping[str, str] = field(default_factory=dict)
 
 
+def _api_group(api_version: str) -> str:
+    group, _, _version = api_version.rpartition("/")
+    return group
+
+
 def group_pods(pods: Iterable[Pod], workloads: Iterable[Workload]) -> dict[ApplicationKey, list[Pod]]:
     """Return the pods of each application, except static pods. An operator's StatefulSet is its own application."""
 
     def has_no_custom_owner(workload: Workload) -> bool:
         owner = workload.controller
-        return owner is None or (owner.kind, owner.api_version.rpartition("/")[0]) in LISTED
+        return owner is None or (owner.kind, _api_group(owner.api_version)) in BUILT_IN_CONTROLLERS
 
     owners = Owners(w if has_no_custom_owner(w) else replace(w, controller=None) for w in workloads)
     groups: dict[ApplicationKey, list[Pod]] = {}
@@ -127,7 +133,8 @@ def stage_applications(
     for key, pods in groups.items():
         stage = chosen.get(f"{key.namespace}/{key.name}") or chosen.get(key.namespace)
         stage = stage or _default_stage(key, pods, cluster.webhooks, drivers)
-        stay_reason, risk = (NEEDED, "") if stage in (STORAGE, SYSTEM) else _why_pods_stay(pods, risks, nodes)
+        is_needed_by_others = stage in (STORAGE, SYSTEM)
+        stay_reason, risk = (NEEDED, "") if is_needed_by_others else _why_pods_stay(pods, risks, nodes)
         applications.append(
             StagedApplication(
                 key.namespace,
@@ -170,20 +177,22 @@ def _default_stage(
     if any(is_webhook(pod, webhooks) for pod in pods):
         return SYSTEM
     if any(pod.claims for pod in pods):
+        # With a PVC, a StatefulSet or an operator's own kind counts as a database.
         return STATEFUL if key.kind in ("Deployment", "ReplicaSet", "DaemonSet", "Job", "Pod") else DATABASES
-    if any(map(is_system, pods)) or key.kind == "DaemonSet":  # also one of another API group
+    if any(map(is_system, pods)) or key.kind == "DaemonSet":  # a custom resource of this name counts too
         return SYSTEM
     return DATABASES if key.kind == "StatefulSet" else CLIENTS
 
 
 def _why_pods_stay(pods: Sequence[Pod], risks: Mapping[str, Risk], nodes: Mapping[str, Node]) -> tuple[str, str]:
     """Return why an application's pods are not deleted, as a summary and in full; "" if they are deleted."""
-    risk = min((risks[pod.key] for pod in pods if pod.key in risks), key=lambda each: each.kind.value, default=None)
+    pod_risks = (risks[pod.key] for pod in pods if pod.key in risks)
+    risk = min(pod_risks, key=lambda each: each.kind.value, default=None)  # EMPTY_DIR sorts last
     reasons = (_why_taint_fails(pod, nodes.get(pod.node)) for pod in pods)
-    reason = next(filter(None, reasons), "")
-    # `--delete-emptydir-data` is suggested only if it would help.
-    if risk is None or (reason and risk.kind is RiskKind.EMPTY_DIR):
-        return reason, ""
+    taint_problem = next(filter(None, reasons), "")
+    # Reporting an emptyDir suggests `--delete-emptydir-data`, which would not help if the taint fails too.
+    if risk is None or (taint_problem and risk.kind is RiskKind.EMPTY_DIR):
+        return taint_problem, ""
     return risk.summary, risk.why
 
 
@@ -193,7 +202,8 @@ def _why_taint_fails(pod: Pod, node: Node | None) -> str:
         return "run by a DaemonSet"
     # The toleration that a start has added is not in the template.
     tolerations = [toleration for toleration in pod.tolerations if toleration.key != STOPPED.key]
-    if pod.pinned or any(toleration.covers(STOPPED) for toleration in tolerations):
+    bypasses_scheduler = pod.pinned
+    if bypasses_scheduler or any(toleration.covers(STOPPED) for toleration in tolerations):
         return "ignores taints"
     if node is None:
         return ""
@@ -246,7 +256,7 @@ class ApplicationState:
     ready: int
     expected: int
     unready: tuple[Pod, ...]
-    workload: Workload | None = None  # its controller, if that is of a kind that is listed
+    workload: Workload | None = None  # its controller, if that is built in
 
     @property
     def is_ready(self) -> bool:
@@ -277,12 +287,11 @@ def application_states(
         application_pods = groups.get(application.key, [])
         can_move = not application.stay_reason and not application.bound
         expected = len([node for node in application.ready_on if can_move or node in nodes])
-        # An application may have been scaled down or deleted since, and a Job or a pod may have finished. The taint
-        # reduces a DaemonSet's desired number of pods to 0.
+        # An application may have been scaled down or deleted since, and a Job or a pod may have finished.
         workload = controllers.get(application.key)
         if workload is None or workload.wanted is None:
             expected = min(expected, len(application_pods))
-        elif application.kind != "DaemonSet":
+        elif application.kind != "DaemonSet":  # the taint reduces a DaemonSet's desired number of pods to 0
             expected = min(expected, workload.wanted)
         ready = [pod for pod in application_pods if _serves(pod)]
         unready = tuple(pod for pod in application_pods if not pod.ready)
@@ -302,7 +311,7 @@ def desired_applications(workloads: Iterable[Workload], absent: Collection[str])
         replicas = workload.wanted
         if workload.kind == "DaemonSet":
             replicas -= len(absent)
-        unknown_nodes = ("",) * replicas
+        unknown_nodes = ("",) * replicas  # only the length of `ready_on` matters here
         applications.append(
             StagedApplication(workload.namespace, workload.kind, workload.name, stage="", ready_on=unknown_nodes)
         )

@@ -1,4 +1,8 @@
-"""The plans and results of `cluster stop` and `cluster start`, as text and as JSON."""
+"""The plans and results of `cluster stop` and `cluster start`, as text and as JSON.
+
+An application with a `stay_reason` is stopped in place; the pods of the others are deleted. Its `ready_on` has the node
+of each pod that was ready before the stop.
+"""
 
 from __future__ import annotations
 
@@ -38,13 +42,14 @@ def _numbered(title: str, steps: Sequence[tuple[str, str]], notes: Sequence[str]
 def stop_text(request: StopRequest, *, verbose: bool) -> str:
     """Return the order of a stop, and its consequences."""
     max_names = sys.maxsize if verbose else MAX_NAMES
-    applications = request.record.applications if request.running else ()
+    api_is_up = request.running is not None  # otherwise an earlier stop has dealt with the applications
+    applications = request.record.applications if api_is_up else ()
 
     deleted = [each for each in applications if not each.stay_reason]
     staying = [each for each in applications if each.stay_reason]
 
     def label(application: StagedApplication) -> str:
-        if application.stay_reason in ("", NEEDED):
+        if application.stay_reason in ("", NEEDED):  # NEEDED applies to a whole stage, so it adds nothing
             return str(application)
         return f"{application} ({application.stay_reason})"
 
@@ -95,7 +100,8 @@ def start_text(request: StartRequest, cluster_name: str, *, verbose: bool) -> st
         ("Start etcd and the control plane", _hosts(request.hosts, max_names, control_plane=True)),
         ("Start workers", _hosts(request.hosts, max_names, control_plane=False)),
     ]
-    if not request.obstacle:
+    api_can_start = not request.obstacle
+    if api_can_start:
         for stage in reversed(STAGES):
             in_stage = [str(each) for each in applications if each.stage == stage]
             steps.append((f"Start applications ({stage})", names(in_stage, max_names)))

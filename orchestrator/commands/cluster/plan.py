@@ -1,4 +1,8 @@
-"""The plans that stop a cluster and start it again. All hosts finish a wave before the next one begins."""
+"""The plans that stop a cluster and start it again. All hosts finish a wave before the next one begins.
+
+Applications stop in `STAGES`. Their pods are deleted, unless they have a `stay_reason`: those pods stay in the API, and
+their containers are halted on the hosts. A `mark` distinguishes steps of one kind, in their IDs and on the screen.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ CLUSTER = "cluster"
 TIMEOUT_S = 600.0
 STAGE_S = 120.0
 #: An API server would wait a minute for its watches, which never close. By then, no pod or kubelet sends requests.
-API_SERVER_S = 2
+API_SERVER_GRACE_S = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,12 +53,12 @@ class StartRequest:
     name: str  # of the plan
     hosts: tuple[ClusterHost, ...]  # those that are on
     record: StopRecord | None  # None if no stop left one
-    absent: tuple[str, ...] = ()
+    absent: tuple[str, ...] = ()  # the hosts of `--skip-node`
     api_answers: bool = False
     obstacle: Blocked | None = None  # why the API cannot work. The services start anyway, because a repair needs them
     timeout_s: float | None = TIMEOUT_S
     stage_s: float = STAGE_S
-    of_run: str = ""
+    of_run: str = ""  # the stop that `undo` reverts; "" for `cluster start`
 
 
 def stop(request: StopRequest) -> Plan:
@@ -72,22 +76,22 @@ def stop(request: StopRequest) -> Plan:
 
     # From here on nothing starts a container again, marks a node as lost, or evicts its pods.
     build.on_hosts(
-        request.hosts, lambda host: _halt_components(host, KUBELET, CONTROLLER_MANAGER, SCHEDULER), "controllers"
+        request.hosts, lambda host: _halt_components(host, KUBELET, CONTROLLER_MANAGER, SCHEDULER), mark="controllers"
     )
     if request.running:
-        build.on_cluster(api_steps.Resign.Params())
+        build.on_cluster(api_steps.Resign.Params())  # releases the controller manager's leader lease
     for stage in STAGES[: STAGES.index(STORAGE)]:
         build.halt_pods(staying[stage], stage)
     build.on_hosts(build.nodes, host_steps.Unmount.Params())
     build.halt_pods(staying[STORAGE], STORAGE)
-    build.on_hosts(build.workers, lambda host: _halt_remaining_pods(host, staying[SYSTEM]), SYSTEM)
-    build.on_hosts(build.control_plane_hosts, lambda host: _halt_remaining_pods(host, staying[SYSTEM]), SYSTEM)
+    build.on_hosts(build.workers, lambda host: _halt_remaining_pods(host, staying[SYSTEM]), mark=SYSTEM)
+    build.on_hosts(build.control_plane_hosts, lambda host: _halt_remaining_pods(host, staying[SYSTEM]), mark=SYSTEM)
     build.on_hosts(
         build.control_plane_hosts,
-        lambda host: _halt_components(host, API_SERVER, wait_limit_s=API_SERVER_S),
-        API_SERVER,
+        lambda host: _halt_components(host, API_SERVER, wait_limit_s=API_SERVER_GRACE_S),
+        mark=API_SERVER,
     )
-    build.on_hosts(build.control_plane_hosts, lambda host: _halt_components(host, ETCD), ETCD)
+    build.on_hosts(build.control_plane_hosts, lambda host: _halt_components(host, ETCD), mark=ETCD)
 
     # The run needs this machine, and the control plane node with its lock, until the end.
     first = [host for host in build.workers if host.name != request.here]
@@ -139,8 +143,10 @@ def _grace_periods(host: ClusterHost, pods: Iterable[Pod]) -> tuple[tuple[str, i
 def _halt_remaining_pods(host: ClusterHost, known: Iterable[Pod]) -> Halt.Params | None:
     """Return the step that leaves only the API server and etcd on a node."""
     spared = tuple(_static_pod(host, name) for name in (API_SERVER, ETCD) if name in host.static_pods)
-    params = Halt.Params(units=host.units_of(PROXY), pods=_grace_periods(host, known), others=host.node, spared=spared)
-    return params if params.others or params.units else None
+    runs_pods = host.node
+    proxy_units = host.units_of(PROXY)
+    params = Halt.Params(units=proxy_units, pods=_grace_periods(host, known), others=runs_pods, spared=spared)
+    return params if runs_pods or proxy_units else None
 
 
 def start(request: StartRequest) -> Plan:
@@ -153,20 +159,22 @@ def start(request: StartRequest) -> Plan:
         build.on_hosts(build.control_plane_hosts, host_steps.WriteRecord.Params(record=new_record))
 
     # A kubelet starts its static pods together. The API server then waits for etcd, and the others for the API server.
-    build.start_units(build.control_plane_hosts, [ETCD], ETCD)
+    build.start_units(build.control_plane_hosts, [ETCD], mark=ETCD)
     build.start_units(
-        build.control_plane_hosts, [API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY], "control plane"
+        build.control_plane_hosts, [API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY], mark="control plane"
     )
     if not request.obstacle:
         build.on_hosts(servers, lambda host: host_steps.AwaitServer.Params(units=host.all_units))
-    build.start_units(build.workers, [CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY], "worker")
+    build.start_units(build.workers, [CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY], mark="worker")
     if request.obstacle:
         return build.plan(START, "start the services of the cluster")
 
     units = {host.name: host.all_units for host in build.nodes}
     build.on_cluster(api_steps.AwaitNodes.Params(nodes=units, absent=request.absent))
-    if record or not request.api_answers:  # without a controller manager, Services keep the addresses of old pods
-        # The health check quotes a controller manager or scheduler that crashes on these hosts.
+    was_down = record is not None or not request.api_answers
+    if was_down:
+        # Wait for the leaders: without a controller manager, Services keep the addresses of old pods.
+        # The check needs no version, duration or baseline (`noted`). It looks for crashes on `control_planes`.
         control_planes = tuple(host.name for host in servers)
         build.on_cluster(
             HealthGate.Params(checks=("leaders",), version="", lasts_s=0.0, noted="", control_planes=control_planes)
@@ -181,8 +189,8 @@ def start(request: StartRequest) -> Plan:
     build.on_cluster(api_steps.AwaitApplications.Params(applications=applications, nodes=build.node_names))
     if record:
         build.on_hosts(build.control_plane_hosts, host_steps.ForgetRecord.Params())
-    if request.of_run:
-        return build.plan("release", f"undo {request.of_run}")
+    if undone_run := request.of_run:
+        return build.plan("release", f"undo {undone_run}")  # "release" is the stored kind of an undo
     return build.plan(START, "start the cluster")
 
 

@@ -1,4 +1,8 @@
-"""Find the hosts of a cluster and the record of its stop, with or without the API."""
+"""Find the hosts of a cluster and the record of its stop, with or without the API.
+
+The record lists all hosts, so it replaces the API while that is down. A host's "notes" are its copy of the record, its
+clock and its certificates' expiry dates. `via` is the host of `--via`, and `without` lists those of `--skip-node`.
+"""
 
 from __future__ import annotations
 
@@ -45,8 +49,8 @@ def survey_hosts(app: Connection, via: str, without: Sequence[str], wait_s: floa
     api_error = cluster.api_error
     known = cluster.hosts
     nodes = cluster.nodes if cluster.api_answers else ()
-    if cluster.named:
-        known = {host.name: host for host in cluster.named}
+    if via_hosts := cluster.named:  # the other hosts are not known yet, so `without` cannot be checked
+        known = {host.name: host for host in via_hosts}
     elif api_error and not known:
         api_error.remedy += "\nif the cluster is stopped, pass one of its control plane nodes with --via [USER@]HOST"
         raise api_error
@@ -87,27 +91,29 @@ def _wait_for_hosts(
             _check_skipped_hosts(without, [*known, *(name for name in recorded if name not in known)])
             known = recorded
             notes = {name: notes[name] for name in recorded if name in notes}
-            by_record = False
+            by_record = False  # start over with the recorded hosts, but only once
             continue
         problems = unreachable | _not_ready_to_start(notes, record)
         if not problems:
             return notes
         if app.clock.now() >= deadline:
-            raise _unavailable_error(problems, all_hosts=notes.keys() <= problems.keys())
+            usable_hosts = notes.keys() - problems.keys()
+            raise _unavailable_error(problems, all_hosts=not usable_hosts)
         app.sink.emit(Event("status.waiting", {"why": _waiting_text(problems, unreachable)}))
         app.clock.sleep(PAUSE_S)
-        notes = {name: each for name, each in notes.items() if name not in problems}
+        notes = {name: each for name, each in notes.items() if name not in problems}  # ask problem hosts again
 
 
 def _discover(app: Connection, via: str) -> Topology:
     """Find the hosts, without waiting for the API of a stopped cluster."""
     check_named([via] if via else [])
-    _ = app.reader  # without a kubeconfig, nothing says which cluster is meant
+    _ = app.reader  # raises without a kubeconfig, which is needed even with --via to identify the cluster
     cluster = discover(app, [via] if via else [], retry=False)
     if isinstance(cluster.api_error, ApiForbidden):
         raise cluster.api_error
     if cluster.api_error:
-        app.session.answered = True  # so that an API server that comes back gets its time to start
+        # Requests give up early on a server that has never answered. This one is expected back, so lift that limit.
+        app.session.answered = True
     else:
         check_not_managed(cluster.nodes)
     return cluster
@@ -180,6 +186,7 @@ def _unavailable_error(problems: Mapping[str, str], *, all_hosts: bool) -> HostU
 def _find_hosts(cluster: Topology, without: Sequence[str]) -> tuple[ClusterHost, ...]:
     """Ask the hosts what they run. This also finds API server and etcd hosts that are not nodes."""
     services = cluster.services()
+    # A host that is not a node may be listed by its SSH destination instead of its name.
     left_out = {*without, *(destination_of(host) for host in cluster.other_hosts if host.name in without)}
     for name, (why, remedy) in services.unreached.items():
         if name not in left_out:

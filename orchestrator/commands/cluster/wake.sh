@@ -1,4 +1,5 @@
 # Start units that `cluster stop` has stopped. $1 their names, separated by spaces
+# `use_units` sets `unit_names`. `release` removes the drop-in that keeps a unit stopped, and starts the unit.
 # Parameters: units
 . ./commands/cluster/units.sh
 use_units "$1"

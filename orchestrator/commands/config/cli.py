@@ -81,7 +81,8 @@ def show(file: File = None, config: Config = None) -> None:
     Flags override all of these. Passwords in URLs are hidden.
     """
     path = _chosen_path(file, config)
-    file_values = settings_file.settings(path) if file or config or path.exists() else {}
+    is_explicit = bool(file or config)  # only the default file may be missing
+    file_values = settings_file.settings(path) if is_explicit or path.exists() else {}
     rows = []
     for key, variable in settings_file.VARIABLES.items():
         if variable in os.environ:
@@ -90,6 +91,7 @@ def show(file: File = None, config: Config = None) -> None:
             rows.append((key, str(path), _on_one_line(file_values[variable])))
         else:
             rows.append((key, "default", ""))
+    # The settings for rolling maintenance are one object, under the key of its health checks.
     rows += _roll_rows(file_values.get(roll.CHECKS, RollSettings()), path)
     table = "\n".join(columns(("SETTING", "FROM", "VALUE"), rows))
     write(f"{without_passwords(table)}\n")

@@ -17,4 +17,4 @@ def lift(run: Target = "", *, owner: Owner = "", several: FleetFlags, common: Co
 
     This starts nothing. A rollout continues with its next call, and a paused run with `resume`.
     """
-    decide(HoldState.CONTINUED, run, "", several, replace(common, owner=owner))
+    decide(HoldState.CONTINUED, target=run, reason="", fleet_flags=several, common=replace(common, owner=owner))

@@ -19,7 +19,7 @@ SLOW_S = 1.0
 MAX_CLOCK_SKEW_S = 5.0
 #: Certificates that expire sooner should be renewed now.
 EXPIRY_WARNING_S = 30 * 86400.0
-#: Commands whose permissions keep an older name in JSON and in role names -> that name.
+#: Command -> the older name that its permissions keep in JSON and in role names.
 PERMISSION_ALIASES = {"undo": "release"}
 PERMISSIONS_PREFIX = "permissions: "
 
@@ -41,7 +41,8 @@ def failed(check: str, evidence: str, remedy: str = "") -> Finding:
 
 def worst(findings: Iterable[Finding]) -> Severity:
     """Return the highest severity of the findings."""
-    return min((finding.severity for finding in findings), key=list(Severity).index, default=Severity.NOTE)
+    worst_first = list(Severity)
+    return min((finding.severity for finding in findings), key=worst_first.index, default=Severity.NOTE)
 
 
 def python(version: Sequence[int]) -> Finding:
@@ -71,7 +72,7 @@ def connection(server: str, answer: ServerAnswer) -> Finding:
 
 
 def clock(ahead_s: float | None) -> Finding:
-    """Compare this machine's clock with the server's."""
+    """Compare this machine's clock with the server's, which is `ahead_s` ahead of it."""
     if ahead_s is None:
         return warning("clock", "unknown: the API server's response has no Date header")
     if abs(ahead_s) <= MAX_CLOCK_SKEW_S:
@@ -140,7 +141,8 @@ def _permission(command: str, missing: Mapping[str, str]) -> Finding:
     if not missing:
         return passed(check, "granted")
     rules = "; ".join(f"{rule} ({flag})" if flag else rule for rule, flag in missing.items())
-    report = warning if all(missing.values()) else failed
+    lacks_required = "" in missing.values()
+    report = failed if lacks_required else warning
     roles = suggest.orchestrator("doctor --for", current_name(command), "--roles")
     return report(check, f"missing: {rules}", f"to print the RBAC roles that grant them: {roles}")
 

@@ -53,7 +53,7 @@ def roles(commands: Sequence[str] | None) -> list[dict[str, Any]]:
     A command can include flags that need extra permissions, such as `drain --disable-eviction`.
     """
     manifests = []
-    for command in commands or chosen(None):
+    for command in commands or chosen(commands=None):
         typed, *flags = command.split() or [""]
         name = _permission_set(typed)
         known = dict.fromkeys(rule.flag for rule in features.permissions()[name] if rule.flag)
@@ -87,7 +87,7 @@ def _findings(app: Connection, commands: Sequence[str]) -> Iterator[Finding]:
         answer = info.server()  # time a second request, because the first one also opened the connection
     except OrchestratorError as err:
         yield _failure("connection", err)
-        yield from _check_expiry(app, "")
+        yield from _check_expiry(app, version="")
         return
     yield checks.connection(app.session.server, answer)
     yield checks.clock(answer.ahead_s)
@@ -157,9 +157,9 @@ def _check_expiry(app: Connection, version: str) -> Iterator[Finding]:
     except OrchestratorError:
         return  # already reported: without credentials there is no connection
     server_expires = info.serving_certificate_expiry()
-    distribution = rancher.of_version(version)
+    distribution = rancher.of_version(version)  # k3s, RKE2 or None
     remedy = distribution.renewal if distribution else f"with kubeadm: {suggest.orchestrator('certificates renew')}"
-    if not version:
+    if not version:  # the distribution is unknown too, so it may not be kubeadm
         remedy += f"\n{RENEWAL_BY_RESTART}"
     # In these cases, renewing the server's certificate is also the way to get new credentials.
     server_expired = server_expires is not None and server_expires <= now
@@ -171,9 +171,9 @@ def _check_expiry(app: Connection, version: str) -> Iterator[Finding]:
 
 def _check_permissions(info: ServerInfo, commands: Sequence[str]) -> Iterator[Finding]:
     try:
-        # One command may always need what another needs only with a flag.
-        plain = dict.fromkeys(replace(rule, flag="") for rule in permissions.of(commands))
-        missing = {rule for rule in plain if info.denied(rule)}
+        # One command may always need what another needs only with a flag. Drop the flags, to ask only once.
+        distinct = dict.fromkeys(replace(rule, flag="") for rule in permissions.of(commands))
+        missing = {rule for rule in distinct if info.denied(rule)}
         denied = {rule for rule in permissions.of(commands) if replace(rule, flag="") in missing}
     except OrchestratorError as err:
         yield _failure("permissions", err)

@@ -151,7 +151,8 @@ def drain(
     you can resume or undo the run.
     """
     selection.check()
-    accepted_names(accept, (), limited=[AT_RISK])
+    # These two calls only validate. The only valid --accept is AT_RISK, limited to a workload.
+    accepted_names(accept, known=(), limited=[AT_RISK])
     parse_selector("--pod-selector", pod_selector)
     if pod_selector and move_first is MoveFirst.ALWAYS:
         raise BadUsage("--move-first always cannot be used with --pod-selector", remedy="use only one of them")
@@ -183,8 +184,10 @@ def drain(
     metadata = run_metrics.begin(metrics_file, common, command="drain")
     app: App = application(common, quiet=quiet, chunk_size=chunk_size, retry_timeout_s=min(60.0, timeout_s or 60.0))
     names = selection.resolve(app)
-    is_concurrent = size.of(len(names)) > 1
-    groups = waves(names, size, app.reader.pods() if is_concurrent else ())
+    nodes_per_wave = size.of(len(names))
+    pods = app.reader.pods() if nodes_per_wave > 1 else ()  # only needed to choose the nodes that drain together
+    groups = waves(names, size, pods)
+    # All nodes are cordoned at the start, unless a descheduler would then evict pods from those of later waves.
     cordon_first = len(groups) < 2 or not has_descheduler(app.reader, discard if quiet else say)
     plan = planners.drain(
         names, owner=app.owner, reason=reason, flags=flags, timeout_s=timeout_s or None, waves=groups, hooks=hooks,

@@ -58,7 +58,7 @@ def disarm(app: Connection, say: Callable[[str], None]) -> Plan:
             remedy=f"replace that member: {replace_member}",
         )
     if not etcd.facts.alarms:
-        return Plan("disarm", "clear etcd's NOSPACE alarm", ())
+        return Plan("disarm", "clear etcd's NOSPACE alarm", waves=())
     with contextlib.suppress(ApiError):  # if the API is down, no other run can make progress either
         app.check_not_locked()
     for alarm in etcd.facts.alarms:

@@ -1,4 +1,5 @@
-# Like run_etcdctl.sh. `etcd status` reads the modification time of the marker file.
+# Run etcdctl with these arguments, then touch a marker file, whose time `etcd status` shows as the last defragmentation.
+# `state` is this tool's directory on the host. The function `etcdctl` reads `etcdctl_timeout`.
 # Parameters: timeout arguments...
 # Runs after: maintenance/etcd/with_member.sh
 . ./cluster/facts/paths.sh

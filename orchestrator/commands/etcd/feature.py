@@ -3,7 +3,7 @@
 from orchestrator.features import Command, Feature, Run, Verification
 from orchestrator.kube import permissions as need
 
-#: Needed to check the cluster after a restore. The role for backups does not include them.
+#: Only `etcd restore` needs these, to compare workloads and run probe pods. The role for backups omits them.
 _RESTORE_PERMISSIONS = need.only_with("restore", *need.COMPARISON, *need.PROBE)
 
 FEATURE = Feature(
@@ -29,6 +29,7 @@ FEATURE = Feature(
         Command("etcd disarm", "Free space and clear the NOSPACE alarm", "commands.etcd.cli:disarm"),
     ),
     permissions={"etcd": (*need.rules("", "nodes", "get list"), *need.LEASE, *need.KUBEADM, *_RESTORE_PERMISSIONS)},
+    # AFTER_A_REPAIR: the run checks the cluster at its end, but not beforehand, when it may be broken.
     runs={
         "backup": Run(undo="maintenance.backups.plan:undo", resume="commands.etcd.backup.monitoring:resume"),
         "restore": Run(

@@ -1,4 +1,8 @@
-"""The result of `etcd status`, as text and as JSON."""
+"""The result of `etcd status`, as text and as JSON.
+
+A "stray" is a member at whose address a different etcd cluster responds. A host's `start_method` is `static pod`,
+`service`, `process` or `stopped`, and is empty if the host has no etcd.
+"""
 
 from __future__ import annotations
 
@@ -30,12 +34,14 @@ def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
     if etcd.facts.members:
         lines += ["", *_members_table(etcd, wide=wide)]
     alarms = [f"alarm {alarm}" for alarm in etcd.facts.alarms]
-    # Every member repeats an alarm in its health and its errors.
-    problems = [problem for problem in _troubles(etcd) if not (alarms and serves_reads_despite(problem))]
+    problems = _troubles(etcd)
+    if alarms:  # every member repeats an alarm in its health and its errors
+        problems = [problem for problem in problems if not _is_alarm(problem)]
     if attention := [*_unreached(etcd), *alarms, *problems, *_duplicate_manifests(etcd)]:
         lines += ["", "ATTENTION", *bullets(attention)]
     hosts = [host for host in etcd.hosts.values() if host.start_method]
-    shown = hosts if verbose or len(hosts) == 1 else [host for host in hosts if not host.status]
+    not_responding = [host for host in hosts if not host.status]
+    shown = hosts if verbose or len(hosts) == 1 else not_responding
     for host in shown:
         lines += ["", *_host_details(host, etcd.at)]
     if len(shown) < len(hosts):
@@ -43,11 +49,18 @@ def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
     return "\n".join(lines)
 
 
+def _is_alarm(problem: str) -> bool:
+    """Return whether a problem is an alarm, the only kind with which a member still serves reads."""
+    return serves_reads_despite(problem)
+
+
 def _troubles(etcd: Etcd) -> list[str]:
     """Return the problems. A stray on a known node comes first, with the command that repairs it."""
     strays = stray_nodes(etcd)
-    all_named = bool(strays) and all(etcd.node_of(member) for member in etcd.facts.strays)
-    others = [trouble for trouble in etcd.problems if not (all_named and trouble.endswith(STRAY))]
+    describes_all_strays = bool(strays) and all(etcd.node_of(member) for member in etcd.facts.strays)
+    others = list(etcd.problems)
+    if describes_all_strays:  # do not report them twice
+        others = [problem for problem in others if not problem.endswith(STRAY)]
     return [*(describe_stray(etcd, node) for node in strays), *others]
 
 
@@ -82,7 +95,7 @@ def _health_summary(etcd: Etcd) -> str:
 
 def _members_table(etcd: Etcd, *, wide: bool) -> list[str]:
     members = etcd.facts.members
-    optional = ["RAFT INDEX", "ID", "QUOTA", "VERSION", "IN USE"]
+    optional = ["RAFT INDEX", "ID", "QUOTA", "VERSION", "IN USE"]  # dropped if the table is too wide
     if all(etcd.node_of(member) == member.name for member in members):
         optional.insert(0, "MEMBER")
     return columns(_COLUMNS, (_row(etcd, member) for member in members), optional=optional, wide=wide)
@@ -98,7 +111,7 @@ def _row(etcd: Etcd, member: Member) -> tuple[str, ...]:
     problem = etcd.facts.problem_of(member)
     health = "healthy"
     if problem:
-        health = "alarm" if serves_reads_despite(problem) else "unhealthy"
+        health = "alarm" if _is_alarm(problem) else "unhealthy"
     role = "leader" if status.is_leader else "follower"
     if status.learner:
         role = "learner"

@@ -45,6 +45,7 @@ from orchestrator.text import elapsed
 
 #: The exit code of `BackupError`.
 _FAILED = BackupError.exit_code
+_ZSTD_LEVEL = 3
 _STORAGE = "Storage"
 
 To = Annotated[
@@ -129,7 +130,7 @@ def backup(
         recipients=tuple(recipient or ()),
         node=node.removeprefix("node/"),
         reason="scheduled" if scheduled else "manual",
-        level=3 if compress else None,
+        level=_ZSTD_LEVEL if compress else None,
         recovery=recovery_set,
         keep=keep,
         pin=pin,
@@ -155,16 +156,17 @@ def backup(
         if attempt:
             monitoring.write_failure(app, attempt, err)
         raise
-    plan = outcome.plan
-    if outcome.exit_code or not outcome.run:
+    plan = outcome.plan  # its first node is the one that takes the snapshot
+    dry_run_found_work = outcome.exit_code != 0
+    if dry_run_found_work or not outcome.run:
         summary = f"Would back up etcd from {plan.nodes()[0]} to {', '.join(urls)}{perform.suffix(app)}."
-        perform.finish(app, outcome, common.output, "backed up", table=summary if outcome.exit_code else "")
+        perform.finish(app, outcome, common.output, "backed up", table=summary if dry_run_found_work else "")
         return
     result = backups.result_of_run(app, urls, outcome.run, plan.nodes()[0])
     if attempt:
         monitoring.write_metrics(app, attempt, outcome.run)
     if not quiet or not common.output.for_people:
-        document = report.list_document(result.catalogues, (), app.clock.wall())
+        document = report.list_document(result.catalogues, failed=(), now=app.clock.wall())
         show(common.output, document, report.format_backup(result.record, result.copies, elapsed(outcome.took_s)))
 
 
@@ -279,7 +281,8 @@ def prune(
     repository = _repository(source, common)
     now = repository.now()
     is_dry_run = dry_run is not DryRunChoice.NONE
-    # `source` may also come from the environment or the settings, which does not limit the command to it.
+    # The `automatic` snapshots, from before upgrades and restores, are spared only if the user typed --from.
+    # `source` does not show that: it may also come from the environment or the settings.
     line = command_line.process.line
     has_from = line is not None and any(arg.partition("=")[0] == "--from" for arg in line.args)
     results = backups.prune(repository, policy, now, dry_run=is_dry_run, automatic=not has_from)

@@ -73,13 +73,17 @@ def label(destination: str) -> str:
     scheme, separator, rest = destination.partition("://")
     if not separator:
         head, slash, tail = destination.partition("/")
-        return head.rpartition("@")[2] + slash + tail
+        return _after_last_at(head) + slash + tail
     authority = re.split(r"[/?#]", rest, maxsplit=1)[0]
     # A colon may start a password, which may reach beyond what looks like the authority.
     credentials_end = len(rest) if ":" in authority else len(authority)
-    without_credentials = rest[:credentials_end].rpartition("@")[2] + rest[credentials_end:]
+    without_credentials = _after_last_at(rest[:credentials_end]) + rest[credentials_end:]
     without_query = re.split(r"[?#]", without_credentials, maxsplit=1)[0]
-    return scheme.rpartition("@")[2] + separator + without_query
+    return _after_last_at(scheme) + separator + without_query
+
+
+def _after_last_at(text: str) -> str:
+    return text.rsplit("@", maxsplit=1)[-1]
 
 
 def render(backups: Metrics) -> str:
@@ -128,14 +132,16 @@ def merge(previous: str, new: Metrics) -> str:
     `new`, so that a forgotten destination triggers an age alert. To drop them, delete the file.
     """
     of_snapshot = [f'{PREFIX}{name}{{cluster="{escaped(new.cluster)}"}}' for name in _SNAPSHOT_METRICS]
-    return prometheus.merge(previous, render(new), without=of_snapshot if new.attempt_ok else ())
+    outdated_series = of_snapshot if new.attempt_ok else []
+    return prometheus.merge(previous, render(new), without=outdated_series)
 
 
 def _without_failure(previous: str, placeholder: str, new: Metrics) -> str:
-    """Drop the failure of the same backup under another name. Otherwise, its alert would never end."""
+    """Drop the failure that was recorded before the cluster's name was known. Otherwise, its alert would never end."""
     copies = tuple(CopyMetrics(destination=copy.destination, ok=False) for copy in new.copies)
+    # A dummy failure is rendered only to get the names of its series.
     failure = series_in(render(Metrics(cluster=placeholder, attempt_at=0.0, attempt_ok=False, copies=copies)))
-    if placeholder in clusters_with_success(previous):
+    if placeholder in clusters_with_success(previous):  # it is the real name of a cluster
         return previous
     return prometheus.merge(previous, "", without=failure)
 

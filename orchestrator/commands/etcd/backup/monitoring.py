@@ -16,7 +16,7 @@ from orchestrator.maintenance.backup_store.catalogue import Catalogue, all_copie
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backup_store.retention import format_age
 from orchestrator.maintenance.backups import command as backups
-from orchestrator.maintenance.backups.plan import KIND
+from orchestrator.maintenance.backups.plan import KIND as BACKUP_KIND
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS
 from orchestrator.maintenance.backups.steps import CheckComplete, StoreSnapshot, known_problem
 from orchestrator.text import elapsed
@@ -42,14 +42,15 @@ def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
     journalled = journal.read(runs.directory(runs.resolve(name)))
     plan = journalled.plan
     path = journalled.meta.get(runs.METRICS)
-    if plan.kind != KIND or journalled.ended or not path:
+    if plan.kind != BACKUP_KIND or journalled.ended or not path:
         return resume_run(journalled.run)
     urls = next(plan.steps_of(StoreSnapshot.Params)).params.destinations
     attempt = Attempt(Path(path), urls, journalled.started, plan.nodes()[0])
     try:
         outcome = resume_run(journalled.run)
     except OrchestratorError as err:
-        if err.run:
+        was_resumed = bool(err.run)
+        if was_resumed:
             write_failure(app, attempt, err)
         raise
     # Resuming the run does not fix an incomplete recovery set or a failed drill.

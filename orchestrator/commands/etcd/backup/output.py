@@ -1,4 +1,8 @@
-"""The results of the snapshot commands, as documents and as text."""
+"""The results of the snapshot commands, as documents and as text.
+
+A `Record` is the metadata that is stored next to a snapshot. A `Catalogue` lists one destination: its snapshots, its
+invalid records (`unread`), its data files without a record (`strays`), and snapshots from other tools (`unrecorded`).
+"""
 
 from __future__ import annotations
 
@@ -109,7 +113,7 @@ def format_backup(record: Record, copies: Sequence[StoredSnapshot], took: str) -
 
 
 def _url(copy: StoredSnapshot) -> str:
-    """Return the destination as later commands accept it. Only a backup knows which node `node:` means."""
+    """Return the destination as later commands accept it: `node:/DIR` gets the name of the snapshot's node."""
     return copy.record.node + copy.url.removeprefix("node") if copy.url.startswith("node:/") else copy.url
 
 
@@ -178,6 +182,7 @@ def _snapshot_table(
         ]
     dated_rows.sort(key=lambda dated_row: dated_row[0], reverse=True)
 
+    # The columns that are dropped if the table is too wide.
     optional = ["ETCD", "PIN", "VERIFIED", "DRILL", "ENCRYPTED", "REASON", "SIZE"]
     if len({record.ca_sha256 for record, _ in snapshots}) < 2:  # otherwise the CA distinguishes the clusters
         optional.insert(0, "CA")
@@ -332,8 +337,9 @@ def format_verified(result: SnapshotVerified) -> str:
     several = len(result.copies) > 1
     label = "copy" if several else "recovery set"
     lines += [f"  {label:12}  {_describe_copy(copy, several=several)}" for copy in result.copies]
-    largest = sorted(result.prefixes.items(), key=lambda prefix: (-prefix[1], prefix[0]))
-    lines += ["", *columns(("PREFIX", "KEYS"), [(name, str(number)) for name, number in largest[:_MAX_PREFIXES]])]
+    key_counts = result.prefixes
+    largest = sorted(key_counts, key=lambda prefix: (-key_counts[prefix], prefix))
+    lines += ["", *columns(("PREFIX", "KEYS"), [(name, str(key_counts[name])) for name in largest[:_MAX_PREFIXES]])]
     if len(largest) > _MAX_PREFIXES:
         lines.append(f"... and {len(largest) - _MAX_PREFIXES} more (-o json lists them all)")
     return "\n".join(lines)
@@ -345,10 +351,11 @@ def _describe_copy(copy: Copy, *, several: bool) -> str:
         return f"{copy.url}: no copy there"
     if copy.wrong:
         return f"{copy.url}: DAMAGED, {copy.wrong}"
-    if copy.recovery_set is None:
+    recovery_problem = copy.recovery_set
+    if recovery_problem is None:  # there is no recovery set
         recovery = "none"
-    elif copy.recovery_set:
-        recovery = f"UNUSABLE FOR A REBUILD, {copy.recovery_set}"
+    elif recovery_problem:
+        recovery = f"UNUSABLE FOR A REBUILD, {recovery_problem}"
     else:
         recovery = "complete"
     return f"{copy.url}: intact; recovery set: {recovery}" if several else recovery

@@ -60,7 +60,8 @@ def diff(
     Snapshots are verified first. Values are compared but never shown. With --live, only revisions are compared, so an
     object that was rewritten with the same content counts as changed.
     """
-    if live == bool(after):
+    has_both_or_neither = live == bool(after)
+    if has_both_or_neither:
         raise BadUsage(
             "pass either a second snapshot or --live", remedy=suggest.orchestrator("etcd diff", before, "--live")
         )
@@ -96,7 +97,7 @@ def _read_live(
     app: App, repository: Repository, snapshot: VerifiedSnapshot
 ) -> tuple[Live, report.Side, tuple[str, ...]]:
     """Read the keys of a healthy member, and return warnings if it may not be comparable with the snapshot."""
-    etcd = read_status(app, repository, (), say)
+    etcd = read_status(app, repository, named=(), say=say)
     node = healthy_node(etcd)
     output = app.reader.ask(node, queries.ETCD_KEYS)
     live = differ.parse_live(section.text for section in sections(output).get("keys", ()))
@@ -116,7 +117,7 @@ def _read_live(
 
 def healthy_node(etcd: Etcd) -> str:
     """Return the node of a healthy member, a follower if possible."""
-    if nodes := readable_nodes(etcd, lambda problem: not problem):
+    if nodes := readable_nodes(etcd, is_healthy=lambda problem: not problem):
         return nodes[0]
     why = f"etcd is external ({etcd.external})" if etcd.external else "no etcd member is healthy"
     raise Refused(

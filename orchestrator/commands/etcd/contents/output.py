@@ -103,13 +103,15 @@ def _size(size_bytes: int) -> str:
 
 
 def _encrypted(kind: Kind) -> str:
-    if kind.encrypted in (0, kind.objects):
-        return "all" if kind.encrypted else "no"
+    if kind.encrypted == 0:
+        return "no"
+    if kind.encrypted == kind.objects:
+        return "all"
     return f"{kind.encrypted} of {kind.objects}"
 
 
 def _namespaces(namespaces: Mapping[str, int]) -> str:
-    """Format the three namespaces with the most objects."""
+    """Format the three namespaces with the most objects. Cluster-scoped objects, under "", are left out."""
     largest_first = sorted(namespaces, key=lambda name: (-namespaces[name], name))
     return names([f"{name} {namespaces[name]}" for name in largest_first if name], 3) or "-"
 
@@ -181,7 +183,7 @@ class SnapshotDiff(Document):
 class ChangeFilter:
     namespace: str = ""  # "" for any
     kind: str = ""  # `Pod`, `pods` or `widgets.example.com`, in any case; "" for any
-    routine: bool = False  # show routine changes, too
+    routine: bool = False  # show routine changes too, such as those of Leases and Events
     max_changes: int | None = MAX_ROWS  # how many changes to list; None for all
 
     def matches(self, key: Key) -> bool:

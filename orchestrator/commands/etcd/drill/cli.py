@@ -150,7 +150,7 @@ def extract(
     app = application(common, quiet=quiet)
     log = discard if quiet else say
     repository = Repository(app, source or (), identities=identity or (), trailer=trailer)
-    keep_server_fields = not clean or target is not None
+    keep_server_fields = not clean or target is not None  # for files, `write_objects` does the cleaning
     extracted = extracts.extract(
         app, repository, snapshot, reference, location, log, keep_server_fields=keep_server_fields
     )

@@ -23,7 +23,7 @@ from orchestrator.maintenance.snapshot_format import contents
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.shell import script
 
-#: Reads all objects, so that each is decrypted and decoded. The first object of a kind comes with the number of others.
+#: Reads all objects, so that each is decrypted and decoded. The first page of a list says how many objects remain.
 #: Source: Kubernetes API concepts, "Retrieving large results sets in chunks": `continue`, `remainingItemCount`. Lists
 #: of built-in kinds begin with their metadata, those of custom resources end with their metadata: seen on 1.36 and
 #: 1.37.
@@ -52,7 +52,7 @@ def drill(
         say(f"restoring it into a temporary etcd on {location.where}{what}")
         test_restore = _with_api_server if api_server else compare_keys
         result = test_restore(location.connect(app), copy, location)
-    if copy.stored is None:
+    if copy.stored is None:  # a plain file, not a copy at a destination whose record could be updated
         return replace(result, snapshot=name)
     record = copy.stored.record
     outcome = Drill(at=repository.now(), ok=result.ok, where=result.where, text=summary(result))

@@ -1,4 +1,8 @@
-"""Read an object, or the objects of a namespace, from a snapshot: `etcd extract`."""
+"""Read an object, or the objects of a namespace, from a snapshot: `etcd extract`.
+
+The scripts run kubectl against a temporary API server. Besides the objects, they print the sections `said` (kubectl's
+errors) and `served` (the output of `kubectl api-resources`).
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,8 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.errors import BackupError, BadUsage, FactUnreadable
 from orchestrator.kube.manifests import applicable, created_again, in_order
 from orchestrator.maintenance.backups.drill import temporary_server as server
-from orchestrator.maintenance.backups.drill.results import KEYS, check_decryption, describe_failure, require_binaries
+from orchestrator.maintenance.backups.drill.results import KEYS as PASS_KEYS_HINT
+from orchestrator.maintenance.backups.drill.results import check_decryption, describe_failure, require_binaries
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
 from orchestrator.maintenance.snapshot_format.contents import Key, object_keys
 from orchestrator.shell import script
@@ -42,27 +47,28 @@ def extract(
 
     With `keep_server_fields`, the fields that the server wrote are kept.
     """
+    whole_namespace = not wanted.name
     say("reading the snapshot")
     with open_verified(repository, name) as copy:
         # Start no server for an object that cannot exist.
-        if not wanted.name:
+        if whole_namespace:
             _check_namespace(copy, wanted.namespace)
         elif not (similar := _find_similar(copy, wanted)).exists:
             raise _not_found(copy, wanted, similar)
         location = server.resolve_location(app, location, copy, say)
         say(f"starting a temporary API server on {location.where}")
-        job = _GET_OBJECT if wanted.name else _GET_NAMESPACE
+        job = _GET_NAMESPACE if whole_namespace else _GET_OBJECT
         arguments = [wanted.kind, wanted.namespace or NO_NAMESPACE]
         if wanted.name:
             arguments.append(wanted.name)
         output = server.run_on_temporary_server(
             location.connect(app), copy, location, job, arguments, server.server_input(copy)
         )
-        if not wanted.name:
+        if whole_namespace:
             extracted = parse_namespace(output, wanted, location.where)
             return extracted if keep_server_fields else _clean_namespace(extracted)
         stored = parse_object(output, wanted, location.where)
-        if isinstance(stored, ObjectRef):
+        if isinstance(stored, ObjectRef):  # a reference instead of a manifest: the object is missing
             raise _not_found(copy, stored, _find_similar(copy, stored))
     if keep_server_fields:
         return Extracted((stored,))
@@ -194,8 +200,11 @@ def find_similar(keys: Iterable[Key], wanted: ObjectRef) -> SimilarObjects:
 def has_kind(key: Key, kind: str) -> bool:
     """Whether an object has this kind. Short names such as `deploy` are not known."""
     name, _, qualifier = kind.lower().partition(".")  # the qualifier is GROUP or VERSION.GROUP
-    known = {key.kind.lower(), key.resource, key.kind.lower().partition(".")[0]}
-    return name in known and (not qualifier or qualifier == key.group or qualifier.partition(".")[2] == key.group)
+    known = {key.kind.lower(), key.resource, key.kind.lower().partition(".")[0]}  # a kind may end in .GROUP
+    if name not in known:
+        return False
+    _version, _, group = qualifier.partition(".")
+    return not qualifier or key.group in (qualifier, group)
 
 
 def _unknown_kind(kind: str, api_resources: str) -> BadUsage:
@@ -212,7 +221,7 @@ def _unknown_kind(kind: str, api_resources: str) -> BadUsage:
 
 
 def parse_object(output: str, wanted: ObjectRef, where: str) -> dict[str, Any] | ObjectRef:
-    """Parse the output of `get_object.sh`: the object, or a reference with the server's name of the missing kind."""
+    """Parse the output of `get_object.sh`. If the object is missing, return a reference with the server's kind."""
     parts = sections(output)
     require_binaries(parts, where)
     check_decryption(parts, where)
@@ -228,13 +237,13 @@ def parse_object(output: str, wanted: ObjectRef, where: str) -> dict[str, Any] |
     error = " ".join(parts["said"][0].text.split())
     if absent := _NOT_FOUND.search(error):
         resource, name = absent.groups()
-        no_namespace = resource == "namespaces" and name != wanted.name
-        return ObjectRef(wanted.kind if no_namespace else resource, wanted.namespace, wanted.name)
+        namespace_is_missing = resource == "namespaces" and name != wanted.name
+        return ObjectRef(wanted.kind if namespace_is_missing else resource, wanted.namespace, wanted.name)
     if _NO_KIND.search(error):
         raise _unknown_kind(wanted.kind, parts["served"][0].text)
     raise BackupError(
         f"cannot read {wanted.text} on {where}: {error[-300:]}",
-        remedy=f"if the object is encrypted at rest with keys that this host lacks, {KEYS}",
+        remedy=f"if the object is encrypted at rest with keys that this host lacks, {PASS_KEYS_HINT}",
     )
 
 
@@ -252,10 +261,11 @@ def parse_namespace(output: str, wanted: ObjectRef, where: str) -> Extracted:
     """Parse the output of `get_namespace.sh`. Its section `said` has kubectl's errors."""
     parts = sections(output)
     if "objects" not in parts or not parts["objects"][0].text.strip():
-        parse_object(output, wanted, where)  # raises the error
+        parse_object(output, wanted, where)  # called only to raise the error: both scripts report it alike
     error = " ".join(parts["said"][0].text.split())
     try:
         items = json.loads(parts["objects"][0].text)["items"]
+        # The Namespace object itself is included, unless only one kind is wanted.
         namespace = [json.loads(section.text) for section in parts.get("namespace", ()) if not wanted.kind]
     except (ValueError, KeyError, TypeError) as err:
         raise FactUnreadable(f"cannot read namespace {wanted.namespace}: {err}", remedy="try again") from err
@@ -276,6 +286,6 @@ def _decode(text: str, wanted: ObjectRef) -> dict[str, Any]:
         name = stored["metadata"]["name"]
     except (ValueError, KeyError, TypeError, AttributeError) as err:
         raise FactUnreadable(f"cannot read {wanted.text}: {err}", remedy="try again") from err
-    if namespace != wanted.namespace:
+    if namespace != wanted.namespace:  # kubectl ignores --namespace for cluster-scoped kinds
         raise BadUsage(f"{stored['kind']} {name} is cluster-scoped", remedy=f"omit the namespace: {wanted.kind} {name}")
     return dict(stored)

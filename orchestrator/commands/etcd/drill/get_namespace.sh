@@ -1,4 +1,5 @@
 # Print a namespace and its objects from the temporary API server. $1 the kind, or "" for all; $2 the namespace.
+# `serve_api` starts that server, and saves `kubectl api-resources` as the file `kinds`. `k` is kubectl for it.
 # Parameters: arguments...
 # Runs after: maintenance/etcd/with_member.sh
 # Runs after: maintenance/backups/drill/with_snapshot.sh
