@@ -14,6 +14,7 @@ DISARM_S = 60.0
 
 
 def defragment(nodes: Sequence[str], *, share: float, min_bytes: int) -> Plan:
+    """Defragment each member whose unused space exceeds both `min_bytes` and the fraction `share` of its file."""
     build = PlanBuilder()
     params = Defragment.Params(share=share, bytes=min_bytes, always=False, members=tuple(nodes))
     for node in nodes:

@@ -31,6 +31,7 @@ from orchestrator.text import size
 #: If more of the quota than this is in use, etcd raises the alarm again immediately.
 MAX_QUOTA_USAGE = 0.95
 
+_LATEST_REVISION = "0"
 _DEFRAGMENT = script(__file__, "defragment.sh")
 
 
@@ -52,12 +53,13 @@ class Defragment(Converge):
         size: int | None = None  # of the database file, in bytes; None if the member does not respond
         in_use: int | None = None
         at: float | None = None  # when the member was last defragmented
-        troubles: list[str] = []
+        troubles: list[str] = []  # the health problems that block the step
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = parse_host(step.node, reader.ask(step.node, ETCD_HOST))
         status = host.status
         facts = read_members(reader, step.params.members)
+        # A single member has no others that must keep serving in the meantime.
         problems = find_problems(facts) if len(facts.members) > 1 else ()
         if not facts.members and len(step.params.members) > 1:
             problems = ("no member lists the others",)
@@ -103,7 +105,7 @@ class Compact(Converge):
         compacted: int | None  # the revision of the last compaction; None if the member does not respond
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        response = parse_hash(reader.ask(step.node, ETCD_HASH, "0"))
+        response = parse_hash(reader.ask(step.node, ETCD_HASH, _LATEST_REVISION))
         return self.Facts(compacted=response.compact_revision if response else None)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -123,7 +125,7 @@ class DisarmAlarms(Converge):
     label = "clear the NOSPACE alarm"
 
     class Params(StepParams, frozen=True):
-        LOCK = "host"
+        LOCK = "host"  # the run's lock is on a host's disk, because the API cannot store it
 
         members: tuple[str, ...]  # the nodes of all members
         after: str  # the ID of the step that must run first
@@ -148,12 +150,12 @@ class DisarmAlarms(Converge):
                 f"{facts.share:.0%} of the quota is in use, so etcd would raise the alarm again immediately",
                 "delete objects, or raise --quota-backend-bytes in etcd's manifest or unit\n"
                 f"to see what uses the space: {suggest.orchestrator('etcd verify last --deep')}",
-                until=step.params.after,
+                until=step.params.after,  # a preview is not blocked while that step is still to be done
             )
         return Needed(", ".join(facts.alarms), again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        if facts.alarms is None:
+        if facts.alarms is None:  # no member responds yet; the runner tries again
             return
         run.guard()
         _etcdctl(writer, step, ETCDCTL, ("alarm", "disarm"))

@@ -115,13 +115,13 @@ def forecast(
     that drains nodes makes the same forecast first. On "data loss" or "blocked", it refuses to start without a flag.
     """
     selection.check()
-    accepted_names(accept, (), limited=[AT_RISK])
+    accepted_names(accept, known=(), limited=[AT_RISK])  # only validates --accept
     events = [name for name, on in {"drain": drain, "reboot": reboot, "remove": remove, "lost": lost}.items() if on]
     if len(events) > 1:
         raise BadUsage(f"--{events[0]} and --{events[1]} cannot be combined", remedy="use only one of them")
     event = events[0] if events else "drain"
-    size = parse_size(max_unavailable)
-    if event in ("remove", "lost") and size != WaveSize(1):
+    wave_size = parse_size(max_unavailable)
+    if event in ("remove", "lost") and wave_size != WaveSize(1):
         raise BadUsage(f"--max-unavailable cannot be used with --{event}", remedy="remove --max-unavailable")
     flags = DrainFlags(
         force=force,
@@ -145,19 +145,21 @@ def forecast(
     elif reboot:
         control_planes = {node.name for node in nodes if node.control_plane}
         workers = [name for name in names if name not in control_planes]
-        stages = plan.rebooted(workers, size.of(len(names)), [name for name in names if name in control_planes])
+        selected_control_planes = [name for name in names if name in control_planes]
+        stages = plan.rebooted(workers, wave_size.of(len(names)), selected_control_planes)
         result = survey(source, stages, params, facts.now).forecast
     else:
-        stages = plan.drained(waves(names, size, facts.pods), removed=remove)
+        stages = plan.drained(waves(names, wave_size, facts.pods), removed=remove)
         result = survey(source, stages, params, facts.now).forecast
     if files:
         result = _with_file_notes(result, cast("ClusterFiles", source))
     detailed = pods or common.verbose
     is_blocked = any(each.stops for each in result.applications)
+    # Users rarely mean to drain all workers and leave them cordoned, so suggest --reboot instead.
     if not events and not detailed and is_blocked and _selects_every_worker(names, nodes):
         text = next_command.suggest_rolling_forecast(result)
     else:
-        suggested = None if files else next_command.command_for_event(event, names, size)
+        suggested = None if files else next_command.command_for_event(event, names, wave_size)
         width = None if common.wide else terminal_width()
         text = output.text(result, event, pods=detailed, width=width, command=suggested)
     show(common.output, output.document(result, event), text, verbatim=True)
@@ -168,7 +170,8 @@ def forecast(
 def _with_file_notes(result: NodeForecast, files: ClusterFiles) -> NodeForecast:
     """Add notes on what a forecast from saved files cannot know."""
     notes = [*files.notes(), *result.notes]
-    if any(each.moves_first for node in result.handlings.values() for each in node.values()):
+    eviction_strategies = (strategy for by_pod in result.handlings.values() for strategy in by_pod.values())
+    if any(strategy.moves_first for strategy in eviction_strategies):  # a replacement starts before the eviction
         notes.append(_NO_DRY_RUNS)
     return replace(result, notes=tuple(notes))
 

@@ -14,6 +14,7 @@ from orchestrator.commands.forecast import saved_gaps
 from orchestrator.commands.forecast.saved_input import read_sources
 from orchestrator.commands.forecast.saved_objects import (
     CONFIG_MAP,
+    CONTROLLERS,
     DEPLOYMENT,
     NODE,
     POD,
@@ -43,8 +44,8 @@ from orchestrator.kube.model import (
 )
 from orchestrator.kube.recent import RecentReads
 from orchestrator.kube.wirepods import PodObject
-from orchestrator.kube.workloads import LISTED
 
+_CORE_GROUP = ""
 __all__ = ["ClusterFiles", "read_files"]
 
 T = TypeVar("T")
@@ -57,9 +58,9 @@ def read_files(sources: Iterable[Path]) -> ClusterFiles:
 
 
 class ClusterFiles:
-    """Implements `forecast.survey.FactSource`.
+    """Answers the forecast's queries (`FactSource`) from files. The forecast always asks for all namespaces.
 
-    A reader raises ApiForbidden if a kind that the cluster must have was not saved. `notes` reports all other gaps.
+    A query raises ApiForbidden if a kind that the cluster must have was not saved. `notes` reports all other gaps.
     """
 
     def __init__(self, objects: SavedObjects | Iterable[tuple[str, Mapping[str, Any]]]) -> None:
@@ -76,7 +77,7 @@ class ClusterFiles:
                 raise BadUsage(message, remedy=save_hint())
 
     def notes(self) -> tuple[str, ...]:
-        """Return what is missing from the files. Call it after the readers: only then are volumes checked."""
+        """Return what is missing from the files. Call it after the queries: only then are volumes checked."""
         gaps = saved_gaps.find(self._saved, self.pods(), self.budgets(), self._services())
         if self._volumes_needed:
             gaps += saved_gaps.find_in_volumes(self._saved, self.pods(), self._volumes())
@@ -99,14 +100,14 @@ class ClusterFiles:
         return objects
 
     def nodes(self) -> tuple[Node, ...]:
-        return tuple(sorted(self._read("Node", "", wire.NodeObject, _node), key=lambda node: node.name))
+        return tuple(sorted(self._read("Node", _CORE_GROUP, wire.NodeObject, _node), key=lambda node: node.name))
 
     def pods(self) -> tuple[Pod, ...]:
         return self._pods
 
     @cached_property
     def _pods(self) -> tuple[Pod, ...]:
-        return tuple(self._read("Pod", "", PodObject, _pod))
+        return tuple(self._read("Pod", _CORE_GROUP, PodObject, _pod))
 
     def budgets(self) -> tuple[Budget, ...]:
         return tuple(self._read("PodDisruptionBudget", "policy", wire.BudgetObject, wire.BudgetObject.fact))
@@ -115,31 +116,33 @@ class ClusterFiles:
         if saved_gaps.lacks_all_controllers(self._saved):
             raise ApiForbidden("the files contain no controllers", remedy=save_hint())
         objects: list[Workload] = []
-        for kind, group in sorted(LISTED):
+        for kind, group in sorted(CONTROLLERS):
             objects += self._read(kind, group, wire.WorkloadObject, partial(wire.WorkloadObject.fact, kind=kind))
         return tuple(objects)
 
     def deployments(self, namespace: str) -> tuple[Deployment, ...]:
         if any(owner.kind == DEPLOYMENT for owner in self._saved.pods_by_owner):
-            self._require(*DEPLOYMENT)
+            self._require("Deployment", "apps")
         return tuple(self._read("Deployment", "apps", wire.DeploymentObject, wire.DeploymentObject.fact))
 
     def services(self, namespace: str) -> tuple[Service, ...]:
-        self._require("Service", "")  # every cluster has default/kubernetes
+        self._require("Service", _CORE_GROUP)  # every cluster has default/kubernetes
         return self._services()
 
     def _services(self) -> tuple[Service, ...]:
-        objects = self._read("Service", "", wire.ServiceObject, wire.ServiceObject.fact)
+        objects = self._read("Service", _CORE_GROUP, wire.ServiceObject, wire.ServiceObject.fact)
         return tuple(service for service in objects if service.selector)
 
     def volumes(self) -> tuple[PersistentVolume, ...]:
         if any(pod.claims for pod in self.pods()):
-            self._require("PersistentVolume", "")
+            self._require("PersistentVolume", _CORE_GROUP)
         self._volumes_needed = True
         return self._volumes()
 
     def _volumes(self) -> tuple[PersistentVolume, ...]:
-        return tuple(self._read("PersistentVolume", "", wirescheduling.VolumeObject, wirescheduling.VolumeObject.fact))
+        return tuple(
+            self._read("PersistentVolume", _CORE_GROUP, wirescheduling.VolumeObject, wirescheduling.VolumeObject.fact)
+        )
 
     def last_replicas(self) -> Mapping[str, tuple[str, ...]]:
         raise ApiForbidden("Longhorn's replicas are not read from files", remedy="run the forecast on the cluster")
@@ -153,8 +156,8 @@ class ClusterFiles:
         return tuple(webhooks)
 
     def namespaces(self) -> Mapping[str, Mapping[str, str]]:
-        self._require("Namespace", "")
-        objects = self._read("Namespace", "", wirescheduling.NamedObject, lambda namespace: namespace.metadata)
+        self._require("Namespace", _CORE_GROUP)
+        objects = self._read("Namespace", _CORE_GROUP, wirescheduling.NamedObject, lambda namespace: namespace.metadata)
         return {metadata.name: metadata.labels or {} for metadata in objects}
 
     def autoscaled(self) -> bool:
@@ -163,6 +166,8 @@ class ClusterFiles:
     def policies(self) -> tuple[PolicySelector, ...]:
         objects = self._read("NetworkPolicy", "networking.k8s.io", wire.PolicyObject, lambda p: [*p.selectors()])
         return tuple(selector for selectors in objects for selector in selectors)
+
+    # The next four need a live cluster, so with files they report no obstacles.
 
     def policy_engines(self) -> tuple[str, ...]:
         return ()
@@ -177,7 +182,7 @@ class ClusterFiles:
         return ()
 
     def as_of_now(self) -> Self:
-        return self
+        return self  # files do not change
 
     def recent_reads(self) -> RecentReads:
         return self._recent

@@ -2,6 +2,9 @@
 
 `kubectl get` prints nothing for a kind without objects, so an empty kind looks like one that was not saved. The notes
 therefore suggest `kubectl get --raw`, whose response states the kind even if the list is empty.
+
+`saved.typed_lists` are the kinds that were saved that way, and `saved.cluster_wide` those that were evidently saved
+from all namespaces.
 """
 
 from __future__ import annotations
@@ -50,7 +53,7 @@ _LOCAL_PROVIDERS = ("kind://", "k3s://")
 
 
 def find(saved: SavedObjects, pods: Sequence[Pod], pdbs: Sequence[Budget], services: Sequence[Service]) -> list[str]:
-    """Return a note for each gap, except for kinds whose reader raises ApiForbidden."""
+    """Return a note for each gap, except for kinds that the forecast already reports as not read."""
     pods_by_namespace: dict[str, list[Pod]] = defaultdict(list)
     for pod in pods:
         pods_by_namespace[pod.namespace].append(pod)
@@ -128,7 +131,8 @@ def _missing_namespaces(saved: SavedObjects) -> Iterator[str]:
     with_pods = saved.namespaces_with(POD)
     # Where controllers were saved, `_missing_pods` checks their pods.
     unchecked = known - saved.namespaces_with(POD, *CONTROLLERS) - _NAMESPACES_WITHOUT_PODS
-    if POD not in saved.cluster_wide and (unchecked or not known):
+    may_have_other_namespaces = bool(unchecked) or not known
+    if POD not in saved.cluster_wide and may_have_other_namespaces:
         yield f"{_only_from('pods', with_pods)} Pods in other namespaces are not in the forecast. {_save_pods_hint()}"
     if saved.has(NAMESPACE) and (missing := sorted(with_pods - known)):
         hint = _save_hint(NAMESPACE)
@@ -168,7 +172,7 @@ def _missing_nodes(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[str]:
 
 def _missing_controllers(saved: SavedObjects) -> Iterator[str]:
     if lacks_all_controllers(saved):
-        return
+        return  # already reported as not read
     missing = [owner for owner in saved.pods_by_owner if saved.get(*owner) is None]
     if not saved.has(DEPLOYMENT):
         missing = [owner for owner in missing if owner.kind != DEPLOYMENT]  # already reported as not read
@@ -194,7 +198,7 @@ def _missing_webhooks(saved: SavedObjects, pods: dict[str, list[Pod]], services:
 
 def _missing_autoscaler(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[str]:
     if "kube-system" in saved.namespaces_with(CONFIG_MAP):
-        return
+        return  # the autoscaler's status ConfigMap would be among them
     # Managed Kubernetes services run the autoscaler outside the cluster.
     providers = (node.get("spec", {}).get("providerID", "") for node in saved.manifests(NODE))
     in_cloud = any(provider and not provider.startswith(_LOCAL_PROVIDERS) for provider in providers)

@@ -1,4 +1,7 @@
-"""Read the sources of `forecast --from`: the output of kubectl and of the API server, in all its forms."""
+"""Read the sources of `forecast --from`: the output of kubectl and of the API server, in all its forms.
+
+Every source is read as an `Export`. Only those that `orchestrator resources export` wrote have an `index`.
+"""
 
 from __future__ import annotations
 
@@ -114,7 +117,7 @@ def _read_source(saved: SavedObjects, export: Export) -> None:
 
 
 def _parse(saved: SavedObjects, name: str, content: bytes) -> list[Any]:
-    # Only annotations and messages contain non-ASCII text, so a wrong guess cannot change the forecast.
+    # Only annotations and messages contain non-ASCII text, so a wrong encoding cannot change the forecast.
     text = as_text(name, content, guess_encoding=True).replace("\ufeff", "")
     if "==== START logs for " in text:
         text = _LOGS.sub("", text)
@@ -145,18 +148,19 @@ def _is_watch_event(document: Any) -> bool:
 def _add_file(saved: SavedObjects, name: str, documents: list[Any]) -> None:
     if not documents:
         raise BadUsage(f"{name} is empty", remedy=save_hint())
-    unlisted = []
+    outside_lists = []
     for document in _flatten(documents):
         if is_list(document):
             _check_list(saved, name, document)
             _record_scope(saved, [_add(saved, name, item) for item in list_items([document])])
         elif not _is_watch_event(document):
-            unlisted.append(_add(saved, name, document))
+            outside_lists.append(_add(saved, name, document))
         elif document["type"] == "DELETED":
-            saved.remove(_add(saved, name, document["object"]))
+            normalized = _add(saved, name, document["object"])  # also validates it, and fills in its namespace
+            saved.remove(normalized)
         elif document["type"] != "BOOKMARK":
-            unlisted.append(_add(saved, name, document["object"]))
-    _record_scope(saved, unlisted)
+            outside_lists.append(_add(saved, name, document["object"]))
+    _record_scope(saved, outside_lists)
 
 
 def _flatten(documents: list[Any]) -> Iterable[Any]:
@@ -171,7 +175,7 @@ def _flatten(documents: list[Any]) -> Iterable[Any]:
 def _check_list(saved: SavedObjects, name: str, document: dict[str, Any]) -> None:
     """Record what a list shows about its own completeness."""
     _refuse_other_responses(name, document)
-    if typed := item_type(document):
+    if typed := item_type(document):  # such as a PodList, unlike kubectl's generic List
         saved.typed_lists.add(kind_of(typed))
     metadata = document.get("metadata")
     # Source: Kubernetes, "API Concepts", "Retrieving large results sets in chunks".

@@ -24,6 +24,7 @@ class SavedKind(NamedTuple):
     group: str
 
 
+#: The built-in kinds that control pods.
 CONTROLLERS = frozenset(SavedKind(name, group) for name, group in LISTED)
 NODE = SavedKind("Node", "")
 POD = SavedKind("Pod", "")
@@ -92,9 +93,8 @@ class SavedObjects:
     """Objects, and what the files show about how they were saved."""
 
     def __init__(self, objects: Iterable[tuple[str, Manifest]] = ()) -> None:
-        self._objects: dict[SavedKind, dict[tuple[str, str], SavedManifest]] = defaultdict(
-            dict
-        )  # by namespace and name
+        # By kind, and then by namespace and name.
+        self._objects: dict[SavedKind, dict[tuple[str, str], SavedManifest]] = defaultdict(dict)
         self.typed_lists: set[SavedKind] = set()  # kinds that were saved as a list of their own, which may be empty
         self.cluster_wide: set[SavedKind] = set()  # kinds that were evidently saved from all namespaces
         self.without_namespace: list[str] = []  # namespaced objects that were put into `default`

@@ -1,5 +1,6 @@
 # Report what a run needs on this host to stop and start its components, and to check its API server afterwards.
 # $1 … the binaries to look for. Of the kubeconfig, only the client certificate leaves the host.
+# `api_config` is the path of the host's kubeconfig, which own_api.sh sets.
 # Runs after: cluster/facts/with_own_api.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/own_api.sh

@@ -44,18 +44,21 @@ def host_obstacles(host: EtcdHost, output: str, *, members: int, now: float) -> 
     """Yield what prevents a run from restarting this host's components. `members` is etcd's size afterwards."""
     node = host.node
     parts = sections(output)
-    if missing := [name for name in _FOR_DATA if name in _missing(parts)]:
+    if missing := [name for name in _FOR_DATA if name in _missing_binaries(parts)]:
         yield _obstacle(
             node, "MissingBinary", f"{node} has no {', '.join(missing)}", f"on {node}, install {' '.join(missing)}"
         )
-    has_static_pods = host.manifest is not None or (host.etcd_servers and "kube-apiserver" not in host.units)
+    has_etcd = bool(host.start_method)
+    has_api_server_pod = bool(host.etcd_servers) and "kube-apiserver" not in host.units
+    has_etcd_pod = host.manifest is not None
+    has_static_pods = has_etcd_pod or has_api_server_pod
     if has_static_pods:
         yield from _static_pod_obstacles(node, parts)
-    if host.certificate_expires is not None and host.certificate_expires <= now and host.start_method:
-        yield _obstacle(node, "ExpiredCertificate", f"etcd's certificate on {node} has expired", host.renewal)
+    if host.certificate_expires is not None and host.certificate_expires <= now and has_etcd:
+        yield _obstacle(node, "ExpiredCertificate", f"etcd's certificate on {node} has expired", remedy=host.renewal)
     # A single member is reached on loopback.
     if host.certificate_mismatch and members > 1:
-        yield _obstacle(node, "CertificateAddress", host.certificate_mismatch, host.renewal)
+        yield _obstacle(node, "CertificateAddress", host.certificate_mismatch, remedy=host.renewal)
 
 
 def _static_pod_obstacles(node: str, parts: Sections) -> Iterator[Finding]:
@@ -76,7 +79,7 @@ def api_check_obstacles(node: str, output: str, error: str, *, now: float) -> It
     parts = sections(output)
     expired = [section.fields[0] for section in parts.get("certificate", ()) if _has_expired(section.text, now)]
     cannot_check = f"the API server of {node} cannot be checked"
-    if set(_API_CLIENTS) <= _missing(parts):
+    if set(_API_CLIENTS) <= _missing_binaries(parts):
         yield _obstacle(
             node, "MissingBinary", f"{cannot_check}: there is no kubectl or curl", f"on {node}, install curl"
         )
@@ -100,7 +103,7 @@ def api_check_obstacles(node: str, output: str, error: str, *, now: float) -> It
         )
 
 
-def _missing(parts: Sections) -> set[str]:
+def _missing_binaries(parts: Sections) -> set[str]:
     return {section.fields[0] for section in parts.get("missing", ())}
 
 

@@ -1,5 +1,11 @@
 # Check that the machine is fresh, and mark it: everything that is there from now on belongs to this plan.
 # shellcheck disable=SC2174  # the parent directory exists
+# Variables:
+#   state          orchestrator's directory on the host
+#   data           etcd's data directory
+#   mark           the directory that records the plan's progress and changes
+#   work_dir       the plan's uploaded files
+#   components     etcd and the control plane components
 # Parameters: plan data
 . ./commands/etcd/rebuild/machine.sh
 . ./maintenance/components/occupied.sh

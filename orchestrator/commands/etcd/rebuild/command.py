@@ -1,4 +1,9 @@
-"""Prepare a rebuild: read the snapshot and the recovery set, check the new machines, and build the plan."""
+"""Prepare a rebuild: read the snapshot and the recovery set, check the new machines, and build the plan.
+
+A recovery set is an encrypted archive of a control plane node's certificates, manifests and settings. A snapshot's
+record is the .json file next to it, which describes its cluster. `trailer` says whether a snapshot ends with its
+checksum.
+"""
 
 from __future__ import annotations
 
@@ -41,6 +46,8 @@ from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot, examine
 from orchestrator.output.text import count
 
+#: The limit for decrypting a snapshot whose size is not recorded.
+_MAX_SNAPSHOT_BYTES = recovery_archive.LIMIT_BYTES * 16
 _OTHER_CA = (
     "the recovery set has a different CA than your kubeconfig. If it predates a CA replacement, the rebuild brings "
     "the old CA back: workers will have to join again, and you will need the set's admin.conf"
@@ -72,13 +79,13 @@ def prepare(
     `onto` are the node names of the new machines. Without `recovery_set`, the set next to the snapshot is used.
     """
     accept = accepted_names(accept, (decryption.ACCEPT,))
-    name = runs.new_id(planner.KIND, app.clock.wall())
-    with cleared_after_error(name):
+    plan_name = runs.new_id(planner.KIND, app.clock.wall())
+    with cleared_after_error(plan_name):
         _refuse_if_api_is_up(app, say)
         say("Verifying the snapshot and the recovery set")
         identities = tuple(path.expanduser().absolute() for path in repository.identities)
-        source = _read_snapshot(repository, snapshot, name, identities)
-        file, recovery = _read_recovery_set(repository, recovery_set, source, name, identities)
+        source = _read_snapshot(repository, snapshot, plan_name, identities)
+        file, recovery = _read_recovery_set(repository, recovery_set, source, plan_name, identities)
         members = _members(source, onto)
         control_planes = [
             ControlPlane(
@@ -93,18 +100,19 @@ def prepare(
         ]
         _refuse_two_clusters(recovery, source.record)
         warnings = _warnings(source, recovery, members)
-        if app.session.ca_sha256 not in ("", _ca_digest(recovery)):
+        kubeconfig_ca = app.session.ca_sha256
+        if kubeconfig_ca and kubeconfig_ca != _ca_digest(recovery):
             warnings += (_OTHER_CA,)
         if decryption.ACCEPT not in accept:
             with _opened(default_directory() / source.file, source.record, identities) as path:
                 warnings += require_keys_in_set(recovery, path, trailer=repository.trailer)
-        for member in members:  # raises if a file cannot be rewritten for this node
-            recovery_archive.pack_for_node(recovery, member, members, "/tmp")  # noqa: S108
+        for member in members:  # only a test, which raises if a file cannot be rewritten for this node
+            recovery_archive.pack_for_node(recovery, member, members, aside="/tmp")  # noqa: S108
         app.machines.add_nodes([Node.at(p.name, p.address, p.provider) for p in control_planes])
         say(f"Checking {count(len(members), 'machine')}")
-        _check_machines(app, recovery, source, members, name)
+        _check_machines(app, recovery, source, members, plan_name)
         upload = BringFiles.Params(
-            plan=name,
+            plan=plan_name,
             cluster_name=source.record.cluster if source.record else cluster_name(recovery.info.configuration),
             set=file,
             snapshot=source.file,
@@ -113,6 +121,7 @@ def prepare(
             size_bytes=source.snapshot.size_bytes,
         )
         token = f"rebuilt-{secrets.token_hex(8)}"
+        # The revision is raised by `RAISED`, to exceed any that clients have seen.
         data = RestoreMemberData.Params(
             cluster=initial_cluster(control_planes), token=token, bump=RAISED, trailer=repository.trailer
         )
@@ -120,7 +129,7 @@ def prepare(
             control_planes, upload, data, snapshot=source.display_name, revision=source.snapshot.revision + RAISED
         )
         summary = rebuild_summary(plan, source.display_name, source.record, accepted=accept, now=app.clock.wall())
-        return PreparedPlan(name, plan, warnings, summary)
+        return PreparedPlan(plan_name, plan, warnings, summary)
 
 
 def _refuse_if_api_is_up(app: Connection, say: Callable[[str], None]) -> None:
@@ -144,7 +153,7 @@ def _refuse_if_api_is_up(app: Connection, say: Callable[[str], None]) -> None:
 # ---- the snapshot and the recovery set --------------------------------------------------------------------------
 
 
-def _read_snapshot(repository: Repository, wanted: str, name: str, identities: Sequence[Path]) -> _Source:
+def _read_snapshot(repository: Repository, wanted: str, plan_name: str, identities: Sequence[Path]) -> _Source:
     """Verify the snapshot. Download it first if it is at a destination."""
     path = Path(wanted)
     if "/" in wanted or path.is_file():
@@ -165,7 +174,7 @@ def _read_snapshot(repository: Repository, wanted: str, name: str, identities: S
         record = found.record
         display_name = found.record.name
         _, ending = records.split_name(record.data.file)
-        file = f"{STAGING}/{name}{records.DATA}{ending}"
+        file = f"{STAGING}/{plan_name}{records.DATA}{ending}"
         stored = default_directory() / file
         stored.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         repository.fetch(found.url, record.data, stored)
@@ -182,17 +191,18 @@ def _opened(stored: Path, record: Record | None, identities: Sequence[Path]) -> 
     if is_plain(stored):
         yield stored
         return
-    limit = record.size_bytes if record else recovery_archive.LIMIT_BYTES * 16
+    limit = record.size_bytes if record else _MAX_SNAPSHOT_BYTES
     with decrypt_to_memory(stored, identities, limit) as memory:
         yield Path(f"/dev/fd/{memory.fileno()}")
 
 
 def _read_recovery_set(
-    repository: Repository, given: Path | None, source: _Source, name: str, identities: Sequence[Path]
+    repository: Repository, given: Path | None, source: _Source, plan_name: str, identities: Sequence[Path]
 ) -> tuple[str, RecoverySet]:
     """Return the recovery set, and its file on this machine. Download it first if it is at a destination."""
     record = source.record
-    if record and record.hosts:
+    is_service_or_external = bool(record and record.hosts)
+    if is_service_or_external:
         raise Refused(
             f"--onto only rebuilds kubeadm's etcd, but {source.display_name} is from a service or an external etcd",
             remedy="set up the hosts with their old addresses, certificates and units; then restore without --onto",
@@ -205,11 +215,11 @@ def _read_recovery_set(
             f"there is no recovery set next to {source.display_name}",
             remedy="pass one with --recovery-set FILE. `etcd backup` only stores one if you give it a --recipient",
         )
-    elif Path(source.file).is_absolute():
+    elif Path(source.file).is_absolute():  # the snapshot was passed as a file, not downloaded
         stored = Path(source.file).with_name(record.recovery.file)
         file = str(stored)
     else:
-        file = f"{STAGING}/{name}{records.RECOVERY}.zst.age"
+        file = f"{STAGING}/{plan_name}{records.RECOVERY}.zst.age"
         stored = default_directory() / file
         repository.fetch(repository.find(record.name).url, record.recovery, stored)
     if not stored.is_file():
@@ -268,7 +278,7 @@ def _check_machines(
             "to clean a former node, run `kubeadm reset` on it; to undo an earlier rebuild: "
             f"{suggest.orchestrator('undo RUN')}",
         )
-    if not recovery.info.restore_tool:
+    if not recovery.info.restore_tool:  # the set has no binary that restores snapshots, so etcd's image needs one
         image = recovery.info.manifests["etcd"].image
         run_all(list(machines), lambda node: restore_tool.require_for_image(reader, node, image))
 
@@ -282,7 +292,8 @@ def _warnings(source: _Source, recovery: RecoverySet, members: Sequence[NewMembe
         for member in source.snapshot.members
         if member.name not in names
     ]
-    if recovery.info.kubelet_config != KUBELET[0]:
+    default_kubelet_config = KUBELET[0]
+    if recovery.info.kubelet_config != default_kubelet_config:
         warnings.append(kubelet_unit_warning(recovery.info))
     if source.record is None:
         warnings.append("the snapshot has no record (.json) next to it, so it may not match the recovery set")

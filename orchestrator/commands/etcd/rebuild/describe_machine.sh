@@ -1,4 +1,11 @@
 # $1 the plan's name; $2 etcd's data directory; $3 … further ports that must be free
+# Variables:
+#   pods           the kubelet's manifest directory
+#   aside          where the plan keeps manifests that must not run
+#   state          orchestrator's directory on the host
+#   data           etcd's data directory
+#   mark           the directory that records the plan's progress and changes
+#   components     etcd and the control plane components
 . ./commands/etcd/rebuild/paths.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/processes.sh

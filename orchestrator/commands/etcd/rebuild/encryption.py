@@ -1,4 +1,8 @@
-"""Refuse a rebuild if the keys in the recovery set cannot decrypt the snapshot."""
+"""Refuse a rebuild if the keys in the recovery set cannot decrypt the snapshot.
+
+A recovery set is an encrypted archive of a control plane node's certificates, manifests and settings. `trailer` says
+whether a snapshot ends with its checksum.
+"""
 
 from __future__ import annotations
 

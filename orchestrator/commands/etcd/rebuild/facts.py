@@ -15,6 +15,8 @@ from orchestrator.maintenance.backups.recovery_set import NewMember, RecoverySet
 from orchestrator.maintenance.components.static_pod_steps import manifest_names
 from orchestrator.shell import script
 
+#: etcd only records a storage version since 3.6.
+_DEFAULT_STORAGE_VERSION = "3.5.0"
 #: The state of a machine, and a rebuild's progress on it. Arguments: the plan's name and etcd's data directory.
 REBUILD = define("rebuild", script(__file__, "describe_machine.sh"), 30.0)
 
@@ -31,8 +33,8 @@ class MachineState(StepFacts, frozen=True):
     addresses: tuple[str, ...]
     kubeadm: str  # the version; "" if it is not installed
     kubelet: str
-    runtime: bool
-    kubectl: bool
+    runtime: bool  # containerd or CRI-O is running
+    kubectl: bool  # it is installed
     occupied: tuple[str, ...]  # files and ports that show that the machine is in use
     processes: tuple[str, ...]  # running control plane components
     manifests: tuple[str, ...]  # static pods in the kubelet's directory
@@ -84,17 +86,19 @@ def machine_problems(host: MachineState, info: RecoverySetInfo, node: NewMember,
     if node.address not in host.addresses:
         known = ", ".join(host.addresses) or "none"
         problems.append(f"it needs {node.name}'s address {node.address}, but has {known}")
-    if host.name.partition(".")[0] != node.name.partition(".")[0] and not info.hostname_override:
+    short_names_differ = host.name.partition(".")[0] != node.name.partition(".")[0]
+    if short_names_differ and not info.hostname_override:
         problems.append(f"its hostname is {host.name or 'unknown'}, not {node.name}")
     return (*problems, *_version_problems(host, info, storage))
 
 
 def _version_problems(host: MachineState, info: RecoverySetInfo, storage: str) -> Iterable[str]:
+    """Compare the machine's software with the recovery set. A version's `line` is its major and minor number."""
     server = info.manifests["kube-apiserver"]
     etcd = info.manifests["etcd"].version
     wanted = server.version
     kubeadm = parse(host.kubeadm)
-    stored = parse(storage or "3.5.0")
+    stored = parse(storage or _DEFAULT_STORAGE_VERSION)
     if wanted is None:
         yield f"cannot determine the version of the recovery set's API server, {server.image}"
         return
@@ -120,13 +124,14 @@ class KubeletHeartbeat:
     name: str
     age_s: int | None  # seconds since its kubelet renewed its Lease; None if it never did
     ready: bool
-    why: str  # the message of that condition
+    why: str  # the message of the Ready condition
 
 
 def parse_heartbeats(output: str) -> tuple[KubeletHeartbeat, ...] | None:
     parts = sections(output)
     if "end" not in parts:
         return None
+    # A lease's fields are the node's name and the age. A node's are its name and its Ready status.
     ages = {lease.fields[0]: int(lease.fields[1]) for lease in parts.get("lease", ()) if lease.fields[1:]}
     return tuple(
         KubeletHeartbeat(node.fields[0], ages.get(node.fields[0]), "True" in node.fields[1:], node.text.strip())

@@ -1,5 +1,8 @@
 # Source: kubeadm, `init phase kubelet-finalize`: the kubelet's kubeconfig was created with a certificate that expires in
 # a year. From now on it points to the certificate that the kubelet renews.
+# Variables:
+#   mark           the directory that records the plan's progress and changes
+#   config         kubeadm's configuration
 # Parameters: plan data
 . ./cluster/facts/documents.sh
 . ./commands/etcd/rebuild/machine.sh

@@ -3,6 +3,12 @@
 # sign. It rejects half of a key pair, which a killed kubeadm leaves behind. A kubelet without its settings restarts in a
 # loop, and must not start with only some of them. It runs every manifest in its directory, so the manifests are kept
 # next to it for now.
+# Variables:
+#   pods           the kubelet's manifest directory
+#   aside          where the plan keeps manifests that must not run
+#   mark           the directory that records the plan's progress and changes
+#   work_dir       the plan's uploaded files
+#   config         kubeadm's configuration
 # Parameters: plan data signed...
 . ./at_exit.sh
 . ./cluster/facts/documents.sh

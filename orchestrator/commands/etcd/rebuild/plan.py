@@ -1,4 +1,7 @@
-"""Plans that rebuild control plane nodes on new machines, and undo the rebuild."""
+"""Plans that rebuild control plane nodes on new machines, and undo the rebuild.
+
+Journals store an undo as the kind `release`.
+"""
 
 from __future__ import annotations
 
@@ -54,12 +57,12 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """Remove what a rebuild installed. Data that etcd ran on is moved aside, because no backup has the later writes."""
     uploads = list(plan.steps_of(steps.BringFiles.Params))
     if not any(step.id in history for step in uploads):
-        return Plan("release", f"release {run}", ())
+        return Plan("release", f"release {run}", waves=())
     first = uploads[0].params
     control_planes = [
         ControlPlane(
             name=step.node,
-            member="",
+            member="",  # an undo needs neither the member's name nor its peer URL
             peer="",
             data=step.params.data,
             address=step.params.address,

@@ -1,6 +1,11 @@
 # $1 … the member and its cluster, as restore_snapshot.sh
 # All members are restored from one snapshot, each under its own name, with one token. So they are one cluster when they
 # start.
+# Variables:
+#   data           etcd's data directory
+#   mark           the directory that records the plan's progress and changes
+#   work_dir       the plan's uploaded files
+#   staged_data    the restored data, until it is moved into place
 # Parameters: plan data name peer cluster token bump trailer
 . ./at_exit.sh
 . ./commands/etcd/rebuild/machine.sh

@@ -1,3 +1,5 @@
+# Variables:
+#   mark           the directory that records the plan's progress and changes
 # Parameters: plan data
 . ./commands/etcd/rebuild/machine.sh
 set -eu; umask 077

@@ -1,4 +1,7 @@
-"""Steps that turn a fresh machine into a control plane node, from a recovery set and a snapshot, and undo that."""
+"""Steps that turn a fresh machine into a control plane node, from a recovery set and a snapshot, and undo that.
+
+A recovery set is an encrypted archive of a control plane node's certificates, manifests and settings.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,7 @@ PAUSE_S = 1.0
 
 
 class MachineParams(HostParams, frozen=True):
-    LOCK = "host"
+    LOCK = "host"  # the run's lock is on a host's disk, because the API cannot store it
 
 
 class MachineStep(ScriptStep):
@@ -54,6 +57,14 @@ class MachineStep(ScriptStep):
         return {"plan": params.plan, "data": params.data}
 
 
+def _received_recovery_set(facts: MachineState) -> bool:
+    return facts.has_recovery_set or facts.files_installed  # the upload is deleted once it is installed
+
+
+def _received_snapshot(facts: MachineState) -> bool:
+    return facts.has_snapshot or facts.has_member_dir  # the upload is deleted once it is restored
+
+
 class BringFiles(MachineStep):
     """Claim a fresh machine, and send it the snapshot and its part of the recovery set."""
 
@@ -62,14 +73,14 @@ class BringFiles(MachineStep):
     shell = script(__file__, "claim_machine.sh")
 
     class Params(MachineParams, frozen=True, kw_only=True):
-        CONFIRMED = True
+        CONFIRMED = True  # the operator must confirm the plan, even for a single node
 
         set: str  # the recovery set as it is stored, on this machine
         snapshot: str  # the snapshot as it is stored, on this machine
         identities: tuple[str, ...]  # files that decrypt both
         members: tuple[tuple[str, str, str], ...]  # name, peer URL and address of each member
         size_bytes: int  # the size of the decrypted snapshot
-        name: str = ""
+        name: str = ""  # this node's member; the plan builder fills it in, and its peer URL
         peer: str = ""
 
     def __init__(self, tools: Tools | None = None) -> None:
@@ -80,9 +91,7 @@ class BringFiles(MachineStep):
 
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         if facts.claimed:
-            complete = (facts.has_recovery_set or facts.files_installed) and (
-                facts.has_snapshot or facts.has_member_dir
-            )
+            complete = _received_recovery_set(facts) and _received_snapshot(facts)
             return Done("sent") if complete else Needed("send the recovery set and the snapshot")
         used = [*facts.occupied, *(f"a running {name}" for name in facts.processes)]
         if used:
@@ -95,8 +104,8 @@ class BringFiles(MachineStep):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MachineState, run: StepContext) -> None:
         params = step.params
         directory = f"{STATE}/{step.params.plan}"
-        super().apply(writer, step, facts, run)
-        if not (facts.has_recovery_set or facts.files_installed):
+        super().apply(writer, step, facts, run)  # runs `shell`, which claims the machine
+        if not _received_recovery_set(facts):
             members = [NewMember(*member) for member in params.members]
             own = next(m for m in members if m.name == params.name)
             manifests = f"/etc/kubernetes/orchestrator-{params.plan}"
@@ -104,7 +113,7 @@ class BringFiles(MachineStep):
             run.guard()
             host = writer.host(step.node)
             host.write(f"{directory}/set.tar", packed, mode=0o600, owner="root:root", timeout_s=SEND_S)
-        if not (facts.has_snapshot or facts.has_member_dir):
+        if not _received_snapshot(facts):
             path = self._snapshot(writer, step)
             run.guard()
             host = writer.host(step.node)
@@ -162,7 +171,7 @@ class PlaceFiles(MachineStep):
         return Done("installed") if facts.files_installed else Needed("also creates new certificates and kubeconfigs")
 
     def arguments(self, step: Step[Params], facts: MachineState) -> Arguments:
-        return {"signed": SIGNED}
+        return {"signed": SIGNED}  # the per-node certificates and keys, which kubeadm creates again
 
 
 class RestoreMemberData(MachineStep):
@@ -173,7 +182,7 @@ class RestoreMemberData(MachineStep):
     shell = script(__file__, "restore_data.sh")
 
     class Params(RestoredMemberParams, frozen=True):
-        LOCK = "host"
+        LOCK = "host"  # the run's lock is on a host's disk, because the API cannot store it
 
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         """Done when there is data, because the machine had none before."""
@@ -247,7 +256,7 @@ class WaitForNodes(Wait):
         problems: list[str] = msgspec.field(name="wrong")  # what is wrong with the control plane nodes
         unresponsive: list[str] = msgspec.field(name="silent")  # the workers without a heartbeat
         running_kubelets: int = msgspec.field(name="heard")  # the number of kubelets with a heartbeat
-        gave_up: bool = False  # they have been waited for long enough
+        gave_up: bool = False  # the workers have been waited for long enough
 
     def describe(self, step: Step[Any]) -> str:
         return "including those of surviving workers"
@@ -283,7 +292,8 @@ class WaitForNodes(Wait):
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        if not history.has_started:
+        is_preview = not history.has_started
+        if is_preview:
             return Needed(self.describe(step))
         if facts.problems:
             return Needed("; ".join(facts.problems), again=True)

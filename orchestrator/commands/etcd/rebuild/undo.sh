@@ -1,6 +1,13 @@
 # `keep` says whether etcd ran on the data, which is then kept: yes or no
 # `kubeadm reset` removes containers, mounts and its files. It must not look for etcd, which is gone. Files that were
 # there before are put back. The mark is removed last, so that a killed script starts over.
+# Variables:
+#   aside          where the plan keeps manifests that must not run
+#   data           etcd's data directory
+#   mark           the directory that records the plan's progress and changes
+#   components     etcd and the control plane components
+#   staged_data    the restored data, until it is moved into place
+#   kept_data      where an undo keeps the data
 # Parameters: plan data keep
 . ./commands/etcd/rebuild/machine.sh
 . ./maintenance/components/stop.sh

@@ -13,9 +13,9 @@ from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, Refused
 
-_PLANNERS = {restores.KIND: restores.confirm, replacements.KIND: replacements.confirm}
+_CLEANUP_PLANNERS = {restores.KIND: restores.confirm, replacements.KIND: replacements.confirm}
 #: The kinds of runs that keep old data.
-KINDS = tuple(_PLANNERS)
+KINDS = tuple(_CLEANUP_PLANNERS)
 
 
 def cleanup_plan(app: Connection, name: str, kinds: Collection[str] = KINDS) -> Plan:
@@ -26,7 +26,8 @@ def cleanup_plan(app: Connection, name: str, kinds: Collection[str] = KINDS) -> 
         raise BadUsage(
             f"{run.run} is not a run of {commands}", remedy=f"to find the run: {suggest.orchestrator('runs')}"
         )
-    if run.last == "released":
+    was_undone = run.last == "released"
+    if was_undone:
         raise Refused(
             f"{run.run} was undone, so its old data is in use again",
             remedy=f"to see which directories are left: {suggest.orchestrator('help disaster-recovery')}",
@@ -37,7 +38,7 @@ def cleanup_plan(app: Connection, name: str, kinds: Collection[str] = KINDS) -> 
             remedy=f"finish it first: {suggest.orchestrator('resume', run.run)}",
         )
     app.use_cluster_of_run(run)
-    return _PLANNERS[run.plan.kind](run.run, run.plan)
+    return _CLEANUP_PLANNERS[run.plan.kind](run.run, run.plan)
 
 
 def summary(plan: Plan, cluster: str) -> str:

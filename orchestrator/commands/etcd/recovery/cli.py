@@ -1,4 +1,8 @@
-"""`etcd restore`, `etcd replace-member` and `etcd cleanup`."""
+"""`etcd restore`, `etcd replace-member` and `etcd cleanup`.
+
+`outcome.run` is the ID of the run, or "" if none was started, as in a dry run. In `perform.finish`, `done` is the
+outcome in the JSON result, and `shown` replaces it on the screen.
+"""
 
 from __future__ import annotations
 
@@ -147,7 +151,7 @@ def restore(
     and addresses.
     """
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
-    if bool(snapshot) == bool(confirm):
+    if (snapshot and confirm) or not (snapshot or confirm):
         problem = "a snapshot cannot be combined with --confirm" if confirm else "no snapshot was given"
         raise BadUsage(problem, remedy=f"pass `last`, a file, or a name from `{suggest.orchestrator('etcd list')}`")
     if confirm:
@@ -184,8 +188,8 @@ def restore(
         clear=partial(staging.clear, prepared.name),
         failed=partial(undo_failed_restore, app),
     )
-    more, text = _report(app, outcome, took_s=outcome.took_s) if outcome.run else ({}, "")
-    perform.finish(app, outcome, common.output, "restored", more=more, table=text)
+    json_fields, text = _report(app, outcome, took_s=outcome.took_s) if outcome.run else ({}, "")
+    perform.finish(app, outcome, common.output, done="restored", more=json_fields, table=text)
 
 
 def _announce(app: App, prepared: restores.PreparedPlan) -> None:
@@ -216,9 +220,9 @@ def _delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[st
     plan = cleanups.cleanup_plan(app, run, kinds)
     outcome = perform.run_plan(app, plan, summary=cleanups.summary(plan, app.cluster_label))
     if app.settings.dry_run is DryRun.NONE:
-        verify.forget(app, plan)
+        verify.forget(app, plan)  # deletes the stored list of what the restore changed
     text = "" if outcome.exit_code else cleanups.result_text(plan, has_run=bool(outcome.run))
-    perform.finish(app, outcome, output, "confirmed", shown="cleaned up", table=text)
+    perform.finish(app, outcome, output, done="confirmed", shown="cleaned up", table=text)
 
 
 def _rebuild(app: App, prepared: restores.PreparedPlan, output: Output) -> None:
@@ -238,7 +242,7 @@ def _rebuild(app: App, prepared: restores.PreparedPlan, output: Output) -> None:
         f"To check etcd: {suggest.orchestrator('etcd status')}",
         f"To erase these machines again: {suggest.orchestrator('undo', outcome.run)}",
     ]
-    perform.finish(app, outcome, output, "rebuilt", table="\n".join(lines) if outcome.run else "")
+    perform.finish(app, outcome, output, done="rebuilt", table="\n".join(lines) if outcome.run else "")
 
 
 def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
@@ -273,9 +277,9 @@ def undo_failed_restore(app: App, err: OrchestratorError) -> None:
     try:
         if restores.failed_early(err.run):
             say("The restore failed before etcd started on the restored data. Undoing it.")
-            app.settings = replace(app.settings, yes=True)
+            app.settings = replace(app.settings, yes=True)  # do not ask for a confirmation again
             app.undo(err.run, on_preview=lambda _: None)
-            err.run = ""
+            err.run = ""  # so that the error no longer offers to resume or undo the run
             err.add_note("the restore was undone: the cluster has its old data")
             if (resume := _RESUME.search(err.remedy)) is not None:
                 err.remedy = f"{err.remedy[: resume.start()] or 'fix the cause'}, then restore again"
@@ -314,7 +318,7 @@ def replace_member(
     `orchestrator etcd cleanup RUN` deletes the old data.
     """
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
-    if bool(node) == bool(confirm):
+    if (node and confirm) or not (node or confirm):
         problem = "a node cannot be combined with --confirm" if confirm else "no node was given"
         raise BadUsage(
             problem, remedy=f"pass the node of the lost member. To find it: {suggest.orchestrator('etcd status')}"
@@ -327,14 +331,15 @@ def replace_member(
     outcome = perform.run_plan(app, prepared.plan, summary=prepared.summary_for(app.cluster_label))
     code = _wait_for_pods(app, outcome) if outcome.run else 0
     text = result_text(prepared.plan, outcome.run, outcome.took_s) if outcome.run else ""
-    perform.finish(app, outcome, common.output, "cared for", shown="repaired", table=text)
+    perform.finish(app, outcome, common.output, done="cared for", shown="repaired", table=text)
     if code:
         raise typer.Exit(code)
 
 
 def replacement_result(app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
     """Return what a resumed replacement adds to its result: no JSON fields, the last lines, and the exit code."""
-    text = result_text(outcome.plan, outcome.run, outcome.took_s) if shown and app.begun else ""
+    has_resumed_work = app.begun is not None
+    text = result_text(outcome.plan, outcome.run, outcome.took_s) if shown and has_resumed_work else ""
     return {}, text, _wait_for_pods(app, outcome)
 
 

@@ -1,4 +1,10 @@
-"""Prepare the replacement of a lost etcd member: check the other members and the host, and build the plan."""
+"""Prepare the replacement of a lost etcd member: check the other members and the host, and build the plan.
+
+A stray is an etcd that responds at a member's address, but serves a different cluster. `SERVERS` are the API server,
+the controller manager and the scheduler. Only hosts with an API server have `etcd_servers`, its flag. A host is
+`stacked` if it has both etcd's static pod and an API server. A member is `managed` if it is a static pod or a systemd
+service.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +17,7 @@ from orchestrator import suggest
 from orchestrator.accepting import accept_flag, accepted_names
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.topology import Topology
 from orchestrator.cluster.unfinished.check import refuse_unfinished
@@ -45,6 +52,9 @@ from orchestrator.maintenance.etcd.status import hashes, read_hosts
 from orchestrator.maintenance.findings import refuse_unaccepted
 from orchestrator.text import size
 
+#: etcd only records a storage version since 3.6.
+_DEFAULT_STORAGE_VERSION = "3.5.0"
+#: Values of --accept.
 HEALTHY = "healthy-member"
 NO_SPARE = "no-spare"
 ACCEPTABLE = (HEALTHY, NO_SPARE, preflight.ACCEPT)
@@ -70,11 +80,11 @@ class ClusterState:
     host: EtcdHost
     hosts: Mapping[str, EtcdHost]  # the hosts of the other members, by node
     facts: EtcdFacts  # the members, as one of the others lists them
-    own: tuple[Member, ...]  # members that are listed as the node's
+    own_members: tuple[Member, ...]  # members that are listed as the node's
 
     @property
     def own_ids(self) -> tuple[str, ...]:
-        return tuple(f"{m.id:x}" for m in self.own)
+        return tuple(f"{m.id:x}" for m in self.own_members)
 
     @property
     def responding_nodes(self) -> tuple[str, ...]:
@@ -87,13 +97,13 @@ class ClusterState:
         return self.host.problem == STRAY
 
     @property
-    def lost(self) -> tuple[str, ...]:
+    def other_lost_ids(self) -> tuple[str, ...]:
         """The hex IDs of other members that do not respond either."""
-        others = (m for m in self.facts.members if m not in self.own)
+        others = (m for m in self.facts.members if m not in self.own_members)
         return tuple(f"{m.id:x}" for m in others if m.id not in self.facts.status_by_id)
 
     @property
-    def others(self) -> tuple[MemberStatus, ...]:
+    def other_statuses(self) -> tuple[MemberStatus, ...]:
         return tuple(s for s in self.facts.statuses if f"{s.id:x}" not in self.own_ids)
 
 
@@ -102,30 +112,30 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     accept = accepted_names(accept, ACCEPTABLE)
     reader = app.reader
     nodes = etcds.read_nodes(app)
-    etcds.refuse_embedded(nodes)
+    etcds.refuse_embedded(nodes)  # k3s and RKE2 manage their own datastore
     app.machines.add_nodes(nodes)
     control_planes = [n.name for n in nodes if n.control_plane]
     say(f"Checking {', '.join(control_planes) or 'the API server and etcd hosts'}")
-    hosts, failed = etcds.add_service_hosts(
+    hosts, unreachable = etcds.add_service_hosts(
         Topology(app, nodes), *read_hosts(reader, control_planes, all_may_be_off=True)
     )
-    node = _find_host(node, hosts, failed)
+    node = _find_host(node, hosts, unreachable)
     refuse_unfinished(reader, "etcd replace-member", [node])
-    state = _read_state(reader, node, hosts, failed)
+    state = _read_state(reader, node, hosts, unreachable)
     stacked = any(host.stacked for host in hosts.values())
-    stops = SERVERS if stacked else _dependent_servers(state.host)
-    if stops:
+    servers_to_stop = SERVERS if stacked else _dependent_servers(state.host)
+    if servers_to_stop:
         known = next((n for n in nodes if n.name == node), None)
         addresses = tuple(NodeAddress("InternalIP", address) for address in state.host.addresses)
         host = known or replace(Node.at(node, ""), addresses=addresses)
         refuse_own_api_server(app, host, "which is stopped during the replacement")
     _check_others(state, accept)
     _refuse_different_keys(reader, state)
-    status = _status(state)
+    status = _own_status(state)
     # A learner that has already started only needs promoting.
-    joined = bool(status and status.learner and len(state.own) == 1 and state.own[0].started)
+    joined = bool(status and status.learner and len(state.own_members) == 1 and state.own_members[0].started)
     if not joined:
-        _refuse_needless(reader, state, accept)
+        _refuse_healthy_member(reader, state, accept)
         _check_host(state)
     name = runs.new_id(planner.KIND, app.clock.wall())
     member = MemberParams(
@@ -139,7 +149,8 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         without_api=bool(state.facts.alarms) or state.is_stray,
         units=state.host.unit_args,
     )
-    _refuse_missing_files(reader, node, member, stops)
+    _refuse_missing_files(reader, node, member, servers_to_stop)
+    # This run will not take the Lease, so check here that no other run holds it.
     if member.without_api:
         with contextlib.suppress(ApiError):  # no other run can continue without the API either
             app.check_not_locked()
@@ -151,54 +162,56 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         checked = {name: hosts[name] for name in (node, *servers)}
         members = len(state.hosts) + 1
         obstacles = preflight.find_obstacles(reader, checked, restarted=[node], members=members, now=app.clock.wall())
-        refuse_unaccepted(obstacles, (), "the replacement")
+        refuse_unaccepted(obstacles, accepted=(), what="the replacement")
     plan = planner.replace(
         node,
         member,
         _snapshot_source(state),
         joined=joined,
-        lost=state.lost,
+        lost=state.other_lost_ids,
         stray=state.is_stray,
         alarms=bool(state.facts.alarms),
-        stops=stops,
-        servers=None if stacked else servers,
-        hosts=recorded_hosts(app, hosts, failed),
+        stops=servers_to_stop,
+        servers=None if stacked else servers,  # None: the same hosts as etcd
+        hosts=recorded_hosts(app, hosts, unreachable),
     )
     warnings = (f"the member on {node} is a learner that only needs promoting",) if joined else _warnings(state)
-    exposed = exposed_workloads(reader, node) if stops and stacked else ()
+    exposed = exposed_workloads(reader, node) if servers_to_stop and stacked else ()
     return PreparedPlan(name, plan, warnings, summary(plan, accept, exposed))
 
 
 def settle(app: Connection, plan: Plan, say: Callable[[str], None]) -> str | None:
     """After a replacement that restarted an API server, wait for its node's pods. Return what is still missing."""
-    restarted = [step.node for step in plan.steps_of(StartMember.Params) if SERVERS[0] in step.params.names]
+    restarted = [step.node for step in plan.steps_of(StartMember.Params) if API_SERVER in step.params.names]
     return wait_for_pods(app.read_only, restarted[0], app.clock, say) if restarted else None
 
 
 def _uses_only_own_member(host: EtcdHost) -> bool:
     """Return whether the host's API server uses only the host's own member."""
-    return bool(host.start_method and host.etcd_servers) and "," not in host.etcd_servers
+    has_member = bool(host.start_method)
+    has_one_endpoint = bool(host.etcd_servers) and "," not in host.etcd_servers
+    return has_member and has_one_endpoint
 
 
 def _dependent_servers(host: EtcdHost) -> tuple[str, ...]:
     """Return the components that have to stop with the host's member. An API server that uses others keeps running."""
     # Source: systemd.unit(5): with `Requires=`, a unit stops with etcd, and does not start with it.
-    down = SERVERS[0] in host.units and host.kubernetes is None
-    if not _uses_only_own_member(host) and not down:
+    api_service_is_down = API_SERVER in host.units and host.kubernetes is None
+    if not _uses_only_own_member(host) and not api_service_is_down:
         return ()
-    if host.loose:
+    if unmanaged := host.loose:
         raise Refused(
-            f"{host.node}: {host.loose[0]} is neither a static pod nor a systemd service",
+            f"{host.node}: {unmanaged[0]} is neither a static pod nor a systemd service",
             remedy="replace the member by hand",
         )
-    return tuple(name for name in SERVERS if name in host.units) if SERVERS[0] in host.units else SERVERS
+    return tuple(name for name in SERVERS if name in host.units) if API_SERVER in host.units else SERVERS
 
 
-def _find_host(name: str, hosts: Mapping[str, EtcdHost], failed: Mapping[str, str]) -> str:
+def _find_host(name: str, hosts: Mapping[str, EtcdHost], unreachable: Mapping[str, str]) -> str:
     """Return the host that has this name, or whose member has it."""
-    control_planes = [*hosts, *failed]
+    control_planes = [*hosts, *unreachable]
     if not control_planes:
-        raise etcds.no_control_plane({})
+        raise etcds.no_control_plane(unreached={})
     if name in control_planes:
         return name
     for host in hosts.values():
@@ -233,17 +246,17 @@ def _status_or_restore_hint() -> str:
 
 
 def _read_state(
-    reader: ClusterReader, node: str, found: Mapping[str, EtcdHost], failed: Mapping[str, str]
+    reader: ClusterReader, node: str, found: Mapping[str, EtcdHost], unreachable: Mapping[str, str]
 ) -> ClusterState:
-    services = any(host.service for host in found.values())
-    if node in failed:
-        remedy = _SET_UP_AGAIN if services else _replace_machine_hint(node)
-        raise Refused(f"{node} is unreachable: {failed[node]}", remedy=remedy)
+    etcd_is_service = any(host.service for host in found.values())
+    if node in unreachable:
+        remedy = _SET_UP_AGAIN if etcd_is_service else _replace_machine_hint(node)
+        raise Refused(f"{node} is unreachable: {unreachable[node]}", remedy=remedy)
     hosts = etcds.mark_strays(found)
     host = hosts.pop(node)
-    refuse_services(host)
+    refuse_services(host)  # only those that cannot be stopped, or would not start with new data
     refuse_foreign_data(host)
-    if services and not host.managed:
+    if etcd_is_service and not host.managed:
         others = ", ".join(name for name, other in hosts.items() if other.managed)
         what = "its etcd is not a systemd service" if host.start_method else "it has no etcd member"
         raise Refused(f"{node}: {what}", remedy=f"the members are on {others}: {suggest.orchestrator('etcd status')}")
@@ -254,19 +267,21 @@ def _read_state(
         raise Refused(
             f"{node}: etcd's name, peer URL or data directory is unknown", remedy=f"check {host.settings} on {node}"
         )
-    hosts = {name: other for name, other in hosts.items() if other.start_method}
+    hosts = {name: other for name, other in hosts.items() if other.start_method}  # those that have an etcd
     for other in (host, *hosts.values()):
         if other.service and "etcdctl" not in other.tools:
             raise Refused(
                 f"{other.node} has no etcdctl, which a replacement needs", remedy=other.install_hint("etcdctl")
             )
     _, facts = ask_members(reader, [name for name, other in hosts.items() if other.problem != STRAY])
-    gone = {m.name for m in facts.members if m.started and m.id not in facts.status_by_id}
+    unresponsive = {m.name for m in facts.members if m.started and m.id not in facts.status_by_id}
     # An unreachable host cannot report the name of its member, so every responding member must have a known host.
     urls = {url for other in (host, *hosts.values()) for url in other.peer_urls}
-    all_hosts_known = services and all(urls & set(m.peer_urls) for m in facts.members if m.id in facts.status_by_id)
-    for name, error in failed.items():
-        if name not in gone and not all_hosts_known:
+    all_hosts_known = etcd_is_service and all(
+        urls & set(m.peer_urls) for m in facts.members if m.id in facts.status_by_id
+    )
+    for name, error in unreachable.items():
+        if name not in unresponsive and not all_hosts_known:
             raise Refused(
                 f"{name} is unreachable: {error}",
                 remedy="the hosts of all working members must be reachable: "
@@ -280,7 +295,7 @@ def _read_state(
     # A control plane node whose member was removed, and not yet replaced, does not count.
     hosts = {name: h for name, h in hosts.items() if membership.members_of_node(facts.members, h.name, h.peer_urls)}
     own = membership.members_of_node(facts.members, host.name, host.peer_urls)
-    return ClusterState(node=node, host=host, hosts=hosts, facts=facts, own=own)
+    return ClusterState(node=node, host=host, hosts=hosts, facts=facts, own_members=own)
 
 
 def _data_directory(host: EtcdHost) -> str:
@@ -291,7 +306,7 @@ def _data_directory(host: EtcdHost) -> str:
 def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
     """Refuse unless the others have a quorum without this member, and keep it if the new member fails."""
     for name, host in state.hosts.items():
-        for member in state.own:
+        for member in state.own_members:
             if member.name == host.name or set(member.peer_urls) & set(host.peer_urls):
                 raise Refused(
                     f"member {member.id:x} has the same name or address as {name}",
@@ -309,9 +324,10 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
         if alarm.startswith(NOSPACE):
             raise Refused(f"etcd has an active alarm: {alarm}", remedy=suggest.orchestrator("etcd disarm"))
         # Source: etcd, `corrupt.go`: if no majority has equal hashes, the alarm is on member 0.
-        if alarm.rpartition(" ")[2] not in ("0", *state.own_ids):
+        member_id = alarm.rpartition(" ")[2]
+        if member_id not in ("0", *state.own_ids):
             raise Refused(f"another member has an active alarm: {alarm}", remedy="replace that member first")
-    voters = len(facts.members) - len(state.own)
+    voters = len(facts.members) - len(state.own_members)
     if not membership.tolerates_new_member(voters) and NO_SPARE not in accept:
         raise Refused(
             f"only {voters} other member is left: once the new one votes, the API goes down if either of them fails",
@@ -322,7 +338,7 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
 
 def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
     """Refuse unless the others have the same keys: the new member copies them from one of the others."""
-    known = hashes(reader, state.responding_nodes, min(s.revision for s in state.others))
+    known = hashes(reader, state.responding_nodes, min(s.revision for s in state.other_statuses))
     answered = {name: each for name, each in known.items() if each}
     if without_hash := [name for name in known if name not in answered]:
         raise Refused(
@@ -338,22 +354,25 @@ def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
         )
 
 
-def _status(state: ClusterState) -> MemberStatus | None:
+def _own_status(state: ClusterState) -> MemberStatus | None:
     """Return the status of the node's member if it is in this cluster: a wiped member may have formed its own."""
     status = state.host.status
-    ours = status and f"{status.id:x}" in state.own_ids and status.cluster in {s.cluster for s in state.others}
+    ours = status and f"{status.id:x}" in state.own_ids and status.cluster in {s.cluster for s in state.other_statuses}
     return status if ours else None
 
 
-def _refuse_needless(reader: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
-    status = _status(state)
-    if HEALTHY in accept or status is None or state.facts.alarms or not serves_reads_despite(state.host.problem):
+def _refuse_healthy_member(reader: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
+    """Refuse to replace a member that shows no sign of damage."""
+    status = _own_status(state)
+    if HEALTHY in accept:
+        return
+    if status is None or state.facts.alarms or not serves_reads_despite(state.host.problem):
         return
     facts = state.facts
-    others = [f"{m.id:x}" for m in facts.members if m not in state.own]
-    unhealthy = membership.unhealthy_members(facts, others)
-    revision = min(s.revision for s in (*state.others, status))
-    if unhealthy:
+    ignored_ids = [f"{m.id:x}" for m in facts.members if m not in state.own_members]
+    own_problems = membership.unhealthy_members(facts, ignored_ids)
+    revision = min(s.revision for s in (*state.other_statuses, status))
+    if own_problems:
         return
     known = hashes(reader, (state.node, *state.responding_nodes), revision)
     if keys_differ(filter(None, known.values())):
@@ -382,7 +401,7 @@ def _check_host(state: ClusterState) -> None:
     else:
         membership.manifest_for_join(text, node)  # refuses now if it cannot edit the manifest
     version = host.manifest.version if host.manifest else host.binary_version
-    for storage in [parse(s.storage_version or "3.5.0") for s in state.others]:
+    for storage in [parse(s.storage_version or _DEFAULT_STORAGE_VERSION) for s in state.other_statuses]:
         if storage and version and version.line < storage.line:
             where = "its manifest"
             remedy = f"in etcd.yaml on {node}, use the same image as the other members"
@@ -392,7 +411,7 @@ def _check_host(state: ClusterState) -> None:
             raise Refused(
                 f"{node}: etcd {version} in {where} cannot read the other members' data ({storage})", remedy=remedy
             )
-    needed = 2 * max(s.db_size_bytes for s in state.others) + _LOG_BYTES
+    needed = 2 * max(s.db_size_bytes for s in state.other_statuses) + _LOG_BYTES
     if host.data_directory and host.data_directory.disk.free_bytes < needed:
         raise Refused(
             f"{node}: {host.data_directory.path} has {size(host.data_directory.disk.free_bytes)} free, "
@@ -420,10 +439,12 @@ def _check_service(host: EtcdHost, service: EtcdService) -> None:
         )
 
 
-def _refuse_missing_files(reader: ClusterReader, node: str, member: MemberParams, stops: Sequence[str]) -> None:
+def _refuse_missing_files(
+    reader: ClusterReader, node: str, member: MemberParams, servers_to_stop: Sequence[str]
+) -> None:
     output = sections(reader.ask(node, MEMBER_HOST, *query_args(member)))
-    if stops and SERVERS[0] not in parse_static_pods(output).manifests:
-        raise Refused(f"{node} has no {SERVERS[0]}.yaml", remedy=_moved_manifest_hint(node))
+    if servers_to_stop and API_SERVER not in parse_static_pods(output).manifests:
+        raise Refused(f"{node} has no {API_SERVER}.yaml", remedy=_moved_manifest_hint(node))
     missing = [section.fields[0] for section in output.get("lacks", ())]
     if missing:
         raise Refused(
@@ -434,7 +455,7 @@ def _refuse_missing_files(reader: ClusterReader, node: str, member: MemberParams
 
 def _snapshot_source(state: ClusterState) -> str:
     """Return the node to take the snapshot from: a follower if possible."""
-    leaders = {s.leader for s in state.others} & {s.id for s in state.others}
+    leaders = {s.leader for s in state.other_statuses} & {s.id for s in state.other_statuses}
 
     def leads(node: str) -> bool:
         host = state.hosts[node]
@@ -446,9 +467,9 @@ def _snapshot_source(state: ClusterState) -> str:
 def _warnings(state: ClusterState) -> tuple[str, ...]:
     node = state.node
     warnings = []
-    voters = [m.name for m in state.facts.members if m not in state.own]
-    if state.lost:
-        gone = ", ".join(m.name or f"{m.id:x}" for m in state.facts.members if f"{m.id:x}" in state.lost)
+    voters = [m.name for m in state.facts.members if m not in state.own_members]
+    if state.other_lost_ids:
+        gone = ", ".join(m.name or f"{m.id:x}" for m in state.facts.members if f"{m.id:x}" in state.other_lost_ids)
         warnings.append(f"{gone} does not respond either: until both are replaced, no other member may fail")
     elif not membership.tolerates_new_member(len(voters)):
         warnings.append(f"from now on, etcd needs both members: {voters[0]} and {node}")
@@ -456,7 +477,7 @@ def _warnings(state: ClusterState) -> tuple[str, ...]:
         warnings.append(f"until the new member votes, none of {', '.join(voters)} may fail")
     if state.is_stray:
         warnings.append(f"{node} serves a different etcd cluster: what was written there stays only in its old data")
-    if not state.own:
+    if not state.own_members:
         warnings.append(f"{node} is not in the member list: a new member is added")
     warnings += [f"an alarm is cleared once the old member is removed: {alarm}" for alarm in state.facts.alarms]
     return tuple(warnings)

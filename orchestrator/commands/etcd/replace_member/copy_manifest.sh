@@ -1,3 +1,5 @@
+# Variables:
+#   aside          where the plan keeps manifests that must not run
 # Parameters: plan data target units
 . ./maintenance/components/etcd_data.sh
 set -eu; umask 077

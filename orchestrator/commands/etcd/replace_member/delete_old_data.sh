@@ -1,3 +1,6 @@
+# Variables:
+#   aside          where the plan keeps manifests that must not run
+# The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
 # Parameters: plan data target units
 . ./maintenance/components/etcd_data.sh
 set -eu; umask 077

@@ -1,3 +1,9 @@
+# Variables:
+#   pods           the kubelet's manifest directory
+#   aside          where the plan keeps manifests that must not run
+#   join           the path prefix of the drop-in and its files
+# The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
+# `static_among NAME…` is true if one of these components is a static pod.
 . ./maintenance/components/static_pod_state.sh
 . ./commands/etcd/replace_member/join_files.sh
 set -u

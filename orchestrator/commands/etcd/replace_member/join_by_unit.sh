@@ -4,6 +4,11 @@
 # them, and etcd reads these two settings only while it has no data.
 # Source: etcd, "Configuration options": with --config-file it ignores flags and variables; it exits if a flag has a
 # variable, too; of two equal flags the last counts. systemd.exec(5): a later EnvironmentFile wins over all before.
+# Variables:
+#   join           the path prefix of the drop-in and its files
+#   settings       etcd's --config-file, if any
+#   service        etcd's unit
+# The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
 # Parameters: plan data target units cluster
 # Runs after: maintenance/etcd/with_member.sh
 . ./maintenance/components/etcd_data.sh

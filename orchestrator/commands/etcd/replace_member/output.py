@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from orchestrator import suggest
+from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.commands.etcd.replace_member.steps import PromoteLearner, SetDataAside, StopMember
 from orchestrator.commands.etcd.restore.summary import layout
 from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
-from orchestrator.maintenance.components.static_pod_steps import SERVERS
 from orchestrator.output.text import wrapped
 from orchestrator.text import elapsed
 
@@ -18,11 +18,12 @@ def summary(plan: Plan, accepted: Collection[str], exposed: Sequence[str] = ()) 
     """Return the text above the confirmation. `exposed` are the workloads that depend on the node's API server."""
     node = next(plan.steps_of(PromoteLearner.Params)).node
     stopped = {name for step in plan.steps_of(StopMember.Params) for name in step.params.names}
-    stops_api_server = SERVERS[0] in stopped
+    stops_api_server = API_SERVER in stopped
     steps = [f"Back up etcd from {step.node}" for step in plan.steps_of(TakeSnapshot.Params)]
     if stopped:
         stop = f"Stop {'the control plane and etcd' if stops_api_server else 'etcd'} on {node}"
-        if next(plan.steps()).action == StopMember.name:
+        stops_before_backup = next(plan.steps()).action == StopMember.name
+        if stops_before_backup:
             steps = [stop, *steps, f"Move the data on {node} aside"]
         else:
             steps.append(f"{stop}, and move its data aside")

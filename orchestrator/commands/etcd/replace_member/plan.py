@@ -1,4 +1,8 @@
-"""Plans that replace an etcd member, undo the replacement while that is possible, and delete the old data."""
+"""Plans that replace an etcd member, undo the replacement while that is possible, and delete the old data.
+
+`SERVERS` are the API server, the controller manager and the scheduler. Journals store an undo as the kind `release`,
+and a cleanup as `confirm`. `build.add` returns the step's ID, by which later steps refer to it.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +11,7 @@ import msgspec
 from orchestrator import suggest
 from orchestrator.commands.etcd.replace_member import steps
 from orchestrator.commands.etcd.restore.plan import (
+    ANY_REVISION,
     FILE_S,
     GATE_S,
     QUORUM_S,
@@ -26,6 +31,8 @@ from orchestrator.maintenance.components.static_pod_steps import SERVERS
 from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.maintenance.rolling.steps import TidyHost
 
+#: Only etcd waits for a step that sets its data aside.
+_HAS_NO_DATA = ""
 KIND = "replace-member"
 #: Seconds. etcd changes its members only after the others have been connected for five seconds.
 CHANGE_S = 120.0
@@ -59,18 +66,19 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
     etcd_hosts = (*member.others, node)
     servers = etcd_hosts if servers is None else servers
     is_service = any(unit.startswith("etcd=") for unit in member.units)
-    before = TakeSnapshot.Params(
+    backup = TakeSnapshot.Params(
         file=f"{member.plan}-before.db",
         reason="pre-replace",
         hosts=hosts,
+        # The snapshot is checked against an API server host, which `source` may not be.
         control_planes=() if source in servers else servers,
     )
     if not stray:
-        build.add(source, before, STAGE_S)
+        build.add(source, backup, STAGE_S)
     if not joined:
         stopped = _stop(build, node, stops)
         if stray:  # it was stopped first, because every write that it accepts is lost
-            build.add(source, before, STAGE_S)
+            build.add(source, backup, STAGE_S)
         aside = build.add(node, steps.SetDataAside.Params(stopped=stopped), SWAP_S)
         removed = build.add(node, steps.RemoveMember.Params(stopped=stopped), CHANGE_S)
         if alarms:  # until the old member's alarm is cleared, the API server rejects writes
@@ -84,12 +92,18 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
     build.add(node, steps.PromoteLearner.Params(), SYNC_S)
     if is_service:
         build.add(node, steps.RemoveJoinFiles.Params(), FILE_S)
-    build.add(member.others[0], steps.WaitForMemberQuorum.Params(members=etcd_hosts, revision=0, lost=lost), QUORUM_S)
-    if stops:
-        build.add(node, steps.StartMember.Params(names=stops[:1], aside=""), START_S)
+    build.add(
+        member.others[0],
+        steps.WaitForMemberQuorum.Params(members=etcd_hosts, revision=ANY_REVISION, lost=lost),
+        QUORUM_S,
+    )
+    api_server, api_clients = stops[:1], stops[1:]
+    if api_server:
+        build.add(node, steps.StartMember.Params(names=api_server, aside=_HAS_NO_DATA), START_S)
         build.add(node, gate(servers, "api"), GATE_S)
-    if stops[1:]:
-        build.add(node, steps.StartMember.Params(names=stops[1:], aside=""), START_S)
+    if api_clients:
+        build.add(node, steps.StartMember.Params(names=api_clients, aside=_HAS_NO_DATA), START_S)
+    # etcd's health check cannot pass while another member is lost.
     final_checks = (gate(servers, "api"),) if lost else last_gates(servers, etcd_hosts)
     for check in final_checks:
         build.add(node, check, GATE_S)
@@ -112,7 +126,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     stopped = [step for step in plan.steps_of(steps.StopMember.Params) if step.id in history]
     names = tuple(dict.fromkeys(name for step in stopped for name in step.params.names))
     if not names:
-        return Plan("release", f"release {run}", ())
+        return Plan("release", f"release {run}", waves=())
     node, member = _member(plan)
     if _has_changed_members(plan, history):
         raise Refused(
@@ -130,6 +144,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
 
 def _has_changed_members(plan: Plan, history: History) -> bool:
     """Return whether a step has started that follows the removal of the old member, or the addition of the new one."""
+    # `old` lists the members to remove. It is empty if the node had none.
     was_removed = any(step.id in history and step.params.old for step in plan.steps_of(steps.AddLearner.Params))
     return was_removed or any(step.id in history for step in plan.steps_of(steps.StartMember.Params))
 

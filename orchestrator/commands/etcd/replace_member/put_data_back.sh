@@ -1,3 +1,8 @@
+# Variables:
+#   aside          where the plan keeps manifests that must not run
+#   target         a new data directory, or "" to use `data`
+# The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
+# A mount point cannot be renamed, so its entries are moved. The file `moved` marks a complete move.
 # Parameters: plan data target units
 . ./maintenance/components/etcd_data.sh
 . ./commands/etcd/flush_moves.sh

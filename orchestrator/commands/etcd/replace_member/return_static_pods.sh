@@ -1,4 +1,9 @@
 # Let the components in `names` start again, without waiting for them.
+# Variables:
+#   pods           the kubelet's manifest directory
+#   aside          where the plan keeps manifests that must not run
+# The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
+# `static_among NAME…` is true if one of these components is a static pod.
 # Parameters: plan data target units names...
 . ./maintenance/components/etcd_data.sh
 set -eu; umask 077

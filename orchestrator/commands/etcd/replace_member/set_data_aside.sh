@@ -1,5 +1,7 @@
 # Data that was moved aside once stays there; data that appeared since then goes next to it. The new directory is
 # empty, with the owner, mode and label of the old one.
+# The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
+# A mount point cannot be renamed, so its entries are moved. The file `moved` marks a complete move.
 # Parameters: plan data target units
 . ./maintenance/components/etcd_data.sh
 . ./commands/etcd/flush_moves.sh

@@ -2,6 +2,10 @@
 
 Nothing is deleted: manifests are moved next to the kubelet's directory, and data next to the data directory. The member
 list comes from the other members, because the old one may respond as a cluster of its own.
+
+In a member list, `old` and `new` are the IDs of the node's old members and of its new one. `facts.manifests` lists the
+components that may run, and `facts.aside` those that the run has stopped. `history.has_started` is false in a preview,
+which shows `Blocked(until=STEP, then=TEXT)` as needed, with TEXT, if the earlier STEP is still to be done.
 """
 
 from __future__ import annotations
@@ -38,7 +42,7 @@ from orchestrator.maintenance.etcd.membership import (
 from orchestrator.shell import script
 from orchestrator.text import size
 
-#: Like `RESTORE`, with the same arguments. Also reports whether the data directory exists, etcd's manifest, its missing
+#: Reports the host's components, for `query_args`. Also whether the data directory exists, etcd's manifest, its missing
 #: certificates and keys, and, for a service, which members it will join.
 MEMBER_HOST = define("member", script(__file__, "describe_member.sh"), 30.0)
 #: Seconds to read or write a small file on a host.
@@ -60,7 +64,7 @@ class MemberHostFacts(StaticPodFacts, frozen=True, kw_only=True):
 
 def read_member_host(reader: ClusterReader, step: Step[Any]) -> MemberHostFacts:
     output = sections(reader.ask(step.node, MEMBER_HOST, *static_pods.query_args(step.params)))
-    if "whole" not in output:
+    if "whole" not in output:  # the last section
         raise FactUnreadable(f"{step.node}: the output is incomplete", remedy=f"check {step.node}, then resume")
     manifest = output.get("etcd", [])
     return MemberHostFacts(
@@ -74,7 +78,7 @@ def read_member_host(reader: ClusterReader, step: Step[Any]) -> MemberHostFacts:
 
 
 class MemberHostStep(static_pods.HostStep):
-    undo_hint = ""
+    undo_hint = ""  # errors do not suggest an undo, which is impossible once the old member is removed
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> MemberHostFacts:
         return read_member_host(reader, step)
@@ -87,7 +91,7 @@ class WaitForMemberQuorum(WaitForQuorum):
     label = "wait for all etcd members"
 
     class Params(WaitForQuorum.Params, frozen=True):
-        LOCK = "api"
+        LOCK = "api"  # the run's lock is only in the API, which stays up
 
 
 class StopMember(MemberHostStep, static_pods.StopStaticPods):
@@ -98,6 +102,7 @@ class StopMember(MemberHostStep, static_pods.StopStaticPods):
 
     class Params(MemberParams, frozen=True):
         names: tuple[str, ...]
+        # The base class reads these two, but only a restore sets them.
         by_kubelet: bool = False
         back: bool = False
 
@@ -113,7 +118,8 @@ class SetDataAside(MemberHostStep):
         stopped: str  # the id of the step that stopped etcd
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
-        if facts.has_data_dir and not facts.has_member_dir and (facts.old_data_saved or history.has_started):
+        is_empty = facts.has_data_dir and not facts.has_member_dir
+        if is_empty and (facts.old_data_saved or history.has_started):
             return Done("the old data was moved aside" if facts.old_data_saved else "there is no old data")
         return static_pods.needed_unless_running(
             facts, step, f"move {step.params.data} aside", "etcd", stopped=step.params.stopped
@@ -220,7 +226,7 @@ class UpdateManifest(MemberHostStep):
         path, mode, owner = facts.manifest_stat
         host = writer.host(step.node)
         text = manifest_for_join(host.read(path, timeout_s=FILE_S).decode(), facts.listed.cluster)
-        super().apply(writer, step, facts, run)
+        super().apply(writer, step, facts, run)  # runs `shell`, which keeps the copy
         host.write(path, text.encode(), mode=int(mode, 8), owner=owner, timeout_s=FILE_S)
         drop_cached_facts(writer, step.node)
 
@@ -253,6 +259,7 @@ class JoinByUnit(MemberHostStep):
         return {"cluster": facts.listed.cluster}
 
     def stdin(self, writer: ClusterWriter, step: Step[Params], facts: MemberHostFacts) -> bytes:
+        """Return the edited copy of etcd's --config-file, if the service has one."""
         configs = parse_etcd_configs(ask_privately(writer.host(step.node), ETCD_CONFIGS))
         text = next((text for unit, text in configs.items() if f"etcd={unit}" in step.params.units), None)
         return joining_config(text, facts.listed.cluster).encode() if text else b""
@@ -285,7 +292,8 @@ class StartMember(MemberHostStep, static_pods.StartStaticPods):
 
     def decide(self, facts: StaticPodFacts, step: Step[Any], history: History) -> Decision:
         """Blocked if the new member would find data."""
-        if history.has_started and step.params.aside and facts.has_member_dir and "etcd" not in facts.manifests:
+        is_about_to_start_etcd = bool(step.params.aside) and "etcd" not in facts.manifests
+        if history.has_started and is_about_to_start_etcd and facts.has_member_dir:
             why = f"{step.node}: {step.params.data} contains data again, because somebody started etcd there"
             return Blocked(why, "resume the run, which also moves that data aside", until=step.params.aside)
         return super().decide(facts, step, history)
@@ -397,7 +405,7 @@ class ForgetMemberData(MemberHostStep):
     shell = script(__file__, "delete_old_data.sh")
 
     class Params(MemberParams, frozen=True):
-        CONFIRMED = True
+        CONFIRMED = True  # the operator must confirm the plan, even for a single node
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
         if not facts.old_data_saved:

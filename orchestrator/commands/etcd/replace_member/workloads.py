@@ -40,16 +40,16 @@ def exposed_workloads(reader: ClusterReader, node: str) -> tuple[str, ...]:
 def wait_for_pods(reader: ClusterReader, node: str, clock: Clock, say: Callable[[str], None]) -> str | None:
     """Wait until the node's kubelet has reported its pods as ready again. Return what is still missing, if any."""
     end = clock.now() + RETURN_S
-    last = ""
-    while (missing := _missing(reader, node)) and clock.now() < end:
-        if missing != last:
+    last_reported = ""
+    while (missing := _why_not_ready(reader, node)) and clock.now() < end:
+        if missing != last_reported:
             say(f"Waiting for the kubelet on {node}: {missing}")
-        last = missing
+        last_reported = missing
         clock.sleep(PAUSE_S)
     return missing
 
 
-def _missing(reader: ClusterReader, node: str) -> str | None:
+def _why_not_ready(reader: ClusterReader, node: str) -> str | None:
     try:
         if not reader.node(node).ready:
             return "the node is not Ready"

@@ -124,6 +124,7 @@ def _pods(cluster: RestoredCluster) -> Iterator[Finding]:
             "NotBack",
             f"workloads are missing ready pods: {names([_describe_readiness(app, down_nodes) for app in degraded])}",
             f"they may have been missing before the restore. To see why: {suggest.kubectl('get pods -A')}",
+            # Waiting only helps if more pods are missing than those on nodes that are down.
             temporary=any(app.ready + _count_pods_on(app, down_nodes) < (app.wanted or 0) for app in degraded),
         )
     reported = {app.identity for app in degraded}
@@ -162,4 +163,4 @@ def _describe_readiness(application: Application, down_nodes: frozenset[str]) ->
 
 def renewed_leases(first: Mapping[str, float | None], now: Mapping[str, float | None]) -> frozenset[str]:
     """Return the names whose lease changed between two readings. This does not depend on any clock."""
-    return frozenset(name for name, at in now.items() if at is not None and at != first.get(name, at))
+    return frozenset(name for name, at in now.items() if at is not None and name in first and at != first[name])

@@ -1,6 +1,10 @@
 # `manifests` has NAME SHA256 PATH for each manifest that was moved out of the kubelet's directory by hand.
 # They join the manifests that this run moves aside, so the run starts these components again like the others. The
 # plan's checksum is compared with a copy that nobody else can change.
+# Variables:
+#   pods           the kubelet's manifest directory
+#   aside          where the plan keeps manifests that must not run
+# The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
 # Parameters: plan data target units manifests...
 . ./maintenance/components/etcd_data.sh
 set -eu; umask 077

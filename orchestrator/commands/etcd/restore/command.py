@@ -1,4 +1,9 @@
-"""Prepare a restore of etcd: verify the snapshot, check the cluster, run a test restore, and build the plan."""
+"""Prepare a restore of etcd: verify the snapshot, check the cluster, run a test restore, and build the plan.
+
+A snapshot's record is the .json file next to it, which describes its cluster. A stray is an etcd that responds at a
+member's address, but serves a different cluster. `trailer` says whether a snapshot ends with its checksum. Only hosts
+with an API server have `etcd_servers`, its flag.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +17,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.kubeadm import cluster_name
+from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.etcd.drill import command as drills
 from orchestrator.commands.etcd.restore import downtime
@@ -38,7 +44,7 @@ from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, default_directory
 from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
-from orchestrator.maintenance.components.static_pod_steps import SERVERS, ControlPlane
+from orchestrator.maintenance.components.static_pod_steps import ControlPlane
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import (
     manifests_to_put_back,
@@ -46,12 +52,15 @@ from orchestrator.maintenance.etcd.hosts import (
 from orchestrator.maintenance.findings import refuse_unaccepted, worst_first
 from orchestrator.maintenance.snapshot_format.contents import kubeadm_configuration
 
+#: The number of seconds for which the API server has to stay ready.
+_CHECK_ONCE = "0"
+
 
 @dataclass(frozen=True, slots=True)
 class PreparedPlan:
     """A plan that passed all checks."""
 
-    name: str  # the plan's name, by which `clear` finds its files
+    name: str  # the plan's name, by which `staging.clear` finds its files
     plan: Plan
     warnings: tuple[str, ...]  # what the operator needs to know before the run starts
     summary: str  # the text above the confirmation, without the cluster's name
@@ -81,8 +90,8 @@ def prepare(
 
         warnings = _check(app, situation, say, drill=drill)
         plan, version_warnings = _build_plan(app, situation, repository)
-        interrupted = downtime.workload_downtime(app.reader, verified) if is_api_up else downtime.UNKNOWN
-        summary = restore_summary(plan, verified, interrupted, accepted=options.accept, now=app.clock.wall())
+        workload_downtime = downtime.workload_downtime(app.reader, verified) if is_api_up else downtime.UNKNOWN
+        summary = restore_summary(plan, verified, workload_downtime, accepted=options.accept, now=app.clock.wall())
         return PreparedPlan(name, plan, (*warnings, *version_warnings), summary)
 
 
@@ -94,7 +103,7 @@ def _check(app: Connection, situation: Situation, say: Callable[[str], None], *,
     if decryption.ACCEPT not in situation.options.accept:
         keys = KeyCheck(app, verified, situation.hosts)
         findings += keys.missing_keys()
-    refuse_unaccepted(worst_first(findings), (), "the restore")
+    refuse_unaccepted(worst_first(findings), accepted=(), what="the restore")
 
     warnings = list(restore_warnings(situation))
     if keys:
@@ -124,7 +133,7 @@ def _build_plan(app: Connection, situation: Situation, repository: Repository) -
         target=situation.options.target,
     )
     comparison = CompareStates.Params(
-        before=f"{name}-before.db" if situation.backup_source else "",
+        before=f"{name}-before.db" if situation.backup_source else "",  # the backup of the current state, if possible
         file=restored.file,
         trailer=verified.trailer,
         snapshot=verified.record.name if verified.record else Path(situation.options.name).name,
@@ -148,13 +157,13 @@ def _read_control_planes(app: Connection, situation: Situation) -> list[ControlP
     """Describe the hosts as they are now: where the API server is down, the plan stops static pods differently."""
 
     def api_serves(node: str) -> bool:
-        _, version = parse_api(app.reader.ask(node, queries.API, "0"))
+        _, version = parse_api(app.reader.ask(node, queries.API, _CHECK_ONCE))
         return version is not None
 
-    with_static_pod = [
-        name for name, host in situation.hosts.items() if host.etcd_servers and SERVERS[0] not in host.units
+    with_api_server_pod = [
+        name for name, host in situation.hosts.items() if host.etcd_servers and API_SERVER not in host.units
     ]
-    serving = run_all(with_static_pod, api_serves)
+    serving = run_all(with_api_server_pod, api_serves)
     locations = app.machines.locations()
     is_stacked = any(host.stacked for host in situation.member_hosts.values())
     return [
@@ -169,7 +178,7 @@ def _diff_arguments(verified: VerifiedSnapshot, repository: Repository) -> tuple
         return ()
     # The snapshot of the previous state is in the local directory, which any --from replaces.
     local = str(default_directory())
-    stored = verified.stored
+    stored = verified.stored  # None if the snapshot was passed as a file
     sources = [] if repository.urls == (local,) else [local]
     if stored and stored.url != local:
         sources.append(stored.url)

@@ -1,4 +1,12 @@
 # Partly deleted data cannot be put back. The file `$deletion_mark` marks that state until the deletion is complete.
+# Variables:
+#   aside          where the plan keeps manifests that must not run
+#   target         a new data directory, or "" to use `data`
+#   bumped_copy    a copy of the old data with a higher revision
+#   original_data  the old data, after an undo has used that copy
+#   discarded_data the restored data, after an undo
+#   old_manifest   etcd.yaml from before a restore into a target
+# The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
 # Parameters: plan data target units
 . ./maintenance/components/etcd_data.sh
 . ./commands/etcd/flush_moves.sh

@@ -60,4 +60,6 @@ def _is_same_pod(pod: Pod, value: bytes) -> bool:
 
 
 def _workload(pod: Pod) -> str:
-    return f"{pod.namespace}/{(replicated(pod) or pod.controller or pod).name}"
+    # `replicated` returns the Deployment instead of the pod's ReplicaSet.
+    owner = replicated(pod) or pod.controller or pod
+    return f"{pod.namespace}/{owner.name}"

@@ -1,4 +1,7 @@
-"""Refuse a snapshot that the API servers cannot decrypt."""
+"""Refuse a snapshot that the API servers cannot decrypt.
+
+Only hosts with an API server have `etcd_servers`, its flag.
+"""
 
 from __future__ import annotations
 
@@ -26,9 +29,9 @@ class KeyCheck:
         self._app = app
         self._snapshot = snapshot
         self._servers = [node for node, host in hosts.items() if host.etcd_servers]
-        self._stored = check.stored_in_snapshot(snapshot.path, trailer=snapshot.trailer, prefix=prefix)
-        self._providers = {objects.cipher.provider for objects in self._stored if objects.cipher}
-        self._keys = check.read_server_keys(app.reader, self._stored, self._servers)
+        self._stored_objects = check.stored_in_snapshot(snapshot.path, trailer=snapshot.trailer, prefix=prefix)
+        self._providers = {objects.cipher.provider for objects in self._stored_objects if objects.cipher}
+        self._keys = check.read_server_keys(app.reader, self._stored_objects, self._servers)
 
     def missing_keys(self) -> list[Finding]:
         """Return a finding for each key that an API server lacks, judging by the keys' names."""
@@ -36,14 +39,14 @@ class KeyCheck:
 
     def require_decryption(self, say: Callable[[str], None], *, drill: bool) -> list[str]:
         """With `drill`, raise Refused if a temporary API server cannot decrypt. Return warnings about untested keys."""
-        if not self._providers:
+        if not self._providers:  # nothing in the snapshot is encrypted
             return []
         unknown = [node for node in self._servers if node not in self._keys]
         results = dict.fromkeys(unknown, KeyTestResult(not_tried="its flags are unknown"))
         if drill and self._keys:
             results |= self._test_all(say)
         findings = [_finding(node, result.problem) for node, result in results.items() if result.problem]
-        refuse_unaccepted(findings, (), "the restore")
+        refuse_unaccepted(findings, accepted=(), what="the restore")
         return [
             f"could not test whether the API server of {node} can decrypt the snapshot: {result.not_tried}"
             for node, result in results.items()
@@ -54,7 +57,8 @@ class KeyCheck:
         # Hosts with the same file need only one test, unless each has its own KMS plugin.
         groups: dict[str, list[str]] = {}
         for node, keys in self._keys.items():
-            groups.setdefault(node if "kms" in self._providers else keys.digest, []).append(node)
+            group = node if "kms" in self._providers else keys.digest
+            groups.setdefault(group, []).append(node)
         tested = [nodes[0] for nodes in groups.values()]
         say(f"Testing the encryption keys on {', '.join(tested)}")
         results = run_all(tested, self._test)
@@ -63,7 +67,7 @@ class KeyCheck:
     def _test(self, node: str) -> KeyTestResult:
         path = self._keys[node].path
         try:
-            return try_keys(self._app.host(node), self._snapshot, ServerLocation(node), self._stored, path)
+            return try_keys(self._app.host(node), self._snapshot, ServerLocation(node), self._stored_objects, path)
         except HostError as err:
             return KeyTestResult(not_tried=str(err))
 

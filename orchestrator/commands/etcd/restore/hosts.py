@@ -1,4 +1,10 @@
-"""Find the hosts of a restore, with or without the API, and refuse if a member's host is unknown."""
+"""Find the hosts of a restore, with or without the API, and refuse if a member's host is unknown.
+
+A snapshot's record is the .json file next to it, which describes its cluster. `SERVERS` are the API server, the
+controller manager and the scheduler. A host is `stacked` if it has both etcd's static pod and an API server. `dead` are
+the names from --skip-node, and `known` the names that it accepts. `host.name` is the name of the host's member, and
+`host.listed` has the members in its --initial-cluster.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +15,7 @@ from dataclasses import replace
 from orchestrator import suggest
 from orchestrator.cluster import topology
 from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.topology import Topology
 from orchestrator.commands.etcd.restore.origin import other_cluster
@@ -29,6 +36,9 @@ from orchestrator.maintenance.findings import Finding
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.transport.locate import destination_of, network_address
 
+#: Makes the query also report manifests that were moved out of the kubelet's directory.
+_INCLUDE_MOVED = "moved"
+
 
 def read_hosts(
     app: Connection, verified: VerifiedSnapshot, dead: Sequence[str], say: Callable[[str], None]
@@ -41,7 +51,7 @@ def read_hosts(
         cluster = _discover_offline(app, verified, err)
         say(f"The API is down ({err}). Using the control plane nodes from {cluster.source}")
     api_answers = cluster.api_answers
-    etcds.refuse_embedded(cluster.nodes)
+    etcds.refuse_embedded(cluster.nodes)  # k3s and RKE2 manage their own datastore
     # With the API, hosts that are not nodes are looked up again below.
     control_planes = [node for node in cluster.nodes if node.control_plane] if api_answers else cluster.control_planes
     known = [node.name for node in control_planes]
@@ -55,6 +65,7 @@ def read_hosts(
     all_skipped = bool(known) and not names
     if not all_skipped and not any(host.stacked for host in hosts.values()):
         hosts, service_hosts = _add_service_hosts(cluster, hosts, dead)
+        # --skip-node also accepts recorded members whose hosts were not found.
         recorded = {member.name for member in record.members} if record else set()
         recorded -= {host.name for host in hosts.values()}
         known = list(dict.fromkeys((*known, *service_hosts, *sorted(recorded))))
@@ -88,7 +99,7 @@ def _add_service_hosts(
     cluster: Topology, labelled: dict[str, EtcdHost], dead: Sequence[str]
 ) -> tuple[dict[str, EtcdHost], Sequence[str]]:
     """Add the hosts without a control plane label. Also return the host and member names that --skip-node accepts."""
-    hosts, unreachable = etcds.add_service_hosts(cluster, labelled, {})
+    hosts, unreachable = etcds.add_service_hosts(cluster, labelled, unreached={})
     if not hosts:
         raise etcds.no_control_plane(unreachable)
     for name in unreachable:
@@ -117,8 +128,8 @@ def members_without_host(reader: ClusterReader, hosts: Mapping[str, EtcdHost]) -
 
 def _read_host(reader: ClusterReader, node: str) -> EtcdHost:
     try:
-        return parse_host(node, reader.ask(node, ETCD_HOST, "moved"))
-    except OtherMachine:
+        return parse_host(node, reader.ask(node, ETCD_HOST, _INCLUDE_MOVED))
+    except OtherMachine:  # a machine responds, so do not suggest --skip-node
         raise
     except HostError as err:
         err.remedy = f"{err.remedy}\n{skip_hint(node)}"
@@ -128,11 +139,15 @@ def _read_host(reader: ClusterReader, node: str) -> EtcdHost:
 def control_plane(host: EtcdHost, location: tuple[str, str], *, api_serves: bool, is_stacked: bool) -> ControlPlane:
     """Return what the plan needs to know about a host. With a stacked etcd, every host has all components."""
     servers: tuple[str, ...] = SERVERS
-    if SERVERS[0] in host.units or (not is_stacked and not host.etcd_servers):
+    api_server_is_service = API_SERVER in host.units
+    has_no_api_server = not is_stacked and not host.etcd_servers
+    if api_server_is_service or has_no_api_server:
         servers = tuple(name for name in SERVERS if name in host.units)
     configured = host.manifest.data_dir if host.manifest else host.data
     address, provider = location
     destination = destination_of(Node.at(host.node, address, provider))
+    has_member = bool(host.start_method)
+    is_symlink = configured != host.data
     return ControlPlane(
         name=host.node,
         member=host.name,
@@ -141,9 +156,9 @@ def control_plane(host: EtcdHost, location: tuple[str, str], *, api_serves: bool
         address=address or destination,  # `resume` finds hosts by the addresses in the steps
         provider=provider,
         api_serves=api_serves,
-        components=("etcd", *servers) if host.start_method else servers,
+        components=("etcd", *servers) if has_member else servers,
         units=host.unit_args,
-        link="" if configured == host.data else configured,
+        link=configured if is_symlink else "",
     )
 
 
@@ -209,6 +224,7 @@ def foreign_host_findings(app: Connection, hosts: Mapping[str, EtcdHost]) -> Ite
     addresses = {name: address for name, (address, _) in app.machines.locations().items()}
     for name, host in hosts.items():
         is_saved = name in addresses and (name, addresses[name]) in saved
-        if host.ca_sha256 not in ("", app.session.ca_sha256) and not is_saved:
+        has_other_ca = host.ca_sha256 not in ("", app.session.ca_sha256)
+        if has_other_ca and not is_saved:
             text = f"the host would be restored, but its CA differs from the kubeconfig's CA for {app.session.server}"
             yield other_cluster(name, text, "check --context and the snapshot")

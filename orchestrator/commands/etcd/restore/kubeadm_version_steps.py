@@ -3,6 +3,9 @@
 A restore does not change the binaries that run. With the snapshot's version in the ConfigMap `kubeadm-config`,
 `kubeadm upgrade node` and `kubeadm join --control-plane` would install that one.
 Source: kubeadm, `FetchInitConfigurationFromCluster`.
+
+In a trial, the new binaries emulate the previous minor version. Only hosts with an API server have `etcd_servers`, its
+flag.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ def plan_version(
     if running is None or not running.differs_from(configuration):
         return None, []
     warning = f"the control plane stays at {running}, but kube-proxy and CoreDNS revert to the snapshot's versions"
-    if reader.layout(servers[0].node).kubectl:
+    if reader.layout(servers[0].node).kubectl:  # the step needs kubectl on the host
         return running, [warning]
     edit = suggest.kubectl("-n kube-system edit configmap kubeadm-config")
     return None, [f"{warning}; afterwards, set the running version with `{edit}`"]
@@ -90,6 +93,7 @@ class KeepKubeadmVersion(Converge):
         run.guard()
         wanted = step.params
         configuration = with_version(require_configuration(writer, step.node), wanted.version)
-        if wanted.differs_from(configuration):
+        trial_differs = wanted.differs_from(configuration)
+        if trial_differs:
             configuration = with_emulation(configuration, wanted.emulated, wanted.since)
         write_cluster_configuration(writer, step.node, configuration)

@@ -12,10 +12,13 @@ from orchestrator.engine.host import STATE
 from orchestrator.engine.plan import Step
 from orchestrator.errors import FactUnreadable
 
+#: Makes the query also report manifests that were moved out of the kubelet's directory.
+_INCLUDE_MOVED = "moved"
+
 
 def manifest_for_target(reader: ClusterReader, step: Step[Any]) -> Manifest:
     """Return the host's etcd.yaml, changed to use the step's new data directory."""
-    manifests = parse_host_manifests(reader.ask(step.node, HOST_MANIFESTS, "moved"))
+    manifests = parse_host_manifests(reader.ask(step.node, HOST_MANIFESTS, _INCLUDE_MOVED))
     manifest = manifests.of("etcd") or next(iter(manifests.moved.get("etcd", ())), None)
     remedy = f"fix that on {step.node}, then resume; or undo the run, which puts everything back"
     if manifest is None:

@@ -13,7 +13,7 @@ from orchestrator.output.text import bullets, columns, count, wrapped
 from orchestrator.text import elapsed, names, size
 
 #: Headings of the three lists of objects.
-HEADS = {
+HEADINGS = {
     "lost": "DELETED (created after the snapshot)",
     "back": "RECREATED (deleted after the snapshot)",
     "different": "REVERTED (changed after the snapshot)",
@@ -39,7 +39,7 @@ def report(
         snapshot=snapshot,
         before=changes.before or None,
         before_revision=changes.before_revision or None,
-        **{change: changes.total(change) for change in HEADS},
+        **{change: changes.total(change) for change in HEADINGS},
         groups=[build(RestoreGroupShape, g, fate=g.outcome, namespace=g.namespace or None) for g in changes.groups],
         diff=diff,
         findings=tuple(findings),
@@ -57,10 +57,10 @@ def text(report: RestoreReportShape, *, took_s: float | None = None) -> str:
 
 def _changes(report: RestoreReportShape) -> Iterator[list[str]]:
     """Yield the paragraphs about the objects that the restore changed."""
-    if report.unknown:
-        yield wrapped(f"Cannot list what the restore changed: {report.unknown}.", 2)
+    if why_unknown := report.unknown:
+        yield wrapped(f"Cannot list what the restore changed: {why_unknown}.", 2)
         return
-    for change, head in HEADS.items():
+    for change, head in HEADINGS.items():
         groups = [group for group in report.groups if group.fate == change]
         rows = [
             (group.kind, group.namespace or "-", str(group.objects), names(group.names, MAX_NAMES, group.objects))
@@ -72,8 +72,8 @@ def _changes(report: RestoreReportShape) -> Iterator[list[str]]:
     lines = [] if report.groups else ["The restore changed no objects, apart from routine updates."]
     if report.routine:
         lines.append(f"Not shown: {count(report.routine, 'routine update')} (Leases, Events, node and pod status).")
-    if report.diff:
-        lines.append(f"All changes: {report.diff} --all")
+    if diff_command := report.diff:
+        lines.append(f"All changes: {diff_command} --all")
     if f"-i {KEY_FILE}" in report.diff:
         lines.append(f"  Replace {KEY_FILE} with the private key of one of your backup.recipients.")
     yield lines

@@ -1,4 +1,8 @@
-"""Plans that restore etcd on all control plane nodes, undo the restore, and delete the old data."""
+"""Plans that restore etcd on all control plane nodes, undo the restore, and delete the old data.
+
+`SERVERS` are the API server, the controller manager and the scheduler. Journals store an undo as the kind `release`,
+and a cleanup as `confirm`. `target` is a new data directory, or "" if the restored data replaces the old data.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +12,7 @@ from typing import Any
 import msgspec
 
 from orchestrator.cluster.facts.kubeadm import DATA
+from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.commands.etcd.restore import steps
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
 from orchestrator.engine.plan import History, P, Plan, PlanBuilder, Step, StepParams
@@ -34,6 +39,8 @@ START_S = 300.0
 QUORUM_S = 600.0
 GATE_S = 600.0
 FILE_S = 120.0
+#: For members that do not have to reach a particular revision.
+ANY_REVISION = 0
 #: Added to a revision if the last one that clients have seen is unknown. Source: etcd's documentation, "Disaster
 #: recovery": it covers a week at 1,500 writes a second. Also added to old data that is put back, because the
 #: restored data started at most a million above it.
@@ -61,9 +68,11 @@ def restore(
     # new cluster. Kubernetes' documentation, "Restoring an etcd cluster": API servers stop before, and start
     # afterwards.
     build = ControlPlaneBuilder(restored.plan, control_planes, target=restored.target)
+    # `link` is the path in etcd.yaml, if that is a symlink to `data`.
     data_dirs = {restored.target or host.link or host.data for host in control_planes}
 
     if source:
+        # The snapshot is checked against an API server host, which `source` may not be.
         servers = () if source in build.servers else build.servers
         before = TakeSnapshot.Params(file=comparison.before, reason="pre-restore", hosts=hosts, control_planes=servers)
         build.add(source, before, STAGE_S)
@@ -77,7 +86,9 @@ def restore(
     )
     build.start_all(revision)  # etcd, API servers, their clients
     # If the data was moved without updating kubeadm-config, the next upgrade would start etcd on the wrong directory.
-    if len(data_dirs) == 1 and data_dirs != {DATA} and not any(host.units for host in control_planes):
+    share_non_default_dir = len(data_dirs) == 1 and data_dirs != {DATA}
+    has_services = any(host.units for host in control_planes)
+    if share_non_default_dir and not has_services:
         build.on_first(steps.UpdateKubeadmDataDir.Params(path=data_dirs.pop()), FILE_S)
     if version:
         build.add(build.servers[0], version, FILE_S)
@@ -95,7 +106,7 @@ class ControlPlaneBuilder(PlanBuilder):
         super().__init__(plan=plan, target=target, of_run=of_run)
         self._control_planes = {host.name: host for host in control_planes}
         self.members = tuple(host.name for host in control_planes if "etcd" in host.components)
-        self.servers = tuple(host.name for host in control_planes if SERVERS[0] in host.components)
+        self.servers = tuple(host.name for host in control_planes if API_SERVER in host.components)
 
     def collect_manifests(self, moved: Mapping[str, Sequence[MovedManifest]]) -> None:
         lanes = []
@@ -120,9 +131,10 @@ class ControlPlaneBuilder(PlanBuilder):
         """Start etcd, then the API servers, then their clients. Each of them needs the one before."""
         self.on_members(StartStaticPods.Params(names=("etcd",)), START_S)
         self.on_first(steps.WaitForQuorum.Params(members=self.members, revision=revision), QUORUM_S)
-        self._on_hosts_of(SERVERS[:1], lambda _, names: StartStaticPods.Params(names=names), START_S)
+        self._on_hosts_of((API_SERVER,), lambda _, names: StartStaticPods.Params(names=names), START_S)
         self.add(self.servers[0], gate(self.servers, "api"), GATE_S)
-        self._on_hosts_of(SERVERS[1:], lambda _, names: StartStaticPods.Params(names=names), START_S)
+        api_clients = SERVERS[1:]
+        self._on_hosts_of(api_clients, lambda _, names: StartStaticPods.Params(names=names), START_S)
         for params in last_gates(self.servers, self.members):
             self.add(params.control_planes[0], params, GATE_S)
 
@@ -206,35 +218,37 @@ def begun(plan: Plan, history: History) -> bool:
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Put the old data back, and start the control plane on it."""
     if not any(step.id in history for step in plan.steps() if step.action.startswith("restore.")):
-        return Plan("release", f"release {run}", ())
-    control_planes, first = _restored(plan)
+        return Plan("release", f"release {run}", waves=())
+    control_planes, first = _read_restore_plan(plan)
     build = ControlPlaneBuilder(first.plan, control_planes, target=first.target, of_run=run)
     source = next((step.node for step in plan.steps_of(TakeSnapshot.Params)), "")
-    served = begun(plan, history)
+    etcd_was_started = begun(plan, history)
     # If no member responded before the restore, the old data may be damaged, so its revision is not raised.
-    raised = served and source in {host.name for host in control_planes}
+    raises_revision = etcd_was_started and source in {host.name for host in control_planes}
 
-    if served:  # until then nobody could delete the old data
+    if etcd_was_started:  # until then nobody could delete the old data
         build.on_members(steps.RequireKeptData.Params(snapshot=bool(source)), FILE_S)
-    if raised:  # above any revision that clients have seen since; prepared while the restored cluster is still up
+    if raises_revision:  # above any that clients have seen since; prepared while the restored cluster is still up
         # All copies come from one database: the databases of several members would not form one cluster.
-        file = f"{first.file.rpartition('/')[0]}/{first.plan}.old.db"
+        staging_dir = first.file.rpartition("/")[0]
+        file = f"{staging_dir}/{first.plan}.old.db"
         build.add(source, steps.FetchOldData.Params(file=file), STAGE_S)
         # If the last revision was unknown, the restored data began that far above their snapshot.
         bump = RAISED + (first.bump if first.bump >= RAISED else 0)
+        # Unlike a snapshot, a database file has no trailer with a checksum.
         copy = steps.RaiseRevision.Params(
             file=file, cluster=first.cluster, token=f"{first.token}-back", bump=bump, trailer=False
         )
         build.on_members(copy, STAGE_S)
-    if served:
+    if etcd_was_started:
         build.stop_all(back=True)
     build.on_members(
         lambda host: steps.PutOldDataBack.Params(
-            stopped=build.latest(host.name, StopStaticPods.Params), raised=raised, served=served
+            stopped=build.latest(host.name, StopStaticPods.Params), raised=raises_revision, served=etcd_was_started
         ),
         SWAP_S,
     )
-    build.start_all(0)
+    build.start_all(ANY_REVISION)
     if first.target:  # kubeadm-config in the old data has the old path, unless the path was changed later
         build.on_first(steps.UpdateKubeadmDataDir.Params(path=first.link or first.data), FILE_S)
     build.clean_up()
@@ -243,13 +257,13 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
 
 def confirm(run: str, plan: Plan) -> Plan:
     """Delete the old data, once the operator is satisfied with the restore."""
-    control_planes, first = _restored(plan)
+    control_planes, first = _read_restore_plan(plan)
     build = ControlPlaneBuilder(first.plan, control_planes, target=first.target)
     build.on_members(steps.ForgetOldData.Params(), SWAP_S)
     return build.plan("confirm", f"delete the old data of {run}")
 
 
-def _restored(plan: Plan) -> tuple[list[ControlPlane], steps.StageData.Params]:
+def _read_restore_plan(plan: Plan) -> tuple[list[ControlPlane], steps.StageData.Params]:
     """Return the control plane nodes of a restore, and how the first of them was restored."""
     stages = {step.node: step.params for step in plan.steps_of(steps.StageData.Params)}
     stops = list(plan.steps_of(StopStaticPods.Params))

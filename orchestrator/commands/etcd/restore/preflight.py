@@ -1,4 +1,8 @@
-"""Find everything that blocks a restore, so that the operator can fix it all at once."""
+"""Find everything that blocks a restore, so that the operator can fix it all at once.
+
+Only hosts with an API server have `etcd_servers`, its flag. A host is `stacked` if it has both etcd's static pod and an
+API server. A member is `managed` if it is a static pod or a systemd service.
+"""
 
 from __future__ import annotations
 
@@ -35,6 +39,9 @@ from orchestrator.maintenance.etcd.hosts import (
 from orchestrator.maintenance.etcd.members import quorum
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
+#: etcd only records a storage version since 3.6.
+_DEFAULT_STORAGE_VERSION = "3.5.0"
+
 
 def find_blockers(app: Connection, situation: Situation) -> Iterator[Finding]:
     """Yield the findings that --accept does not cover. Checks that lack their facts are skipped."""
@@ -67,6 +74,7 @@ def find_blockers(app: Connection, situation: Situation) -> Iterator[Finding]:
 
 
 def _forbidden(check: str, where: str, text: str, remedy: str) -> Finding:
+    """Return a finding that --accept cannot override."""
     return Finding(check, Severity.FORBIDDEN, where, text, remedy)
 
 
@@ -93,7 +101,8 @@ def _topology_findings(situation: Situation) -> Iterator[Finding]:
     if not situation.member_hosts:
         text = f"no etcd host was found ({next(iter(hosts.values())).etcd_servers})"
         yield _forbidden("NoEtcdHost", CLUSTER, text, f"{etcds.NAME_HOSTS}\nor {_by_hand()}")
-    if all(host.managed and not host.etcd_servers for host in hosts.values()):
+    only_etcd_hosts = all(host.managed and not host.etcd_servers for host in hosts.values())
+    if only_etcd_hosts:
         text = f"no API server was found on {', '.join(hosts)}, and a restore has to stop the API servers"
         yield _forbidden("NoApiServer", CLUSTER, text, f"for the control plane, {etcds.NAME_HOSTS}")
 
@@ -126,7 +135,7 @@ def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
         yield _forbidden(
             "RestoreTool", node, f"{node} has no etcdctl, which a restore needs", host.install_hint("etcdctl")
         )
-    storage = parse(storage_version or "3.5.0")
+    storage = parse(storage_version or _DEFAULT_STORAGE_VERSION)
     if storage and host.binary_version and host.binary_version.line < storage.line:
         text = f"etcd {host.binary_version} cannot read a snapshot with storage version {storage_version}"
         yield _forbidden("NewerSnapshot", node, text, "upgrade the control plane first, or use an older snapshot")
@@ -140,6 +149,7 @@ def _membership_findings(reader: ClusterReader, situation: Situation) -> Iterato
     """Check that every member is either restored or skipped, and that replacing a member would not be enough."""
     skipped = situation.options.dead
     gone = skipped
+    # Without a stacked etcd, the list of nodes does not show all members, so ask etcd.
     if not any(host.stacked for host in situation.hosts.values()):
         peer_urls = members_without_host(reader, situation.hosts)
         gone = tuple(peer_urls)
@@ -192,6 +202,7 @@ def new_directory_findings(
         elif "occupied" in sections(reader.ask(node, RESTORE, plan, host.data, target)):
             text = f"{unusable}: it already exists"
             yield _forbidden("NewDataDir", node, text, f"choose another path, such as --data-dir {target}-2")
+    # The plan updates kubeadm-config from the first host.
     first = next(iter(hosts))
     if not hosts[first].service and not reader.layout(first).kubectl:
         text = "the restore needs kubectl to write the new directory to kubeadm-config"

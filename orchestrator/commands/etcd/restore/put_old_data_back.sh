@@ -3,6 +3,15 @@
 # If the raised copy is used, the unchanged old data stays next to it. Each move is recognized by what it leaves behind:
 # the copy exists until it is in place. Data that etcd has run on is kept, whoever started etcd. Data that is only a copy
 # of the snapshot becomes the staged copy again, and is deleted.
+# Variables:
+#   aside          where the plan keeps manifests that must not run
+#   target         a new data directory, or "" to use `data`
+#   bumped_copy    a copy of the old data with a higher revision
+#   original_data  the old data, after an undo has used that copy
+#   discarded_data the restored data, after an undo
+#   old_manifest   etcd.yaml from before a restore into a target
+# The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
+# A mount point cannot be renamed, so its entries are moved. The file `moved` marks a complete move.
 # Parameters: plan data target units raised served
 . ./maintenance/components/etcd_data.sh
 . ./commands/etcd/flush_moves.sh

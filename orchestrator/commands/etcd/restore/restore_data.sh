@@ -1,6 +1,11 @@
 # `purpose` is `restore` for a snapshot, or `raise` for the old data with a higher revision. restore_snapshot.sh describes
 # the parameters after it. The data is restored next to the live data while etcd is up, so that only the swap causes
 # downtime. etcd's own tool is used, and is kept: while etcd is stopped, there is no process to copy it from.
+# Variables:
+#   target         a new data directory, or "" to use `data`
+#   bumped_copy    a copy of the old data with a higher revision
+# The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
+# `static_among NAME…` is true if one of these components is a static pod.
 # Parameters: plan data target units purpose snapshot name peer cluster token bump trailer
 # Runs after: maintenance/etcd/with_member.sh
 . ./maintenance/components/etcd_data.sh

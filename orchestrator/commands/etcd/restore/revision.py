@@ -25,7 +25,9 @@ def revision_bump(hosts: Mapping[str, EtcdHost], snapshot: Snapshot, restored_be
     live = [host.status.revision for host in hosts.values() if host.status]
     highest = max(snapshot.revision, restored_before, *live)
     # An etcd that lost its data starts again at revision 1, so its revision says nothing about the clients.
-    is_current = len(live) == len(hosts) and max(live) == highest
+    all_respond = len(live) == len(hosts)
+    is_current = all_respond and max(live) == highest
+    # `RAISED` is a much larger margin, for when the last revision is unknown.
     return highest - snapshot.revision + (MARGIN if is_current else planner.RAISED)
 
 

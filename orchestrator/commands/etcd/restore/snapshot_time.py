@@ -1,4 +1,7 @@
-"""Estimate when a snapshot without a record was taken."""
+"""Estimate when a snapshot without a record was taken.
+
+`trailer` says whether a snapshot ends with its checksum.
+"""
 
 from __future__ import annotations
 
@@ -38,4 +41,5 @@ def _renew_time(value: bytes) -> int | None:
             start, stop = {tag: (first, last) for tag, first, last in fields(value, start, stop)}[wanted]
     except (KeyError, ValueError):
         return None
-    return start if start < _LATEST else None  # for a number, `fields` returns the value instead of a position
+    seconds = start  # for a number, `fields` returns the value instead of a position
+    return seconds if seconds < _LATEST else None

@@ -23,7 +23,7 @@ def stage_snapshot(repository: Repository, name: str, plan: str) -> VerifiedSnap
     target = default_directory() / staged_snapshot(plan)
     target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with open_verified(repository, name) as verified:
-        if verified.stored:
+        if verified.stored:  # a temporary copy from the repository, not the user's own file
             verified.path.replace(target)
         else:
             target.touch(mode=0o600)

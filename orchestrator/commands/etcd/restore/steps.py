@@ -1,4 +1,9 @@
-"""Steps that restore a snapshot on every control plane node, undo the restore, and delete the old data."""
+"""Steps that restore a snapshot on every control plane node, undo the restore, and delete the old data.
+
+`params.data` is etcd's data directory. `params.target` is a new directory for the restored data, or "" if that replaces
+the old data. Restored data is staged next to the live data, and then swapped in. `facts.manifest_matches` means that
+etcd.yaml points to the restored data.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +68,7 @@ class CollectManifests(HostStep):
         manifests: tuple[tuple[str, str, str], ...]  # component, SHA-256 and path of each
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        known = (*facts.manifests, *facts.aside)
+        known = (*facts.manifests, *facts.aside)  # in the kubelet's directory, or moved aside by this run
         paths = [path for component, _, path in step.params.manifests if component not in known]
         return Needed(f"move {', '.join(paths)} back") if paths else Done("no manifest is missing")
 
@@ -95,20 +100,21 @@ class StageData(HostStep):
     label = "prepare the restored data"
 
     class Params(RestoredMemberParams, frozen=True, kw_only=True):
-        CONFIRMED = True
+        CONFIRMED = True  # the operator must confirm the plan, even for a single node
 
         file: str  # the decrypted snapshot on this machine
-        link: str = ""  # as in `ControlPlane`; plan builders fill it in
+        link: str = ""  # the path in etcd.yaml, if it is a symlink to `data`; plan builders fill it in
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        if facts.has_staged_data or (facts.old_data_saved and facts.has_member_dir):
+        is_swapped_in = facts.old_data_saved and facts.has_member_dir
+        if facts.has_staged_data or is_swapped_in:
             return Done("the restored data is ready")
         return Needed(f"restore the snapshot next to {step.params.data}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodFacts, run: StepContext) -> None:
-        if step.params.target:  # fail while etcd is still up
+        if step.params.target:  # if the manifest cannot be changed, fail while etcd is still up
             manifest_for_target(writer, step)
-        _restore_data(self, writer, step, run, "restore")
+        _restore_data(self, writer, step, run, purpose="restore")
 
 
 class RaiseRevision(HostStep):
@@ -123,15 +129,17 @@ class RaiseRevision(HostStep):
     class Params(StageData.Params, frozen=True):
         """Like `StageData.Params`, for the old database."""
 
-        CONFIRMED = False
+        CONFIRMED = False  # a copy loses no data, so it needs no confirmation
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        if facts.has_bumped_copy or not facts.old_data_saved:
-            return Done("the copy exists" if facts.has_bumped_copy else "there is no old data")
+        if facts.has_bumped_copy:
+            return Done("the copy exists")
+        if not facts.old_data_saved:
+            return Done("there is no old data")
         return Needed(f"copy the old data with a higher revision, next to {step.params.data}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodFacts, run: StepContext) -> None:
-        _restore_data(self, writer, step, run, "raise")
+        _restore_data(self, writer, step, run, purpose="raise")
 
 
 def _restore_data(action: HostStep, writer: ClusterWriter, step: Step[Any], run: StepContext, purpose: str) -> None:
@@ -161,7 +169,8 @@ class SwapData(HostStep):
         stopped: str  # the id of the step that stopped etcd
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        if facts.old_data_saved and not facts.has_staged_data and facts.has_member_dir and facts.manifest_matches:
+        is_swapped_in = facts.old_data_saved and not facts.has_staged_data and facts.has_member_dir
+        if is_swapped_in and facts.manifest_matches:
             return Done(f"swapped; the old data ({size(facts.old_data_bytes)}) is kept")
         why = "replace the old data with the restored data"
         return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stopped=step.params.stopped)
@@ -181,7 +190,7 @@ class ForgetOldData(HostStep):
     shell = script(__file__, "delete_old_data.sh")
 
     class Params(HostParams, frozen=True):
-        CONFIRMED = True
+        CONFIRMED = True  # the operator must confirm the plan, even for a single node
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if not facts.old_data_saved and not facts.deletion_started:
@@ -200,7 +209,7 @@ class WaitForQuorum(Converge):
     label = "wait for all etcd members"
 
     class Params(StepParams, frozen=True):
-        LOCK = "both"
+        LOCK = "both"  # the run's lock is in the API and on a host's disk
 
         members: tuple[str, ...]  # the nodes of the members
         revision: int  # the revision that each member has to reach
@@ -226,7 +235,8 @@ class WaitForQuorum(Converge):
         return self.Facts(problems=problems, alarms=list(facts.alarms), quota_used=quota_used)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        if not history.has_started:
+        is_preview = not history.has_started
+        if is_preview:
             return Needed("until every member responds and has the same keys")
         if facts.problems:
             return Needed("; ".join(facts.problems[:3]), again=True)
@@ -251,7 +261,9 @@ def _health_problems(reader: ClusterReader, nodes: Sequence[str], facts: EtcdFac
     problems = [problem for problem in find_problems(facts) if not serves_reads_despite(problem)]
     if len(facts.statuses) < len(nodes):
         problems.append(f"{len(facts.statuses)} of {len(nodes)} members respond")
-    return [*_crashes_of_etcd(reader, nodes), *problems] if problems else []
+    if not problems:
+        return []
+    return [*_crashes_of_etcd(reader, nodes), *problems]
 
 
 def _data_problems(reader: ClusterReader, params: WaitForQuorum.Params, facts: EtcdFacts) -> list[str]:
@@ -351,8 +363,10 @@ class UpdateKubeadmDataDir(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         path = step.params.path
-        if facts.path in ("", path):
-            return Done(f"kubeadm-config has {path}" if facts.path else "kubeadm-config has no local etcd")
+        if facts.path == "":
+            return Done("kubeadm-config has no local etcd")
+        if facts.path == path:
+            return Done(f"kubeadm-config has {path}")
         return Needed(f"set etcd.local.dataDir to {path}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:

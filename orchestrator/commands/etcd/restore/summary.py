@@ -29,10 +29,10 @@ def restore_summary(
     else:
         taken = "unknown"
     steps = [f"Back up the current state from {step.node}" for step in plan.steps_of(TakeSnapshot.Params)]
-    kept = f"Switch etcd to {params.target}" if params.target else "Replace etcd's data"
+    swap = f"Switch etcd to {params.target}" if params.target else "Replace etcd's data"
     steps += [
         f"Stop the control plane and etcd on {', '.join(sorted(plan.nodes()))}",
-        f"{kept}, and keep the old data for an undo",
+        f"{swap}, and keep the old data for an undo",
         "Start etcd, then the control plane",
     ]
     head = [

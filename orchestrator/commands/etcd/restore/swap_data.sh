@@ -1,6 +1,13 @@
 # Put the restored data in place. With a target, the old data stays where it is, and etcd gets the new manifest that the
 # step has written to the plan's directory.
 # Files that are newer than the stamp were written by an etcd that ran on the restored data.
+# Variables:
+#   aside          where the plan keeps manifests that must not run
+#   state          orchestrator's directory on the host
+#   target         a new data directory, or "" to use `data`
+#   old_manifest   etcd.yaml from before a restore into a target
+# The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
+# A mount point cannot be renamed, so its entries are moved. The file `moved` marks a complete move.
 # Parameters: plan data target units
 . ./maintenance/components/etcd_data.sh
 . ./commands/etcd/flush_moves.sh

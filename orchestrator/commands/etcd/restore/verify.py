@@ -1,4 +1,7 @@
-"""Inspect a cluster after a restore: which objects changed, and which problems remain."""
+"""Inspect a cluster after a restore: which objects changed, and which problems remain.
+
+`dead` are the nodes from --skip-node. In a trial, new binaries run with the previous minor version `emulated`.
+"""
 
 from __future__ import annotations
 
@@ -41,13 +44,14 @@ def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], 
     changes = diff.RestoreDiff(unknown="there is no comparison, or `etcd cleanup` has deleted it")
     if step and (path := comparison_path(app.read_only, step.params.plan)).is_file():
         changes = diff.decode(path.read_bytes(), str(path))
-    shown = step.params.shown if step else ()
-    if step and shown and "-i" not in shown and encrypted_snapshot(app.read_only, step.params.before):
-        shown = (*shown, "-i", KEY_FILE)
-    command = str(suggest.orchestrator("etcd diff", changes.before, *shown)) if changes.before and shown else ""
-    findings = _wait_for_findings(app, run, changes, step.params.dead if step else (), say)
-    findings += _outdated_addons(app.read_only, plan)
-    return report(run, step.params.snapshot if step else "", changes, command, findings, _old_data(app, plan))
+    diff_args = step.params.shown if step else ()
+    # `before` is the backup of the previous state. If it is encrypted, `etcd diff` needs a key (-i).
+    if step and diff_args and "-i" not in diff_args and encrypted_snapshot(app.read_only, step.params.before):
+        diff_args = (*diff_args, "-i", KEY_FILE)
+    command = str(suggest.orchestrator("etcd diff", changes.before, *diff_args)) if changes.before and diff_args else ""
+    problems = _wait_for_findings(app, run, changes, step.params.dead if step else (), say)
+    problems += _outdated_addons(app.read_only, plan)
+    return report(run, step.params.snapshot if step else "", changes, command, problems, _old_data(app, plan))
 
 
 def forget(app: Connection, plan: Plan) -> None:
@@ -89,7 +93,8 @@ def _wait_for_findings(
             if temporary[0] != last_reported:
                 last_reported = temporary[0]
                 say(f"Waiting for the cluster to recover: {last_reported}")
-        if clock.now() >= (deadline if temporary else stable_since + STABLE_S):
+        wait_until = deadline if temporary else stable_since + STABLE_S
+        if clock.now() >= wait_until:
             return current
         clock.sleep(PAUSE_S)
 
@@ -100,13 +105,13 @@ class _LeaseRenewals:
     def __init__(self, read: Callable[[str], LeaseRenewal | None]) -> None:
         self._read = read
         self._renewed: frozenset[str] = frozenset()
-        self.first: dict[str, float | None] = {}  # each Lease's renewal time at its first reading
+        self.first_times: dict[str, float | None] = {}  # each Lease's renewal time at its first reading
 
     def not_renewed(self, names: Iterable[str]) -> list[str]:
         leases = {name: self._read(name) for name in names if name not in self._renewed}
         times = {name: lease.at if lease else None for name, lease in leases.items()}
-        self.first = times | self.first
-        self._renewed |= renewed_leases(self.first, times)
+        self.first_times = times | self.first_times
+        self._renewed |= renewed_leases(self.first_times, times)
         return [name for name in leases if name not in self._renewed]
 
 
@@ -127,7 +132,9 @@ class _ClusterProbe:
         current = reader.nodes()
         unresponsive = self._kubelets.not_renewed(node.name for node in current if node.name not in self._dead)
         # A component that runs without leader election has no Lease.
-        leaderless = [name for name in self._leaders.not_renewed(LEADERS) if self._leaders.first[name] is not None]
+        leaderless = [
+            name for name in self._leaders.not_renewed(LEADERS) if self._leaders.first_times[name] is not None
+        ]
         return RestoredCluster(
             nodes=current,
             pods=reader.pods(),
@@ -147,6 +154,7 @@ def _old_data(app: Connection, plan: Plan) -> Iterable[OldDataShape]:
 
     def read(node: str) -> OldDataShape:
         try:
+            # Only reads: the cleanup step knows where the old data is.
             facts = ForgetOldData().probe(app.read_only, steps[node])
         except HostError as err:
             return OldDataShape(node, path=None, size_bytes=None, why=str(err))

@@ -46,7 +46,8 @@ def _version_warnings(record: Record | None, hosts: Mapping[str, EtcdHost]) -> l
     old = parse(record.kubernetes) if record else None
     for name, host in hosts.items():
         new = host.kubernetes
-        if old and new and old.line != new.line:
+        minor_differs = old and new and old.line != new.line
+        if minor_differs:
             versions = f"the snapshot is from Kubernetes {old}, but {name} runs {new}"
             return [f"{versions}: objects in API versions that {new} does not support will be unreadable"]
     return []
