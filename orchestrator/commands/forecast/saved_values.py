@@ -19,7 +19,7 @@ _TIMESTAMP = re.compile(r"(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d(?:\.\d+)?) ?(Z|[
 
 def normalize(manifest: dict[str, Any]) -> dict[str, Any]:
     """Return a copy with the API server's types and defaults. Raise ValueError if it is nested too deeply."""
-    normalized: dict[str, Any] = _normalize(manifest, "", 0)
+    normalized: dict[str, Any] = _normalize(manifest, field="", depth=0)
     spec = normalized.get("spec")
     if not isinstance(spec, dict):
         return normalized
@@ -44,6 +44,7 @@ def _normalize(value: Any, field: str, depth: int) -> Any:
         return [_normalize(item, field, depth + 1) for item in value]
     if not isinstance(value, dict):
         return _text(value) if field in TEXT_FIELDS else value
+    # A `selector` is either a map of strings, as in a Service, or a LabelSelector with these keys.
     if field in _STRING_MAPS and not value.keys() & {"matchLabels", "matchExpressions"}:
         return {key: _text(item) for key, item in value.items()}
     # Source: Go, `encoding/json`: null leaves a field unset.

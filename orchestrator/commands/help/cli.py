@@ -53,10 +53,15 @@ def show_help(
         write(_contents())
     elif page := manual.find_page(query):
         _show(page)
-    elif find_command(root.command, words)[1] == tuple(words):
+    elif _is_command(root.command, words):
         root.command.main([*words, "--help"], prog_name=root.info_name, standalone_mode=False)
     else:
         write(_search_results(query, root.command))
+
+
+def _is_command(root: Any, words: list[str]) -> bool:
+    _, path = find_command(root, words)
+    return path == tuple(words)
 
 
 def _width() -> int:

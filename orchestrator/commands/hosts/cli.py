@@ -67,11 +67,12 @@ def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) 
     with ssh_hosts.pool(app, _secrets(), RETRY_TIMEOUT_S) as pool:
         checks = ssh_hosts.check(pool, locations, at_once=parallel)
         usable = [location for location, result in zip(locations, checks, strict=True) if not result.error]
+        # The reboot checks need the Node objects, so they are skipped without the API.
         findings = () if api_problems else ssh_hosts.readiness(pool, usable, app.read_only.nodes())
     table = report.checked(checks, wide=common.wide)
     if findings:
-        table += f"\n\n{findings_text(findings, (), can_accept=False)}"
-    show(common.output, report.host_list(checks, finding_list(findings, ())), table)
+        table += f"\n\n{findings_text(findings, accepted=(), can_accept=False)}"
+    show(common.output, report.host_list(checks, finding_list(findings, accepted=())), table)
     if any(check.error for check in checks):
         raise typer.Exit(HOSTS_UNREACHABLE)
 
@@ -105,11 +106,11 @@ def trust(
     from orchestrator.commands.hosts import command as ssh_hosts  # noqa: PLC0415  paramiko is slow to import
 
     selection.check()
-    replacing = bool(accepted_names(accept, [HOST_KEY_CHANGED])) or replace
+    replacing = HOST_KEY_CHANGED in accepted_names(accept, [HOST_KEY_CHANGED]) or replace
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
     locations = ssh_hosts.locate_hosts(app, _selected(app, selection), say=say, for_keys=True)
     with ssh_hosts.pool(app, _secrets(), RETRY_TIMEOUT_S) as pool:
-        offered, unreachable = ssh_hosts.read_keys(pool, locations, replacing=replacing)
+        offered, unreachable_error = ssh_hosts.read_keys(pool, locations, replacing=replacing)
         statuses = [status for host in offered for status in host.statuses]
         new = [status for status in statuses if status.state != "known"]
         new_keys = f"{count(len(new), 'key')} of {count(len({status.host for status in new}), 'host')}"
@@ -124,8 +125,8 @@ def trust(
         files = ", ".join(dict.fromkeys(status.file for status in new))
         text = f"Added {new_keys} to {files}\nTo test the connections: {suggest.orchestrator('hosts check')}"
     show(common.output, report.key_list(statuses), text)
-    if unreachable:
-        raise unreachable
+    if unreachable_error:
+        raise unreachable_error
 
 
 def _selected(app: App, selection: NodeSelection) -> tuple[str, ...]:

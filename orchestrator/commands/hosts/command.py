@@ -53,7 +53,7 @@ def locate_hosts(
 
     def locate_host(name: str) -> Location:
         if name not in nodes:
-            return parse_destination(name) or SshLocation(name, "")
+            return parse_destination(name) or SshLocation(name, address="")
         if not for_keys:
             return app.location_of(nodes[name])
         return locate_by_ssh(nodes[name]) if app.settings.ssh else locate(nodes[name])
@@ -72,9 +72,9 @@ def pool(app: Connection, secrets: Secrets, retry_timeout_s: float) -> HostPool:
 def check(hosts: HostPool, locations: Sequence[Location], *, at_once: int) -> tuple[HostCheck, ...]:
     """Check each host, and return the results in the order of `locations`."""
     outcomes = attempt_all(locations, lambda location: _check_host(hosts, location), at_once=at_once)
-    error = outcomes[0].error if outcomes else None
-    if isinstance(error, BadUsage) and {str(outcome.error) for outcome in outcomes} == {str(error)}:
-        raise error  # the SSH settings cannot be read at all
+    first_error = outcomes[0].error if outcomes else None
+    if isinstance(first_error, BadUsage) and all(str(outcome.error) == str(first_error) for outcome in outcomes):
+        raise first_error  # the SSH settings cannot be read at all
     results = []
     for outcome in outcomes:
         if outcome.value:
@@ -160,8 +160,10 @@ def read_keys(
     errors = sorted(
         (outcome.error for outcome in outcomes if outcome.error), key=lambda e: isinstance(e, HostUnreachable)
     )
-    error = merge_errors(errors) if errors else None
-    if error is None or (offered and isinstance(error, HostUnreachable)):
+    if not errors:
+        return offered, None
+    error = merge_errors(errors)
+    if offered and isinstance(error, HostUnreachable):
         return offered, error
     raise error
 
@@ -173,7 +175,7 @@ def _read_host_keys(hosts: HostPool, location: Location, *, replacing: bool) -> 
             remedy="leave it out, or pass --ssh",
         )
     route = hosts.route(location)
-    hop = route[-1]
+    hop = route[-1]  # the host itself, after any jump hosts
     offered = hosts.connections.keys(route)
     for key in offered:
         known_hosts.check_not_revoked(hop.revoked_keys, hop.alias, key)
@@ -182,7 +184,7 @@ def _read_host_keys(hosts: HostPool, location: Location, *, replacing: bool) -> 
     )
     if any(state != "known" for state in states.values()):
         known_hosts.check_writable(hop.alias, hop.new_keys)
-    file = str(hop.new_keys or "")
+    file = str(hop.new_keys or "")  # the known_hosts file that receives new keys
     statuses = (HostKeyStatus(hop.alias, hop.key_name, key.kind, key.fingerprint, states[key], file) for key in offered)
     return OfferedKeys(location, offered, tuple(statuses))
 

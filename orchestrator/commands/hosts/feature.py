@@ -9,5 +9,5 @@ FEATURE = Feature(
         Command("hosts check", "Check SSH and root access to nodes", "commands.hosts.cli:check"),
         Command("hosts trust", "Show SSH host keys, and add them to known_hosts", "commands.hosts.cli:trust"),
     ),
-    permissions={"hosts": FINDING},
+    permissions={"hosts": FINDING},  # to list nodes
 )

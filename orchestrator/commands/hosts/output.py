@@ -25,7 +25,7 @@ def checked(hosts: Sequence[HostCheck], *, wide: bool = False) -> str:
 
 
 def _row(host: HostCheck) -> tuple[str, ...]:
-    if host.latency_s is None:
+    if host.latency_s is None:  # no command could run there
         return (host.name, host.via, host.user or "-", "-", "-", "-", "UNREACHABLE")
     latency = f"{host.latency_s * 1000:.0f} ms"
     systemd = "yes" if host.systemd else "no"

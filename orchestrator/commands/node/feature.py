@@ -14,9 +14,9 @@ FEATURE = Feature(
     ),
     permissions={
         "node": need.with_forecast(
-            *need.FINDING,
-            *(rule for rule in need.DRAIN if rule.flag != "--disable-eviction"),
-            *need.MOVES,
+            *need.FINDING,  # to list nodes
+            *(rule for rule in need.DRAIN if rule.flag != "--disable-eviction"),  # `node` does not have that flag
+            *need.MOVES,  # to start new pods before the old ones are evicted
             *need.rules("", "nodes", "delete"),
             *need.rules("", "nodes/proxy", "get"),
             *need.CONTROLLERS,
@@ -25,30 +25,30 @@ FEATURE = Feature(
             *need.STORAGE_CHECKS,
             *need.STORAGE_LAYOUT,
             *need.DESCHEDULER,
-            *need.PROBE,
-            *need.only_with("run", *need.HEALTH),
+            *need.PROBE,  # to test nodes with a probe pod
+            *need.only_with("run", *need.HEALTH),  # only `node run` checks the leader Leases
         )
     },
     runs={
         "node-add": Run(
-            holding=Holding.BY_NAME,
-            verification=Verification.EACH_NODE,
+            holding=Holding.BY_NAME,  # `hold` only pauses it if this very run was held
+            verification=Verification.EACH_NODE,  # check the whole cluster after each node
             undo="maintenance.node_membership.add.plan:undo",
             result="commands.node.add.cli:resumed_result",
         ),
         "node-remove": Run(
-            holding=Holding.WITH_CLUSTER,
-            verification=Verification.EACH_NODE,
+            holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
+            verification=Verification.EACH_NODE,  # check the whole cluster after each node
             undo="maintenance.node_membership.remove.plan:undo",
-            question=" permanently",
+            question=" permanently",  # follows the title in the confirmation
             result="commands.node.remove.cli:resumed_result",
             precheck="maintenance.forecast.command:precheck",
         ),
         "node-run": Run(
-            holding=Holding.WITH_CLUSTER,
-            verification=Verification.EACH_NODE,
+            holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
+            verification=Verification.EACH_NODE,  # check the whole cluster after each node
             undo="maintenance.host_updates.plan:undo_command",
-            maintenance=True,
+            maintenance=True,  # takes nodes out of service in turn, so workloads are watched
             result="cli.host_maintenance:resumed_result",
             precheck="maintenance.forecast.command:precheck",
         ),

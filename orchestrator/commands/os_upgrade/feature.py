@@ -10,10 +10,11 @@ FEATURE = Feature(
     permissions={"os-upgrade": MAINTENANCE},
     runs={
         "os-upgrade": Run(
-            holding=Holding.WITH_CLUSTER,
-            verification=Verification.EACH_NODE,
+            holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
+            verification=Verification.EACH_NODE,  # check the whole cluster after each node
+            # With `--strategy replace`, the run also adds and removes nodes.
             undo="maintenance.node_membership.replace.plan:undo",
-            maintenance=True,
+            maintenance=True,  # takes nodes out of service in turn, so workloads are watched
             result="cli.host_maintenance:resumed_result",
             precheck="maintenance.forecast.command:precheck",
         )

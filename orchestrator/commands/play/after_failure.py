@@ -15,13 +15,13 @@ from orchestrator.kube.kubeconfig import Choice
 from orchestrator.maintenance.playbooks.held_output import program_output
 from orchestrator.maintenance.playbooks.steps import PlayCommand, RunShell, TaskParams, run_variables
 
-KINDS = ("failed", "always")
+_RUN_AFTER_FAILURE = ("failed", "always")
 
 
 def run(plan: Plan, failed_run: str, error: str, choice: Choice, *, quiet: bool) -> list[str]:
     """Run each failure step to completion. Return a line for each one that failed.
 
-    With `quiet`, the output of a step is only shown if the step fails, too.
+    `choice` is the kubeconfig context. With `quiet`, the output of a step is only shown if the step fails, too.
     """
     finished = journal.read(runs.directory(failed_run)).done
     problems = []
@@ -29,7 +29,7 @@ def run(plan: Plan, failed_run: str, error: str, choice: Choice, *, quiet: bool)
     # A step's ID starts with the number of its wave, so this is the order of the playbook.
     for step in sorted(steps, key=lambda step: int(step.id.partition("/")[0])):
         params: TaskParams = step.params
-        if step.id in finished or params.when not in KINDS:
+        if step.id in finished or params.when not in _RUN_AFTER_FAILURE:
             continue
         if isinstance(params, PlayCommand.Params):
             argv = own_command(*params.unattended(quiet=quiet))

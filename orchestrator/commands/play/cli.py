@@ -181,9 +181,10 @@ def play(
         raise BadUsage("--approve, --accept, --retry, --rollout and --on need a fleet file", remedy="add --fleet FILE")
     path = playbooks.playbook_path(playbook)
     metadata = run_metrics.begin(metrics_file, common, command="play", playbook=path.stem)
-    rollout_key, _ = runs.rollout_member()
+    rollout_key, _ = runs.rollout_member()  # "" unless a rollout started this process
     # As the first process of a pod, it would otherwise ignore SIGTERM until its run has started.
     with interrupted_by_sigterm() if rollout_key else nullcontext():
+        # A rollout may start this command repeatedly for a cluster, but the playbook must run only once.
         if common.dry_run is DryRunChoice.NONE and (earlier := member.earlier_run()):
             app = application(common, quiet=quiet, live=False)
             say(
@@ -237,7 +238,7 @@ def _play(
 
 def handle_failure(app: App, plan: Plan, err: OrchestratorError, *, quiet: bool) -> None:
     """Run the failure steps if a playbook failed, and note which nodes it leaves out of service."""
-    if not err.run:
+    if not err.run:  # it failed before a run had started
         return
     if not isinstance(err, Interrupted):
         for failed in after_failure.run(plan, err.run, str(err), app.session.choice, quiet=quiet):
@@ -251,7 +252,7 @@ def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOu
     try:
         return resume_run(run)
     except OrchestratorError as err:
-        if app.origin:
+        if app.origin:  # the journal of the resumed run, once it has been read
             handle_failure(app, app.origin.plan, err, quiet=app.settings.quiet)
         raise
 
@@ -267,25 +268,27 @@ def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     json_outcome = "as it was found"
     if not outcome.previews:
         return json_outcome, ""
-    verb = "would be" if perform.suffix(app) else "was"
+    verb = "was" if app.settings.dry_run is DryRun.NONE else "would be"
     if all(isinstance(preview.decision, Done) for preview in outcome.previews):
         summary = f"Nothing {verb} undone"
     else:
-        summary = f"{outcome.previews[0].step.node} {verb} undone; installed packages stay"
+        step_name = outcome.previews[0].step.node  # a playbook's lanes are named after its steps
+        summary = f"{step_name} {verb} undone; installed packages stay"
     cordoned = cordoned_by_commands(app, outcome.plan.of_run)
     lines = [f"{summary}. Still cordoned:", *cordoned] if cordoned else [f"{summary}. Finished steps are not reverted."]
     return json_outcome, "\n  ".join(lines)
 
 
-def cordoned_by_commands(app: App, playbook: str) -> list[str]:
+def cordoned_by_commands(app: App, playbook_run: str) -> list[str]:
     """List the nodes that a playbook's commands left cordoned, each with the command that uncordons it."""
-    commands = {run.id: run for run in runs.listing() if run.playbook == playbook}
+    commands = {run.id: run for run in runs.listing() if run.playbook == playbook_run}
     cordoned = []
     with suppress(ApiError):
         for node in app.reader.nodes():
             command = commands.get(node.cordon.run) if node.cordon and node.unschedulable else None
             if command:
-                undo = suggest.orchestrator("undo", playbook if command.open else command.id)
+                is_unfinished = command.open
+                undo = suggest.orchestrator("undo", playbook_run if is_unfinished else command.id)
                 cordoned.append(f"{node.name}: {undo}")
     return cordoned
 
@@ -316,7 +319,7 @@ def _command(app: App, playbook: Playbook, task: Task, args: tuple[str, ...]) ->
         connection=tuple(connection),
         asks="--yes" in supported_flags,
         can_be_quiet="--quiet" in supported_flags,
-        turns_back=args[:2] in (("etcd", "restore"), ("etcd", "rebuild")),
+        turns_back=args[:2] in (("etcd", "restore"), ("etcd", "rebuild")),  # these revert etcd, including the run lock
     )
 
 
@@ -326,7 +329,7 @@ def _dry_run_steps(app: App, playbook: Playbook, commands: Mapping[int, PlayComm
     problems = []
     for number, task in enumerate(playbook.tasks, start=1):
         log(f"step {number} of {len(playbook.tasks)}: {task.name}{_WHEN_SUFFIXES[task.when]}")
-        if task.shell and task.name != task.shell.strip():
+        if task.shell and task.name != task.shell.strip():  # the name does not show the script already
             log("\n".join(f"  {line}" for line in task.shell.strip().splitlines()))
         elif task.command and task.when != "failed" and "--dry-run" in options_of(commands[number].args):
             argv = own_command(*commands[number].line("--dry-run"))

@@ -6,12 +6,16 @@ FEATURE = Feature(
     commands=(Command("play", "Run several commands from a playbook", "commands.play.cli:play"),),
     runs={
         "play": Run(
-            holding=Holding.BY_NAME,
+            holding=Holding.BY_NAME,  # `hold` only pauses it if this very run was held
             undo="maintenance.playbooks.plan:undo",
-            shows_progress=False,
+            shows_progress=False,  # its commands show their own
             resume="commands.play.cli:resume",
             undo_result="commands.play.cli:undo_result",
         ),
-        "rollout": Run(undo="", shows_progress=False, resume="commands.play.cli:resume_rollout"),
+        "rollout": Run(
+            undo="",  # it cannot be undone
+            shows_progress=False,
+            resume="commands.play.cli:resume_rollout",
+        ),
     },
 )

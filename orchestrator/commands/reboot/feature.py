@@ -8,9 +8,9 @@ FEATURE = Feature(
     permissions={"reboot": MAINTENANCE},
     runs={
         "reboot": Run(
-            holding=Holding.WITH_CLUSTER,
-            verification=Verification.EACH_NODE,
-            maintenance=True,
+            holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
+            verification=Verification.EACH_NODE,  # check the whole cluster after each node
+            maintenance=True,  # takes nodes out of service in turn, so workloads are watched
             precheck="maintenance.forecast.command:precheck",
             result="cli.host_maintenance:resumed_result",
         )

@@ -41,7 +41,7 @@ from orchestrator.paths import replace_file
 UPGRADE = "upgrade"
 #: A larger file is not a saved cluster: one with 1,000 nodes and 5,000 workloads takes 10 MB.
 MAX_BYTES = 64 << 20
-_COPY = "Cluster copy"
+_PANEL = "Cluster copy"
 _FORMATS = {".html": "html", ".md": "markdown", ".xml": "junit", ".txt": "text"}
 
 
@@ -92,25 +92,25 @@ def rehearse(
     ] = None,
     max_nodes: Annotated[
         int,
-        typer.Option("--max-nodes", metavar="N", min=1, rich_help_panel=_COPY, help="The maximum number of nodes."),
+        typer.Option("--max-nodes", metavar="N", min=1, rich_help_panel=_PANEL, help="The maximum number of nodes."),
     ] = 5,
     node_image: Annotated[
         str,
         typer.Option(
-            "--node-image", metavar="IMAGE", show_default="kindest/node", rich_help_panel=_COPY,
+            "--node-image", metavar="IMAGE", show_default="kindest/node", rich_help_panel=_PANEL,
             help="The kind node image to use.",
         ),
     ] = "",
     package_repo: Annotated[
         str,
         typer.Option(
-            "--package-repo", "--packages", metavar="URL", show_default="pkgs.k8s.io", rich_help_panel=_COPY,
+            "--package-repo", "--packages", metavar="URL", show_default="pkgs.k8s.io", rich_help_panel=_PANEL,
             help="The apt repository for Kubernetes. {minor} is replaced with a version such as 1.37.",
         ),
     ] = REPOSITORY,
     keep_cluster: Annotated[
         bool,
-        typer.Option("--keep-cluster", "--keep", rich_help_panel=_COPY, help="Keep the copy afterwards, to inspect."),
+        typer.Option("--keep-cluster", "--keep", rich_help_panel=_PANEL, help="Keep the copy afterwards, to inspect."),
     ] = False,
     common: Common,
 ) -> None:  # fmt: skip
@@ -135,7 +135,7 @@ def rehearse(
     tasks = _upgrade_tasks(to, flags or ()) if what == UPGRADE else _playbook_tasks(what, to, flags, variable or ())
     original = _read_cluster(common, saved)
     check_upgrades(original, tasks)
-    # Binaries are for hosts without packages, which is what kind's nodes are.
+    # An upgrade from binaries (--files) is for hosts without packages, so the copy then gets no repository.
     uses_binaries = any(task.command.startswith("upgrade ") and task.flags.keys() & BINARIES for task in tasks)
     repository = "" if uses_binaries else package_repo
     settings = Settings(max_nodes=max_nodes, image=node_image, repository=repository, keep=keep_cluster)
@@ -184,8 +184,10 @@ def _upgrade_tasks(to: str, flags: Sequence[str]) -> list[Task]:
     args = ("upgrade", "apply", *version_flags, *flags)
     if mistake := usage_mistake(args):
         raise BadUsage(mistake, remedy=suggest.orchestrator("upgrade apply --help"))
-    task = with_canonical_flags(root_command(), Task(0, UPGRADE, "upgrade apply"), args)
-    if refused := [flag for flag in task.flags if f"--{flag}" in PLAYBOOK_OPTIONS - {"--window"}]:
+    task = with_canonical_flags(root_command(), Task(line=0, name=UPGRADE, command="upgrade apply"), args)
+    # These apply to a whole playbook, not to a step. --window is allowed, because `steps_for_copy` drops it.
+    unsupported = PLAYBOOK_OPTIONS - {"--window"}
+    if refused := [flag for flag in task.flags if f"--{flag}" in unsupported]:
         raise BadUsage(
             f"--{refused[0]} cannot be used in a rehearsal",
             remedy="remove it: the copy has its own kubeconfig, and runs without confirmation",

@@ -69,7 +69,7 @@ class Settings:
 def check_upgrades(original: Production, tasks: Iterable[Task]) -> None:
     """Raise Refused if a step would upgrade a cluster that kubeadm does not manage, before a copy is created."""
     if any(task.command.startswith("upgrade ") for task in tasks):
-        check_kubeadm_upgrades([replace(Node.at(node.name, ""), labels=node.labels) for node in original.nodes])
+        check_kubeadm_upgrades([replace(Node.at(node.name, address=""), labels=node.labels) for node in original.nodes])
 
 
 class Rehearsal:
@@ -145,8 +145,9 @@ class Rehearsal:
         self._match_versions(copy)
         copy.set_flags()
         self._say(f"Starting {count(len(self.plan.applications), 'workload')} (up to {elapsed(READY_S)})")
-        copy.fill()
-        for name in copy.wait():
+        copy.fill()  # labels, taints, PDBs and workloads
+        unready_workloads = copy.wait()
+        for name in unready_workloads:
             self._say(f"warning: {name} is not ready on the copy after {elapsed(READY_S)}")
         return connected
 
@@ -172,6 +173,7 @@ class Rehearsal:
             code, error = self._play(steps, title)
         ended = self._clock.wall()
         events = event_log.read(self.directory)
+        # The run is deleted with the copy, so the fields that would identify it stay empty.
         return RunDetails(
             id="",
             title=title,
@@ -214,14 +216,14 @@ class Rehearsal:
                         sys.stderr.write(line)
                 code = process.wait()
             except BaseException:
-                for number in (signal.SIGINT, signal.SIGTERM):  # two requests: do not finish the running steps
+                for number in (signal.SIGINT, signal.SIGTERM):  # a second signal makes `play` stop at once
                     process.send_signal(number)
                 raise
         return code, "".join(errors).strip()
 
     def _runs(self) -> list[RunDetails]:
-        """Return the runs on the copy. They have no IDs here, because they cannot be resumed."""
-        # `last` would be the playbook's newest command. The copy's state directory has only one playbook.
+        """Return the runs of the playbook's commands, without IDs, because they cannot be resumed."""
+        # The ID prefix `play-` selects the copy's only playbook run. `last` would select its newest command.
         argv = own_command("runs", "show", "play-", "--output=json")
         shown = child_process.run(argv, capture_output=True, env=self._environment())
         if shown.returncode:

@@ -1,4 +1,7 @@
-"""Turn a kind cluster into a copy: the same versions, labels, taints, flags, PDBs and workloads."""
+"""Turn a kind cluster into a copy: the same versions, labels, taints, flags, PDBs and workloads.
+
+"Production" is the real cluster. `plan.nodes` maps the name of each node of the copy to the real node it represents.
+"""
 
 from __future__ import annotations
 
@@ -75,16 +78,17 @@ class ClusterCopy:
 
     def match_versions(self, nodes: Iterable[str]) -> None:
         """Upgrade these control plane nodes from the version of the node image to that of their packages."""
-        # An upgrade compares manifests and addons with kubeadm's only if kubeadm has the API server's version.
+        # The rehearsed upgrade only checks manifests and addons if kubeadm and the API server have the same version.
         cluster_version = ""
         for name in sorted(nodes, key=lambda name: version_key(self._plan.nodes[name].version)):
             version = self._plan.nodes[name].version
+            # The first node of each version runs `kubeadm upgrade apply`, the others `kubeadm upgrade node`.
             self._cluster.upgrade(name, version, first=version != cluster_version)
             cluster_version = version
 
     def set_flags(self) -> None:
         """Copy the control plane flags: those in kubeadm's configuration, and manual edits of the manifests."""
-        # The kubeconfig of a new kind cluster has admin rights.
+        # It is always found: the kubeconfig of a new kind cluster has admin rights.
         config = self._api.found(KUBEADM_CONFIG) or {}
         changed = production.with_arguments(config["data"]["ClusterConfiguration"], self._original.arguments)
         self._api.merge(KUBEADM_CONFIG, {"data": {"ClusterConfiguration": changed}})
@@ -169,6 +173,6 @@ def _is_ready(item: Mapping[str, Any]) -> bool:
     status = item.get("status", {})
     if status.get("observedGeneration", 0) < item["metadata"]["generation"]:
         return False
-    if "desiredNumberScheduled" in status:
+    if "desiredNumberScheduled" in status:  # a DaemonSet
         return bool(status.get("numberReady", 0) >= status["desiredNumberScheduled"])
     return bool(status.get("readyReplicas", 0) >= item["spec"].get("replicas", 0))

@@ -108,7 +108,7 @@ def _workloads_that_fit(production: Production, free_pods: int) -> list[Mapping[
     )
     for application in by_priority:
         free_pods -= _replicas(application)
-        if free_pods >= 0 or not _replicas(application):
+        if free_pods >= 0 or _replicas(application) == 0:
             chosen.append(application)
     return chosen
 

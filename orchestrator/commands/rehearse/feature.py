@@ -9,13 +9,13 @@ FEATURE = Feature(
     ),
     permissions={
         "rehearse": (
-            *need.FINDING,
+            *need.FINDING,  # to list nodes
             *need.rules("apps", "deployments", "list"),
             *need.rules("apps", "statefulsets", "list"),
             *need.rules("apps", "daemonsets", "list"),
             *need.rules("policy", "poddisruptionbudgets", "list"),
             *need.rules("", "pods", "list", namespace="kube-system"),
-            *need.KUBEADM,
+            *need.KUBEADM,  # to read kubeadm's configuration
         )
     },
 )

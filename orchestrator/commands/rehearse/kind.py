@@ -38,7 +38,7 @@ class KindCluster:
         self._engine = container_engine()
         # The engine of a CI job is often another container. Source: kind 0.33 `kubeadm/config.go`: the API server's
         # certificate is for localhost.
-        self._engine_host = urlsplit(os.environ.get("DOCKER_HOST", "")).hostname or ""
+        self._remote_engine_host = urlsplit(os.environ.get("DOCKER_HOST", "")).hostname or ""
 
     def check(self) -> None:
         """Raise BadUsage unless kind and a container engine are installed."""
@@ -74,7 +74,7 @@ class KindCluster:
         settings = {
             "kind": "Cluster",
             "apiVersion": "kind.x-k8s.io/v1alpha4",
-            "networking": {"apiServerAddress": _ALL_INTERFACES} if self._engine_host else {},
+            "networking": {"apiServerAddress": _ALL_INTERFACES} if self._remote_engine_host else {},
             "nodes": [{"role": role} for role in roles],
         }
         self._settings.write_text(json.dumps(settings), encoding="utf-8")
@@ -85,20 +85,21 @@ class KindCluster:
             raise _failed(
                 created, "kind could not create the copy", "\n".join(self.host_problems(len(roles))) or upgrade_hint
             )
-        if self._engine_host:
+        if self._remote_engine_host:
+            # Connect to the engine's host, but verify the certificate as localhost's.
             text = self.kubeconfig.read_text(encoding="utf-8")
-            server = f"tls-server-name: localhost\n    server: https://{self._engine_host}:"
+            server = f"tls-server-name: localhost\n    server: https://{self._remote_engine_host}:"
             self.kubeconfig.write_text(text.replace(f"server: https://{_ALL_INTERFACES}:", server), encoding="utf-8")
 
-    def host_problems(self, nodes: int, watches: Path = _INOTIFY_LIMIT, cgroups: Path = _CGROUPS) -> list[str]:
+    def host_problems(self, nodes: int, inotify_limit: Path = _INOTIFY_LIMIT, cgroups: Path = _CGROUPS) -> list[str]:
         """Return the reasons why this number of nodes may not start on this machine, each with its fix."""
         # Source: kind, "Known Issues": each node needs inotify instances, and the default of 128 is too few for
         # several. Kubernetes 1.35, release notes: kubelets do not start on cgroup v1.
         problems: list[str] = []
-        if self._engine_host:  # the nodes are on another machine
+        if self._remote_engine_host:  # the nodes are on another machine
             return problems
         with contextlib.suppress(OSError, ValueError):  # not Linux: the nodes are in a virtual machine
-            if nodes > 1 and int(watches.read_text()) < _MIN_INOTIFY_INSTANCES:
+            if nodes > 1 and int(inotify_limit.read_text()) < _MIN_INOTIFY_INSTANCES:
                 fix = f"sudo sysctl fs.inotify.max_user_instances={_MIN_INOTIFY_INSTANCES}"
                 problems.append(f"this machine allows too few inotify instances for several nodes: {fix}")
         if cgroups.exists() and not (cgroups / "cgroup.controllers").exists():

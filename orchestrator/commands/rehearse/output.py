@@ -13,7 +13,7 @@ from orchestrator.output.schema import Document
 from orchestrator.output.text import columns, count
 from orchestrator.text import elapsed
 
-_BUDGET = "PodDisruptionBudget"
+_PDB = "PodDisruptionBudget"
 
 
 class RehearsalResult(Document):
@@ -44,10 +44,12 @@ def result(
     if plan.left_out:
         not_rehearsed.append(f"{count(plan.left_out, 'workload')} that did not fit; increase --max-nodes")
     problems = [f"the run exited with code {run.exit_code}"] if run.exit_code else []
+    # `before`: it was already this low when the run began.
+    new_shortages = [each for each in run.availability or () if not each.before]
     problems += [
         f"PDB {each.name} had only {each.lowest} of {each.wanted} required pods for {elapsed(each.below_s)}"
-        for each in run.availability or ()
-        if each.kind == _BUDGET and not each.before
+        for each in new_shortages
+        if each.kind == _PDB
     ]
     return build(
         RehearsalResult,
@@ -71,9 +73,9 @@ def text(result: RehearsalResult) -> str:
     lines += [f"  Problem: {problem}" for problem in result.wrong]
     lines.append(f"  Copy of {result.cluster}: {nodes}, {count(result.applications, 'workload')}")
     lines += [f"  Not rehearsed: {each}" for each in result.left_out]
-    rows, more = shortages(result.availability)
+    rows, omitted_note = shortages(result.availability)
     if rows:
         lines += ["", *columns(SHORTAGE_COLUMNS, rows)]
-    if more:
-        lines.append(more)
+    if omitted_note:
+        lines.append(omitted_note)
     return "\n".join(lines)

@@ -22,7 +22,7 @@ APPLICATIONS = {
     "DaemonSet": "/apis/apps/v1/daemonsets",
 }
 BUDGETS = "/apis/policy/v1/poddisruptionbudgets"
-#: The control plane's static pods, as kubeadm labels them.
+#: The path and the label selector that list kubeadm's static pods.
 CONTROL_PLANE_PODS = ("/api/v1/namespaces/kube-system/pods", "tier=control-plane")
 KUBEADM_CONFIG = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config"
 
@@ -115,6 +115,7 @@ class _SavedApplication(msgspec.Struct, rename="camel"):
 def load(content: bytes) -> Production:
     """Read a saved cluster. Raise ValueError if the content is not one."""
     production = decoder(Production).decode(decode_text(content))
+    # Only to validate them: the objects stay dictionaries.
     convert(production.applications, list[_SavedApplication])
     convert(production.budgets, list[_SavedBudget])
     return production
@@ -194,9 +195,10 @@ def with_flags(manifest: str, wanted: Mapping[str, str]) -> str:
     """Set flags on a static pod. Return the text unchanged if it already has them all."""
     pod = yaml.safe_load(manifest)
     command: list[str] = pod["spec"]["containers"][0]["command"]
-    added = {f"--{name}": f"--{name}={value}" for name, value in wanted.items()}
-    unchanged = [arg for arg in command if arg.partition("=")[0] not in added or arg in added.values()]
-    missing = [arg for arg in added.values() if arg not in unchanged]
+    wanted_args = {f"--{name}": f"--{name}={value}" for name, value in wanted.items()}
+    # Keep unrelated arguments, and flags that already have the wanted value.
+    unchanged = [arg for arg in command if arg.partition("=")[0] not in wanted_args or arg in wanted_args.values()]
+    missing = [arg for arg in wanted_args.values() if arg not in unchanged]
     if not missing and unchanged == command:
         return manifest
     pod["spec"]["containers"][0]["command"] = unchanged + missing

@@ -34,6 +34,8 @@ _NOT_ON_COPY = {
     "node run": "the copy's nodes are containers, and the command may reach real systems",
     "etcd cleanup": "it refers to a run on the real cluster",
 }
+#: The key of positional arguments in `Task.flags`.
+_POSITIONAL = ""
 _WORD = re.compile(r"[\w.-]+")
 
 
@@ -64,6 +66,7 @@ def steps_for_copy(
                 flags[flag] = list(dict.fromkeys(texts))
         for flag in DESTINATIONS:
             is_given = flag in flags and task.command.startswith(_USE_BACKUPS)
+            # An etcd command gets the directory even if the step relies on the default destination.
             if is_given or (task.command.startswith("etcd ") and f"--{flag}" in options(task.command)):
                 flags[flag] = [backups]
         steps.append({"name": task.name, task.command: flags, "when": task.when})
@@ -92,9 +95,11 @@ def _why_left_out(task: Task, names: Mapping[str, str]) -> str:
 
 
 def _why_uses_real_backup(task: Task, names: Mapping[str, str]) -> str:
-    arguments = [value.text for value in task.flags.get("", ())]
-    # The copy would get the real nodes with their addresses, and the real workloads with their Secrets.
-    if task.command in ("etcd restore", "resources restore") and (arguments != ["last"] or "onto" in task.flags):
+    arguments = [value.text for value in task.flags.get(_POSITIONAL, ())]
+    # On the copy, `last` is a backup that the rehearsal itself has made.
+    stays_on_copy = arguments == ["last"] and "onto" not in task.flags
+    # Otherwise, the copy would get the real nodes with their addresses, and the real workloads with their Secrets.
+    if task.command in ("etcd restore", "resources restore") and not stays_on_copy:
         return "it restores a backup of the real cluster"
     if task.command == "resources export" and arguments:
         return "it would overwrite an export of the real cluster"

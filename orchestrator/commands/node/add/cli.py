@@ -75,8 +75,9 @@ def add(
 
 
 def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
-    """Return the last lines of a resumed run."""
-    return {}, _last_lines(outcome.plan.nodes(), "") if shown else "", 0
+    """Return the extra JSON fields, the last lines and the exit code of a resumed run."""
+    text = _last_lines(outcome.plan.nodes(), duration="") if shown else ""
+    return {}, text, 0
 
 
 def _last_lines(nodes: Sequence[str], duration: str) -> str:

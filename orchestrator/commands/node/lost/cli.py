@@ -53,11 +53,12 @@ def lost(
     app = application(common)
     (name,) = NodeSelection(nodes=[node]).resolve(app)
     prepared = losses.prepare(app, name, fenced=fenced, timeout_s=timeout_s)
-    for pod in prepared.gone:
-        warn(f"warning: {pod.pod.key}: {pod.why}: {pod.lost.text}")
+    for unmanaged in prepared.gone:  # pods that no controller will recreate
+        consequence = unmanaged.lost.text
+        warn(f"warning: {unmanaged.pod.key}: {unmanaged.why}: {consequence}")
     outcome = perform.run_plan(app, prepared.plan, summary=losses.summary(name, app.cluster_label))
     member = losses.etcd_member(app, name)
-    more = {"lost": {"unmanaged": [pod.pod.key for pod in prepared.gone], "etcdMember": member or None}}
+    json_fields = {"lost": {"unmanaged": [each.pod.key for each in prepared.gone], "etcdMember": member or None}}
     advice = [losses.etcd_advice(app, member)] if member else []
     if not outcome.exit_code:
         advice += losses.return_advice(app, name)
@@ -66,7 +67,7 @@ def lost(
         f"If the machine comes back: {suggest.orchestrator('node found', name)}",
     ]
     table = "\n".join(result_lines) if outcome.run else ""
-    perform.finish(app, outcome, common.output, "evacuated", more=more, table=table, text="\n".join(advice))
+    perform.finish(app, outcome, common.output, "evacuated", more=json_fields, table=table, text="\n".join(advice))
 
 
 @command("orchestrator node found node-3 --dry-run", "orchestrator node found node-3", ssh=True, changes=True)

@@ -26,10 +26,10 @@ class PreparedLoss:
 
 def prepare(app: Connection, name: str, *, fenced: bool, timeout_s: float | None) -> PreparedLoss:
     """Read what is on the node, and build the plan."""
-    pods = leaving(app.reader.pods_on(name).pods)
+    pods = leaving(app.reader.pods_on(name).pods)  # those that the out-of-service taint removes
     workloads = app.reader.workloads()  # after the pods, or a new controller would seem to be missing
     plan = planner.mark_lost(name, fenced=fenced, applications=applications(pods, workloads), timeout_s=timeout_s)
-    return PreparedLoss(plan, unmanaged(pods, workloads, (), now=app.clock.wall()))
+    return PreparedLoss(plan, unmanaged(pods, workloads, budgets=(), now=app.clock.wall()))
 
 
 def summary(node: str, cluster: str) -> str:
@@ -46,7 +46,7 @@ def summary(node: str, cluster: str) -> str:
 def etcd_advice(app: Connection, node: str) -> str:
     """Return what to do about the etcd member of a lost control plane node."""
     problem = f"The etcd member {node} still counts toward quorum."
-    if rancher.distribution([app.reader.node(node)]):
+    if rancher.distribution([app.reader.node(node)]):  # k3s or RKE2
         # Source: k3s, `pkg/etcd/member_controller.go`, `onRemove`.
         return f"{problem}\nTo remove it with the node: {suggest.kubectl('delete node', node)}"
     return (

@@ -18,7 +18,8 @@ def signs_of_life(node: Node, lease: LeaseRenewal | None, answers: Iterable[Answ
     signs = [answer.text for answer in answers if answer.alive]
     if lease is not None and lease.age_s < LEASE_S:
         signs.append(f"its kubelet renewed its lease {elapsed(lease.age_s)} ago")
-    if not node.lost:
+    kubelet_reports = not node.lost
+    if kubelet_reports:
         state = "Ready" if node.ready else f"not Ready, but reported by its kubelet ({node.ready_reason})"
         signs.append(f"the node is {state}")
     return tuple(signs)

@@ -31,6 +31,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """Remove the taint that `run` set."""
     build = PlanBuilder(of_run=run)
     for step in plan.steps_of(TakeOut.Params):
+        # The recorded facts are from before the step, so a taint that was already there stays.
         if step.id in history and not read_facts(history[step.id], TakeOut.Facts).tainted:
             build.add(step.node, TakeBack.Params(), RETURN_S)
     return build.plan("release", f"release {run}")

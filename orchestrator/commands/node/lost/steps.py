@@ -41,7 +41,7 @@ class TakeOut(Converge):
     class Params(StepParams, frozen=True):
         """`fenced`: the operator says that the machine has no power."""
 
-        CONFIRMED = True
+        CONFIRMED = True  # the step can lose data, so the operator must confirm the plan
 
         fenced: bool = False
 
@@ -161,20 +161,22 @@ class TakeBack(Converge):
         node = reader.node(step.node)
         tainted = out_of_service(node)
         absent = _absences(reader, node)
+        kubelet_reports = not node.lost
         return self.Facts(
             tainted=tainted,
             absent=list(absent),
-            starting=bool(absent) and (not node.lost or reader.ask_whether_up(step.node).alive),
+            starting=bool(absent) and (kubelet_reports or reader.ask_whether_up(step.node).alive),
             old=_old_pods(reader, step.node) if tainted and not absent else [],
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the machine is down. An undo has nothing to do if somebody has removed the taint."""
-        if not facts.tainted and (step.params.of_run or not facts.absent):
+        has_returned = not facts.absent
+        if not facts.tainted and (has_returned or step.params.is_undo):
             return Done("the taint is not set")
         if facts.starting:
             return Needed(f"once the node is Ready: {'; '.join(facts.absent)}", again=True)
-        if facts.absent:
+        if not has_returned:
             return Blocked(
                 f"{step.node} has not returned: {'; '.join(facts.absent)}",
                 "start the machine, wait until the node is Ready, and try again\n"
@@ -189,7 +191,8 @@ class TakeBack(Converge):
             absent = _absences(writer, writer.node(step.node))
             return "; ".join(absent) or ", ".join(_old_pods(writer, step.node))
 
-        if not problem_after_polling(run, remaining, step.timeout_s or float("inf")):
+        problem = problem_after_polling(run, remaining, step.timeout_s or float("inf"))
+        if not problem:
             run.guard()
             writer.remove_taint(writer.node(step.node), OUT_OF_SERVICE)
 
@@ -197,9 +200,11 @@ class TakeBack(Converge):
 def _absences(reader: ClusterReader, node: Node) -> tuple[str, ...]:
     """Return evidence that the node has not returned, or that a firewall blocks the API server from its kubelet."""
     problems = absences(node, reader.kubelet_lease(node.name))
-    if problems or not out_of_service(node):
+    if problems:
         return problems
-    return tuple(kubelet_problems(node.name, read_kubelet(reader, node.name), None))
+    if not out_of_service(node):  # only the kubelet of a tainted node is asked for its old pods
+        return ()
+    return tuple(kubelet_problems(node.name, read_kubelet(reader, node.name), before=None))
 
 
 def _old_pods(reader: ClusterReader, node: str) -> list[str]:

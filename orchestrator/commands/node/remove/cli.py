@@ -95,6 +95,7 @@ def remove(
         request = replace(
             request,
             safeguards=read_safeguards(app.reader, roll_settings(), app.reader.nodes()),
+            # Cordon all nodes at the start, unless a descheduler would then evict their pods out of turn.
             cordon_first=len(names) < 2 or not has_descheduler(app.reader, say),
         )
     prepared = removals.prepare(app, names, request, say, unreachable=unreachable)
@@ -110,8 +111,9 @@ def remove(
 
 
 def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
-    """Return the last lines of a resumed run."""
-    return {}, _last_lines(outcome.plan.nodes(), "") if shown else "", 0
+    """Return the extra JSON fields, the last lines and the exit code of a resumed run."""
+    text = _last_lines(outcome.plan.nodes(), duration="") if shown else ""
+    return {}, text, 0
 
 
 def _last_lines(nodes: Sequence[str], duration: str) -> str:

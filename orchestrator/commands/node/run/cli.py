@@ -103,7 +103,7 @@ def run(
 
 
 def _read(text: str, variables: Variables, *, if_empty: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the result of `read_command`, or raise BadUsage."""
+    """Return a command's arguments with this machine's paths, and as the host runs them. Raise BadUsage if invalid."""
     try:
         local_argv, host_argv = read_command(text, variables)
     except ValueError as err:

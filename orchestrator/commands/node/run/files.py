@@ -29,10 +29,12 @@ def read_command(text: str, variables: Variables) -> tuple[tuple[str, ...], tupl
     for name, _ in variables:
         masked = re.sub(rf"\$\{{{name}\}}|\${name}\b", "\0", masked)
     argv = command_argv(text)
+    uses_variables = masked != text
     # A program whose arguments only need a shell for a playbook's variables is still copied.
-    if masked != text and not needs_shell(masked):
+    if uses_variables and not needs_shell(masked):
         masked_argv = command_argv(masked)
-        if "\0" not in masked_argv[0]:
+        is_program_literal = "\0" not in masked_argv[0]
+        if is_program_literal:
             executable = shlex.quote(on_host(masked_argv)[0])
             arguments = FIRST_WORD.sub("", text, count=1)
             return masked_argv, command_argv(executable + arguments)
@@ -88,5 +90,6 @@ def _check_script(path: Path) -> None:
         head = file.read(_HEAD_BYTES)
     if head.startswith(_BYTE_ORDER_MARKS):
         raise BadUsage(f"{path} begins with a byte order mark", remedy="save it as UTF-8 without one")
-    if b"\0" not in head and b"\r\n" in head:
+    is_text = b"\0" not in head
+    if is_text and b"\r\n" in head:
         raise BadUsage(f"{path} has Windows line endings", remedy="save it with LF line endings")

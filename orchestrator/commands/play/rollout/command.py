@@ -1,4 +1,9 @@
-"""One call of `play --fleet`, from its plan to its result."""
+"""One call of `play --fleet`, from its plan to its result.
+
+A rollout takes many calls of the same command. Between them, each cluster's progress is kept in a "record": in a
+local file, and in the cluster itself (`shared`). The "standing" is what one round through the stages has found.
+To "plan" a cluster is to give it a dry run. Its "identity" is the UID of its kube-system namespace.
+"""
 
 from __future__ import annotations
 
@@ -49,6 +54,8 @@ _MIN_PAUSE_S = 1.0
 _MAX_PAUSE_S = 60.0
 #: How often a pause checks for a request to stop.
 _STOP_POLL_S = 0.2
+#: Recorded as the last error if the previous call was refused before it could open the record.
+_EARLY_REFUSAL = "input"
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,15 +80,16 @@ def roll_out(request: RolloutRequest, common: Common, ports: RolloutPorts) -> in
     fleet = load_fleet(request.fleet, common)
     _check_request(fleet, request)
     rollout, risks = _read_rollout(request, fleet, common)
-    if not RecordFile(rollout.key).record.clusters:
+    if not RecordFile(rollout.key).record.clusters:  # new here, but another machine may have begun it
         rollout = replace(rollout, key=find_key(rollout, ports.open_cluster))
     if common.dry_run is not DryRunChoice.NONE:
         return _RolloutCall(rollout, fleet, RecordFile(rollout.key), request, common, ports).preview(risks)
     if line := command_line.process.line:
-        line.notifies_itself = True
+        line.notifies_itself = True  # a rollout runs the `on-end` hook and writes its metrics itself
     with locked_record(rollout.key) as file:
-        if line and forget_refusal(line):
-            file.record.refusal = "input"  # so that the hook also hears of the repair
+        was_refused_last_time = line and forget_refusal(line)
+        if was_refused_last_time:
+            file.record.refusal = _EARLY_REFUSAL  # so that the `on-end` hook is notified of the recovery
         call = _RolloutCall(rollout, fleet, file, request, common, ports)
         try:
             call.plan_new_clusters(risks)
@@ -138,6 +146,7 @@ def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tupl
         stages=fleet.stages,
         command=tuple(args),
         on=request.on,
+        # Without directories, so that it is the same in every checkout.
         request=rollout_key(path.name, Path(fleet_file.name), variables, request.label),
         is_built_in=name != str(path),
     )
@@ -172,17 +181,17 @@ class _RolloutCall:
         self.shared.read()
         records = self.file.record.clusters
         reported_runs = self.executor.states()
-        standing = Standing({})
+        standing = Standing(runs={})
         for name, cluster in self.rollout.clusters.items():
             record = records.get(name) or ClusterRecord(identity="")
-            unfinished = reported_runs.get(for_run(cluster, record).run_name, ClusterRun())
+            unfinished = reported_runs.get(for_run(cluster, record).run_name, ClusterRun(RunState.PENDING))
             standing.runs[name] = ClusterRun(RunState.FINISHED, record.run) if record.finished else unfinished
         pending = [name for name, run in standing.runs.items() if run.state is RunState.PENDING]
         prepare.refuse_duplicates(self._plan(pending, verbose=True))
         say(output.plan_text(self.rollout, risks))
-        if (hold := self.shared.hold()) and hold.stops:
+        if (hold := self.shared.hold()) and hold.stops:  # it has not been lifted
             say(f"The rollout was {hold}")
-        self._show(standing, None, "finished" if self._is_finished() else "needed")
+        self._show(standing, run=None, state="finished" if self._is_finished() else "needed")
         return 0 if self._is_finished() else WORK_NEEDED
 
     def plan_new_clusters(self, risks: str) -> None:
@@ -198,7 +207,8 @@ class _RolloutCall:
                 f"{rollout.title}: there is no such rollout to approve, here or in the clusters that could be read",
                 remedy="use the same file names, -e and --rollout as its first call; to start it, leave out --approve",
             )
-        planned = intake.planned_identities(record, rollout, self.shared.errors.keys() & self.request.retry)
+        retried_unreadable = self.shared.errors.keys() & self.request.retry
+        planned = intake.planned_identities(record, rollout, retried_unreadable)
         if new := [name for name in rollout.clusters if name not in planned]:
             intake.record_plans(record, rollout, self._confirmed_plans(new, planned, risks))
         record.on = rollout.on
@@ -213,7 +223,8 @@ class _RolloutCall:
     def _refuse_other_executor(self) -> None:
         record = self.file.record
         begun = [name for name, each in record.clusters.items() if each.started and not each.finished]
-        if record.on != self.rollout.on and begun and record.run:
+        ran_on_this_machine = bool(record.run)
+        if record.on != self.rollout.on and begun and ran_on_this_machine:
             how = f"with --on {record.on}" if record.on else "without --on"
             raise Refused(
                 f"the run of {begun[0]} was started {how}, and its journal is there", remedy=f"continue {how}"
@@ -227,7 +238,7 @@ class _RolloutCall:
             )
         identities = self._plan(new, verbose=self.common.verbose)
         prepare.refuse_duplicates(planned | identities)
-        # A cluster that answered only the dry run may have had its run already.
+        # With no record here and an unreadable one there, another machine may already have run the playbook.
         for name in self.shared.errors.keys() - self.file.record.clusters.keys():
             raise Refused(f"cannot read the records in {name}: {self.shared.errors[name]}", remedy="try again")
         if not (self.request.quiet and self.common.yes):
@@ -244,13 +255,13 @@ class _RolloutCall:
             "owner": self._owner,
             "command": self.rollout.command,
             runs.MACHINE: runs.machine(),
-            runs.ROLLOUT: (self.rollout.key, ""),
+            runs.ROLLOUT: (self.rollout.key, ""),  # no cluster name: this is the rollout's own run
         }
         with (
             open_journal(self.rollout, self.file, meta, clock.wall) as rollout_journal,
             stopping(_announce_stop) as stop,
         ):
-            detach(rollout_journal.run, self.common.output)
+            detach(rollout_journal.run, self.common.output)  # does nothing without --detach
             began = clock.now()
             standing, result = self._advance(rollout_journal, stop, self.request.retry)
             while result.state in ("waiting", "unhealthy") and (waited_s := clock.now() - began) < wait_s:
@@ -258,7 +269,7 @@ class _RolloutCall:
                 end = clock.now() + min(pause_s, wait_s - waited_s)
                 while clock.now() < end and not stop.soft:
                     clock.sleep(_STOP_POLL_S)
-                standing, result = self._advance(rollout_journal, stop, ())
+                standing, result = self._advance(rollout_journal, stop, retried=())
         self._show_result(standing, result, rollout_journal.run)
         return result.exit_code
 
@@ -297,7 +308,7 @@ class _RolloutCall:
         for row in rows:
             record = records.clusters[row.name]
             record.rollout_state = result.state
-            if row.name not in standing.elsewhere:
+            if row.name not in standing.elsewhere:  # otherwise, the process that owns the run records its state
                 record.state = row.state
                 # Records never contain the error of a run, because it may quote a secret.
                 record.why = "" if standing.runs[row.name].why else row.why
@@ -315,7 +326,8 @@ class _RolloutCall:
                 self.rollout, self.file.record, output.RolloutVerdict("refused", err.exit_code, str(err))
             )
             with suppress(OrchestratorError):  # it must not hide `err`
-                self.shared.exchange(self.shared.seen.keys() & self.file.record.shared.keys())
+                readable_with_record = self.shared.seen.keys() & self.file.record.shared.keys()
+                self.shared.exchange(readable_with_record)
 
     def _write_metrics(self, state: str) -> None:
         if path := self.request.metrics_file:
@@ -366,4 +378,4 @@ def _record_end(rollout_journal: journal.Journal, result: output.RolloutVerdict,
     else:
         rollout_journal.mark("failed", step=None, error=result.outcome, **fields)
     if result.state == "abandoned":
-        rollout_journal.mark("released")
+        rollout_journal.mark("released")  # closes the run, as an undo does

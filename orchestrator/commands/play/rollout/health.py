@@ -1,4 +1,8 @@
-"""Decide whether a cluster of a rollout is healthy."""
+"""Decide whether a cluster of a rollout is healthy.
+
+A problem is "known" if it existed before the cluster's run. Watchdog is the alert that always fires, to show that
+alerting works.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +49,11 @@ class HealthSample:
     def still_known(self, known: Collection[str]) -> list[str]:
         """Return `known` without what has recovered. Alerts stay: they disappear for a while if an exporter moves."""
         keys = (self.renamed.get(key, key) for key in known)
-        return [key for key in keys if key in self.problems or key.partition(": ")[0] in self.watchdogs]
+        return [key for key in keys if key in self.problems or self._is_alert(key)]
+
+    def _is_alert(self, key: str) -> bool:
+        check, _, _ = key.partition(": ")
+        return check in self.watchdogs
 
     def regressions(self, baseline: ClusterHealth | None, accepted: Collection[str] = ()) -> list[str]:
         """Compare with the cluster before its run. A changed spec is no excuse, as it may be the playbook's work."""
@@ -58,7 +66,7 @@ class HealthSample:
         """Return which nodes and checks are failing; "" if none is.
 
         A check that was failing before the run (`known`) cannot show that the run did no harm. So it counts too, unless
-        it is `accepted`. Even then, new alerts do.
+        it is `accepted` or `ignores_known` is set. A new alert counts even if its check is accepted.
         """
         failing_before = set(self.still_known(known))
         failures = []
@@ -66,9 +74,13 @@ class HealthSample:
             is_node = key.startswith("node/")
             subject = key.removeprefix("node/").partition(": ")[0]
             is_alert = subject in self.watchdogs
-            if key not in failing_before and (subject not in accepted or is_alert):
+            is_new = key not in failing_before
+            is_accepted = subject in accepted
+            counts_if_new = is_alert or not is_accepted
+            is_excused_if_known = is_node or ignores_known or is_accepted
+            if is_new and counts_if_new:
                 failures.append(text)
-            elif not (is_node or ignores_known or subject in accepted):
+            elif not is_excused_if_known:
                 failures.append(f"{text} (already before its run; to ignore that: {accept_flag(UNHEALTHY, subject)})")
         for check, firing in self.watchdogs.items():
             if not firing and _watchdog_key(check) in failing_before:
@@ -99,6 +111,7 @@ def sample_health(cluster: RolloutCluster) -> HealthSample:
         for node in nodes
         if not node.ready and node.created < joined_by
     }
+    # Newest first, so that the oldest node of each version overwrites the others.
     kubelets = {node.kubelet_version: node.created for node in sorted(nodes, key=lambda node: -node.created)}
     return replace(build_sample(problems, results, health), identity=identity, version=version, kubelets=kubelets)
 

@@ -1,4 +1,8 @@
-"""Bring the records of a rollout in line with its files, and with the operator's flags."""
+"""Bring the records of a rollout in line with its files, and with the operator's flags.
+
+A cluster has two digests: `digest` (recorded as `planned`) covers the input of its dry run, and `change` covers only
+what its steps do.
+"""
 
 from __future__ import annotations
 
@@ -31,29 +35,30 @@ def parse_accepted(values: Sequence[str]) -> list[str]:
 
 
 def migrate(records: RolloutRecord, rollout: FleetRollout, home: str, owner: str) -> None:
-    """Complete the records of a release that did not record what a cluster proves."""
+    """Fill in the fields that earlier releases did not record. `home` identifies where the journals are."""
     for name, cluster in rollout.clusters.items():
         record = records.clusters.get(name)
-        if record is None or record.change:
+        if record is None or record.change:  # only records without `change` can be that old
             continue
         record.first_variables = record.first_variables or variable_digests(cluster, rollout.key)
         if record.started:
-            is_unchanged = record.planned == cluster.digest or rollout.is_built_in  # that changes with the release
+            # The text of a built-in playbook changes with the release, which is not an edit.
+            is_unchanged = record.planned == cluster.digest or rollout.is_built_in
             record.change = cluster.change if is_unchanged else "unknown"
             record.target = requested_version(cluster) if is_unchanged else ""
             record.home = home
             record.started_by = owner
-            record.ignores_known = True
+            record.ignores_known = True  # those releases ignored checks that were failing before the run
 
 
-def planned_identities(records: RolloutRecord, rollout: FleetRollout, doubtful: Collection[str]) -> dict[str, str]:
+def planned_identities(records: RolloutRecord, rollout: FleetRollout, to_replan: Collection[str]) -> dict[str, str]:
     """Return the clusters that need no new dry run, with their identities."""
     identities = {}
     for name, cluster in rollout.clusters.items():
         record = records.clusters.get(name)
         if record is None:
             continue
-        is_plan_current = record.planned == cluster.digest and name not in doubtful
+        is_plan_current = record.planned == cluster.digest and name not in to_replan
         if record.started or is_plan_current:
             identities[name] = record.identity
     return identities
@@ -61,7 +66,7 @@ def planned_identities(records: RolloutRecord, rollout: FleetRollout, doubtful: 
 
 def record_plans(records: RolloutRecord, rollout: FleetRollout, identities: Mapping[str, str]) -> None:
     """Record the clusters that have just had a dry run. They need a new approval."""
-    has_begun = any(record.started or record.attempt for record in records.clusters.values())
+    has_begun = any(record.started or record.attempt > 0 for record in records.clusters.values())
     for name, identity in identities.items():
         cluster = rollout.clusters[name]
         is_new = name not in records.clusters
@@ -90,7 +95,7 @@ def accept(records: RolloutRecord, rollout: FleetRollout, accepted: Sequence[str
         record.accepted = sorted({*record.accepted, *accepted} - {PLAYBOOK_CHANGED})
         if PLAYBOOK_CHANGED in accepted and record.started:
             record.change = cluster.change
-            record.proven_by = {}
+            record.proven_by = {}  # its run is no longer compared with what the earlier stages received
 
 
 def next_attempt(record: ClusterRecord, cluster: RolloutCluster) -> ClusterRecord:

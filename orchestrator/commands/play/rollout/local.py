@@ -24,12 +24,14 @@ from orchestrator.engine import runs
 from orchestrator.engine.stopping import Stop
 from orchestrator.maintenance.reports import report
 
+#: The state of a run after `undo`.
+_UNDONE = "released"
 _POLL_S = 0.2
 _READ_BYTES = 1 << 16
 
 
 class LocalExecutor:
-    """See `RunExecutor`. `flags` are passed on to each `play`."""
+    """A `RunExecutor` that starts one `play` process for each cluster, and passes `flags` on to it."""
 
     def __init__(self, rollout: FleetRollout, flags: Sequence[str]) -> None:
         self._rollout = rollout
@@ -39,8 +41,9 @@ class LocalExecutor:
         """Read the journals."""
         oldest_first = runs.listing()[::-1]
         newest = {run.cluster: run for run in oldest_first if run.rollout == self._rollout.key and run.cluster}
+        # Each command of a playbook has its own run, whose `playbook` is the ID of the playbook's run.
         commands = {run.step: run for run in oldest_first if run.step}
-        partly_undone = {run.playbook for run in commands.values() if run.state == "released"}
+        partly_undone = {run.playbook for run in commands.values() if run.state == _UNDONE}
         states = {cluster: _state_of(run) for cluster, run in newest.items()}
         for cluster, run in states.items():
             if run.state is RunState.FINISHED and run.id in partly_undone:
@@ -62,6 +65,7 @@ class LocalExecutor:
         recorded = _state_of(newest)
         if recorded.state in (RunState.RUNNING, RunState.FINISHED):  # perhaps in another process
             return recorded
+        # If they disagree, the exit code wins: the journal may be from an earlier start.
         return recorded if recorded.state is state else ClusterRun(state, recorded.id)
 
     def _play(self, cluster: RolloutCluster, identity: str, mode: str, show: Show, stop: Stop) -> int:
@@ -76,7 +80,8 @@ class LocalExecutor:
             stop_forwarded = False
             child: ChildProcess[Any]
             with ChildProcess(argv, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as child:
-                missed_signal = stop.soft  # otherwise, Ctrl-C reaches it through the terminal
+                # The terminal sends Ctrl-C to the child too. Forward only an earlier request, or SIGTERM.
+                missed_signal = stop.soft
                 while child.returncode is None:
                     if (missed_signal or stop.terminated) and not stop_forwarded:
                         child.stop()
@@ -90,7 +95,7 @@ class LocalExecutor:
 def _state_of(run: runs.RunSummary) -> ClusterRun:
     if run.state in (RunState.RUNNING, RunState.FINISHED):
         return ClusterRun(RunState(run.state), run.id)
-    if run.state == "released":
+    if run.state == _UNDONE:
         return ClusterRun(RunState.FAILED, run.id, "its run was undone", undone=True)
     details = report.load(run.id)
     state = RunState.STOPPED if details.exit_code is None else state_after(details.exit_code)

@@ -19,7 +19,7 @@ def member_environment(key: str, cluster: str, identity: str) -> dict[str, str]:
 
 
 def identity_of(cluster: Connection) -> str:
-    """Return what tells a cluster from others, whatever its address is."""
+    """Return the UID of kube-system, which identifies a cluster at any address."""
     retry_timeout_s = cluster.settings.retry_timeout_s
     return ApiObjects(cluster.session, cluster.clock, cluster.sink, retry_timeout_s=retry_timeout_s).identity()
 

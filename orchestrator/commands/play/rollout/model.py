@@ -56,7 +56,7 @@ class ClusterRun:
     state: RunState = RunState.PENDING
     id: str = ""  # for `runs follow`: the ID of the run, or `job/NAME`
     why: str = ""  # why it is not finished
-    undone: bool = False  # the run, or one of its commands
+    undone: bool = False  # the run or one of its commands was undone
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,7 @@ class RolloutCluster:
     environment: Mapping[str, str] = field(default_factory=dict)  # all variables, with their defaults
     upgrades: Mapping[int, str] = field(default_factory=dict)  # the number of each `upgrade apply` step -> its `to`
     hooks: tuple[str, ...] = ()
-    attempt: int = 0  # as in `ClusterRecord`
+    attempt: int = 0  # how often it was started over
 
     @property
     def run_name(self) -> str:
@@ -101,8 +101,8 @@ class FleetRollout:
     stages: tuple[FleetStage, ...]
     command: tuple[str, ...]  # the command line that continues it
     on: str = ""  # the context of the management cluster; "" for this machine
-    request: str = ""  # like the key, but without directories
-    is_built_in: bool = False  # its playbook
+    request: str = ""  # like the key, but without directories, so it is the same in every checkout
+    is_built_in: bool = False  # its playbook comes with the program
 
 
 def digest_of(*values: object) -> str:
@@ -121,7 +121,7 @@ Show = Callable[[str], None]
 
 
 class RunExecutor(Protocol):
-    """Carries out the runs of clusters: in child processes, or in Jobs. `identity` is as in `ClusterRecord`."""
+    """Carries out the runs of clusters: in child processes, or in Jobs. `identity` is the UID of kube-system."""
 
     def states(self) -> Mapping[str, ClusterRun]:
         """Return the runs that exist, by `RolloutCluster.run_name`."""

@@ -27,16 +27,18 @@ def notify_state(
     stored = [(name, records.clusters[name].state, records.clusters[name].attempt) for name in rollout.clusters]
     state = digest_of(result.state, stored, sorted(held))
     was_refused = records.refusal or any(records.clusters[name].notified_refusal for name in rollout.clusters)
-    if (first.notified_state != state or was_refused) and _notify(rollout, records.run, result, rows):
+    has_news = first.notified_state != state or was_refused
+    if has_news and _notify(rollout, records.run, result, rows):
         first.notified_state = state
-        _remember_refusal(records, "")
+        _remember_refusal(records, refusal="")
 
 
 def notify_refusal(rollout: FleetRollout, records: RolloutRecord, result: RolloutVerdict) -> None:
     """Run the hook for a call that could not do its work, unless the call before had the same error."""
     refusal = digest_of(result.message.partition("\n")[0])
+    # A fresh machine only has the copies in the clusters' records.
     known = {records.refusal} if records.refusal else {record.notified_refusal for record in records.clusters.values()}
-    if refusal not in known and _notify(rollout, "", result, ()):
+    if refusal not in known and _notify(rollout, run="", result=result, rows=()):
         _remember_refusal(records, refusal)
 
 
@@ -47,6 +49,7 @@ def _remember_refusal(records: RolloutRecord, refusal: str) -> None:
 
 
 def _notify(rollout: FleetRollout, run: str, result: RolloutVerdict, rows: Sequence[RolloutRow]) -> bool:
+    """Run the hook, and return whether there is one and it succeeded."""
     affected = [row for row in rows if row.why]
     details = "; ".join([result.message, *(f"{row.name}: {row.why}" for row in affected)])
     notification = on_end.Notification(

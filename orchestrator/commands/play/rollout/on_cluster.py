@@ -36,7 +36,7 @@ _DRY_RUN_S = 1800
 
 
 class JobExecutor:
-    """See `RunExecutor`. A cluster's PVC outlives its Jobs, so that a new Job resumes the run of an earlier one."""
+    """A `RunExecutor`. A cluster's PVC outlives its Jobs, so that a new Job resumes the run of an earlier one."""
 
     def __init__(self, rollout: FleetRollout, management: Connection, settings: JobSettings, *, quiet: bool) -> None:
         if not settings.image:
@@ -52,15 +52,18 @@ class JobExecutor:
         self._settings = settings
         self._quiet = quiet
         self._jobs = Jobs(management, settings.namespace)
-        self._identity = identity_of(management)
-        self._id = rollout.key.rpartition("-")[2]  # the key is `PLAYBOOK-DIGEST`
+        self._management_identity = identity_of(management)
+        self._rollout_digest = rollout.key.rpartition("-")[2]  # the key is `PLAYBOOK-DIGEST`
         self._warnings: set[str] = set()
 
     def states(self) -> Mapping[str, ClusterRun]:
         """Read the Jobs."""
-        listed = self._jobs.objects.listed(self._jobs.path, f"{ROLLOUT_LABEL}={self._id}")
+        listed = self._jobs.objects.listed(self._jobs.path, f"{ROLLOUT_LABEL}={self._rollout_digest}")
         jobs = {job["metadata"]["name"]: job for job in listed}
-        return {name.removesuffix(f"-{self._id}"): _state_of(name, job_result(job)) for name, job in jobs.items()}
+        return {
+            name.removesuffix(f"-{self._rollout_digest}"): _state_of(name, job_result(job))
+            for name, job in jobs.items()
+        }
 
     def dry_run(self, cluster: RolloutCluster, identity: str, show: Show, stop: Stop) -> int:
         """Plan in a Job, which also tests the image, the Secret, the PVC and the network. Delete it afterwards."""
@@ -84,7 +87,7 @@ class JobExecutor:
         """Attach to the cluster's Job. Create it if there is none, or if it has ended without finishing."""
         name = self._job_name(cluster.run_name)
         job = self._jobs.read(name)
-        if job and (ended := job_result(job)) and ended.exit_code:
+        if job and (ended := job_result(job)) and ended.exit_code != 0:
             self._jobs.remove(job)
             job = None
         if job is None:
@@ -96,7 +99,7 @@ class JobExecutor:
         return _state_of(name, self._jobs.follow(name, show, lambda: stop.soft))
 
     def _job_name(self, cluster: str) -> str:
-        return f"{cluster}-{self._id}"
+        return f"{cluster}-{self._rollout_digest}"
 
     def _warn_once(self, text: str) -> None:
         if text not in self._warnings:
@@ -116,21 +119,22 @@ class JobExecutor:
     def _create(
         self, name: str, cluster: RolloutCluster, identity: str, local: LocalSettings, *, dry_run: bool
     ) -> None:
-        if identity == self._identity:
+        if identity == self._management_identity:
             raise Refused(
                 f"{cluster.name} is the management cluster, so its run would drain its own pod",
                 remedy="use another management cluster for it, or run it without --on",
             )
         objects = self._jobs.objects
-        core = self._jobs.core
+        core = self._jobs.core  # the namespace's path in the core API
         claim = _pvc_name(cluster)
         cluster_labels = {CLUSTER_LABEL: cluster.name}
-        metadata = {"name": name, "labels": {**cluster_labels, ROLLOUT_LABEL: self._id}}
+        metadata = {"name": name, "labels": {**cluster_labels, ROLLOUT_LABEL: self._rollout_digest}}
         pvc = {"metadata": {"name": claim, "labels": cluster_labels}, "spec": claim_spec(self._settings.storage_class)}
+        # `created` creates an object, unless it exists already.
         objects.created(f"{core}/persistentvolumeclaims", pvc)
         settings = self._store_settings(metadata, local)
         files = {"playbook.yaml": read_text(self._rollout.playbook, kind="playbook", remedy="check its path")}
-        if not settings.secret:
+        if not settings.secret:  # without a Secret, the settings files go into the ConfigMap
             files.update(settings.files)
         self._remove("configmaps", name)
         objects.created(f"{core}/configmaps", {"metadata": metadata, "data": files})
@@ -194,6 +198,6 @@ def _pvc_name(cluster: RolloutCluster) -> str:
 
 
 def _state_of(name: str, result: JobResult | None) -> ClusterRun:
-    if result is None:
+    if result is None:  # the Job has not ended
         return ClusterRun(RunState.RUNNING, f"job/{name}")
     return ClusterRun(state_after(result.exit_code), f"job/{name}", result.why)

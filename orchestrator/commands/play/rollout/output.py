@@ -1,4 +1,8 @@
-"""The plan and the result of a rollout."""
+"""The plan and the result of a rollout.
+
+The "standing" is what this call has found out about each cluster. A cluster is "unproven" if its run does not vouch
+for the current playbook: it was undone, for example, or the playbook was edited since.
+"""
 
 from __future__ import annotations
 
@@ -106,7 +110,9 @@ def rows_of(rollout: FleetRollout, standing: Standing, records: Mapping[str, Clu
 def _edit_note(rollout: FleetRollout, name: str, run: ClusterRun, record: ClusterRecord | None) -> str:
     """Say how a failed run gets a fix in the playbook, which `--retry` alone would not use."""
     cluster = rollout.clusters[name]
-    if run.state is not RunState.FAILED or run.undone or not record or record.change == cluster.change:
+    can_be_retried = run.state is RunState.FAILED and not run.undone
+    was_edited = record is not None and record.change != cluster.change
+    if not (can_be_retried and was_edited):
         return ""
     undo = suggest.orchestrator("undo", run.id, "--abandon", *cluster.entry.flags).plain()
     remedy = "add --rollout NAME" if rollout.on else f"first run `{undo}`"
@@ -153,7 +159,7 @@ def _unproven(standing: Standing) -> RolloutVerdict | None:
     if not standing.unproven:
         return None
     hints = [f"to run the playbook there again, {_retry_hint(standing.unproven)}"]
-    if OUTDATED in standing.unproven.values():
+    if OUTDATED in standing.unproven.values():  # the playbook was edited
         hints.append(f"or revert the edit; if it is harmless, add {accept_flag(PLAYBOOK_CHANGED)}")
     message = f"no further cluster starts, because the change is not on {names(list(standing.unproven))}"
     return RolloutVerdict("unproven", Refused.exit_code, message, "\n".join(hints))
@@ -168,6 +174,7 @@ def _failed(standing: Standing, *, stopped: bool) -> RolloutVerdict | None:
         message = "stopped on request" + (f"; still running: {names(jobs)}" if jobs else "")
         hint = f"the next call continues it; to prevent that: {suggest.orchestrator('hold rollout').plain()}"
         return RolloutVerdict("stopped", Interrupted.exit_code, message, hint)
+    # `blocked` clusters were not allowed to start. By now, `standing.failed` only has refused and killed runs.
     refused = list(standing.blocked) or [name for name in standing.failed if name not in standing.held]
     if refused:
         message = f"the run of {names(refused)} was refused{'' if standing.blocked else ' or killed'}"

@@ -36,7 +36,7 @@ def open_journal(
 ) -> Journal:
     """Open the rollout's journal. If the stages have changed since, end it, and start one for the new stages."""
     plan = _plan(rollout)
-    with suppress(BadUsage, FactUnreadable):  # it was removed
+    with suppress(BadUsage, FactUnreadable):  # the earlier journal was removed, or is damaged
         if file.record.run:
             earlier = Journal.open(runs.directory(file.record.run), wall)
             if earlier.plan.digest() == plan.digest():
@@ -54,7 +54,7 @@ def _plan(rollout: FleetRollout) -> Plan:
         actions = (APPROVE, PLAY, SOAK) if stage.approval else (PLAY, SOAK)
         lanes = []
         for name in stage.clusters:
-            steps = tuple(Step(step_id(name, action), action, name, StepParams(), None) for action in actions)
+            steps = tuple(Step(step_id(name, action), action, name, StepParams(), timeout_s=None) for action in actions)
             lanes.append(Lane(name, steps))
         waves.append(Wave(tuple(lanes)))
     return Plan(runs.ROLLOUT_KIND, rollout.title, tuple(waves))

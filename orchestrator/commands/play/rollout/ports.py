@@ -40,7 +40,7 @@ class MakeExecutor(Protocol):
 
 
 def _executor(rollout: FleetRollout, fleet: Fleet, common: Common, *, quiet: bool) -> RunExecutor:
-    if not rollout.on:
+    if not rollout.on:  # no management cluster was given with --on
         flags = inherited_flags(common)
         if common.verbose:
             flags.append("--verbose")

@@ -1,4 +1,7 @@
-"""Check the playbook for each cluster of a fleet, and give each cluster a dry run."""
+"""Check the playbook for each cluster of a fleet, and give each cluster a dry run.
+
+A cluster's "identity" is the UID of its kube-system namespace.
+"""
 
 from __future__ import annotations
 
@@ -32,17 +35,21 @@ CommandLines = list[tuple[str, ...]]
 def read_clusters(
     path: Path, fleet: Fleet, given: Mapping[str, str], on: str
 ) -> tuple[dict[str, RolloutCluster], CommandLines]:
-    """Read the playbook with each cluster's variables. Return the clusters, and the command lines of all steps."""
+    """Read the playbook with each cluster's variables. Return the clusters, and the command lines of all steps.
+
+    `given` has the values of `--var`, and `on` is the context of the management cluster, or "".
+    """
     text = read_text(path, kind="playbook", remedy="check its path")
-    declared = parse(text, {}, path)[0].variables
+    with_defaults, _mistakes = parse(text, given={}, path=path)
+    declared = with_defaults.variables
     # One fleet file serves several playbooks, so this is not an error.
     fleet_variables = {name for cluster in fleet.clusters.values() for name in cluster.variables}
     for name in sorted(fleet_variables - declared.keys()):
         if similar := near(name, declared):
             warn(f"warning: the playbook has no variable `{name}`{similar}")
     # Most clusters share a settings file.
-    settings_of = cache(roll_settings_of)
-    values_of = cache(_settings_values)
+    roll_settings = cache(roll_settings_of)
+    settings_values = cache(_settings_values)
     clusters = {}
     commands = set[tuple[str, ...]]()
     for name, entry in fleet.clusters.items():
@@ -54,7 +61,7 @@ def read_clusters(
             err.add_note(f"with the variables of cluster {name}")
             raise
         commands.update(step_args.values())
-        checks = settings_of(entry.config).overridden_by(playbook.settings).enabled_checks
+        checks = roll_settings(entry.config).overridden_by(playbook.settings).enabled_checks
         planned = json.dumps([text, variables, entry.context, on], sort_keys=True)
         digest = hashlib.sha256(planned.encode()).hexdigest()
         steps = [(step_args.get(number), task.shell, task.when) for number, task in enumerate(playbook.tasks, start=1)]
@@ -67,7 +74,7 @@ def read_clusters(
             change=digest_of(steps, dict(playbook.variables)),
             environment=playbook.variables,
             upgrades=_upgrades(step_args),
-            hooks=_hooks(values_of(entry.config), step_args.values()),
+            hooks=_hooks(settings_values(entry.config), step_args.values()),
         )
     if any(arg.startswith("--pause-after") for args in commands for arg in args):
         raise BadUsage(
@@ -122,7 +129,7 @@ def plan_clusters(
 
     def plan(name: str) -> str:
         if stop.soft:
-            return ""
+            return ""  # never used: Interrupted is raised below
         sample = sample_health(by_name[name])
         identity = _usable_identity(sample)
         if sample.problems:
@@ -166,7 +173,8 @@ def _dry_run(
 
 def _usable_identity(sample: health.HealthSample) -> str:
     if sample.errors:
-        why = f"its soak could never end: {sample.errors[0]}" if sample.identity else sample.errors[0]
+        is_reachable = bool(sample.identity)  # then it is a health check that cannot run
+        why = f"its soak could never end: {sample.errors[0]}" if is_reachable else sample.errors[0]
         raise Refused(why, remedy="fix that")
     return sample.identity
 

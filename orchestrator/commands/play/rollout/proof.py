@@ -1,6 +1,9 @@
 """Make sure that a cluster only gets what the finished clusters of a rollout have tried.
 
 A version or a variable's value is "proven" if a cluster has finished the playbook with it.
+
+In a cluster's record, `target` is the version that its run was to install. `version` and `kubelet` are those of the
+API server and the oldest kubelet after the run. `cluster.upgrades` maps each upgrade step's number to its `to`.
 """
 
 from __future__ import annotations
@@ -37,6 +40,7 @@ def why_version_lost(cluster: RolloutCluster, record: ClusterRecord, sample: Hea
     """Return why a finished cluster no longer runs the version that it was to prove; "" if it does."""
     server = versions.parse(sample.version)
     proven = versions.parse(record.version or record.target)
+    # After an upgrade, a newer version is also not the one that was tried.
     must_be_equal = bool(cluster.upgrades and record.version)
     if server and proven and (server < proven or (must_be_equal and server != proven)):
         return f"it runs {server}, not {record.version or record.target}"
@@ -51,10 +55,14 @@ def why_variable_unproven(cluster: RolloutCluster, record: ClusterRecord, eviden
     """Return why an edit gives the cluster a value that no other has tried. Differences from the start are intended."""
     accepted = accepted_subjects(record.accepted, VARIABLE_CHANGED)
     for name, digest in variable_digests(cluster, key).items():
-        if name in accepted or any(other.environment.get(name) == cluster.environment[name] for other, _ in evidence):
+        if name in accepted:
+            continue
+        is_proven = any(other.environment.get(name) == cluster.environment[name] for other, _ in evidence)
+        if is_proven:
             continue
         original = record.first_variables.get(name)
         was_edited = digest != original
+        # If a finished cluster began with the same value, then that cluster's value was edited.
         was_shared = any(other.first_variables.get(name) == original for _, other in evidence)
         if evidence and (was_edited or was_shared):
             flag = accept_flag(VARIABLE_CHANGED, name)
@@ -75,14 +83,16 @@ def proven_version(cluster: RolloutCluster, current: str, evidence: Evidence) ->
     running = versions.parse(current)
     if not cluster.upgrades or running is None:
         return None
-    if wanted and not _MINOR_VERSION.fullmatch(requested):
+    if wanted and not _MINOR_VERSION.fullmatch(requested):  # an exact patch release
         return wanted if wanted in proven else None
+    # Without `to`: the next minor version, or else the current one.
     minors = [wanted.minor] if wanted else [running.minor + 1, running.minor]
     for minor in minors:
         for version in proven:
             if version.minor == minor:
                 # A cluster that already has a later patch release keeps it.
-                return max(version, running) if version.line == running.line else version
+                is_same_minor = version.line == running.line
+                return max(version, running) if is_same_minor else version
     return None
 
 

@@ -2,6 +2,8 @@
 
 It is never removed: a timer that keeps calling a finished rollout must not start it again. Each cluster's journal
 decides what is resumed. `sharing` keeps a copy in the clusters.
+
+A cluster's "soak" is the time for which it must stay healthy after its run, before the next stage starts.
 """
 
 from __future__ import annotations
@@ -35,9 +37,9 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
     baseline: ClusterHealth | None = None  # from before it started; None if an earlier release started it
     refused: str = ""  # not empty if its last start was refused
     finished: bool = False
-    run: str = ""
+    run: str = ""  # the ID of its run, or `job/NAME`
     healthy_since: float | None = None
-    soaked: bool = False
+    soaked: bool = False  # its soak is over, and its samples no longer count
 
     attempt: int = 0  # how often it was started over
     home: str = ""  # where the journal of its run is; see `journal_location`
@@ -54,7 +56,7 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
     version: str = ""  # of its API server after the run
     kubelet: str = ""  # the oldest one after the run
     version_at: float | None = None
-    has_baseline: bool = False  # even if it is too large to share
+    has_baseline: bool = False  # one was recorded, even if it was too large to store in the cluster
     lost: str = ""  # why it no longer has the change
 
     # The soak since `healthy_since`.
@@ -82,7 +84,7 @@ class RolloutRecord(msgspec.Struct, kw_only=True):
     """The contents of the file."""
 
     run: str = ""  # the ID of the rollout's own run
-    on: str = ""
+    on: str = ""  # the context of the management cluster; "" if the runs are local
     clusters: dict[str, ClusterRecord] = {}
     shared: dict[str, ClusterRecord] = {}  # what each cluster had stored when it was last asked
     refusal: str = ""  # a digest of the last call's error, if the `on-end` hook knows about it

@@ -1,6 +1,10 @@
 """Keep the record of each cluster in that cluster too, where a colleague or a fresh CI runner finds it.
 
 Each side writes only the fields that it has changed, so an approval on one machine survives a sample on another.
+
+A cluster's `Records` contain operators' holds, and one "mark" for each rollout: a summary plus the compressed
+`ClusterRecord`. A mark only counts if it has the cluster's `identity`, the UID of kube-system. In a record, `home`
+identifies the machine with the run's journal, and `change` is a digest of the playbook's steps.
 """
 
 from __future__ import annotations
@@ -48,6 +52,7 @@ def find_key(rollout: FleetRollout, open_cluster: OpenCluster) -> str:
     def read(name: str) -> list[RolloutMark]:
         cluster = rollout.clusters[name]
         with open_cluster(cluster.entry) as (identity, store):
+            # Unlike the key, `request` is the same in every checkout.
             marks = [
                 mark for mark in marks_in(store.read()) if (mark.request, mark.identity) == (rollout.request, identity)
             ]
@@ -60,6 +65,11 @@ def find_key(rollout: FleetRollout, open_cluster: OpenCluster) -> str:
     return rollout.key
 
 
+def _playbook_of(key: str) -> str:
+    playbook, _, _digest = key.rpartition("-")
+    return playbook
+
+
 def _changes(before: ClusterRecord, after: ClusterRecord) -> dict[str, object]:
     return {field: value for field, value in asdict(after).items() if value != getattr(before, field)}
 
@@ -70,18 +80,20 @@ def merge(base: ClusterRecord | None, ours: ClusterRecord, theirs: ClusterRecord
     `base` is what the cluster had stored at the last exchange.
     """
     base = base or ClusterRecord(identity=ours.identity)
-    restored = replace(ours, lost="its record has gone back in time, as after a restore of etcd")
+    marked_as_lost = replace(ours, lost="its record has gone back in time, as after a restore of etcd")
     if theirs is None:
         # A record may only disappear after the rollout has finished, to make room for others.
         must_exist = base.finished and ours.finished and base.rollout_state != "finished"
-        return restored if must_exist else ours
-    if ours.attempt != theirs.attempt:
+        return marked_as_lost if must_exist else ours
+    if ours.attempt != theirs.attempt:  # one side has started the cluster over
         return max(ours, theirs, key=lambda record: record.attempt)
     went_back = (base.begun and not theirs.begun) or (base.finished and not theirs.finished)
     if base.attempt == theirs.attempt and went_back:
-        return restored if base.finished else ours
+        return marked_as_lost if base.finished else ours
     changed = _changes(base, ours)
-    if theirs.started and theirs.home != ours.home and changed.keys() & {"started", "home", "attempt"}:
+    started_elsewhere = theirs.started and theirs.home != ours.home
+    claimed_here = bool(changed.keys() & {"started", "home", "attempt"})
+    if started_elsewhere and claimed_here:
         return theirs  # another machine was faster
     merged = replace(theirs, **changed)
     if merged.baseline is None and merged.home == ours.home:  # it may have been too large to share
@@ -102,10 +114,10 @@ class SharedRecords:
         self._mutex = threading.Lock()
         self.seen: dict[str, Records] = {}  # cluster -> all of its records, as last read
         self.errors: dict[str, str] = {}  # cluster -> why the last exchange failed
-        self.forbidden: set[str] = set()  # the clusters in which the user has an older role; these are not errors
+        self.forbidden: set[str] = set()  # the clusters whose records RBAC has never let us use; not errors
 
     def hold(self) -> Hold | None:
-        """Return the latest decision about the rollout."""
+        """Return the latest `hold`, `continue` or `abandon` of the rollout."""
         key = self._rollout.key
         return latest([local_hold(key), *(hold_of(records, key) for records in list(self.seen.values()))])
 
@@ -117,11 +129,11 @@ class SharedRecords:
     def why_reverted(self, name: str) -> str:
         """Return why a finished cluster no longer has the change, according to its records; "" if it has."""
         record = self._file.record.clusters[name]
-        playbook = self._rollout.key.rpartition("-")[0]
-        if decision := in_force(self.seen.get(name, {}), record.run):
-            return f"its run was {decision}"
+        playbook = _playbook_of(self._rollout.key)
+        if hold := in_force(self.seen.get(name, {}), record.run):
+            return f"its run was {hold}"
         for mark in self._other_marks(name):
-            if mark.key.rpartition("-")[0] == playbook:
+            if _playbook_of(mark.key) == playbook:
                 other = record_in(mark)
                 if other.started and other.started_at > record.started_at and other.change != record.change:
                     return f"rollout {mark.key} has changed it since"
@@ -156,7 +168,8 @@ class SharedRecords:
         with self._mutex:
             for outcome in attempt_all(names, partial(self._exchange, writes=writes)):
                 self.errors.pop(outcome.item, None)
-                if isinstance(outcome.error, ApiForbidden) and outcome.item not in self._file.record.shared:
+                never_shared = outcome.item not in self._file.record.shared
+                if isinstance(outcome.error, ApiForbidden) and never_shared:
                     self.forbidden.add(outcome.item)
                 elif outcome.error:
                     self.errors[outcome.item] = str(outcome.error)
@@ -167,7 +180,7 @@ class SharedRecords:
         ours = merged = copy.copy(record.clusters.get(name))
         theirs = None
 
-        def change(records: Records) -> Records:
+        def merge_into(identity: str, records: Records) -> Records:
             nonlocal merged, theirs
             self.seen[name] = records
             marks = (mark for mark in marks_in(records) if (mark.key, mark.identity) == (self._rollout.key, identity))
@@ -184,9 +197,9 @@ class SharedRecords:
                     why if ours.started else f"{why}; if it was rebuilt: --retry {name}", remedy="check its context"
                 )
             if writes:
-                self.seen[name] = store.update(change)
+                self.seen[name] = store.update(partial(merge_into, identity))
             else:
-                change(store.read())
+                merge_into(identity, store.read())
         if merged:
             # Update it in place, because callers hold references to it.
             live = record.clusters.setdefault(name, copy.copy(merged))

@@ -1,4 +1,8 @@
-"""Sample the finished clusters of a rollout: they must still have the change, and stay healthy with it."""
+"""Sample the finished clusters of a rollout: they must still have the change, and stay healthy with it.
+
+The "change" is what the playbook did. A cluster that has lost it, or got an outdated one, is "unproven". One that has
+it and is healthy is "sound". "Known" problems existed before the cluster's run.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +31,10 @@ MAX_SAMPLE_AGE_S = 20.0
 
 def has_soaked(record: ClusterRecord, stage: FleetStage) -> bool:
     """Return whether the cluster was seen healthy for the whole soak time."""
-    if record.soaked or record.healthy_since is None or record.sampled_at is None:
-        return record.soaked
+    if record.soaked:
+        return True
+    if record.healthy_since is None or record.sampled_at is None:
+        return False
     return record.sampled_at - record.healthy_since >= stage.soak_s
 
 
@@ -62,6 +68,7 @@ class SoakWatch:
         records = self.record.clusters
         now = self.clock.now()
         finished = [name for name in clusters if records[name].finished]
+        # A cluster that has soaked only matters while others still have to get the change.
         watched = [name for name in finished if self._has_unfinished_clusters() or not records[name].soaked]
         stale = [
             name for name in watched if name not in self._sampled_at or now - self._sampled_at[name] > MAX_SAMPLE_AGE_S
@@ -92,7 +99,9 @@ class SoakWatch:
         accepted = accepted_subjects(record.accepted, UNHEALTHY)
         ignores_known = record.ignores_known or not self._has_unfinished_clusters()
         workloads = sample.regressions(record.baseline, accepted)
-        if record.has_baseline and not (record.baseline and sample.health):
+        # The baseline may have been too large to share with this machine, or this user may not read workloads.
+        can_compare = bool(record.baseline and sample.health)
+        if record.has_baseline and not can_compare:
             workloads = [f"its workloads cannot be compared here; call the rollout as {record.started_by}"]
         return sample.failure(record.known, accepted, ignores_known=ignores_known), names(workloads, MAX_PROBLEMS)
 
@@ -102,7 +111,9 @@ class SoakWatch:
         cluster = self.rollout.clusters[name]
         sample = self.sample_health(cluster)
         check_failure, workload_failure = self._failures(record, sample)
-        if record.healthy_since is None or check_failure or not workload_failure:
+        is_soaking = record.healthy_since is not None
+        only_workloads_fail = bool(workload_failure) and not check_failure
+        if not (is_soaking and only_workloads_fail):
             return sample
         self.clock.sleep(RECHECK_DELAY_S)
         return self.sample_health(cluster)
@@ -113,15 +124,15 @@ class SoakWatch:
         standing = self.standing
         standing.unhealthy.pop(name, None)
         standing.unproven.pop(name, None)
-        if sample.identity not in ("", record.identity):
+        if sample.identity and sample.identity != record.identity:
             standing.unhealthy[name] = "its context leads to another cluster than the one that was changed"
             return
-        if lost := record.lost or proof.why_version_lost(cluster, record, sample):
-            standing.unproven[name] = lost
+        if why_lost := record.lost or proof.why_version_lost(cluster, record, sample):
+            standing.unproven[name] = why_lost
             record.soaked = False
         elif record.change != cluster.change and self._has_unfinished_clusters():
             standing.unproven[name] = proof.OUTDATED
-        if sample.version and not (record.version or lost):
+        if sample.version and not record.version and not why_lost:  # the first sample after the run
             record.version = sample.version
             record.version_at = self.clock.wall()
             record.kubelet = str(proof.oldest_kubelet(sample, record.version_at) or "")
@@ -132,7 +143,7 @@ class SoakWatch:
         if not sample.errors:
             record.known = sample.still_known(record.known)
         if not record.soaked:
-            _count_sample(record, self.clock.wall(), is_good=not (lost or failure))
+            _count_sample(record, self.clock.wall(), is_good=not (why_lost or failure))
 
 
 def _count_sample(record: ClusterRecord, now: float, *, is_good: bool) -> None:

@@ -2,6 +2,10 @@
 
 A stage is due once all earlier ones are "proven": their clusters have finished the playbook, still have its change,
 and have stayed healthy for the stage's soak time.
+
+A cluster's "record" outlives this process, and `shared` syncs it with a copy in the cluster. In it, `started` means
+that a start was attempted, `begun` that the run is known to exist, and `attempt` counts how often it was started over.
+The "standing" is what this round has found; its `elsewhere` has the clusters whose runs belong to another process.
 """
 
 from __future__ import annotations
@@ -53,11 +57,11 @@ class StageRunner:
     home: str  # identifies where this process keeps its journals; see `ClusterRecord.home`
     owner: str
     retried: Collection[str] = ()  # the clusters of `--retry`
-    _standing: Standing = field(default_factory=lambda: Standing({}))
+    _standing: Standing = field(default_factory=lambda: Standing(runs={}))
     _mutex: threading.Lock = field(default_factory=threading.Lock)
 
     def advance(self) -> Standing:
-        """Go through the stages until one has to wait."""
+        """Run what is due in each stage."""
         standing = self._standing
         self._refresh()
         if standing.hold and standing.hold.state is HoldState.ABANDONED:
@@ -65,10 +69,11 @@ class StageRunner:
         if not standing.hold:
             for name in self.retried:
                 self._start_over_if_needed(name)
-        # If the fleet file has changed, a run that has begun may come after a stage that has to wait.
+        # Visit every stage: after an edit of the fleet file, a run that has begun may follow a stage that waits.
         for stage in self.rollout.stages:
             self._run_stage(stage)
         if not self.stop.soft:
+            # A list, because `is_proven` also samples each stage and updates the standing.
             proven = [self._soak.is_proven(stage) for stage in self.rollout.stages]
             standing.finished = all(proven)
         if standing.finished:
@@ -107,6 +112,7 @@ class StageRunner:
         self._soak.forget_samples()
         reported_runs = self.executor.states()
         for name, cluster in clusters.items():
+            # An unfinished run that this round has tried keeps the result that it returned.
             if name not in standing.tried or self._record(name).finished:
                 run_name = proof.for_run(cluster, self._record(name)).run_name
                 standing.runs[name] = self._known_run(name, reported_runs.get(run_name))
@@ -114,7 +120,7 @@ class StageRunner:
 
     def _read_hold(self) -> None:
         hold = self.shared.hold()
-        self._standing.hold = hold if hold and hold.stops else None
+        self._standing.hold = hold if hold and hold.stops else None  # a lifted hold stops nothing
 
     def _known_run(self, name: str, reported: ClusterRun | None) -> ClusterRun:
         """Return the state of a cluster's run, from its records and from what the executor has `reported`."""
@@ -128,28 +134,30 @@ class StageRunner:
             self._record_result(name, reported)
         if record.finished:
             undone = "its run was undone" if reported and reported.undone else ""
+            # `lost` says why the cluster no longer has the change.
             record.lost = record.lost or self.shared.why_reverted(name) or undone
             return ClusterRun(RunState.FINISHED, record.run)
         records = self.shared.seen.get(name, {})
-        decision = in_force(records, reported.id if reported else record.run)
+        run_hold = in_force(records, reported.id if reported else record.run)
         if self.rollout.on and reported and reported.state is RunState.REFUSED:  # a Job does not tell the ID of its run
-            decision = abandoned_playbook(records, record.started_at)
-        if decision:
-            return ClusterRun(RunState.FAILED, decision.subject, f"its run was {decision}", undone=True)
+            run_hold = abandoned_playbook(records, record.started_at)
+        if run_hold:
+            return ClusterRun(RunState.FAILED, id=run_hold.subject, why=f"its run was {run_hold}", undone=True)
         if reported is None and record.state == RunState.FAILED:
             return ClusterRun(RunState.FAILED, record.run, "its Job or its journal no longer exists")
         if record.refused and (reported is None or reported.state is RunState.REFUSED):
             reported = ClusterRun(RunState.REFUSED, record.run, record.refused)
-        self._note_beginning(name, reported or ClusterRun())
-        return reported or ClusterRun()
+        self._note_beginning(name, reported or ClusterRun(RunState.PENDING))
+        return reported or ClusterRun(RunState.PENDING)
 
     def _note_beginning(self, name: str, run: ClusterRun) -> None:
         """End the soak of the earlier stages once a cluster really has a run. A refused start changes nothing."""
         record = self._record(name)
         if record.begun:
             return
-        record.begun = bool(run.id) and run.state is not RunState.REFUSED
-        record.started = record.begun or (record.started and run.state is not RunState.REFUSED)
+        was_refused = run.state is RunState.REFUSED
+        record.begun = bool(run.id) and not was_refused
+        record.started = record.begun or (record.started and not was_refused)
         if not record.begun:
             return
         for stage in self._stages_before(name):
@@ -177,7 +185,7 @@ class StageRunner:
             for reasons in (standing.unproven, standing.unhealthy, standing.waiting):
                 reasons.pop(name, None)
             standing.elsewhere.discard(name)
-            standing.runs[name] = ClusterRun()
+            standing.runs[name] = ClusterRun(RunState.PENDING)
 
     # ---- which runs may start -----------------------------------------------------------------------------------
 
@@ -192,9 +200,9 @@ class StageRunner:
                 attempt = self._record(name).attempt
             run = standing.runs[name] = self._run(name)
             with self._mutex:
-                if run.state is RunState.RUNNING:
+                if run.state is RunState.RUNNING:  # it continues in a Job, or in another process
                     standing.elsewhere.add(name)
-                if self._record(name).attempt == attempt:
+                if self._record(name).attempt == attempt:  # nobody has started the cluster over meanwhile
                     self._record_result(name, run)
                 self._refresh()
 
@@ -202,6 +210,7 @@ class StageRunner:
         while True:
             tried_before = len(standing.tried)
             untried = [name for name in stage.clusters if name not in standing.tried]
+            # Existing runs go before pending ones.
             untried.sort(key=lambda name: standing.runs[name].state is RunState.PENDING)
             run_all(untried, run_if_allowed, at_once=stage.parallel)
             if len(standing.tried) == tried_before:
@@ -224,17 +233,19 @@ class StageRunner:
             self._soak.are_sound(stage.clusters)  # updates `standing.unhealthy`
             for other in stage.clusters:
                 record = self._record(other)
-                if not (record.finished or record.attempt):  # it was added to the fleet file later
+                if not record.finished and record.attempt == 0:  # it was added to the fleet file later
                     continue
                 if not has_soaked(record, stage) or other in standing.unhealthy:
                     standing.waiting[name] = f"waits for {other}"
                     return False
-                if self._record(name).proven_by.get(other, record.proof) != record.proof:
+                # A "proof" is the playbook and the version that a cluster received.
+                proof_at_start = self._record(name).proven_by.get(other, record.proof)
+                if proof_at_start != record.proof:
                     standing.unproven[name] = f"its run has another playbook or version than {other} has now"
                     return False
-        return self._are_decisions_known(name)
+        return self._are_earlier_records_readable(name)
 
-    def _are_decisions_known(self, name: str) -> bool:
+    def _are_earlier_records_readable(self, name: str) -> bool:
         """Return whether the earlier stages could be asked for undos and holds."""
         for other in self._clusters_before(name):
             if error := self.shared.errors.get(other):
@@ -265,7 +276,7 @@ class StageRunner:
         ):
             standing.waiting[name] = f"waits for {chooser}, to get the same patch release"
         else:
-            return not self._is_blocked_by_other_run(stage, name)  # the samples take a while
+            return not self._is_blocked_by_other_run(stage, name)  # again: one may have failed during the samples
         return False
 
     def _is_held(self, name: str) -> bool:
@@ -282,24 +293,27 @@ class StageRunner:
         standing = self._standing
         runs = self._standing.runs
         # A cluster that starts over must not wait for the later stages, which are waiting for it.
-        others = set(stage.clusters if self._record(name).attempt else runs)
+        starts_over = self._record(name).attempt > 0
+        others = set(stage.clusters if starts_over else runs)
         if standing.elsewhere & others or any(runs[other].state is RunState.FAILED for other in others):
             return True
-        return runs[name].state is RunState.PENDING and not set(standing.failed).isdisjoint(stage.clusters)
+        # `standing.failed` includes refused and stopped runs, which only block new runs in their own stage.
+        return runs[name].state is RunState.PENDING and any(other in stage.clusters for other in standing.failed)
 
     def _is_due(self, stage: FleetStage, name: str) -> bool:
         """Return whether the earlier stages are proven, and the finished clusters of this one are still healthy."""
         earlier = self._stages_before(name)
         if not all(map(self._soak.is_proven, earlier)) or not self._soak.are_sound(stage.clusters):
             return False
-        return self._is_still_proven(name) if self._record(name).begun else self._are_decisions_known(name)
+        return self._is_still_proven(name) if self._record(name).begun else self._are_earlier_records_readable(name)
 
     def _why_window_closed(self, cluster: RolloutCluster) -> str:
         if not cluster.window:
             return ""
         hours = window.parse(cluster.window)
         now = self.clock.wall()
-        if hours.closes_at(now) is not None:
+        is_open = hours.closes_at(now) is not None
+        if is_open:
             return ""
         return f"its window opens on {hours.moment(hours.opens_at(now)):%a %Y-%m-%d %H:%M %Z}"
 
@@ -313,7 +327,7 @@ class StageRunner:
         if why := proof.why_variable_unproven(cluster, record, earlier, self.rollout.key):
             return why
         sample = self.sample_health(cluster)
-        if not sample.identity:
+        if not sample.identity:  # the cluster could not be read
             return sample.errors[0]
         if why := proof.why_version_unproven(cluster, record, sample.version, earlier):
             return why
@@ -330,7 +344,7 @@ class StageRunner:
     def _record_baseline(self, name: str, sample: HealthSample) -> None:
         """Record the cluster's health before its run, for comparison during the soak."""
         record = self._record(name)
-        if not record.attempt:  # otherwise, what the first attempt broke still counts
+        if record.attempt == 0:  # otherwise, what the first attempt broke still counts
             record.known = sample.keys_before_run()
             record.baseline = self.shared.unrepaired_baseline(name)
         if sample.health:
@@ -349,19 +363,25 @@ class StageRunner:
         record.state = record.rollout_state = RunState.RUNNING.value
         record.why = ""
         self.file.save()
-        # Somebody may have decided otherwise during the samples.
+        # During the health samples, somebody may have held the rollout, undone a run, or claimed this cluster.
         earlier = self._clusters_before(name)
         proving = [other for other in earlier if self._record(other).finished]
-        self.shared.exchange([name, *earlier])
+        self.shared.exchange([name, *earlier])  # updates the records in place
         self._read_hold()
-        is_withdrawn = any(not self._record(other).finished or self.shared.why_reverted(other) for other in proving)
-        if (record.home, record.attempt) != (self.home, attempt):
-            standing.runs[name] = self._known_run(name, None)
+        is_proof_lost = any(not self._record(other).finished or self.shared.why_reverted(other) for other in proving)
+        is_claimed_elsewhere = (record.home, record.attempt) != (self.home, attempt)
+        if is_claimed_elsewhere:
+            standing.runs[name] = self._known_run(name, reported=None)
             return False
         if name in self.shared.errors and not record.begun:  # a run that has begun may be what repairs the API
             standing.blocked[name] = self.shared.errors[name]
-        if is_withdrawn or not self._are_decisions_known(name) or name in standing.blocked or self._is_held(name):
-            record.started = record.begun
+        if (
+            is_proof_lost
+            or not self._are_earlier_records_readable(name)
+            or name in standing.blocked
+            or self._is_held(name)
+        ):
+            record.started = record.begun  # withdraw the claim, unless a run exists
             return False
         standing.tried.add(name)
         standing.waiting.pop(name, None)

@@ -18,7 +18,7 @@ class Standing:
     runs: dict[str, ClusterRun]  # by cluster
     unhealthy: dict[str, str] = field(default_factory=dict)  # cluster -> why
     unproven: dict[str, str] = field(default_factory=dict)  # finished cluster -> why it lacks the current change
-    blocked: dict[str, str] = field(default_factory=dict)  # cluster -> what it would get that no other has proven
+    blocked: dict[str, str] = field(default_factory=dict)  # cluster -> why it must not start
     hold: Hold | None = None  # if the rollout is held or abandoned
     held: set[str] = field(default_factory=set)  # the clusters whose own maintenance is on hold
     waiting: dict[str, str] = field(default_factory=dict)  # cluster -> for what

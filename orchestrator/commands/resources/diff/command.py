@@ -37,7 +37,7 @@ def diff(before: Path, after: Path) -> Difference:
 
 def diff_live(app: Connection, before: Path) -> Difference:
     """Compare an export with the same selection of objects in the cluster."""
-    index = read_export(before).index
+    index = read_export(before).index  # the export's options; empty for a plain directory of manifests
     if not index:
         raise BadUsage(
             f"--live needs an export, but {before} is not one", remedy=suggest.orchestrator("resources export DIR")
@@ -89,6 +89,7 @@ def _objects(source: Export) -> Iterator[dict[str, Any]]:
         for exported in source.objects_of(path, content):
             yield exported.manifest
         ref = parse_path(path)
+        # These suffixes mark a Secret whose values were omitted or encrypted.
         if ref and path.endswith((LEFT_OUT, ENCRYPTED)):
             if path.endswith(LEFT_OUT):
                 outline = yaml.safe_load(content)

@@ -91,12 +91,12 @@ def _line_diff(before: str, after: str) -> Iterator[str]:
     compared = difflib.ndiff(before.split("\n") if before else [], after.split("\n") if after else [])
     lines = [line for line in compared if line[0] in "+-"]  # each is a sign, a space and the text
     common_length = 0
-    for line, following in pairwise([*lines[:_MAX_LINES], " "]):
+    for line, following in pairwise([*lines[:_MAX_LINES], " "]):  # padded, so that the last line is also in a pair
         is_replaced = line.startswith("-") and following.startswith("+")
         if is_replaced:
             common_length = len(commonprefix([line[2:], following[2:]]))  # noqa: RUF071  not paths
         yield f"    {line[0]} {_truncate(line[2:], common_length)}"
-        if not is_replaced:
+        if not is_replaced:  # otherwise, the next line is the replacement, and is cut at the same place
             common_length = 0
     if len(lines) > _MAX_LINES:
         yield f"    ... and {count(len(lines) - _MAX_LINES, 'more line')}"
@@ -107,7 +107,9 @@ def _truncate(line: str, common_length: int) -> str:
     room = _WIDTH - len("    - ")
     if len(line) <= room:
         return line
-    start = max(0, min(common_length - room // 3, len(line) - room + 1))
+    context = room // 3
+    last_start = len(line) - room + len("…")
+    start = max(0, min(common_length - context, last_start))
     shown = f"…{line[start:]}" if start else line
     return shown if len(shown) <= room else f"{shown[: room - 1]}…"
 

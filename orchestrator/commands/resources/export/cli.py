@@ -82,19 +82,20 @@ def export(
                 f"{flag} cannot be combined with a directory or file", remedy=f"omit either {flag} or {target}"
             )
     encrypted = secrets is exports.SecretValues.ENCRYPTED
-    recipients = check_recipients(recipient or ()) if encrypted or not target else ()
+    uses_recipients = encrypted or not target  # without a target, they encrypt the stored archive
+    recipients = check_recipients(recipient or ()) if uses_recipients else ()
     if encrypted and not recipients:
         raise BadUsage(
             "--secrets=encrypted requires --recipient", remedy="add --recipient with an age or SSH public key"
         )
     default_secrets = exports.SecretValues.ENCRYPTED if recipients and not target else exports.SecretValues.OMIT
     options = exports.ExportOptions(
-        target=target or Path(),
+        target=target or Path(),  # without one, `export_to` sets the path
         selection=ExportSelection(split(namespace), split(kind), split(exclude), selector),
         raw=raw,
         secrets=secrets or default_secrets,
         recipients=recipients,
-        encrypt=encryptor(recipients) if recipients else bytes,
+        encrypt=encryptor(recipients) if recipients else bytes,  # `bytes` leaves the content as it is
     )
     app = application(common, retry_timeout_s=repository.RETRY_TIMEOUT_S)
     failures: list[OrchestratorError] = []
