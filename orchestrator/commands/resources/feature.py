@@ -20,6 +20,7 @@ FEATURE = Feature(
         ),
     ),
     permissions={
+        # API group, resource, verbs. A rule with `flag` is only needed for that subcommand or option.
         "resources": (
             *rules("*", "*", "list"),
             *rules("", "namespaces", "get", optional=True),

@@ -47,10 +47,10 @@ class ExportRecord(msgspec.Struct, frozen=True, kw_only=True):
     selection: dict[str, Any]  # as in the index of the export
     raw: bool
     secrets: str  # `omit`, `encrypted` or `plain`
-    data: Part
+    data: Part  # the name, size and checksum of the archive
     recipients: tuple[str, ...] = ()  # age public keys; none if the archive is not encrypted
-    shape: int = SHAPE
-    tool: str = ""
+    shape: int = SHAPE  # the version of the record's format
+    tool: str = ""  # the version of orchestrator that wrote it
 
     @property
     def series(self) -> str:
@@ -148,16 +148,15 @@ def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
     catalogue = read(repository)
     exports = list(catalogue.exports)
     if name == "last":
-        # A time in the future comes from a wrong clock.
         this_cluster = cluster_id(app)
-        now = app.clock.wall()
+        now = app.clock.wall()  # an export that is dated later was made with a wrong clock
         exports = [
             export
             for export in exports
             if export.record.cluster_id == this_cluster and export.record.at <= now and not export.problem
         ]
         complete = [export for export in exports if export.record.complete]
-        exports = (complete or exports)[:1]
+        exports = (complete or exports)[:1]  # the newest
     else:
         exact = [export for export in exports if export.record.name == name]
         exports = exact or [export for export in exports if export.record.name.startswith(name)]
@@ -171,6 +170,7 @@ def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
         )
     if len(names) > 1:
         raise BadUsage(f"several exports begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
+    # These are copies of one export at several destinations. Prefer an intact one.
     return next((export for export in exports if not export.problem), exports[0])
 
 
@@ -182,6 +182,7 @@ def open_export(
 
     `source` is a local file or directory, and otherwise the name of an export at a destination, as for `_find`.
     """
+    # An empty source is never looked up: as a prefix, it would match every stored export.
     is_local = not source or "/" in source or Path(source).exists()
     if is_local and not source.endswith(f"{ARCHIVE}.age"):
         yield Path(source)
@@ -215,7 +216,7 @@ def _fetch(
 
 
 def prune(store: Store, new: ExportRecord, policy: retention.RetentionPolicy, now: float) -> tuple[str, ...]:
-    """Delete the exports like `new` that the policy does not keep, and unfinished files. Return the names of exports.
+    """Delete partial files, and expired exports with the cluster and options of `new`. Return these exports' names.
 
     An incomplete or damaged export never displaces a complete one.
     """
@@ -235,7 +236,7 @@ def prune(store: Store, new: ExportRecord, policy: retention.RetentionPolicy, no
 
 
 def _as_snapshot(record: ExportRecord) -> Record:
-    """Return an export in the form that retention needs. All have the same cluster and options."""
+    """Wrap an export in the record of an etcd snapshot, which retention expects. The other fields are placeholders."""
     return Record(
         name=record.name,
         at=record.at,

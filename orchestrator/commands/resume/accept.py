@@ -1,4 +1,7 @@
-"""`resume --accept`: excuse a node or a workload for the rest of a run."""
+"""`resume --accept`: excuse a node or a workload for the rest of a run.
+
+Its name is the subject, as in `--accept Unhealthy=SUBJECT`. The baseline is the health before the run.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +19,10 @@ from orchestrator.spelling import did_you_mean
 
 def accept_unhealthy(run: str, values: Sequence[str]) -> None:
     """Record the subjects of `--accept` in a run, or in the unfinished command of a playbook's run."""
-    accepted_names(values, (), limited=(UNHEALTHY,))
+    accepted_names(values, known=(), limited=(UNHEALTHY,))  # raises for any other name
     subjects = accepted_subjects(values, UNHEALTHY)
-    if not subjects or "" in subjects:
+    lacks_subject = not subjects or "" in subjects
+    if lacks_subject:
         remedy = f"write --accept {UNHEALTHY}=NODE, or --accept {UNHEALTHY}=NAMESPACE/NAME"
         raise BadUsage(f"--accept {UNHEALTHY} needs the name of a node or a workload", remedy=remedy)
     run = next((each.id for each in runs.listing() if each.playbook == run and each.open), run)
@@ -35,13 +39,13 @@ def accept_unhealthy(run: str, values: Sequence[str]) -> None:
         opened.note(ACCEPTED, AcceptedSubjects(subjects=tuple(all_subjects)))
 
 
-def _require_known(subject: str, run: Contents, baseline: RunBaseline) -> None:
+def _require_known(subject: str, contents: Contents, baseline: RunBaseline) -> None:
     """Refuse a misspelled name, which would cost another timeout."""
     if baseline.health is None:
         return
-    names = {*baseline.health.nodes, *run.plan.nodes(), *map(subject_of, baseline.health.workloads)}
-    errors = (record for record in journal.records(runs.directory(run.run)) if record["kind"] == "failed")
+    names = {*baseline.health.nodes, *contents.plan.nodes(), *map(subject_of, baseline.health.workloads)}
+    errors = (record for record in journal.records(runs.directory(contents.run)) if record["kind"] == "failed")
     was_suggested = any(f"{UNHEALTHY}={subject}" in error["remedy"].split() for error in errors)
     if subject not in names and not was_suggested:
         remedy = did_you_mean(subject, names, otherwise="use a node's name, or a workload's NAMESPACE/NAME")
-        raise BadUsage(f'run {run.run} knows no node or workload "{subject}"', remedy=remedy)
+        raise BadUsage(f'run {contents.run} knows no node or workload "{subject}"', remedy=remedy)

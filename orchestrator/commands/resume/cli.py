@@ -43,10 +43,11 @@ def resume(run: RunId, accept: Accept = None, quiet: Quiet = False, *, common: C
     restore that fails early is undone automatically.
     """
     run, state = resolve_last(run, log=discard if quiet else say)
-    shown = not quiet or not common.output.for_people
-    if state == "released":
+    shows_result = not quiet or not common.output.for_people
+    was_undone = state == "released"
+    if was_undone:
         document = {"kind": "RunResult", "run": run, "command": engine_runs.kind_of(run), "outcome": state}
-        if shown:
+        if shows_result:
             show(common.output, document, f"Run {run} was undone; there is nothing to resume.")
         return
     run = engine_runs.resolve(run)
@@ -54,17 +55,19 @@ def resume(run: RunId, accept: Accept = None, quiet: Quiet = False, *, common: C
         accept_unhealthy(run, accept)
     kind = run_kind(engine_runs.kind_of(run))
     app = application(common, quiet=quiet, live=kind.shows_progress)
+    # A kind of run can name functions that wrap the resume, and that add to its result. `load` imports them.
     outcome = load(kind.resume)(app, run, app.resume) if kind.resume else app.resume(run)
     result_fields, details, exit_code = {}, "", 0
     if kind.result:
-        result_fields, details, exit_code = load(kind.result)(app, outcome, shown=shown)
-    if shown:
+        result_fields, details, exit_code = load(kind.result)(app, outcome, shown=shows_result)
+    if shows_result:
         document = {"kind": "RunResult", "run": outcome.run, "command": outcome.plan.kind, "outcome": "finished"}
         name = f"{outcome.run} ({display_title(outcome.plan.title)})"
         line = f"Run {name} had already finished."
-        if app.begun:
+        had_work_left = bool(app.begun)
+        if had_work_left:
             line = f"Finished the rest of run {name} in {elapsed(outcome.took_s)}."
-        verification_fields, verification_text = verification_result(outcome) if app.begun else ({}, "")
+        verification_fields, verification_text = verification_result(outcome) if had_work_left else ({}, "")
         show(
             common.output,
             {**document, **result_fields, **verification_fields},

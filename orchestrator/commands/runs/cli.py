@@ -88,7 +88,8 @@ def show_run(
 
     With -v, the text also lists every wait, and each command that ran on a host with its output, such as kubeadm's.
     """
-    details = report.load(engine_runs.resolve(resolve_last(run)[0]))
+    run, _state_of_last = resolve_last(run)
+    details = report.load(engine_runs.resolve(run))
     if output is ReportFormat.JSON:
         show(Output.JSON, {"kind": "RunReport", "run": details}, "")
     elif output is ReportFormat.TEXT:
@@ -125,4 +126,5 @@ def follow(
 
     if run.startswith("job/"):
         raise typer.Exit(follow_job(application(common, quiet=True), namespace, run.removeprefix("job/")))
-    raise typer.Exit(follow_run(engine_runs.resolve(resolve_last(run)[0])))
+    run, _state_of_last = resolve_last(run)
+    raise typer.Exit(follow_run(engine_runs.resolve(run)))

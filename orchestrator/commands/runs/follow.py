@@ -42,6 +42,7 @@ def follow_run(run: str) -> int:
 
 
 def _follow_log(path: Path) -> None:
+    """Show the log of a detached run, whose process keeps the file locked until it exits."""
     decode = codecs.getincrementaldecoder("utf-8")(errors="replace").decode
     with path.open("rb") as log:
         while True:

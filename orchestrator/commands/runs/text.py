@@ -10,7 +10,7 @@ from orchestrator.maintenance.reports.schema import RunDetails, RunNode
 from orchestrator.output.text import columns, count
 
 #: How many of the last lines of a failed command's output are shown.
-LINES = 15
+_FAILURE_TAIL_LINES = 15
 
 
 def render(run: RunDetails, *, verbose: bool = False) -> str:
@@ -26,7 +26,7 @@ def _lines(run: RunDetails, *, verbose: bool) -> Iterator[str]:
     yield from (f"{label}: {line}" for label, line in formatting.remedies(run))
     for command in formatting.failed_commands(run):
         yield from ("", f"{command.host}: {formatting.command(command)}: {formatting.command_outcome(command)}")
-        yield from (f"  {line}" for line in command.output.splitlines()[-LINES:])
+        yield from (f"  {line}" for line in command.output.splitlines()[-_FAILURE_TAIL_LINES:])
     if run.availability:
         rows, overflow_note = formatting.shortages(run.availability)
         yield from ("", *columns(formatting.SHORTAGE_COLUMNS, rows, wide=True))
@@ -59,12 +59,12 @@ def _node(run: RunDetails, node: RunNode, *, verbose: bool) -> Iterator[str]:
         )
         for step in node.steps
     ]
-    _, *lines = columns(("TIME", "TOOK", "STATE", "STEP"), rows, wide=True)
+    _header, *lines = columns(("TIME", "TOOK", "STATE", "STEP"), rows, wide=True)
     for step, line in zip(node.steps, lines, strict=True):
         yield f"  {line}"
         waits = map(formatting.wait, step.waits) if verbose else formatting.wait_summary(step.waits)
         yield from (f"    {wait}" for wait in waits)
-        if step.error not in run.error:
+        if step.error not in run.error:  # the run's error is already shown at the top
             yield from (f"    {line}" for line in step.error.splitlines())
     if node.packages:
         yield f"  {count(len(node.packages), 'package')}"

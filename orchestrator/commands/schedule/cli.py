@@ -24,7 +24,7 @@ from orchestrator.cli.options import Context, DryRunChoice, Kubeconfig
 from orchestrator.cli.output import say, write
 from orchestrator.cli.pod_settings import LocalSettings
 from orchestrator.commands.schedule.cron import Cron
-from orchestrator.commands.schedule.job import EXAMPLE, WAIT, Job, weekly
+from orchestrator.commands.schedule.job import EXAMPLE, WAIT_FOR_LOCK, Job, weekly
 from orchestrator.commands.schedule.manifest import SSH_SECRET, PodJob, manifests
 from orchestrator.commands.schedule.systemd import Systemd
 from orchestrator.engine.window import Window
@@ -92,7 +92,8 @@ def install(
     playbooks.check_cluster(choice, parsed, path)
     if metrics_file:
         check_output_file(metrics_file)
-    name = playbook if path == playbooks.built_in_playbooks().get(playbook) else os.path.abspath(path)  # noqa: PTH100  it also removes `..`
+    is_built_in = path == playbooks.built_in_playbooks().get(playbook)
+    name = playbook if is_built_in else os.path.abspath(path)  # noqa: PTH100  it also removes `..`
     flags = [f"--context={choice.context}"] if choice.context else []
     flags += [f"--var={text}" for text in values or ()]
     if metrics_file:
@@ -100,7 +101,7 @@ def install(
     environment = _job_environment(choice.files, named_settings(ctx))
     refuse_cache(Path(sys.prefix))
     # -P: a directory `orchestrator` in the working directory is not the program.
-    argv = (sys.executable, "-P", "-m", "orchestrator", "play", name, *flags, WAIT, "--yes", "--quiet")
+    argv = (sys.executable, "-P", "-m", "orchestrator", "play", name, *flags, WAIT_FOR_LOCK, "--yes", "--quiet")
     job = Job(playbook=name, at=at, argv=argv, directory=str(Path.cwd()), environment=environment)
     _install_job(job, dry_run)
 
@@ -135,7 +136,8 @@ def _install_job(job: Job, dry_run: DryRunChoice) -> None:
             write(f"next: {schedule.next}\n")
     if hint := scheduler.hint():
         say(hint)
-    if isinstance(scheduler, Systemd) and (times := weekly(job.at)):  # cron catches up on a skipped time
+    # Unlike systemd, cron catches up on a time that daylight saving time skips.
+    if isinstance(scheduler, Systemd) and (times := weekly(job.at)):
         _warn_if_skipped(times)
 
 
@@ -186,6 +188,9 @@ def manifest(
         raise BadUsage(f'invalid --time-zone "{time_zone}"', remedy="for example --time-zone Europe/Berlin")
     settings = LocalSettings.read(named_settings(ctx))
     root = ctx.find_root().command
+    # A playbook may identify its cluster by URL. The pod uses another URL, so this one becomes the cluster's name.
+    cluster_name = parsed.cluster if "://" in parsed.cluster else choice.cluster
+    context_name = choice.context or choice.cluster
     job = PodJob(
         playbook=path.name,
         text=read_text(path, kind="playbook", remedy=""),
@@ -195,9 +200,8 @@ def manifest(
         time_zone=time_zone,
         image=image,
         namespace=namespace,
-        # In the pod, the API server has a different address.
-        cluster=(choice.context or choice.cluster, parsed.cluster if "://" in parsed.cluster else choice.cluster),
-        reaches_hosts=any("--ssh" in option_names(find_command(root, args)[0]) for args in commands.values()),
+        cluster=(context_name, cluster_name),
+        reaches_hosts=any(_uses_ssh(root, args) for args in commands.values()),
         secrets=tuple(secret or ()),
         settings=settings.without_secrets(),
         storage_class=storage_class,
@@ -235,9 +239,9 @@ def show(
 )
 def remove(playbook: Playbook) -> None:
     """Remove a playbook's schedule. Other timers and crontab lines are not changed."""
-    names = {playbook, os.path.abspath(playbook)}  # noqa: PTH100  as above
+    names = {playbook, os.path.abspath(playbook)}  # noqa: PTH100  the name that `install` stores
     scheduled = {schedule.playbook for scheduler in _schedulers() for schedule in scheduler.scheduled()}
-    if not names & scheduled:
+    if names.isdisjoint(scheduled):  # also accept `night` for /path/to/night.yaml
         names = {name for name in scheduled if Path(name).stem == playbook}
         if len(names) > 1:
             raise BadUsage(f"{playbook} matches {' and '.join(sorted(names))}", remedy="pass one of these paths")
@@ -278,16 +282,24 @@ def _describe_settings(settings: LocalSettings) -> None:
         say(f"warning: {warning}")
 
 
+def _uses_ssh(root: Any, args: Sequence[str]) -> bool:
+    step, _ = find_command(root, args)
+    return "--ssh" in option_names(step)
+
+
 def _with_drain_settings(args: tuple[str, ...], settings: LocalSettings, root: Any) -> tuple[str, ...]:
     """Add the drain settings that a step does not override as flags, because permissions are derived from flags."""
-    step, path = find_command(root, args)
+    step, command_words = find_command(root, args)
     given = {arg.partition("=")[0] for arg in args}
     flags = []
     for option in step.params:
-        if option.envvar not in DRAIN_VARIABLES.values() or given & {*option.opts, *option.secondary_opts}:
+        if option.envvar not in DRAIN_VARIABLES.values():
+            continue
+        is_overridden = given & {*option.opts, *option.secondary_opts}
+        if is_overridden:
             continue
         flags += [f"{option.opts[0]}={each}" for each in settings.listed(option.envvar)]
-    return (*path, *flags, *args[len(path) :])
+    return (*command_words, *flags, *args[len(command_words) :])
 
 
 def _warn_if_skipped(times: Window) -> None:
@@ -301,7 +313,8 @@ def _warn_if_skipped(times: Window) -> None:
 
 def visible_to(user: int) -> tuple[Scheduler, ...]:
     """Return the schedulers that a user can see, including root's timers: people rarely check those as root."""
-    return _schedulers() if user == 0 else (Systemd.of_system(), *_schedulers())
+    is_root = user == 0
+    return _schedulers() if is_root else (Systemd.of_system(), *_schedulers())
 
 
 def _schedulers() -> tuple[Systemd, Cron]:

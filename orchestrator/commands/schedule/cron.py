@@ -42,7 +42,7 @@ class Cron:
         return self._read() is not None
 
     def files(self, job: Job) -> dict[str, str]:
-        """Return the line of a schedule."""
+        """Return what `install` would write, by location: one line in the crontab."""
         times = weekly(job.at)
         if times is None:
             raise BadUsage(
@@ -70,7 +70,7 @@ class Cron:
     def scheduled(self) -> tuple[Scheduled, ...]:
         """Return the schedules that are installed."""
         schedules = []
-        zone = _zone("")
+        zone = _zone(name="")  # the machine's, until a CRON_TZ line changes it
         for line in (self._read() or "").split("\n"):
             if zone_setting := _ZONE.fullmatch(line):
                 zone = _zone(zone_setting[1])
@@ -85,7 +85,8 @@ class Cron:
         if local_times := weekly(at):
             at = f"{_day_names(local_times)} {local_times.opens:%H:%M}"
             times = replace(local_times, zone=zone)
-            next_run = f"{times.moment(times.opens_at(self._wall())):%a %Y-%m-%d %H:%M:%S %Z}"
+            next_start = times.moment(times.opens_at(self._wall()))
+            next_run = f"{next_start:%a %Y-%m-%d %H:%M:%S %Z}"
         return Scheduled(playbook=playbook.replace(r"\%", "%"), at=at, next=next_run, last="", location="crontab")
 
     def remove(self, schedule: Scheduled) -> tuple[str, ...]:
@@ -109,9 +110,9 @@ class Cron:
     def _read(self) -> str | None:
         """Return the crontab; "" if there is none yet, and None if it cannot be read."""
         listed = run("crontab", "-l")
-        if listed.returncode and not _NO_CRONTAB.search(listed.stderr):
-            return None
-        return "" if listed.returncode else listed.stdout
+        if listed.returncode == 0:
+            return listed.stdout
+        return "" if _NO_CRONTAB.search(listed.stderr) else None
 
 
 def _day_names(times: Window) -> str:
@@ -131,7 +132,7 @@ def _zone(name: str) -> tzinfo | None:
 
 def cron_times(times: Window) -> str:
     """Return the beginning of a window as the five fields of cron. Source: crontab(5): Sunday is 0."""
-    days = ",".join(str(day) for day in sorted((day + 1) % 7 for day in times.days))
+    days = ",".join(str(day) for day in sorted((day + 1) % 7 for day in times.days))  # in a Window, Monday is 0
     return f"{times.opens.minute} {times.opens.hour} * * {days if len(times.days) < len(DAYS) else '*'}"
 
 

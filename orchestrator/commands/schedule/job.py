@@ -13,7 +13,7 @@ from orchestrator.errors import BadUsage
 #: Not 02:00: daylight saving time skips that once a year.
 EXAMPLE = "daily 03:00"
 #: Schedules for the same hour, and missed ones that start after a boot, run one after another.
-WAIT = "--wait=6h"
+WAIT_FOR_LOCK = "--wait=6h"
 #: Optional days, and then a time such as `10pm`, `10:30pm` or `22:30`.
 _WEEKLY = re.compile(r"([a-z, -]*?)\s*(\d{1,2}(?::\d{2})?\s*[ap]m|\d{1,2}:\d{2})", re.IGNORECASE)
 #: A cron expression whose five fields mean a time on days of the week.
@@ -58,10 +58,14 @@ def weekly(at: str) -> Window | None:
         minute, hour, weekdays = cron.groups()
         # Source: crontab(5): 0 and 7 are Sunday.
         weekdays = weekdays.replace("0-7", "*")
+        # Replace the numbers with names. DAYS starts on Monday.
         days = re.sub(r"\b[0-7]\b", lambda day: DAYS[(int(day[0]) - 1) % 7], weekdays).replace("*", "daily")
         at = f"{days} {hour}:{int(minute):02}"
     match = _WEEKLY.fullmatch(at.strip())
+    if not match:
+        return None
+    days, start = match.groups()
     try:
-        return window.parse(f"{match[1]} {match[2]}-24:00") if match else None
+        return window.parse(f"{days} {start}-24:00")  # a window needs an end, but only its start is used
     except BadUsage:
         return None

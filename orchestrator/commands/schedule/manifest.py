@@ -10,7 +10,7 @@ from typing import Any
 
 from orchestrator import suggest
 from orchestrator.commands.schedule.cron import cron_times
-from orchestrator.commands.schedule.job import WAIT
+from orchestrator.commands.schedule.job import WAIT_FOR_LOCK
 from orchestrator.engine.window import Window
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube import permissions
@@ -71,10 +71,10 @@ class PodJob:
         if not IMAGE.fullmatch(self.image):
             remedy = "use an image reference, such as registry.example.com/orchestrator:1.0"
             raise BadUsage(f'invalid --image "{self.image}"', remedy=remedy)
-        if not LABEL.fullmatch(self.namespace):
+        if not LABEL.fullmatch(self.namespace):  # a DNS label
             remedy = "use up to 63 lower-case letters, digits and dashes"
             raise BadUsage(f'invalid --namespace "{self.namespace}"', remedy=remedy)
-        if not all(map(NAME.fullmatch, self.secrets)):  # not repeated here: it may be a secret
+        if not all(map(NAME.fullmatch, self.secrets)):  # the error omits the value, which may be a secret
             remedy = f"to list the Secrets: {suggest.kubectl('get secrets -n', self.namespace)}"
             raise BadUsage("--secret expects the name of a Secret, not its value", remedy=remedy)
 
@@ -190,7 +190,13 @@ def _files(job: PodJob) -> dict[str, str]:
 def _pod(job: PodJob, drained: Sequence[str]) -> dict[str, Any]:
     pod = PlaybookPod(
         image=job.image,
-        arguments=["play", f"{FILES}/{job.name}.yaml", *(f"--var={text}" for text in job.variables), WAIT, "--yes"],
+        arguments=[
+            "play",
+            f"{FILES}/{job.name}.yaml",
+            *(f"--var={text}" for text in job.variables),
+            WAIT_FOR_LOCK,
+            "--yes",
+        ],
         config_map=job.name,
         claim=job.name,
         environment=_environment(job),

@@ -20,7 +20,7 @@ from orchestrator.suggest import ORCHESTRATOR
 _PREFIX = "orchestrator-schedule-"
 #: The first line of each file. Files without it are not ours, so never change it.
 _MARK = f"# Written by `{ORCHESTRATOR} schedule install`. `{ORCHESTRATOR} schedule remove` deletes it.\n"
-#: The playbook follows. It identifies the playbook of an installed unit, so never change it either.
+#: The start of a unit's description, before its playbook. Units are recognized by it, so never change it either.
 _DESCRIPTION = f"{ORCHESTRATOR} play "
 _SERVICE = """\
 [Unit]
@@ -72,7 +72,8 @@ class Systemd:
         """Return the service manager of the system for root, else that of the user. Source: systemd.unit(5)."""
         if os.geteuid() == 0:
             return cls.of_system()
-        return cls(user_directory("XDG_CONFIG_HOME", ".config").parent / "systemd" / "user", user=True)
+        config_home = user_directory("XDG_CONFIG_HOME", ".config").parent  # without our own subdirectory
+        return cls(config_home / "systemd" / "user", user=True)
 
     def available(self) -> bool:
         """Return whether the service manager responds."""
@@ -108,11 +109,12 @@ class Systemd:
         """Write the files of a schedule, and start its timer. If that fails, an older schedule stays."""
         files = {Path(path): text.encode() for path, text in self.files(job).items()}
         old_files = {path: path.read_bytes() if path.exists() else None for path in files}
-        _, timer = files
+        _service, timer = files.keys()
+        had_timer = bool(old_files[timer])
         try:
             self._write(files)
             check(*self._systemctl, "daemon-reload")
-            if old_files[timer]:
+            if had_timer:
                 check(*self._systemctl, "stop", timer.name)
                 self._forget_last_run(timer)
             check(*self._systemctl, "enable", "--now", timer.name)
@@ -122,12 +124,13 @@ class Systemd:
 
     def _restore(self, old_files: Mapping[Path, bytes | None], timer: Path, err: BaseException) -> None:
         """Restore the files from before, and the state of their timer."""
-        if not old_files[timer]:
+        had_timer = bool(old_files[timer])
+        if not had_timer:
             run(*self._systemctl, "disable", "--now", timer.name)
         self._write(old_files)
         run(*self._systemctl, "daemon-reload")
         start = (*self._systemctl, "enable", "--now", timer.name)
-        if old_files[timer] and run(*start).returncode:
+        if had_timer and run(*start).returncode != 0:
             err.add_note(f"the old schedule may be inactive; to start it, run `{' '.join(start)}`")
 
     def _write(self, files: Mapping[Path, bytes | None]) -> None:
@@ -213,7 +216,7 @@ def _calendar(at: str) -> str:
     if times := weekly(at):
         return on_calendar(times)
     checked = run("systemd-analyze", "calendar", at)
-    if checked.returncode not in (0, NOT_FOUND):
+    if checked.returncode not in (0, NOT_FOUND):  # without systemd-analyze, the value is passed on unchecked
         raise BadUsage(
             f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}'; see systemd.time(7) for all forms"
         )

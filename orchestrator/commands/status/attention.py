@@ -10,7 +10,7 @@ from orchestrator.kube.versions import Skew
 from orchestrator.text import names
 
 #: The number of names in the summary before the rest is only counted.
-NAMES = 2
+_MAX_NAMES = 2
 
 
 class FindingKind(StrEnum):
@@ -49,22 +49,30 @@ def findings(overview: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
     unhealthy = overview.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING)
     unsupported = (Skew.NEWER, Skew.TOO_OLD)
     return {
-        FindingKind.NODE_NOT_READY: tuple(n.node.name for n in overview.nodes if not n.node.ready),
-        FindingKind.NODE_CORDONED: tuple(n.node.name for n in overview.nodes if n.cordon),
-        FindingKind.NODE_TAKES_NO_PODS: tuple(n.node.name for n in overview.nodes if n.blocking_taints),
-        FindingKind.KUBELET_NOT_SUPPORTED: tuple(n.node.name for n in overview.nodes if n.skew in unsupported),
+        FindingKind.NODE_NOT_READY: tuple(state.node.name for state in overview.nodes if not state.node.ready),
+        FindingKind.NODE_CORDONED: tuple(state.node.name for state in overview.nodes if state.cordon),
+        FindingKind.NODE_TAKES_NO_PODS: tuple(state.node.name for state in overview.nodes if state.blocking_taints),
+        FindingKind.KUBELET_NOT_SUPPORTED: tuple(
+            state.node.name for state in overview.nodes if state.skew in unsupported
+        ),
         FindingKind.ETCD_NOT_HEALTHY: (overview.etcd.health.value,) if unhealthy else (),
+        # An operator opens an `on_demand` PDB during a drain.
         FindingKind.BUDGET_ALLOWS_NO_EVICTION: tuple(
-            s.budget.key for s in overview.blocking_budgets if not s.on_demand
+            pdb.budget.key for pdb in overview.blocking_budgets if not pdb.on_demand
         ),
-        FindingKind.BUDGETS_OVERLAP: tuple(f"{o.namespace}/{'+'.join(o.budgets)}" for o in overview.overlapping),
+        FindingKind.BUDGETS_OVERLAP: tuple(
+            f"{overlap.namespace}/{'+'.join(overlap.budgets)}" for overlap in overview.overlapping
+        ),
         FindingKind.PODS_MISSING: tuple(
-            f"{m.application.identity.namespace}/{m.application.identity.name}" for m in overview.missing
+            f"{each.application.identity.namespace}/{each.application.identity.name}" for each in overview.missing
         ),
-        FindingKind.POD_NOT_READY: tuple(p.key for p in overview.unready),
-        FindingKind.POD_LEFT_BEHIND: tuple(p.key for p in overview.left_behind),
-        FindingKind.NODE_LEFT_EXCLUDED: tuple(n.node.name for n in overview.nodes if n.left_excluded),
+        FindingKind.POD_NOT_READY: tuple(pod.key for pod in overview.unready),
+        FindingKind.POD_LEFT_BEHIND: tuple(pod.key for pod in overview.left_behind),
+        FindingKind.NODE_LEFT_EXCLUDED: tuple(
+            state.node.name for state in overview.nodes if state.left_out_of_balancers
+        ),
         FindingKind.HEALTH_CHECK_FAILING: tuple(each.check.name for each in overview.checks if each.failure),
+        # Nodes that serve a different etcd cluster, or are not an endpoint of the `kubernetes` Service.
         FindingKind.API_SERVER_DETACHED: tuple(dict.fromkeys((*overview.etcd.strays, *overview.detached))),
         FindingKind.ADDONS_OUTDATED: tuple(overview.outdated_addons.versions) if overview.outdated_addons else (),
         FindingKind.CLUSTER_EMPTY: ("no workloads",) if overview.empty else (),
@@ -74,7 +82,7 @@ def findings(overview: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
 def summary(overview: Overview) -> str:
     """Return what needs attention in one line, such as `node cordoned (node-2); pod not ready (shop/web-1)`."""
     return "; ".join(
-        f"{_LABELS.get(kind, kind.replace('_', ' '))} ({names(objects, NAMES)})"
+        f"{_LABELS.get(kind, kind.replace('_', ' '))} ({names(objects, _MAX_NAMES)})"
         for kind, objects in findings(overview).items()
         if objects
     )
@@ -83,4 +91,4 @@ def summary(overview: Overview) -> str:
 def hint(status: StatusReport) -> str:
     """Return a line with the nodes that need a reboot, or "". A pending reboot is routine, so it is not a finding."""
     nodes = [name for name, reboot in (status.reboots or {}).items() if reboot.required]
-    return f"reboot required ({names(nodes, NAMES)})" if nodes else ""
+    return f"reboot required ({names(nodes, _MAX_NAMES)})" if nodes else ""

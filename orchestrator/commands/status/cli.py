@@ -17,8 +17,8 @@ from orchestrator.cli.output import OutputFailed, say, show
 from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.status import attention, metrics
-from orchestrator.commands.status import command as surveys
-from orchestrator.commands.status import output as tables
+from orchestrator.commands.status import command as status_command
+from orchestrator.commands.status import output as status_output
 from orchestrator.commands.status.fleet import show_fleet
 from orchestrator.commands.status.overview import StatusReport
 from orchestrator.commands.status.schema import ClusterStatus
@@ -66,7 +66,7 @@ FAILED = 20
     ssh=True,
     exits={
         0: "The cluster was read",
-        11: None,
+        11: None,  # not listed in the help: an unreachable host does not fail this command
         FAILED: "With --check or --wait: something needs attention. With --probe: a probe failed, or none could run",
     },
 )
@@ -89,7 +89,7 @@ def status(
     With -v, it also shows which applications run where, why a node is empty or unschedulable, and why pods run on
     control plane nodes.
     """
-    if several.given:
+    if several.given:  # --fleet or --contexts
         refuse_with_fleet("--wait", "--hosts", "--probe", "--all", "--metrics-file")
         show_fleet(several.clusters(common), common, check=check)
         return
@@ -98,18 +98,19 @@ def status(
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S, quiet=wait is not None)
     checks = roll_settings().enabled_checks
     if wait is None:
-        cluster = surveys.status(app, checks)
+        cluster = status_command.status(app, checks)
     else:
-        # This fails without a kubeconfig. A server that is down is expected back, so each attempt gets its full time.
+        # Treat the API server as one that has answered before, so that each attempt gives it time to come back.
+        # Accessing the session also fails at once if there is no kubeconfig.
         app.session.answered = True
         progress = sink(common.log_format, live=False)
-        cluster = wait_until_clear(lambda: surveys.status(app, checks), app.clock, progress, wait)
+        cluster = wait_until_clear(lambda: status_command.status(app, checks), app.clock, progress, wait)
     if hosts:
-        cluster = surveys.with_hosts(app, cluster)
+        cluster = status_command.with_hosts(app, cluster)
     if metrics_file:
         _write_metrics(metrics_file, metrics.render(without_leftover_lock(cluster), stopped_since(app)))
-    text = tables.status(cluster, verbose=common.verbose, everything=everything, wide=common.wide)
-    document = tables.cluster_status(cluster)
+    text = status_output.status(cluster, verbose=common.verbose, everything=everything, wide=common.wide)
+    document = status_output.cluster_status(cluster)
     if probe:
         document, text = _with_probes(app, document, text)
     show(common.output, document, text)
@@ -136,7 +137,7 @@ def _with_probes(app: Connection, document: ClusterStatus, text: str) -> tuple[C
 
     results = probe.probe_nodes(app)
     if any(result.failed for result in results.values()):
-        text = text.replace(tables.ALL_CLEAR, "The API reports no problems.")
+        text = text.replace(status_output.ALL_CLEAR, "The API reports no problems.")
     return replace(document, probes=probe.probe_shapes(results)), "\n".join([text, "", *probe.probe_lines(results)])
 
 

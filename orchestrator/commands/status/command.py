@@ -1,4 +1,7 @@
-"""Read the cluster for `status`. Nothing is changed."""
+"""Read the cluster for `status`. Nothing is changed.
+
+A trial is an upgrade in which the new control plane still emulates the old version.
+"""
 
 from __future__ import annotations
 
@@ -45,9 +48,9 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
         now=app.clock.wall(),
     )
     api_servers = [pod for pod in pods if _is_api_server(pod)]
-    settings = info.server_settings() if api_servers else []
-    trial = served_trial(settings)
-    cluster = replace(cluster, detached=control_plane.detached_api_servers(reader, nodes, api_servers, settings))
+    server_flags = info.server_settings() if api_servers else []
+    trial = served_trial(server_flags)
+    cluster = replace(cluster, detached=control_plane.detached_api_servers(reader, nodes, api_servers, server_flags))
     cluster = replace(cluster, empty=control_plane.looks_empty(cluster, api_servers))
     if api_servers and not trial:  # a trial keeps the old add-ons on purpose
         cluster = replace(cluster, outdated_addons=control_plane.old_addons(reader, cluster))
@@ -59,11 +62,11 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
         server_expires=info.serving_certificate_expiry(),
         credentials=info.credentials(),
         backup=last_backup(app) if with_backup else NewestBackup(),
-        stopped_runs=_stopped_runs({node.cordon.run for node in cluster.nodes if node.cordon} - {""}),
+        stopped_runs=_stopped_runs({node.cordon.run for node in cluster.nodes if node.cordon and node.cordon.run}),
         trial=trial,
         unfinished=unfinished.without_hosts(app, info, nodes, pods, trial),
         run=_lock_holder(app),
-        records=_records(app),
+        records=_holds_and_rollouts(app),
     )
 
 
@@ -72,13 +75,16 @@ def _lock_holder(app: Connection) -> LockHolder | None:
         lease = app.read_lease()
     except ApiForbidden:
         return None
-    if lease is None or lease.run == runs.playbook_step()[0]:
+    if lease is None:
+        return None
+    own_playbook_run, _ = runs.playbook_step()
+    if lease.run == own_playbook_run:  # this `status` is a step of the playbook that holds the lock
         return None
     run, title, owner, progress = map(printable_line, (lease.run, lease.title, lease.holder, lease.progress))
     return LockHolder(run, title, owner, progress, active=lease.is_held(app.clock.wall()))
 
 
-def _records(app: Connection) -> Records:
+def _holds_and_rollouts(app: Connection) -> Records:
     try:
         return app.records.read()
     except ApiForbidden:
@@ -125,10 +131,10 @@ def with_hosts(app: Connection, report: StatusReport) -> StatusReport:
     """Add pending reboots, stray etcd members and unfinished states. An unreachable host is reported with its error."""
 
     def ask(node: Node) -> RebootNeed:
-        app.machines.add_nodes([node])  # its address is known
+        app.machines.add_nodes([node])  # saves looking up the node's address
         return parse_reboot(app.read_only.ask(node.name, REBOOT))
 
-    _ = app.pool  # one for all threads, so that a passphrase is asked for once
+    _ = app.pool  # create the SSH pool before the threads start, so that a passphrase is asked for once
     answers = attempt_all([each.node for each in report.overview.nodes], ask)
     reboots = {each.item.name: each.value or RebootNeed(required=None, unknown=str(each.error)) for each in answers}
     reachable = [each.item.name for each in answers if each.value]

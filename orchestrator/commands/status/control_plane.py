@@ -25,13 +25,14 @@ def detached_api_servers(
     # endpoints of the `kubernetes` Service are the keys that have not expired.
     advertised = {flags.get("--advertise-address") for flags in settings}
     by_lease = all(flags.get("--endpoint-reconciler-type", "lease") == "lease" for flags in settings)
-    if len(settings) < 2 or len(advertised) < len(settings) or not by_lease:
-        return ()
+    share_an_address = len(advertised) < len(settings)
+    if len(settings) < 2 or share_an_address or not by_lease:
+        return ()  # the endpoints cannot single out one API server
     try:
         registered = set(reader.api_server_addresses())
     except (ApiForbidden, ApiNotFound):
         return ()
-    if not advertised & registered:
+    if not advertised & registered:  # the endpoints use other addresses, so they prove nothing
         return ()
     unregistered = advertised - registered
     ready_nodes = {pod.node for pod in pods if pod.ready}
@@ -65,9 +66,9 @@ def old_addons(reader: ClusterReader, overview: Overview) -> OutdatedAddons | No
 
 
 def with_strays(app: Connection, overview: Overview, reachable: Sequence[str]) -> Overview:
-    """Ask the etcd members on these hosts which cluster they serve."""
+    """Ask the etcd members on these hosts which cluster they serve, and add the strays: those of a different one."""
     names = [member.node for member in overview.etcd.members if member.pod and member.node in reachable]
-    if len(names) < 2:
+    if len(names) < 2:  # nothing to compare
         return overview
     from orchestrator.maintenance.etcd import members, status  # noqa: PLC0415  slow, and only needed with --hosts
 

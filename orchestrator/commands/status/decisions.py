@@ -1,4 +1,8 @@
-"""The holds and rollouts of a cluster, for `status`."""
+"""The holds and rollouts of a cluster, for `status`.
+
+A hold pauses maintenance. A rollout runs a playbook on several clusters, and records its state in each as a mark.
+Both are stored in the cluster's records.
+"""
 
 from __future__ import annotations
 

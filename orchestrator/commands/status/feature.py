@@ -4,13 +4,13 @@ from orchestrator.features import Command, Feature
 from orchestrator.kube import permissions as need
 
 _PODS = (*need.rules("", "pods", "list"), *need.rules("policy", "poddisruptionbudgets", "list"), *need.CONTROLLERS)
-#: Without a namespace, so that `status` needs only one role.
+#: The Leases of the lock, and of holds and rollouts. Without a namespace, so that `status` needs only one role.
 _LOCK = (
     *need.rules(*need.LEASE_KIND, "get", name=need.NAME, optional=True),
     *need.rules(*need.LEASE_KIND, "get", name=need.RECORDS_NAME, optional=True),
 )
 _API_SERVERS = need.rules("discovery.k8s.io", "endpointslices", "list", optional=True)
-_PROBE = need.only_with("--probe", *need.PROBE)
+_PROBE = need.only_with("--probe", *need.PROBE)  # not needed without this flag
 _KUBEADM = need.rules("", "configmaps", "get", name="kubeadm-config", optional=True)
 
 

@@ -14,9 +14,9 @@ PREFIX = "orchestrator_status_"
 
 
 def render(status: StatusReport, stopped_since: Mapping[str, float] | None = None) -> str:
-    """Return the text of the metrics file. Unknown values are omitted.
+    """Return the text of the metrics file. Samples whose value is None are omitted.
 
-    So is the expiry of credentials that are renewed automatically. `stopped_since` has a time for each unfinished run.
+    `stopped_since` has a time for each unfinished run.
     """
     cluster = {"context": status.context or "in-cluster"}
     credentials_expire = None if status.credentials.renews else status.credentials.expires
@@ -83,5 +83,6 @@ def _progress(run: LockHolder) -> str:
 
 
 def _holds(records: Mapping[str, str]) -> Iterator[Hold]:
+    """Return the holds on the cluster, and on its unfinished rollouts."""
     rollouts = {mark.key for mark in marks_in(records) if is_open(mark, records)}
     return filter(None, (in_force(records, subject) for subject in (CLUSTER, *sorted(rollouts))))

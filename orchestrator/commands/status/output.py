@@ -1,4 +1,7 @@
-"""Format the result of `status`, as text and as a document."""
+"""Format the result of `status`, as text and as a document.
+
+`at` is always the time at which the cluster was read.
+"""
 
 from __future__ import annotations
 
@@ -112,7 +115,7 @@ def _checks_line(overview: Overview) -> str:
 def _details(overview: Overview, max_rows: int | None, *, wide: bool) -> dict[str, list[str]]:
     """Return the sections that only `-v` shows."""
     unschedulable = [f"{n.node.name}: {'; '.join(n.obstacles)}" for n in overview.nodes if n.obstacles]
-    empty = [f"{n.node.name}: {n.empty}" for n in overview.nodes if n.empty]
+    empty = [f"{n.node.name}: {why_empty}" for n in overview.nodes if (why_empty := n.empty)]
     return {
         "UNSCHEDULABLE NODES": bullets(limited(unschedulable, max_rows)),
         "EMPTY NODES": bullets(limited(empty, max_rows)),
@@ -131,8 +134,8 @@ def _unfinished(states: Iterable[Unfinished]) -> list[str]:
 
 
 def _backup_line(last: NewestBackup, at: float) -> str:
-    if last.unread:
-        return f"unknown: {last.unread}"
+    if error := last.unread:
+        return f"unknown: {error}"
     return f"{ago(at - last.at)} ago, {last.name}" if last.at is not None else "none on this machine"
 
 
@@ -157,7 +160,9 @@ _SKEW = {
 
 def _kubelet_versions(overview: Overview) -> str:
     counted = sorted(Counter((n.node.kubelet_version or "unknown", n.skew) for n in overview.nodes).items())
-    return ", ".join(f"{version} on {count(n, 'node')}{_SKEW[skew]}" for (version, skew), n in counted) or "none"
+    return (
+        ", ".join(f"{version} on {count(total, 'node')}{_SKEW[skew]}" for (version, skew), total in counted) or "none"
+    )
 
 
 def _applications_line(overview: Overview) -> str:
@@ -189,8 +194,10 @@ def _etcd_line(etcd: EtcdOverview) -> str:
         details.append(f"no member on {names(etcd.without)}")
     if etcd.strays:
         details.append(f"a different cluster on {names(etcd.strays)}")
-    if not etcd.answers:
-        details.append(f"the API server's etcd check {'cannot be read' if etcd.answers is None else 'fails'}")
+    if etcd.answers is None:
+        details.append("the API server's etcd check cannot be read")
+    elif not etcd.answers:
+        details.append("the API server's etcd check fails")
     return f"{_ETCD[etcd.health]} ({', '.join(details)})"
 
 
@@ -208,30 +215,30 @@ def _credentials(credentials: Credentials, at: float) -> str:
 
 
 def _attention(overview: Overview, stopped_runs: Mapping[str, str], at: float, max_rows: int | None) -> list[str]:
+    # `never`: the PDB can never allow an eviction. `on_demand`: its operator opens it during a drain.
     permanent_first = sorted(overview.blocking_budgets, key=lambda pdb: not pdb.never)
     blocking = [_blocking_line(pdb) for pdb in permanent_first if not pdb.on_demand]
     overlapping = [
-        f"PDBs {' and '.join(o.budgets)} in {o.namespace} overlap, so {count(len(o.pods), 'pod')} cannot be evicted"
-        f" ({names(o.pods)})"
-        for o in overview.overlapping
+        f"PDBs {' and '.join(overlap.budgets)} in {overlap.namespace} overlap,"
+        f" so {count(len(overlap.pods), 'pod')} cannot be evicted ({names(overlap.pods)})"
+        for overlap in overview.overlapping
     ]
     left_behind = [
-        f"pod {p.key} on {p.node} was detached from its ReplicaSet by the unfinished run {p.move.run}."
-        f" To reattach it: {reattach_command(p)}"
-        for p in overview.left_behind
-        if p.move
+        f"pod {pod.key} on {pod.node} was detached from its ReplicaSet by the unfinished run {pod.move.run}."
+        f" To reattach it: {reattach_command(pod)}"
+        for pod in overview.left_behind
+        if pod.move
     ]
+    is_etcd_unhealthy = overview.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING)
     kinds = (
         list(_control_plane_problems(overview)),
         list(_node_problems(overview.nodes, stopped_runs, at)),
-        [f"etcd is {overview.etcd.health.value}"]
-        if overview.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING)
-        else [],
+        [f"etcd is {overview.etcd.health.value}"] if is_etcd_unhealthy else [],
         [f"health check {each.check.name}: {each.failure}" for each in overview.checks if each.failure],
         blocking,
         overlapping,
         [_missing_line(each) for each in overview.missing],
-        [_unready_line(p, at) for p in overview.unready],
+        [_unready_line(pod, at) for pod in overview.unready],
         left_behind,
     )
     return [line for kind in kinds for line in limited(kind, max_rows)]
@@ -272,7 +279,7 @@ def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], 
                 resume, undo = suggest.orchestrator("resume", run), suggest.orchestrator("undo", run)
                 text += f"; its run has not finished: `{resume}` or `{undo}`"
             yield text
-        if state.left_excluded:
+        if state.left_out_of_balancers:
             yield f"node {name} was left out of load balancers. To return it: {suggest.orchestrator('uncordon', name)}"
         if any(taint.key == CLUSTER_STOPPED for taint in state.node.taints):
             yield f"node {name} was stopped with the cluster. To start it: {suggest.orchestrator('cluster start')}"
@@ -287,7 +294,7 @@ def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], 
 
 def _reboots(reboots: Mapping[str, RebootNeed] | None) -> list[str]:
     """List the nodes that need a reboot, then those for which that is unknown."""
-    if reboots is None:
+    if reboots is None:  # without --hosts
         return []
     due = [
         f"node {name} needs a reboot" + (f" ({names(reboot.packages)})" if reboot.packages else "")
@@ -295,7 +302,7 @@ def _reboots(reboots: Mapping[str, RebootNeed] | None) -> list[str]:
         if reboot.required
     ]
     unknown = [f"node {name}: unknown: {reboot.unknown}" for name, reboot in reboots.items() if reboot.unknown]
-    return due + unknown or ["no node needs a reboot"]
+    return [*due, *unknown] or ["no node needs a reboot"]
 
 
 def _state(state: str, since: float | None, at: float) -> str:
@@ -305,9 +312,8 @@ def _state(state: str, since: float | None, at: float) -> str:
 def _unready_line(pod: Pod, at: float) -> str:
     where = f" on {pod.node}" if pod.node else " (no node)"
     why = unready_why(pod)
-    message = (
-        f": {shorten(pod.waiting_message, _MAX_MESSAGE)}" if pod.waiting_message and pod.deleting_since is None else ""
-    )
+    shows_message = pod.waiting_message and pod.deleting_since is None
+    message = f": {shorten(pod.waiting_message, _MAX_MESSAGE)}" if shows_message else ""
     since = unready_since(pod)
     age = "" if since is None else f"; began {ago(at - since)} ago"
     return f"pod {pod.key}{where} is not ready" + (f" ({why}{message})" if why else "") + age
@@ -366,13 +372,19 @@ def _placements(nodes: Iterable[NodeState]) -> Iterator[str]:
 
 
 def _applications_table(applications: Sequence[Application], max_rows: int | None, *, wide: bool) -> list[str]:
-    shown, rest = _notable_first(applications, lambda a: a.ready < max(a.pods, a.wanted or 0), max_rows)
+    shown, rest = _notable_first(applications, _lacks_ready_pods, max_rows)
+    if not shown:
+        return []
     table = (
         (a.identity.namespace, a.identity.name, a.identity.kind, _ready(a), names([n for n, _ in a.nodes]) or "-")
         for a in shown
     )
     header = ("NAMESPACE", "NAME", "KIND", "READY", "ON NODES")
-    return columns(header, table, optional=("KIND",), wide=wide) + rest if shown else []
+    return columns(header, table, optional=("KIND",), wide=wide) + rest
+
+
+def _lacks_ready_pods(application: Application) -> bool:
+    return application.ready < max(application.pods, application.wanted or 0)
 
 
 def _ready(application: Application) -> str:
@@ -407,9 +419,11 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
         applications=[
             build(schema.ApplicationShape, a, a.identity, nodes=dict(a.nodes)) for a in overview.applications
         ],
-        budgets=[build(schema.BudgetShape, s, s.budget, unready_pods=s.unready) for s in overview.blocking_budgets],
+        budgets=[
+            build(schema.BudgetShape, pdb, pdb.budget, unready_pods=pdb.unready) for pdb in overview.blocking_budgets
+        ],
         overlapping_budgets=overview.overlapping,
-        unready_pods=[_unready(p) for p in overview.unready],
+        unready_pods=[_unready(pod) for pod in overview.unready],
         missing_pods=[
             build(schema.MissingShape, m, m.application.identity, wanted=m.application.wanted or 0, missing=m.count)
             for m in overview.missing

@@ -25,7 +25,7 @@ from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.on_demand import opens_on_demand
 
 #: Moving a pod takes minutes. A pod that was detached from its ReplicaSet longer ago was left behind.
-MOVE_S = 900.0
+_MAX_MOVE_S = 900.0
 
 
 class PlacementReason(StrEnum):
@@ -66,7 +66,7 @@ class NodeState:
         return not self.obstacles
 
     @property
-    def left_excluded(self) -> bool:
+    def left_out_of_balancers(self) -> bool:
         """Whether a run took the node out of load balancers, and somebody then uncordoned it with another tool."""
         return self.node.exclusion is not None and self.cordon is None and EXCLUDE_FROM_BALANCERS in self.node.labels
 
@@ -115,7 +115,7 @@ class EtcdHealth(StrEnum):
     HEALTHY = "healthy"
     DEGRADED = "degraded"
     FAILING = "failing"
-    ANSWERS = "answers"
+    ANSWERS = "answers"  # the API server's check passes, but no members are visible
     UNKNOWN = "unknown"
 
 
@@ -200,7 +200,7 @@ def overview(
     *,
     server_version: str,
     etcd_answers: bool | None,
-    now: float = math.inf,
+    now: float = math.inf,  # by default, no condition counts as recent
 ) -> Overview:
     """Compute the overview. Conditions that have only just begun are ignored. Read `workloads` after the pods."""
     all_pods = tuple(pods)
@@ -224,11 +224,13 @@ def overview(
         applications=all_applications,
         static_pods=sum(p.mirror for p in live),
         finished_pods=len(all_pods) - len(live),
-        blocking_budgets=_with_operators(blocking_budgets, ClusterFacts((), all_pods, workloads=all_workloads)),
+        blocking_budgets=_with_operators(
+            blocking_budgets, ClusterFacts(nodes=(), pods=all_pods, workloads=all_workloads)
+        ),
         overlapping=overlapping,
         unready=tuple(sorted((p for p in live if not p.ready), key=lambda p: p.key)),
         etcd=_etcd(live, ordered, answers=etcd_answers),
-        left_behind=tuple(p for p in live if p.move and now - p.move.at > MOVE_S),
+        left_behind=tuple(p for p in live if p.move and now - p.move.at > _MAX_MOVE_S),
         missing=tuple(
             MissingPods(each, missing[each.identity], each.workload.failure if each.workload else "")
             for each in all_applications
@@ -282,7 +284,8 @@ def _why_here(pod: Pod, taints: Sequence[Taint]) -> PlacementReason:
         return PlacementReason.STATIC
     if not taints:
         return PlacementReason.NO_TAINT
-    if not all(any(t.covers(taint) for t in pod.tolerations) for taint in taints):
+    tolerates_all = all(any(t.covers(taint) for t in pod.tolerations) for taint in taints)
+    if not tolerates_all:
         return PlacementReason.DESPITE
     return PlacementReason.DAEMON_SET if _of_daemon_set(pod) else PlacementReason.TOLERATES
 
@@ -315,7 +318,7 @@ def _budgets(
 
 
 def _with_operators(blocking: Sequence[BlockingBudget], facts: ClusterFacts) -> tuple[BlockingBudget, ...]:
-    """Mark the PDBs that are closed on purpose."""
+    """Mark the PDBs that an operator keeps closed (allowing no eviction) until a drain begins."""
     if not blocking:
         return ()
     lookup = Lookup(facts)
@@ -328,6 +331,7 @@ def _with_operators(blocking: Sequence[BlockingBudget], facts: ClusterFacts) -> 
 
 #: A namespace, a label key and its value. The last two are "" for a selector without matchLabels.
 _Label = tuple[str, str, str]
+_NO_LABEL = ("", "")
 
 
 def _by_label(budgets: Iterable[Budget]) -> Mapping[_Label, list[Budget]]:
@@ -335,7 +339,7 @@ def _by_label(budgets: Iterable[Budget]) -> Mapping[_Label, list[Budget]]:
     index: dict[_Label, list[Budget]] = defaultdict(list)
     for budget in budgets:
         if budget.selector is not None:
-            key, value = next(iter(budget.selector.labels.items()), ("", ""))
+            key, value = next(iter(budget.selector.labels.items()), _NO_LABEL)
             index[budget.namespace, key, value].append(budget)
     return dict(index)
 
@@ -343,7 +347,7 @@ def _by_label(budgets: Iterable[Budget]) -> Mapping[_Label, list[Budget]]:
 def _covering(pod: Pod, index: Mapping[_Label, list[Budget]]) -> list[Budget]:
     """Return the PDBs that select a pod."""
     candidates: list[Budget] = []
-    for key, value in [("", ""), *pod.labels.items()]:
+    for key, value in [_NO_LABEL, *pod.labels.items()]:
         candidates += index.get((pod.namespace, key, value), ())
     return [budget for budget in candidates if budget.covers(pod)]
 
@@ -353,10 +357,11 @@ def _blocking(budget: Budget, unready: tuple[str, ...], *, lacks_pods: bool) -> 
     closed_budget = why_closed(budget)
     if closed_budget is None:
         return None
+    # A PDB can look permanently closed only because pods are missing. Then say so, and do not report it as `never`.
     if lacks_pods and (corrected := with_missing_pods(closed_budget.why)) != closed_budget.why:
         closed_budget = ClosedBudget(corrected)
-    lenient = budget.always_allow_unhealthy and unready
-    why = f"{closed_budget.why}; unready pods can still be evicted" if lenient else closed_budget.why
+    can_evict_unready = budget.always_allow_unhealthy and unready
+    why = f"{closed_budget.why}; unready pods can still be evicted" if can_evict_unready else closed_budget.why
     return BlockingBudget(budget, why, never=closed_budget.never, unready=unready)
 
 
@@ -368,21 +373,22 @@ def _etcd(pods: Iterable[Pod], nodes: Sequence[Node], *, answers: bool | None) -
         for p in sorted(pods, key=lambda p: p.key)
         if p.mirror and p.namespace == "kube-system" and p.labels.get("component") == "etcd"
     )
-    if rancher.distribution(nodes):  # roles say which servers have a member
+    if rancher.distribution(nodes):  # k3s or RKE2: roles say which servers have a member
         static_pods = {m.node: m for m in members}
         members = tuple(_rancher_member(n, static_pods.get(n.name)) for n in nodes if rancher.ETCD_ROLE in n.roles)
-        return EtcdOverview(_etcd_health(members, (), answers=answers), answers, members, ())
+        return EtcdOverview(_etcd_health(members, without=(), answers=answers), answers, members, without=())
     hosts = {m.node for m in members}
+    # If no node has a member, etcd is external, and none is missing.
     without = tuple(n.name for n in nodes if n.control_plane and members and n.name not in hosts)
     return EtcdOverview(_etcd_health(members, without, answers=answers), answers, members, without)
 
 
-def _rancher_member(node: Node, pod: EtcdMember | None) -> EtcdMember:
+def _rancher_member(node: Node, static: EtcdMember | None) -> EtcdMember:
     """Assess the etcd member of a k3s or RKE2 server. Older releases have no node condition for it."""
     voter = node.conditions.get(rancher.VOTER)
     is_voting = voter.status == "True" if voter else node.ready
-    ready = is_voting and not node.lost and (pod is None or pod.ready)
-    return EtcdMember(pod.pod if pod else "", node.name, ready)
+    ready = is_voting and not node.lost and (static is None or static.ready)
+    return EtcdMember(static.pod if static else "", node.name, ready)
 
 
 def _etcd_health(members: Sequence[EtcdMember], without: Sequence[str], *, answers: bool | None) -> EtcdHealth:

@@ -40,5 +40,5 @@ def probe_lines(results: Mapping[str, ProbeResult]) -> Iterator[str]:
         nodes_by_outcome.setdefault(outcome, []).append(node)
     yield "PROBE" if results else "PROBE: no node can take pods"
     for outcome in sorted(nodes_by_outcome):
-        yield f"  {names(nodes_by_outcome[outcome], 3)}"
-        yield from wrapped(f"    {outcome}", 6)
+        yield f"  {names(nodes_by_outcome[outcome], max_names=3)}"
+        yield from wrapped(f"    {outcome}", indent=6)

@@ -13,16 +13,17 @@ from orchestrator.engine import journal, runs
 def stopped_since(app: Connection) -> dict[str, float]:
     """Return when each of this user's unfinished runs on the cluster last did something.
 
-    A playbook stands for its commands. A run no longer counts once the same command has succeeded later, such as
+    Playbooks are listed, not their steps. A run no longer counts once the same command has succeeded later, such as
     the next night's backup.
     """
     summaries = {run.id: run for run in runs.listing() if not run.playbook and run.state != "running"}
     finished: set[tuple[str, ...]] = set()
     stopped = {}
-    for run in runs.journals(summaries.values()):
+    for run in runs.journals(summaries.values()):  # newest first
         if not is_of_cluster(run, app.session):
             continue
-        command_key = (run.plan.of_run, *(run.meta.get("command") or [run.run]))  # the oldest journals have no command
+        undone_run = run.plan.of_run  # "" unless this run is an undo
+        command_key = (undone_run, *(run.meta.get("command") or [run.run]))  # the oldest journals have no command
         if run.state == "finished":
             finished.add(command_key)
         elif summaries[run.run].open and command_key not in finished:

@@ -36,7 +36,9 @@ def without_hosts(
 
 def with_hosts(app: Connection, known: Sequence[Unfinished], reachable: Sequence[str]) -> tuple[Unfinished, ...]:
     """Add the states on these hosts. They override the journals on whether a restore is still in progress."""
-    still_valid = [each for each in known if each.state is not UnfinishedState.RESTORING or not reachable]
+    still_valid = known
+    if reachable:
+        still_valid = [each for each in known if each.state is not UnfinishedState.RESTORING]
     return facts.merge([*still_valid, *read_states(app.read_only, reachable)])
 
 
@@ -47,6 +49,7 @@ def _interrupted_restores(app: Connection) -> Iterator[Unfinished]:
     suggested once the hosts confirm the state.
     """
     restores = [run for kind in _STOPPING for run in _runs_of_cluster(app, kind)]
+    # The last journal record of a successful run is `ended`. `run.ended` is also true after an undo.
     last_restored_at = max(
         (run.started for run in restores if run.plan.kind == "restore" and run.last == "ended"), default=0.0
     )
@@ -58,7 +61,7 @@ def _interrupted_restores(app: Connection) -> Iterator[Unfinished]:
             stopped_components
             and not run.ended
             and run.started > last_restored_at
-            and not journal.locked(runs.directory(run.run))
+            and not journal.locked(runs.directory(run.run))  # no process is working on it
         ):
             check = f"{suggest.orchestrator('status --hosts')}    # shows whether they are still stopped"
             yield replace(facts.restoring(run.run), remedies=(check,))

@@ -44,9 +44,10 @@ def uncordon(
     selection.check()
     app = application(common, yes=common.yes or selection.by_name)  # like kubectl, do not ask about named nodes
     names = selection.resolve(app)
+    # The nodes with pods that a drain detached from their ReplicaSets. The plan cleans up after it.
     try:
         moving = [name for name in names if moving_pods(app.reader, name)]
-    except ApiForbidden:  # `status` lists these pods
+    except ApiForbidden:  # uncordon anyway; `status` reports pods that stay detached
         moving = []
     excluded = {}  # node -> the run that took it out of load balancers
     for name in names:

@@ -8,5 +8,6 @@ FEATURE = Feature(
         Command("undo", "Undo the changes of a run", "commands.undo.cli:undo"),
         Command("release", "The old name of undo", "commands.undo.cli:undo", hidden=True),
     ),
+    # Under the command's old name: to uncordon nodes, update their drain conditions, and withdraw eviction requests.
     permissions={"release": (*need.SCHEDULING, *need.CONDITIONS, *need.WITHDRAWAL)},
 )

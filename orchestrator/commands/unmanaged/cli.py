@@ -23,5 +23,6 @@ def unmanaged(*, selection: NodeSelection, common: Common) -> None:
     selection.check(required=False)
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT)
     is_limited = selection.by_name or selection.selector or selection.skip_nodes
-    pods = unmanaged_command.unmanaged_pods(app, selection.resolve(app) if is_limited else ())
+    nodes = selection.resolve(app) if is_limited else ()  # empty means all nodes
+    pods = unmanaged_command.unmanaged_pods(app, nodes)
     show(common.output, unmanaged_pods(pods), unmanaged_output.unmanaged(pods, wide=common.wide))

@@ -1,4 +1,8 @@
-"""The result of `unmanaged`, as text and as JSON."""
+"""The result of `unmanaged`, as text and as JSON.
+
+An entry's kind is `custom` if a custom controller owns the pod. Its `drain`, `forced` and `lost` are the consequences
+of a drain, of a drain with --force, and of losing the node.
+"""
 
 from __future__ import annotations
 
@@ -16,19 +20,19 @@ def unmanaged(result: UnmanagedResult, *, wide: bool = False) -> str:
     """Format the result of `unmanaged`. Static pods are only counted."""
     where = f" on {names(result.nodes)}" if result.nodes else ""
     pods = [entry for entry in result.pods if entry.kind != "static"]
-    static = len(result.pods) - len(pods)
-    checked = count(result.checked - static, "pod")
+    static_count = len(result.pods) - len(pods)
+    checked = count(result.checked - static_count, "pod")
     if pods:
         lines = [f"Unmanaged pods{where}: {len(pods)} of {checked}", "", *_unmanaged_table(pods, wide=wide), ""]
     else:
         lines = [f"No unmanaged pods{where} ({checked} checked)."]
-    if static:
-        lines.append(f"Not listed: {count(static, 'static pod')}, which the kubelet manages.")
-    nodes = sorted({entry.pod.node for entry in pods} - {""})
+    if static_count:
+        lines.append(f"Not listed: {count(static_count, 'static pod')}, which the kubelet manages.")
+    nodes = sorted({entry.pod.node for entry in pods if entry.pod.node})
     if nodes:
         cordon = suggest.orchestrator("cordon", nodes[0] if len(nodes) == 1 else "NODE")
         lines.append(f"To keep unmanaged pods, cordon instead of draining: {cordon}")
-    elif result.checked > static:
+    elif result.checked > static_count:
         forecast = suggest.orchestrator("forecast", *(result.nodes or ["NODE"]))
         lines.append(f"A drain can still interrupt Jobs or delete local data. To check: {forecast}")
     return "\n".join(lines).rstrip()

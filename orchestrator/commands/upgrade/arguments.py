@@ -37,6 +37,8 @@ def upgrade_options(
     options = read_options(app, flags, machines, drains)
     if not trial:
         return select_nodes(app, options, selection)
+    host_update_flag = "--os-packages" if flags.os_packages else "--reboot"
+    # An argument -> its value, which is truthy if it was given.
     only_for_finish = {
         "--nodes": options.nodes,
         "a node name": selection.nodes,
@@ -44,7 +46,7 @@ def upgrade_options(
         "--soak": options.soak_s,
         "--selector": selection.selector,
         "--skip-node": selection.skip_nodes,
-        "--os-packages" if flags.os_packages else "--reboot": options.hosts,
+        host_update_flag: options.hosts,
         f"--strategy {flags.strategy}": flags.strategy != "rolling",
         f"--pause-after {flags.pause_after}": flags.pause_after not in ("", "first-control-plane"),
     }
@@ -58,10 +60,11 @@ def upgrade_options(
 
 def select_nodes(app: App, options: UpgradeOptions, selection: NodeSelection) -> UpgradeOptions:
     """Add the node selection. Names are checked later, because they may be hosts that are not nodes."""
-    if not all(_node_names([text]) for text in selection.nodes or ()):
+    has_empty_name = any(not _node_names([text]) for text in selection.nodes or ())
+    if has_empty_name:
         # An unset shell variable must not turn the upgrade of one node into an upgrade of all.
         raise BadUsage("a node name is empty", remedy="pass node names, or none to upgrade all nodes")
-    named = _node_names([*(selection.nodes or ()), *options.nodes])
+    named = _node_names([*(selection.nodes or ()), *options.nodes])  # the arguments, and --nodes
     replace(selection, nodes=list(named)).check(required=False)
     nodes = selection.resolve(app) if selection.selector else named
     return replace(options, nodes=nodes, skipped=_node_names(selection.skip_nodes or []))
@@ -76,7 +79,7 @@ def _node_names(values: list[str]) -> tuple[str, ...]:
 def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, drains: DrainFlags) -> UpgradeOptions:
     """Validate the flags and convert them to options, without contacting the cluster."""
     accept = accepted_checks(flags.accept)
-    if "" in accepted_subjects(flags.accept, AT_RISK):  # accepted for all workloads, not only for named ones
+    if "" in accepted_subjects(flags.accept, AT_RISK):  # given without =WORKLOAD, so it applies to all
         accept += (AT_RISK,)
     if "all" in (name.lower() for name in accept):
         text = 'invalid --accept "all": each check must be accepted by name'
@@ -102,7 +105,7 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
         canary=flags.canary,
         soak_s=duration(flags.soak, "--soak"),
         flags=drain_params(drains),
-        drain_timeout_s=duration(drains.drain_timeout, "--drain-timeout") or None,
+        drain_timeout_s=duration(drains.drain_timeout, "--drain-timeout") or None,  # 0 means no limit
         pause_after=flags.pause_after,
         patches=posixpath.normpath(flags.patches) if flags.patches else "",
         keep_edits=flags.keep_edits,

@@ -6,6 +6,7 @@
 . ./maintenance/etcd/mount_image.sh
 set -u
 at_exit unmount_images
+# mount_image sets $mount, which is empty if it fails. heading and body (frame.sh) print a named section.
 mount_image "$1"
 binary=$mount/usr/local/bin/$2
 [ -n "$mount" ] && [ -x "$binary" ] || exit 0

@@ -1,4 +1,9 @@
-"""`upgrade plan`, `upgrade apply` and `upgrade finish`."""
+"""`upgrade plan`, `upgrade apply` and `upgrade finish`.
+
+`prepared.unaccepted` are the blocking findings that --accept does not cover. A hop is one version on the way to the
+target. `with_tried_data` checks that each new version can read a copy of the data, and `with_checked_flags` that it
+knows the component flags that the upgrade keeps.
+"""
 
 from __future__ import annotations
 
@@ -71,7 +76,7 @@ def plan(
     On a cluster that another tool upgrades, such as EKS or k3s, it runs the checks that only need the API. It does the
     same if the hosts are unreachable.
     """
-    if several.given:
+    if several.given:  # --fleet or --contexts
         show_fleet(several.clusters(common), common)
         return
     app = application(common, dry_run=DryRun.CLIENT)
@@ -110,8 +115,8 @@ def plan(
 
 def _apply_command(prepared: PreparedUpgrade, options: UpgradeOptions) -> suggest.Suggestion:
     """Return the `upgrade apply` that carries out this plan: with the same options, and pinned to its version."""
-    typed = typed_arguments()
-    args = [word for argument in typed if argument.option not in DISPLAY for word in argument.args]
+    kept = [argument for argument in typed_arguments() if argument.option not in DISPLAY]  # without -o, -v and such
+    args = [word for argument in kept for word in argument.args]
     if prepared.hops and not options.to:
         args += ["--to", str(prepared.hops[-1].to).removeprefix("v")]
     return suggest.orchestrator("upgrade apply", *args)
@@ -198,7 +203,8 @@ def _upgrade(
     for line in summary.trial_status(prepared, app.clock.wall()):
         log(line)
     if prepared.blocked_by_trial:
-        raise Refused(f"{prepared.findings[0].text}; nothing was changed", remedy=prepared.findings[0].remedy)
+        worst_finding = prepared.findings[0]
+        raise Refused(f"{worst_finding.text}; nothing was changed", remedy=worst_finding.remedy)
     if try_data and not prepared.unaccepted:
         prepared = with_tried_data(app, prepared, options.accept, log, fetch=not dry_run)
         prepared = with_checked_flags(app.reader, prepared, options.accept)
@@ -212,7 +218,7 @@ def _upgrade(
     else:
         past_durations = durations(runs.durations("upgrade"))
         overview = f"\n{summary.confirmation(prepared, past_durations, app.cluster_label, verbose=verbose)}\n"
-    if overview and dry_run:
+    if overview and dry_run:  # otherwise, the confirmation shows it
         log(overview)
     stored = {**(metadata or {}), result.FROM_VERSION: str(prepared.current)}
     outcome = perform.run_plan(app, prepared.plan, summary=overview, metadata=stored)

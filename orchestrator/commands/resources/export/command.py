@@ -1,4 +1,8 @@
-"""Read all objects of a cluster, and write each to its own file."""
+"""Read all objects of a cluster, and write each to its own file.
+
+The index is the file that describes an export. `writer.former` is the index of the export that the target directory
+already contains; it is empty if there is none.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +52,7 @@ class ExportOptions:
     raw: bool = False  # write the objects as the server has them
     secrets: SecretValues = SecretValues.OMIT
     recipients: tuple[str, ...] = ()
-    encrypt: Callable[[bytes], bytes] = bytes  # for the recipients
+    encrypt: Callable[[bytes], bytes] = bytes  # encrypts for the recipients; the default changes nothing
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +75,7 @@ class _Tally:
 
     resource_type: ResourceType
     written: int = 0
-    left_out: int = 0
+    secrets_left_out: int = 0
     created_again: int = 0
     encrypted: dict[str, str] = field(default_factory=dict)  # path -> a fingerprint of the encryption's inputs
 
@@ -85,13 +89,14 @@ def export(app: Connection, options: ExportOptions) -> Exported:
         types = choose_types(discovery, options.selection)
         _check_namespaces(reader, options.selection.namespaces)
         tallies, failures = _Export(reader, writer, options).run(types)
+        # The keys are API versions (`apps/v1`) and kinds (`deployments.apps`).
         unread = {**relevant_failures(discovery.failed, options.selection), **failures}
         unread_groups = {version.partition("/")[0] for version in unread if "/" in version}
 
         read_kinds = {tally.resource_type.full_name for tally in tallies}
 
         def is_unread(resource: str, group: str) -> bool:
-            name = f"{resource}.{group}".removesuffix(".")
+            name = f"{resource}.{group}".removesuffix(".")  # the core group is ""
             return name not in read_kinds and (group in unread_groups or name in unread)
 
         # A kind that cannot be read now keeps its files from the previous export.
@@ -108,7 +113,7 @@ def export(app: Connection, options: ExportOptions) -> Exported:
         target=options.target,
         secrets=options.secrets,
         counts={tally.resource_type.full_name: tally.written for tally in tallies if tally.written},
-        secrets_left_out=sum(tally.left_out for tally in tallies),
+        secrets_left_out=sum(tally.secrets_left_out for tally in tallies),
         created_again=sum(tally.created_again for tally in tallies),
         unread=unread,
     )
@@ -118,7 +123,7 @@ def _check_former_export(writer: ExportWriter, options: ExportOptions) -> None:
     """Refuse a directory in which this export would delete other objects, or the only copy of Secret values."""
     # Kinds can be excluded later, such as those of an API that is down.
     former = writer.former.get("selection")
-    if former is not None and {**former, "excluded": None} != {**selection_of(options), "excluded": None}:
+    if former is not None and _without_exclusions(former) != _without_exclusions(selection_of(options)):
         raise BadUsage(
             f"{options.target} contains an export with a different selection: {_as_flags(former) or 'all objects'}",
             remedy="use the same selection, or a new directory",
@@ -129,6 +134,10 @@ def _check_former_export(writer: ExportWriter, options: ExportOptions) -> None:
             f"{options.target} contains Secret values, which this export would delete",
             remedy=f"add --secrets {secrets}, or use a new directory",
         )
+
+
+def _without_exclusions(selection: Mapping[str, Any]) -> dict[str, Any]:
+    return {**selection, "excluded": None}
 
 
 def _as_flags(selection: Mapping[str, Any]) -> str:
@@ -203,7 +212,7 @@ class _Export:
                 for resource_type in types:
                     workers.submit(resource_type.full_name, partial(self._export, resource_type))
                 while len(tallies) + len(failures) < len(types):
-                    match workers.take(1.0):
+                    match workers.take(timeout_s=1.0):
                         case _Tally() as tally:
                             tallies.append(tally)
                         case TaskFailed(name, ApiError() as err) if is_refusal(err):
@@ -237,6 +246,7 @@ class _Export:
         for name in namespaces:
             if resource_type.namespaced:
                 yield from self._reader.pages(resource_type.path(name), query)
+            # With --namespace, the only cluster-scoped kind that is exported is Namespace itself.
             elif namespace := self._reader.found(resource_type.path(name=name)):
                 yield [namespace]
 
@@ -251,10 +261,10 @@ class _Export:
         ref = ObjectPath(metadata.get("namespace", ""), resource_type.name, resource_type.group, metadata["name"])
         tally.written += 1
         if resource_type.full_name == "secrets" and options.secrets is SecretValues.OMIT:
-            tally.left_out += 1
-            kind = json.dumps(stored.get("type", ""))
+            tally.secrets_left_out += 1
+            secret_type = json.dumps(stored.get("type", ""))
             keys = json.dumps(sorted(stored.get("data") or ()))
-            self._writer.add(path_of(ref, LEFT_OUT), f"type: {kind}\nkeys: {keys}\n".encode())
+            self._writer.add(path_of(ref, LEFT_OUT), f"type: {secret_type}\nkeys: {keys}\n".encode())
         elif resource_type.full_name == "secrets" and options.secrets is SecretValues.ENCRYPTED:
             self._write_encrypted(stored, path_of(ref, ENCRYPTED), tally)
         else:
@@ -272,6 +282,6 @@ class _Export:
 
     def _content(self, stored: dict[str, Any]) -> bytes:
         if self._options.raw:
-            return as_file(stored, {})
+            return as_file(stored, facts={})
         cleaned = applicable(stored)
         return as_file(cleaned.manifest, cleaned.facts)

@@ -68,4 +68,5 @@ def _resolve_kinds(discovery: Discovery, names: Sequence[str], flag: str) -> Ite
                 f"{flag}={name}: the cluster has no such kind",
                 remedy=did_you_mean(name.lower(), known_names, otherwise=str(suggest.kubectl("api-resources"))),
             )
-        yield from [resource for resource in matches if _is_exported_by_default(resource)] or matches
+        preferred = [resource for resource in matches if _is_exported_by_default(resource)]
+        yield from preferred or matches

@@ -29,6 +29,7 @@ def export_to(
     Without `destinations`, use the default directory. Secret values are not encrypted individually: the whole archive
     is encrypted for `recipients`. `keep` is the retention policy; "" deletes nothing.
     """
+    # Inside an encrypted archive, Secrets are written in plain text, but reported as encrypted.
     reported_secrets = options.secrets
     if recipients and reported_secrets is not SecretValues.OMIT:
         reported_secrets = SecretValues.ENCRYPTED
@@ -48,6 +49,7 @@ def export_to(
         path = directory / f"{name}{ARCHIVE}"
         exported = export(app, replace(options, target=path))
         if recipients:
+            # No compression level: the archive is already compressed.
             archive = encryption.pack(path, directory / f"{path.name}.age", level=None, recipients=recipients)
         else:
             archive = encryption.measure(path)

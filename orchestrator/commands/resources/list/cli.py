@@ -7,7 +7,7 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.options import Common, From
 from orchestrator.cli.output import show
 from orchestrator.commands.resources import repository
-from orchestrator.commands.resources.list import output as lists
+from orchestrator.commands.resources.list import output
 from orchestrator.maintenance.backups.repository import Repository
 
 
@@ -22,7 +22,7 @@ def listing(source: From = None, *, common: Common) -> None:
     app = application(common, retry_timeout_s=repository.RETRY_TIMEOUT_S)
     destinations = Repository(app, source or ())
     catalogue = repository.read(destinations)
-    text = lists.text(catalogue, app.clock.wall(), destinations.urls, wide=common.wide)
-    show(common.output, lists.document(catalogue), text)
+    text = output.text(catalogue, app.clock.wall(), destinations.urls, wide=common.wide)
+    show(common.output, output.document(catalogue), text)
     if catalogue.failed:
         raise catalogue.failed[0].error

@@ -52,9 +52,10 @@ def validate(api: ApiObjects, cluster: TargetCluster, entry: Entry, existing: st
     metadata = dict(manifest["metadata"])
     namespace = metadata.get("namespace", "")
     is_namespace_missing = namespace and namespace not in cluster.namespaces
-    is_recreated = entry.uid and existing == "recreate"
+    exists = bool(entry.uid)
+    is_recreated = exists and existing == "recreate"
     if not is_namespace_missing and not is_recreated:
-        return _dry_run(api, entry.path, manifest, exists=bool(entry.uid))
+        return _dry_run(api, entry.path, manifest, exists=exists)
 
     resource = cluster.kind_of(manifest)
     if is_namespace_missing:
@@ -62,9 +63,10 @@ def validate(api: ApiObjects, cluster: TargetCluster, entry: Entry, existing: st
     if metadata["name"] in cluster.existing_metadata(resource, metadata.get("namespace", "")):
         metadata["name"] = _CHECK_NAME
     manifest = {**manifest, "metadata": metadata}
-    if entry.uid and resource.full_name == "services":
-        with suppress(AttributeError, TypeError):  # the API server refuses fields of a wrong type
-            manifest = without_address(without_node_ports(manifest))  # the Service that is to be deleted has them
+    if exists and resource.full_name == "services":
+        # The existing Service still holds its cluster IP and node ports, so the substitute cannot have them.
+        with suppress(AttributeError, TypeError):  # a malformed spec is left for the API server to reject
+            manifest = without_address(without_node_ports(manifest))
     resource = replace(resource, version=manifest["apiVersion"].rpartition("/")[2])
     path = resource.path(metadata.get("namespace", ""), metadata["name"])
     return _dry_run(api, path, manifest, substitute=True)
@@ -81,6 +83,7 @@ def _dry_run(
             raise
         text = str(err)
         renamed = manifest["metadata"]["name"] == _CHECK_NAME
+        # Permissions and quotas may differ for a substitute.
         # A Pod can need a ServiceAccount or a priority class that is restored before it.
         if err.status == _FORBIDDEN and (substitute or manifest["kind"] == "Pod"):
             return _INCONCLUSIVE

@@ -89,11 +89,12 @@ def restore(
     outcome = perform.run_plan_or_clean_up(
         app, prepared.plan, clear=prepared.records.clear, failed=lambda _: None, summary=summary
     )
+    # If no run started, as in a dry run, the only results are those of the preparation.
     json_fields, text, exit_code = result(app, outcome) if outcome.run else _result(prepared.results)
-    done = "restored in part" if exit_code else "restored"
-    perform.finish(
-        app, outcome, common.output, done, more=json_fields, text=text, shown="partly restored" if exit_code else ""
-    )
+    is_partial = exit_code == PARTIAL
+    json_outcome = "restored in part" if is_partial else "restored"
+    text_outcome = "partly restored" if is_partial else ""  # by default, the same as in JSON
+    perform.finish(app, outcome, common.output, json_outcome, more=json_fields, text=text, shown=text_outcome)
     if exit_code:
         raise typer.Exit(exit_code)
 
@@ -116,8 +117,9 @@ def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     if not steps:
         return "ended", ""
     text = f"The run is closed{perform.suffix(app)}. The objects that it restored remain in the cluster."
-    if created := steps[0].params.created:
-        delete = suggest.kubectl("delete namespace", *created)
+    discard_copies = steps[0]  # the only step of the undo
+    if new_namespaces := discard_copies.params.created:
+        delete = suggest.kubectl("delete namespace", *new_namespaces)
         text += f"\nTo delete the namespaces that it created, with everything in them: {delete}"
     return "ended", text
 

@@ -20,22 +20,19 @@ class TargetCluster:
 
     def __init__(self, api: ApiObjects) -> None:
         discovery = discover(api)
-        self.kinds = {
-            (resource.group, resource.kind): resource for resource in discovery.types
-        }  # by API group and kind
+        self.kinds = {(resource.group, resource.kind): resource for resource in discovery.types}
         self._api = api
-        self._served = frozenset(self.kinds)
+        self._served = frozenset(self.kinds)  # before `add_kinds` adds those of the export
         self._unavailable = discovery.failed  # API version -> why the cluster does not serve it now
-        self._skipped_definitions: dict[
-            tuple[str, str], str
-        ] = {}  # a kind -> its CRD or APIService, which is not restored
+        # A kind whose CRD or APIService is not restored -> the value of --kind that would restore that.
+        self._skipped_definitions: dict[tuple[str, str], str] = {}
         self._metadata_cache: dict[tuple[str, str], dict[str, dict[str, Any]]] = {}
         self._dependents: dict[str, dict[str, str]] = {}
 
     @property
     def namespaces(self) -> Mapping[str, Mapping[str, Any]]:
         """The namespaces that exist, like `existing_metadata`."""
-        return self.existing_metadata(self.kinds["", "Namespace"], "")
+        return self.existing_metadata(self.kinds["", "Namespace"], namespace="")
 
     @property
     def identity(self) -> str:
@@ -99,7 +96,7 @@ class TargetCluster:
         resource = self.kinds.get((group, kind))
         if resource is None:
             return {}
-        return {item["metadata"]["name"]: item for item in self._list(resource, "")}
+        return {item["metadata"]["name"]: item for item in self._list(resource, namespace="")}
 
     def dependents(self, namespace: str) -> Mapping[str, str]:
         """Return owner UID -> an object in the namespace that it owns and that nothing would recreate.
@@ -118,7 +115,8 @@ class TargetCluster:
     def _all_objects(self, namespace: str) -> Iterator[dict[str, Any]]:
         """Yield the objects in a namespace, or the cluster-scoped ones for "". Skip events and read-only kinds."""
         for resource in list(self.kinds.values()):
-            if "create" in resource.verbs and resource.namespaced == bool(namespace) and resource.name != "events":
+            is_in_scope = resource.namespaced == bool(namespace)
+            if "create" in resource.verbs and is_in_scope and resource.name != "events":
                 for item in self._list(resource, namespace):
                     yield {"apiVersion": resource.api_version, "kind": resource.kind, **item}
 
@@ -139,9 +137,9 @@ def _kinds_defined_by(manifest: Mapping[str, Any], index: Mapping[str, Any]) -> 
             "spec": {"group": group, "names": {"plural": name, "kind": kind}, "scope": scope, "versions": versions},
         }:
             served = tuple(version["name"] for version in versions if version.get("served"))
-            first = served[0] if served else ""
+            default_version = served[0] if served else ""
             yield ResourceType(
-                group, first, name, kind, namespaced=scope == "Namespaced", verbs=frozenset(), versions=served
+                group, default_version, name, kind, namespaced=scope == "Namespaced", verbs=frozenset(), versions=served
             )
         case {"apiVersion": "apiregistration.k8s.io/v1", "spec": {"group": group, "version": version}}:
             for resource in index.get("kinds", ()):

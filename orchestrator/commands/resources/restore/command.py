@@ -1,4 +1,9 @@
-"""Find the objects to restore from an export, validate each of them, and plan the run."""
+"""Find the objects to restore from an export, validate each of them, and plan the run.
+
+An entry is an object to restore, and its title is its kind and name: `deployments.apps shop/web`. Its facts are what
+the export recorded next to the manifest, such as its owners. The records are local files with the entries and their
+results. The index describes an export; a directory of plain manifests has none.
+"""
 
 from __future__ import annotations
 
@@ -29,9 +34,9 @@ from orchestrator.commands.resources.restore.needs import (
 )
 from orchestrator.commands.resources.restore.notes import Notes
 from orchestrator.commands.resources.restore.order import wave_of
-from orchestrator.commands.resources.restore.records import Entry, Owner, Records, Result
+from orchestrator.commands.resources.restore.records import BEFORE_RUN, Entry, Owner, Records, Result
 from orchestrator.commands.resources.restore.rename import rename, without_address, without_health_check_port
-from orchestrator.commands.resources.restore.safety import CLAIMS, REMADE, why_left_out, why_not_recreated
+from orchestrator.commands.resources.restore.safety import CLAIMS, RECREATED_BY_OWNER, why_left_out, why_not_recreated
 from orchestrator.commands.resources.restore.selection import (
     RestoreSelection,
     check_names,
@@ -78,7 +83,7 @@ class ResourceRestoreOptions:
 
     source: Path
     selection: RestoreSelection = field(default_factory=RestoreSelection)
-    names: Mapping[str, str] = field(default_factory=dict)  # old namespace -> new namespace
+    names: Mapping[str, str] = field(default_factory=dict)  # --rename: old namespace -> new namespace
     existing: Existing = Existing.SKIP
     decrypt: Callable[[bytes], bytes] | None = None  # for encrypted Secrets
 
@@ -102,7 +107,7 @@ def prepare(app: Connection, options: ResourceRestoreOptions) -> Prepared:
     name = plan_name(planner.KIND, app.clock.wall())
     records = Records(app.reader, name)
     records.create()
-    records.delete_leftovers(_plans_of_runs(), app.clock.wall() - _DAY_S)
+    records.delete_leftovers(_plans_of_runs(), before=app.clock.wall() - _DAY_S)
     try:
         export = read_export(options.source)
         selected = options.selection.namespaces
@@ -125,7 +130,7 @@ def prepare(app: Connection, options: ResourceRestoreOptions) -> Prepared:
 def _plans_of_runs() -> set[str]:
     """Return the plan names of the restores that have a journal on this machine."""
     plan_names: set[str] = set()
-    for plan, _ in durations(planner.KIND):
+    for plan, _step_durations in durations(planner.KIND):
         plan_names.update(step.params.plan for step in plan.steps_of(FinishRestore.Params))
     return plan_names
 
@@ -135,7 +140,7 @@ class _SelectedObject(NamedTuple):
 
     resource: ResourceType
     manifest: dict[str, Any]
-    facts: dict[str, Any]  # see `why_left_out`
+    facts: dict[str, Any]
     file: str
 
 
@@ -166,7 +171,7 @@ class _Preparation:
 
     # What the user is told.
     secrets_without_values: list[str] = field(default_factory=list)
-    left_out: Counter[str] = field(default_factory=Counter)  # what must be selected explicitly -> objects
+    opt_in_skipped: Counter[str] = field(default_factory=Counter)  # a category, such as kube-system -> objects
     converted: Counter[str] = field(default_factory=Counter)  # a change of API versions -> objects
     unchanged_count: int = 0  # objects that exist, and are not touched
     unvalidated_count: int = 0
@@ -174,7 +179,7 @@ class _Preparation:
 
     def run(self, name: str) -> Prepared:
         options = self.options
-        self._check_files()
+        self._scan_files()
         self._validate_all(entry for entry in self._entries() if not self._skip_if_existing(entry))
         if self.refusals:
             number = count(len(self.refusals), "object")
@@ -235,7 +240,7 @@ class _Preparation:
                 ", ".join(self.export.index.get("unread", ())) or "everything after the point where it was interrupted"
             )
             yield f"the export is incomplete: it lacks {lacks}"
-        for category, number in self.left_out.items():
+        for category, number in self.opt_in_skipped.items():
             yield f"skipping {category} ({count(number, 'object')}); {_SELECT_HINT}"
         yield from self.export.notes()
         yield from self.notes.lines()
@@ -255,8 +260,8 @@ class _Preparation:
         text = f"{self.export.title} has nothing to restore"
         if self.notes.harmful:
             return BadUsage(f"{text} except objects {next(iter(self.notes.harmful))}", remedy="select them with --kind")
-        if self.left_out:
-            category = ", ".join(self.left_out)
+        if self.opt_in_skipped:
+            category = ", ".join(self.opt_in_skipped)
             return BadUsage(f"{text} except {category}", remedy=_SELECT_HINT)
         if self.secrets_without_values:
             return BadUsage(
@@ -267,7 +272,7 @@ class _Preparation:
 
     # ---- what the export has -----------------------------------------------------------------------------------------
 
-    def _check_files(self) -> None:
+    def _scan_files(self) -> None:
         """Find kinds that the restore adds to the cluster, and what the export lacks."""
         if not self.export.index.get("complete", True):
             for name in self.export.index.get("unread") or ("the rest of the export",):
@@ -275,10 +280,11 @@ class _Preparation:
         for path, content in self.export.files():
             if may_define_kinds(content):
                 for exported in self.export.objects_of(path, content):
-                    restored = self._is_restored(self.cluster.kind_of(exported.manifest), "")
+                    restored = self._is_restored(self.cluster.kind_of(exported.manifest), namespace="")
                     with self._reporting_type_errors(exported):
                         self.cluster.add_kinds(exported.manifest, self.export.index, restored=restored)
-            if path.endswith((ENCRYPTED, LEFT_OUT)) and (ref := parse_path(path)):
+            is_encrypted_or_omitted_secret = path.endswith((ENCRYPTED, LEFT_OUT))
+            if is_encrypted_or_omitted_secret and (ref := parse_path(path)):
                 self._check_secret(path, ref)
 
     def _check_secret(self, path: str, ref: ObjectPath) -> None:
@@ -304,7 +310,9 @@ class _Preparation:
         selection = self.options.selection
         for exported in self.export.objects(self.options.decrypt):
             with self._reporting_type_errors(exported):
-                if "uid" in exported.manifest["metadata"] and created_again(exported.manifest):
+                is_raw = "uid" in exported.manifest["metadata"]
+                # Unlike a normal export, a raw one includes the objects that Kubernetes recreates.
+                if is_raw and created_again(exported.manifest):
                     continue
                 cleaned = applicable(exported.manifest)
                 origin = self._origin(exported.manifest)
@@ -312,22 +320,21 @@ class _Preparation:
             facts = {**cleaned.facts, **exported.facts, "origin": origin}
             resource = self.cluster.kind_of(manifest)
             metadata = dict(manifest["metadata"])
-            namespace = metadata.pop("namespace", "") or self.default_namespace
-            manifest["metadata"] = {"namespace": namespace, **metadata} if resource.namespaced else metadata
+            stated_or_default = metadata.pop("namespace", "") or self.default_namespace
+            manifest["metadata"] = {"namespace": stated_or_default, **metadata} if resource.namespaced else metadata
             namespace = _namespace_of(resource, manifest)
             if namespace:
                 self.export_namespaces.add(namespace)
             self.export_kinds[resource.full_name] = resource
             if resource.full_name == "namespaces":
                 with self._reporting_type_errors(exported):
-                    self.namespace_manifests[self.options.names.get(namespace, namespace)] = rename(
-                        manifest, self.options.names
-                    )
+                    new_name = self.options.names.get(namespace, namespace)
+                    self.namespace_manifests[new_name] = rename(manifest, self.options.names)
             if not is_selected(selection, resource, namespace):
                 continue
             if category := opt_in_category(selection, resource, namespace):
-                self.left_out[category] += 1
-                self.records.report(Result("", _title(resource, manifest), "left out", f"part of {category}"))
+                self.opt_in_skipped[category] += 1
+                self.records.report(Result(BEFORE_RUN, _title(resource, manifest), "left out", f"part of {category}"))
                 continue
             with self._reporting_type_errors(exported):
                 manifest = rename(manifest, self.options.names)
@@ -371,7 +378,7 @@ class _Preparation:
                 self.new_namespaces.add(namespace)
             if resource.full_name in (_VOLUMES, _CLASSES):
                 self.storage.setdefault(resource.full_name, {})[manifest["metadata"]["name"]] = manifest
-            if not entry.uid:
+            if not entry.existed:
                 self.class_users |= dict.fromkeys(needed_classes(manifest), entry.title)
             if resource.full_name == CLAIMS:
                 self.claims.append(entry)
@@ -383,16 +390,19 @@ class _Preparation:
         kinds = tuple(self.export_kinds.values())
         check_names(options.selection, options.names, self.export_namespaces, kinds, tuple(self.cluster.kinds.values()))
         for name in sorted(self.new_namespaces):
-            if f"namespaces {name}" not in self.file_by_title:
+            lacks_entry = f"namespaces {name}" not in self.file_by_title
+            if lacks_entry:
                 bare = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}
-                yield self._entry(self.cluster.kinds["", "Namespace"], self.namespace_manifests.get(name, bare), {}, "")
+                yield self._entry(
+                    self.cluster.kinds["", "Namespace"], self.namespace_manifests.get(name, bare), facts={}, file=""
+                )
 
     def _entry(self, resource: ResourceType, manifest: dict[str, Any], facts: Mapping[str, Any], file: str) -> Entry:
         version = manifest["apiVersion"].rpartition("/")[2]
         metadata = manifest["metadata"]
         if version in resource.versions:
             resource = replace(resource, version=version)
-        elif resource.versions:
+        elif resource.versions:  # the kind is served, but not in this version
             self.converted[f"{manifest['apiVersion']} → {resource.api_version}"] += 1
             manifest = {**manifest, "apiVersion": resource.api_version}
         namespace = metadata.get("namespace", "")
@@ -426,8 +436,8 @@ class _Preparation:
 
     def _skip_if_existing(self, entry: Entry) -> bool:
         """Skip an existing object that must stay unchanged, and record that. Return whether it was skipped."""
-        stays = bool(entry.uid) and self.options.existing is Existing.SKIP
-        if entry.uid and self.options.existing is Existing.RECREATE:
+        stays = entry.existed and self.options.existing is Existing.SKIP
+        if entry.existed and self.options.existing is Existing.RECREATE:
             resource = self.cluster.kind_of(entry.manifest)
             metadata = entry.manifest["metadata"]
             namespace = metadata.get("namespace", "")
@@ -436,13 +446,15 @@ class _Preparation:
                 self.notes.add(f"not recreated, because {why} (see --existing update)", entry.title)
                 stays = True
         if stays:
-            self.records.report(Result("", entry.title, "existing"))
+            self.records.report(Result(BEFORE_RUN, entry.title, "existing"))
             self.unchanged_count += 1
         return stays
 
     def _skip_if_harmful(self, resource: ResourceType, entry: Entry, facts: Mapping[str, Any]) -> bool:
         """Skip an object that would do harm, unless --kind selects it. Return whether it was skipped."""
-        if (entry.uid and self.options.existing is Existing.SKIP) or is_named(resource, self.options.selection.kinds):
+        if entry.existed and self.options.existing is Existing.SKIP:
+            return False  # `_skip_if_existing` reports it
+        if is_named(resource, self.options.selection.kinds):
             return False
         harm = why_left_out(resource, entry.manifest, facts)
         if harm:
@@ -462,7 +474,7 @@ class _Preparation:
         except ApiForbidden:  # a user of a single namespace
             storage = None
         for entry in self.claims:
-            if entry.uid:
+            if entry.existed:
                 if why := why_unbound(self.api.found(entry.path) or {}, storage):
                     self.notes.add("existing PVCs without a volume", f"{entry.title} ({why})")
                     self.notes.report_missing(entry.title, f"the PVC has no volume: {why}")
@@ -470,7 +482,7 @@ class _Preparation:
                 continue
             outcome = choose_volume(entry.manifest, storage)
             if not outcome.volume and any(owner.controller for owner in entry.owners):
-                self.notes.leave_out(entry.title, REMADE)
+                self.notes.leave_out(entry.title, RECREATED_BY_OWNER)
             else:
                 yield self._with_volume(entry, outcome)
 
@@ -497,7 +509,7 @@ class _Preparation:
             resource = self.cluster.kinds.get((group, kind))
             if resource and f"{resource.full_name} {name}" not in self.file_by_title:
                 with suppress(ApiForbidden):
-                    if name not in self.cluster.existing_metadata(resource, ""):
+                    if name not in self.cluster.existing_metadata(resource, namespace=""):
                         missing = f"{resource.full_name} {name}"
                         self.notes.add(
                             "classes missing from the cluster (restore them first with --kind)",

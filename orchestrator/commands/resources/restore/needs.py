@@ -71,13 +71,14 @@ def why_unbound(claim: Mapping[str, Any], storage: Storage | None) -> str:
     return f"{outcome.why_lost}{_RECREATE_HINT}" if outcome.why_lost else outcome.why_pending
 
 
-def _why_lost(name: str, volume: Mapping[str, Any] | None, claim: Mapping[str, Any]) -> str:
-    """Return why a claim does not get a volume, or ""."""
+def _why_lost(name: str, volume: Mapping[str, Any] | None, metadata: Mapping[str, Any]) -> str:
+    """Return why the PVC with this `metadata` does not get its old volume back, or ""."""
     if volume is None:
         return f"volume {name} no longer exists"
     spec = volume["spec"]
     claim_ref = spec.get("claimRef") or {}
-    if claim_ref and (claim_ref.get("namespace"), claim_ref.get("name")) != (claim.get("namespace"), claim["name"]):
+    bound_to = claim_ref.get("namespace"), claim_ref.get("name")
+    if claim_ref and bound_to != (metadata.get("namespace"), metadata["name"]):
         return f"volume {name} is bound to PVC {claim_ref.get('namespace')}/{claim_ref.get('name')}"
     # Once the claim is gone, the disk is deleted, now or at the next attempt.
     is_reclaimed = claim_ref.get("uid") and spec.get("persistentVolumeReclaimPolicy") != "Retain"
@@ -91,7 +92,7 @@ def _is_default(storage_class: Mapping[str, Any]) -> bool:
 
 def _why_pending(spec: Mapping[str, Any], storage: Storage) -> str:
     """Return why a PVC cannot get a new volume, or ""."""
-    class_name = spec.get("storageClassName")
+    class_name = spec.get("storageClassName")  # None asks for the default class, and "" for no class
     if class_name is None and any(map(_is_default, storage.classes.values())):
         return ""
     free_volumes = (
@@ -114,6 +115,7 @@ def _why_pending(spec: Mapping[str, Any], storage: Storage) -> str:
 def needed_classes(manifest: Mapping[str, Any]) -> Iterator[ClassReference]:
     """Yield the classes without which pods do not start, or nobody serves an Ingress."""
     spec = manifest.get("spec") or {}
+    # Find the pod spec of a CronJob, of another workload, or of a Pod.
     template = (spec.get("jobTemplate") or {}).get("spec") or spec
     pod = (template.get("template") or {}).get("spec") or spec
     for fields, field, group, kind in (

@@ -1,10 +1,13 @@
-"""The notes that are shown before a restore begins."""
+"""The notes that are shown before a restore begins.
+
+A title names an object by its kind and name: `deployments.apps shop/web`.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from orchestrator.commands.resources.restore.records import Records, Result
+from orchestrator.commands.resources.restore.records import BEFORE_RUN, Records, Result
 from orchestrator.output.text import count
 from orchestrator.text import names
 
@@ -23,11 +26,11 @@ class Notes:
     def leave_out(self, title: str, harm: str) -> None:
         """Count an object that is skipped because it would do harm."""
         self.harmful.setdefault(harm, []).append(title)
-        self._records.report(Result("", title, "left out", harm))
+        self._records.report(Result(BEFORE_RUN, title, "left out", harm))
 
     def report_missing(self, title: str, why: str) -> None:
         """Count an object that is needed, and that neither the export nor the cluster has."""
-        self._records.report(Result("", title, "failed", why))
+        self._records.report(Result(BEFORE_RUN, title, "failed", why))
 
     def add(self, heading: str, title: str) -> None:
         """List an object under a heading."""

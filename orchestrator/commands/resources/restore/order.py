@@ -55,10 +55,12 @@ def is_custom(group: str) -> bool:
 def wave_of(group: str, kind: str, annotations: object = None) -> str:
     """Return the wave of an object. Its `annotations` come from a file, and may have any type."""
     # Source: the admission plugin DefaultIngressClass sets the default class on each new Ingress that has none.
+    # So the default class comes after the Ingresses, which must be restored as they were.
     if kind == "IngressClass" and isinstance(annotations, dict) and annotations.get(_DEFAULT_CLASS) == "true":
         return _WORKLOADS
     if group in _GROUPS:
         return _GROUPS[group]
     if is_custom(group):
         return _CUSTOM
-    return _SERVICES if group else _CORE.get(kind, _SERVICES)
+    is_core = not group
+    return _CORE.get(kind, _SERVICES) if is_core else _SERVICES

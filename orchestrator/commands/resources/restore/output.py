@@ -36,6 +36,7 @@ def summary(plan: Plan, cluster: str) -> str:
         return ""
     lines = [f"Cluster {cluster}: {plan.title}"]
     for number, step in enumerate(steps, 1):
+        # These steps run on no node: `step.node` is the name of their wave.
         wave = _WAVES.get(step.node, step.node.replace("-", " "))
         lines.append(f"  {number}. {wave}: {count(step.params.objects, 'object')}")
     if created := next(plan.steps_of(FinishRestore.Params)).params.created:

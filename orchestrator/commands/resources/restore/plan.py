@@ -1,4 +1,7 @@
-"""The plan of `resources restore`: a wave for each group of kinds; and the plan for `undo`."""
+"""The plan of `resources restore`: a wave for each group of kinds; and the plan for `undo`.
+
+These steps run on no node: `step.node` is the name of their wave.
+"""
 
 from __future__ import annotations
 
@@ -20,8 +23,8 @@ def restore(counts: Mapping[str, int], *, existing: str, name: str, title: str, 
     build = PlanBuilder(plan=name)
     for wave in WAVES:
         if counts.get(wave):
-            build.add(wave, ApplyObjects.Params(objects=counts[wave], existing=existing), None)
-    build.add(FINAL_WAVE, FinishRestore.Params(created=tuple(created)), None)
+            build.add(wave, ApplyObjects.Params(objects=counts[wave], existing=existing), timeout_s=None)
+    build.add(FINAL_WAVE, FinishRestore.Params(created=tuple(created)), timeout_s=None)
     return build.plan(KIND, title)
 
 
@@ -31,6 +34,8 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     finish = next(plan.steps_of(FinishRestore.Params)).params
     namespaces_started = any(step.node == NAMESPACES and step.id in history for step in plan.steps())
     build.add(
-        FINAL_WAVE, DiscardCopies.Params(plan=finish.plan, created=finish.created if namespaces_started else ()), None
+        FINAL_WAVE,
+        DiscardCopies.Params(plan=finish.plan, created=finish.created if namespaces_started else ()),
+        timeout_s=None,
     )
-    return build.plan("release", f"undo {run}")
+    return build.plan("release", f"undo {run}")  # `release` is the stored name of an undo

@@ -13,6 +13,8 @@ import msgspec
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.decoding import decoder
 
+#: The wave of a result that is known before the run starts.
+BEFORE_RUN = ""
 _RESULTS = "results.jsonl"
 
 
@@ -32,12 +34,17 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     title: str  # `deployments.apps shop/web`
     path: str  # in the API
     manifest: dict[str, Any]
-    uid: str = ""  # of the object that existed before the run
+    uid: str = ""  # of the object that existed before the run; "" if there was none
     owners: tuple[Owner, ...] = ()
     managers: tuple[dict[str, Any], ...] = ()  # the `managedFields` of tools that use Server-Side Apply
-    volume: str = ""  # the path of the volume that is there for a claim
-    released_by: str = ""  # the UID of the claim that had the volume
-    pending: str = ""  # why a claim gets no volume
+    volume: str = ""  # for a PVC: the API path of the PV that it gets back
+    released_by: str = ""  # the UID of the deleted PVC in that PV's claimRef
+    pending: str = ""  # why a PVC gets no volume
+
+    @property
+    def existed(self) -> bool:
+        """Whether the cluster had this object before the run."""
+        return bool(self.uid)
 
 
 class Result(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -45,7 +52,7 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True):
 
     wave: str
     title: str
-    outcome: str  # `created`, `updated`, `recreated`, `existing`, `left out` or `failed`
+    outcome: str  # `created`, `updated`, `recreated`, `owned` (owners were set), `existing`, `left out` or `failed`
     why: str = ""
 
 
@@ -66,7 +73,8 @@ class Records:
     def delete_leftovers(self, plans: Collection[str], before: float) -> None:
         """Delete the directories of other restores that belong to no run, such as those of killed processes.
 
-        `plans` have a run. Directories newer than `before` are kept: another process may be preparing a run.
+        `plans` names the restores with a run. Directories newer than `before` are kept: another process may be
+        preparing a run.
         """
         for other in self.directory.parent.iterdir():
             if other.name not in plans and other.stat().st_mtime < before:

@@ -20,7 +20,7 @@ DISK = "whose disks may be in use by another cluster"
 NO_DISK = "whose disks were deleted with them"
 SNAPSHOT = "that would take snapshots of today's data"
 OUTSIDE = "whose deletion here would delete what another cluster uses"
-REMADE = "whose volume is gone, and that their owner recreates"
+RECREATED_BY_OWNER = "whose volume is gone, and that their owner recreates"
 #: Kinds that hold others, or data.
 _HOLDERS = {"customresourcedefinitions.apiextensions.k8s.io", "namespaces", "persistentvolumes"}
 CLAIMS = "persistentvolumeclaims"
@@ -29,8 +29,8 @@ CLAIMS = "persistentvolumeclaims"
 def why_left_out(resource: ResourceType, manifest: Mapping[str, Any], facts: Mapping[str, Any]) -> str:
     """Return which harm an object would do, or "".
 
-    `facts` has those of `orchestrator.kube.manifests`, and `origin`: `same` or `other` for an object that was read from
-    this cluster or another one. Without it, the manifest is handwritten.
+    `facts` is what the export recorded next to the manifest, plus `origin`: `same` or `other` for an object that was
+    read from this cluster or another one. Without an origin, the manifest is handwritten.
     """
     spec = manifest.get("spec") or {}
     origin = facts.get("origin")
@@ -39,7 +39,8 @@ def why_left_out(resource: ResourceType, manifest: Mapping[str, Any], facts: Map
     if resource.full_name == "persistentvolumes" and origin:
         if origin == "other":
             return DISK
-        return NO_DISK if facts.get("reclaimPolicy") else ""
+        was_reclaimed = facts.get("reclaimPolicy")  # only recorded if the policy was not Retain
+        return NO_DISK if was_reclaimed else ""
     if origin and is_custom(resource.group) and isinstance(spec, dict):
         return _harm_of_custom_resource(resource, manifest, facts)
     return ""

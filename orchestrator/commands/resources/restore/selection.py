@@ -73,7 +73,7 @@ def check_names(
     """Raise BadUsage if the options refer to a namespace or kind that the export does not contain.
 
     `renamed` has the old names of namespaces that get another one. `namespaces` and `kinds` are those of the export.
-    What only the cluster serves can be excluded, too.
+    --exclude also accepts the cluster's kinds, which are in `served`.
     """
     kind_names = {resource.full_name for resource in kinds}
     _require_known("--namespace", selection.namespaces, namespaces)

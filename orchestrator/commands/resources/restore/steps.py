@@ -1,4 +1,8 @@
-"""Steps of a restore: apply the objects of a wave, then set their owners and delete the copies on this machine."""
+"""Steps of a restore: apply the objects of a wave, then set their owners and delete the copies on this machine.
+
+These steps run on no node: `step.node` is the name of their wave. `run.waiting()` marks a point at which the run can
+safely be interrupted.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +53,7 @@ class ApplyObjects(Converge):
     class Params(StepParams, frozen=True):
         """The objects of one wave. Their copies are on this machine, because they may contain Secret values."""
 
-        CONFIRMED = True
+        CONFIRMED = True  # the step can lose data, so the user has to confirm the plan
         ON_NODE = False
 
         objects: int
@@ -87,6 +91,7 @@ class ApplyObjects(Converge):
             records.report(Result(step.node, entry.title, outcome))
 
         def attempt(entries: Iterable[Entry]) -> Iterator[tuple[Entry, ApiError]]:
+            """Restore the objects, and yield those that the API server rejects."""
             nonlocal applied
             waiting = iter(entries)
             while batch := list(islice(waiting, _BATCH)):
@@ -127,19 +132,20 @@ def restore_object(api: ApiObjects, entry: Entry, existing: str) -> str:
 
     Raise ApiError if the object is refused, or if something has to happen before it can be applied.
     """
-    if entry.uid and existing == "recreate":
+    if entry.existed and existing == "recreate":
         api.remove(entry.path, entry.uid)
         live = api.found(entry.path)
         if live and live["metadata"]["uid"] == entry.uid:
             raise _retry_later(entry, "it is still being deleted")
-    if entry.released_by:
+    if entry.released_by:  # the UID of a deleted PVC, to which this PVC's volume is still bound
         _free_volume(api, entry)
-    exists = bool(entry.uid) and existing == "update"
+    is_update = entry.existed and existing == "update"
     # A write takes the fields from their managers, which could neither change nor remove them without a conflict.
+    # So the exported managedFields, or else the live ones, are put back after it.
     managers = entry.managers
-    if exists and not managers:
+    if is_update and not managers:
         managers = _read_section(api, entry, "metadata").get("managedFields") or ()
-    api.write(entry.path, entry.manifest, manager=MANAGER, exists=exists)
+    api.write(entry.path, entry.manifest, manager=MANAGER, exists=is_update)
     if managers:
         api.merge(entry.path, {"metadata": {"managedFields": managers}})
     if entry.manifest["kind"] == "CustomResourceDefinition":
@@ -147,7 +153,7 @@ def restore_object(api: ApiObjects, entry: Entry, existing: str) -> str:
         conditions = _read_section(api, entry, "status").get("conditions") or ()
         if not any((condition["type"], condition["status"]) == ("Established", "True") for condition in conditions):
             raise _retry_later(entry, "it is not established")
-    if not entry.uid:
+    if not entry.existed:
         return "created"
     return {"update": "updated", "recreate": "recreated"}[existing]
 
@@ -216,6 +222,7 @@ class FinishRestore(_CopiesStep):
                 if entry.owners:
                     why = _set_owners(api, entry)
                     records.report(Result(step.node, entry.title, "failed" if why else "owned", why))
+                # Only PVCs have these: the path of the volume that they get back, or why they get none.
                 if entry.volume or entry.pending:
                     claims.append(entry)
         for entry in _wait_for_binding(api, claims, run):
@@ -232,7 +239,8 @@ def _wait_for_binding(api: ApiObjects, claims: list[Entry], run: StepContext) ->
         return _read_section(api, entry, "status").get("phase") == "Bound"
 
     while claims := [entry for entry in claims if not is_bound(entry)]:
-        if run.clock.now() >= deadline or all(entry.pending for entry in claims):
+        none_can_bind = all(entry.pending for entry in claims)
+        if run.clock.now() >= deadline or none_can_bind:
             break
         run.emit("gate.waiting", why=f"{count(len(claims), 'PVC')} without a volume, such as {claims[0].title}")
         run.clock.sleep(_PAUSE_S)

@@ -27,12 +27,12 @@ class Throttle:
 
         def attempt(entry: Entry) -> Outcome[Entry, T]:
             try:
-                return Outcome(entry, send(entry), None)
+                return Outcome(entry, send(entry), error=None)
             except OrchestratorError as err:
                 if _is_timeout(err):
                     self._overloaded = True
                     err.remedy = f"the API server may be overloaded; try again when it is less busy\n{err.remedy}"
-                return Outcome(entry, None, err)
+                return Outcome(entry, value=None, error=err)
 
         def attempt_in_parallel(entry: Entry) -> Outcome[Entry, T] | None:
             """Return None if the object has to be sent on its own."""
