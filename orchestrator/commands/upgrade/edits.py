@@ -1,4 +1,8 @@
-"""Read the manual edits of a cluster before an upgrade: static pods, kubelet configurations and addons."""
+"""Read the manual edits of a cluster before an upgrade: static pods, kubelet configurations and addons.
+
+A manual edit is a setting that differs from what kubeadm would write. It is keepable if a kubeadm patch can carry it
+over. A `queries.Kubeadm` is the kubeadm of one node, which is asked what it would write.
+"""
 
 from __future__ import annotations
 
@@ -56,12 +60,13 @@ def read_edits(
         return replace(edits, addons=FoundEdits(problem=str(err)))
 
 
-def _compare_node(reader: ClusterReader, host: HostFacts, kubelet: str, patches: str) -> _ComparedNode:
+def _compare_node(reader: ClusterReader, host: HostFacts, kubelet_config: str, patches_dir: str) -> _ComparedNode:
     try:
-        files = queries.read_files(reader, host.node, patches)
-        edits = survey.compare_kubelet(files, kubelet)
+        files = queries.read_files(reader, host.node, patches_dir)
+        edits = survey.compare_kubelet(files, kubelet_config)
         if not host.control_plane:
             return _ComparedNode(edits)
+        # `host.kubeadm` and `host.server` are the versions of kubeadm and of the API server; `line` is (major, minor).
         if host.kubeadm is None or (host.server and host.kubeadm.line < host.server.line):
             problem = f"kubeadm is {host.kubeadm or 'not installed'}, but the API server is {host.server}"
             remedy = f"install kubeadm {host.server} on {host.node}"
@@ -84,7 +89,8 @@ def _with_addons(
     addons = queries.read_addons(kubeadm.reader, host.node)
     disabled = {name for name, section in ADDON_SECTIONS.items() if disables(configuration, section)}
     # Somebody else has installed a disabled addon, as Kubespray does with CoreDNS.
-    current = {name: addon for name, addon in addons.items() if addon and not (name in disabled and skips_disabled)}
+    skipped = disabled if skips_disabled else set()
+    current = {name: addon for name, addon in addons.items() if addon and name not in skipped}
     comparison, rejected = survey.compare_addons(kubeadm, current, patches)
     if unread := sorted(ADDON_SECTIONS.keys() - addons.keys()):
         comparison = replace(comparison, problem=f"kubectl on {host.node} cannot read {' and '.join(unread)}")
@@ -115,7 +121,9 @@ def _try_health_check_job(reader: ClusterReader, host: HostFacts, configuration:
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
     controller = "--as=system:serviceaccount:kube-system:job-controller"
     _, error = queries.dry_run(reader, host.node, job, "create")
-    return error or queries.dry_run(reader, host.node, pod, "create", controller)[1]
+    if not error:
+        _, error = queries.dry_run(reader, host.node, pod, "create", controller)
+    return error
 
 
 # ---- what follows from them ------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""`upgrade`."""
+"""The commands, permissions and kinds of runs of `upgrade`. A `module:function` string is imported when needed."""
 
 from orchestrator.features import Command, Feature, Holding, Run, Verification
 from orchestrator.kube import permissions as need
@@ -23,21 +23,22 @@ FEATURE = Feature(
     },
     runs={
         "upgrade": Run(
-            holding=Holding.WITH_CLUSTER,
+            holding=Holding.WITH_CLUSTER,  # `hold` pauses it, even if it starts after the hold
             verification=Verification.EACH_NODE,
             undo="maintenance.node_membership.replace.plan:undo",
-            maintenance=True,
-            knows_all_nodes=True,
+            maintenance=True,  # takes nodes out of service, so workloads are watched
+            knows_all_nodes=True,  # records the hosts of all nodes
             rollback_hint="commands.upgrade.rollback.plan:rollback_hint",
             result="commands.upgrade.cli:after_resume",
         ),
         "rollback": Run(
             verification=Verification.AFTER_A_REPAIR,
+            # Finds the run whose baseline of health the rollback has to reach again.
             reverses="maintenance.verification.earlier_runs:unfinished_upgrade",
             undo="commands.upgrade.rollback.undo:undo",
-            undoes_hosts=True,
-            maintenance=True,
-            knows_all_nodes=True,
+            undoes_hosts=True,  # its undo also reverts what was installed on hosts
+            maintenance=True,  # takes nodes out of service, so workloads are watched
+            knows_all_nodes=True,  # records the hosts of all nodes
             precheck="maintenance.forecast.command:precheck",
             result="commands.upgrade.cli:after_resume",
         ),

@@ -15,6 +15,7 @@ from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
 def with_checked_flags(reader: ClusterReader, upgrade: PreparedUpgrade, accept: Collection[str]) -> PreparedUpgrade:
     """Report each flag that a new version does not know. The preflight only has a list of the usual ones."""
+    # The data check (`--try-data`) has one result for each new version, with the node that it ran on.
     data_checks = upgrade.tried_data if upgrade.kept_flags else ()
     findings: list[Finding] = []
     for outcome in attempt_all(

@@ -33,7 +33,8 @@ def unknown_settings(
         return []
 
     parts = sections(reader.ask(node, ASK_ABOUT_FLAGS, image, binary, *flags))
-    if "--" not in parts.text("help"):
+    printed_help = "--" in parts.text("help")
+    if not printed_help:
         return None
     unknown_flags = [section.fields[0] for section in parts.get("unknown", ())]
     names_in_help = set(re.findall(r"\w+", parts.text("help")))

@@ -1,4 +1,7 @@
-"""Read what the upgrade of a kubeadm cluster depends on: hosts, etcd, available versions, and preflight facts."""
+"""Read what the upgrade of a kubeadm cluster depends on: hosts, etcd, available versions, and preflight facts.
+
+The `line` of a version is its (major, minor). A version is offered if a repository or `--files` has it.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,7 @@ class KubeadmCluster:
     selected: tuple[str, ...]  # nodes to upgrade
     current: Version  # the version of the oldest API server
     etcd: EtcdFacts
-    configuration: str
+    configuration: str  # kubeadm's ClusterConfiguration, as YAML
 
     @property
     def control_plane_hosts(self) -> list[HostFacts]:
@@ -87,7 +90,7 @@ def read_cluster(
 
 
 def _check_any_reachable(needed: Sequence[str], unreachable: Mapping[str, OrchestratorError]) -> None:
-    """Raise the first error if none of these hosts is reachable."""
+    """Raise their errors if none of these hosts is reachable."""
     errors = [unreachable[name] for name in needed if name in unreachable]
     if errors and len(errors) == len(needed):
         raise merge_errors(errors)
@@ -135,6 +138,7 @@ def find_path(
     if not options.to and wanted.line not in {version.line for version in offered}:
         missing_minor = minor(wanted)
         wanted = cluster.current  # upgrade to the newest patch of the current minor version
+    # The current version is a valid target even if it is no longer offered.
     candidates = offered | {wanted} if wanted == cluster.current else offered
     try:
         to = target(options.to or minor(wanted), candidates)
@@ -154,7 +158,7 @@ def find_path(
 
 def _offered_versions(packages: NodePackages, wanted: Version) -> set[Version]:
     """Return the versions that all nodes can get. If the wanted minor is not among them, those that any node can."""
-    # A version that only some nodes can get is a finding.
+    # A preflight check then reports the nodes that lack the version.
     by_node = []
     for by_minor in packages.values():
         versions = {version for offer in by_minor.values() for version in offer.versions}
@@ -207,7 +211,8 @@ def situation(
     control_planes = [name for name in cluster.control_planes if name in hosts]
     selected = [name for name in cluster.selected if name in hosts]
     checks: Mapping[str, offers.KubeadmChecks] = {}
-    if path:
+    has_new_version = bool(path)
+    if has_new_version:
         checks = run_all(
             selected, lambda name: offers.run_kubeadm_checks(reader, hosts[name], packages, files, path[0].to)
         )
@@ -228,13 +233,13 @@ def situation(
             reader, {name: hosts[name] for name in control_planes}, cluster.configuration
         ),
         configuration=cluster.configuration,
-        kubelet=reader.component_configuration("kubelet") if path else "",
-        proxy=reader.component_configuration("kube-proxy") if path else "",
+        kubelet=reader.component_configuration("kubelet") if has_new_version else "",
+        proxy=reader.component_configuration("kube-proxy") if has_new_version else "",
         upgrading=cluster.selected,
     )
     serving = [name for name in control_planes if not facts.api_problems[name]]  # the others are already findings
     return replace(
         facts,
         membership=survey_membership(reader, hosts_to_check_for_stale_members(facts)),
-        failing_gates=find_failing_checks(reader, app.clock, serving) if path and serving else {},
+        failing_gates=find_failing_checks(reader, app.clock, serving) if has_new_version and serving else {},
     )

@@ -1,4 +1,7 @@
-"""Find which versions a kubeadm upgrade installs, on which nodes, and where they come from."""
+"""Find which versions a kubeadm upgrade installs, on which nodes, and where they come from.
+
+In a trial, the control plane runs the new version but emulates the old one, so that a rollback loses no data.
+"""
 
 from __future__ import annotations
 
@@ -56,9 +59,10 @@ def find_scope(inputs: UpgradeInputs, options: UpgradeOptions, cluster: KubeadmC
     replaces_workers = options.strategy == "replace"
     installing = cluster.control_planes if replaces_workers else cluster.selected
     hosts = [cluster.hosts[name] for name in installing if name in cluster.hosts]
+    # If all nodes use packages, `--files` can only be meant for an etcd that runs as a systemd service.
     files_are_for_etcd = inputs.services.of(ETCD) and all(host.source != FILES.name for host in hosts)
-    for_nodes = replace(options, files=()) if files_are_for_etcd else options
-    offers.check_files_given(hosts, for_nodes.files)
+    kubernetes_options = replace(options, files=()) if files_are_for_etcd else options
+    offers.check_files_given(hosts, kubernetes_options.files)
     files = ReleaseFiles(options.files, inputs.log)
     etcd = services.read_etcd(app.reader, inputs.services, options, files)
     packages = kubeadm_cluster.read_packages(app.reader, cluster, files, options.to, installing)
@@ -67,13 +71,13 @@ def find_scope(inputs: UpgradeInputs, options: UpgradeOptions, cluster: KubeadmC
     path: UpgradePath = ()
     missing_minor = ""
     if cluster.selected:
-        path, missing_minor = kubeadm_cluster.find_path(cluster, for_nodes, wanted, keys.packages)
+        path, missing_minor = kubeadm_cluster.find_path(cluster, kubernetes_options, wanted, keys.packages)
     addons = None if options.trial else kubeadm_cluster.find_outdated_addons(app.reader, cluster)
     selected_control_planes = tuple(name for name in cluster.selected if name in cluster.control_planes)
     if options.trial is TrialPhase.BEGIN:
         path = trials.remaining_path(path, cluster.control_plane_hosts, cluster.configuration)
-        etcd = replace(etcd, path=())
-    elif options.trial is TrialPhase.FINISH and not path:
+        etcd = replace(etcd, path=())  # etcd keeps its version during a trial
+    elif options.trial is TrialPhase.FINISH and not path:  # the emulation still has to end
         path = (Stage(cluster.current, workers=True),)
     elif addons and not path:  # `kubeadm upgrade apply` on one node brings them up to date
         path = (Stage(cluster.current, workers=False),)

@@ -74,7 +74,8 @@ def check_through_api(app: Connection, options: UpgradeOptions) -> ApiOnlyPlan:
             managed_by, reported, target=None, findings=(), unchecked=("anything: the API server's version is unknown",)
         )
     wanted = parse_target(options.to, current)
-    target = wanted if wanted.line >= current.line else None
+    is_downgrade = wanted.line < current.line
+    target = None if is_downgrade else wanted
     findings = list(_skew(nodes, current, target))
     unchecked = list(_NEED_HOSTS)
     if managed:
@@ -99,10 +100,10 @@ def _skew(nodes: Sequence[Node], current: Version, target: Version | None) -> It
     """Find kubelets that the API server does not support now, or would not support after its next minor version."""
     parsed = ((node.name, versions.parse(node.kubelet_version)) for node in nodes)
     kubelets = [Component("kubelet", name, version) for name, version in parsed if version]
-    servers = {"Skew": current}
+    server_by_check = {"Skew": current}
     if target and target.line > current.line:
-        servers["SkewOnTheWay"] = Version(current.major, current.minor + 1, 0)
-    for check, server in servers.items():
+        server_by_check["SkewOnTheWay"] = Version(current.major, current.minor + 1, 0)
+    for check, server in server_by_check.items():
         for violation in versions.violations([Component("kube-apiserver", "", server), *kubelets]):
             text = f"an API server at {versions.minor(server)} does not support kubelet {violation.part.version}"
             remedy = f"first bring the node to {violation.allowed}; see {versions.POLICY}"

@@ -1,4 +1,7 @@
-"""What the methods of an upgrade have in common: kubeadm, a trial, and systemd services. Pure."""
+"""What the methods of an upgrade have in common: kubeadm, a trial, and systemd services. Pure.
+
+Canaries are the first workers to be upgraded. A soak watches the cluster's health for a while before the run continues.
+"""
 
 from __future__ import annotations
 
@@ -72,7 +75,8 @@ class UpgradeMethod(ABC):
         canary = self.options.canary
         batches: list[WorkerBatch] = []
         for group in (workers[:canary], workers[canary:]):
-            if batches and group:
+            follows_canaries = bool(batches and group)
+            if follows_canaries:
                 batches[-1] = replace(batches[-1], soaking=workers[:canary])
             for first in range(0, len(group), size):
                 end = first + size
@@ -86,6 +90,7 @@ class UpgradeMethod(ABC):
 
     def soak_control_plane(self) -> None:
         """Add a soak before the first worker, while the control plane can still be rolled back."""
+        # The plan records a health baseline for each node that it upgrades.
         upgraded = [host for host in self.steps.control_planes if self.build.latest(host, NoteBaseline.Params)]
         if upgraded and self.options.soak_s:
             self.build.wave([self.steps.soak_control_plane(upgraded[0])])
@@ -94,4 +99,4 @@ class UpgradeMethod(ABC):
         """Add the pause that the user asked for, if this is its stage and the plan has none yet."""
         if self.pause_after == after:
             self.pause_after = ""
-            self.build.add(node, PauseRun.Params(why=f"after the {after.replace('-', ' ')}"), None)
+            self.build.add(node, PauseRun.Params(why=f"after the {after.replace('-', ' ')}"), timeout_s=None)

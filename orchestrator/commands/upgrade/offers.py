@@ -60,12 +60,13 @@ def read_offers(
         host = by_name[node]
         if host.source == FILES.name:
             versions = {version: str(version) for version in versions_in_files if minor(version) == minor_version}
-            return AvailablePackages(versions, "", absent=not versions)
+            return AvailablePackages(versions, error="", absent=not versions)
         try:
             return parse_available(reader.ask(host.node, SOURCES[host.source].offers, minor_version))
         except OrchestratorError as err:
-            return AvailablePackages({}, str(err))
+            return AvailablePackages(versions={}, error=str(err))
 
+    # `host.source` is apt, dnf or files. `host.sources` lists the files that configure Kubernetes repositories.
     nodes_with_source = [host.node for host in hosts if host.sources or host.source == FILES.name]
     answers = run_all(list(product(nodes_with_source, minors)), lambda pair: ask(*pair))
     offers: dict[str, dict[str, AvailablePackages]] = {node: {} for node in by_name}
@@ -79,7 +80,8 @@ def files_to_send(
 ) -> dict[Version, StageFiles.Params]:
     """Return the verified files that a host without packages gets for each version of the upgrade path."""
     # kubeadm upgrades kube-proxy and CoreDNS for the whole cluster, so unselected nodes need their images, too.
-    if host.source != FILES.name or not files.shown:
+    files_were_given = bool(files.shown)
+    if host.source != FILES.name or not files_were_given:
         return {}
     staged = {}
     for hop in path:
@@ -100,6 +102,7 @@ def run_kubeadm_checks(
         return KubeadmChecks()  # the finding PackageVersion covers that
     source = SOURCES[host.source]
     args = (minor(to), offer.versions[to], str(to))
+    # This check is expected to fail on a node that is a container.
     ignored = kubeadm.SYSTEM_VERIFICATION if host.layout.container else ""
     upload = {"stdin": Path(files.binary("kubeadm", to, host.architecture).path)} if source is FILES else {}
     try:

@@ -1,4 +1,7 @@
-"""The options of an upgrade."""
+"""The options of an upgrade.
+
+In a trial, the control plane runs the new version but emulates the old one, so that a rollback loses no data.
+"""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ def waves(plan: Plan, durations: Durations) -> list[str]:
         for lane in wave.lanes:
             groups[_describe_all(lane.steps, plan, durations)].append(lane.node)
         for steps, nodes in groups.items():
-            lines += wrapped(f"{number:>3}  {names(nodes)}: {steps}", 5)
+            lines += wrapped(f"{number:>3}  {names(nodes)}: {steps}", indent=5)
     return lines
 
 
@@ -66,7 +66,7 @@ def _describe_all(steps: Sequence[Step[Any]], plan: Plan, durations: Durations) 
 
 def _describe(step: Step[Any], plan: Plan, durations: Durations) -> str:
     text = verb(step.action)
-    id_suffix = step.id.partition(":")[2]
+    id_suffix = step.id.partition(":")[2]  # the component of a switch, or the stage of a hook
     if step.action == "packages.prefetch" and not step.params.images:
         text = "download packages"
     elif step.action == "kubeadm.upgrade":

@@ -1,4 +1,7 @@
-"""An upgrade or a rollback that is planned and checked, and has not started."""
+"""An upgrade or a rollback that is planned and checked, and has not started.
+
+In a trial, the control plane runs the new version but emulates the old one, so that a rollback loses no data.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ class PreparedUpgrade:
     etcd: tuple[Version, ...] = ()  # the upgrade path of etcd, if it runs as a service
     trial: Trial | None = None  # the trial in progress
     phase: TrialPhase = TrialPhase.NONE  # whether the plan starts or finishes a trial
-    tried_data: tuple[TriedData, ...] = ()  # the results of the data check
+    tried_data: tuple[TriedData, ...] = ()  # the results of `--try-data`, which tests new API servers on a copy of etcd
     addons: OutdatedAddons | None = None  # if they are older than the control plane already
     api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
     #: Control plane node -> the flags of its API server after the upgrade, if they are known.

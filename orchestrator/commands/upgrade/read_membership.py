@@ -76,7 +76,8 @@ def _parse_membership(answer: Sections) -> Membership:
         pages = {int(page.fields[0]): base64.b64decode(page.text) for page in answer.get("page", ())}
     except (msgspec.MsgspecError, ValueError) as err:
         raise FactUnreadable(f"cannot parse the host's output: {err}", remedy=remedy) from err
-    if len(pages.get(0, b"")) not in bbolt.PAGE_SIZES:
+    page_size_bytes = len(pages.get(0, b""))  # the script always prints page 0
+    if page_size_bytes not in bbolt.PAGE_SIZES:
         raise FactUnreadable("dd or base64 cannot read member/snap/db", remedy=remedy)
     stored, removed_ids = read_membership_buckets(_sparse_file(pages))
     return Membership(member_id, parse_members(member_list), stored, removed_ids)

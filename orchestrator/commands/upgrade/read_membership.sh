@@ -9,6 +9,8 @@
 . ./cluster/facts/frame.sh
 . ./maintenance/etcd/etcdctl.sh
 set -u
+# `heading NAME` starts a section of the output, `body` prints its text, and `ask NAME COMMAND…` does both for a
+# command. `$pid` is etcd's process, as with_member.sh found it.
 fail() { heading failed; echo "$1" | body; exit 0; }
 [ -n "$pid" ] || fail "etcd is not running"
 ask members etcdctl member list

@@ -1,4 +1,8 @@
-"""The last lines of an upgrade or a rollback. They come from the journal, so `resume` prints the same ones."""
+"""The last lines of an upgrade or a rollback. They come from the journal, so `resume` prints the same ones.
+
+In a trial, the new control plane emulates the old minor version. The `emulated` of a kubeadm step is that version if
+the step starts a trial, "" if it ends one, and otherwise None.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
     run = journal.read(runs.directory(run_id))
     plan = run.plan
     checked = " Health checks passed." if any(step.action == "cluster.gate" for step in plan.steps()) else ""
-    headline = f"{_achievement(run, cluster)} in {elapsed(_working_time_s(run.run))}.{checked}"
+    headline = f"{_achievement(run, cluster)} in {elapsed(_working_time_s(run_id=run.run))}.{checked}"
     rows = [("Backup", describe_snapshot(reader, step.params.file)) for step in plan.steps_of(TakeSnapshot.Params)]
     if any(plan.steps_of(VerifyEdits.Params)):
         rows.append(("Manual edits", "kept; to keep them in an upgrade with plain kubeadm, add"))
@@ -53,7 +57,7 @@ def _achievement(run: Contents, cluster: str) -> str:
     to = _target(run.plan)
     before = run.meta.get(FROM_VERSION)
     if plan.kind == "rollback":
-        return f"Rolled back {names(plan.nodes(), 3)} in {cluster} to {to}"
+        return f"Rolled back {names(plan.nodes(), max_names=3)} in {cluster} to {to}"
     if not to:
         return f"Updated {count(len(plan.nodes()), 'host')} of {cluster}"
     if _starts_trial(plan):
@@ -96,9 +100,9 @@ def _workers_block_rollback(run: Contents) -> bool:
     to = parse(_target(plan))
     ended_trial = any(step.params.emulated == "" for step in plan.steps_of(UpgradeWithKubeadm.Params))
     same_minor = before is not None and to is not None and before.line == to.line and not ended_trial
-    upgraded = any(step.node not in step.params.control_planes for step in plan.steps_of(UpgradeKubelet.Params))
-    joined = any(step.action == "machine.join" for step in plan.steps())
-    return (upgraded or joined) and not same_minor
+    upgraded_workers = any(step.node not in step.params.control_planes for step in plan.steps_of(UpgradeKubelet.Params))
+    replaced_workers = any(step.action == "machine.join" for step in plan.steps())
+    return (upgraded_workers or replaced_workers) and not same_minor
 
 
 def _upgrades_only_addons(run: Contents) -> bool:
@@ -118,7 +122,7 @@ def _target(plan: Plan) -> str:
     return str(version) if version and (version.major == 1 or plan.kind == "rollback") else ""
 
 
-def _working_time_s(run: str) -> float:
+def _working_time_s(run_id: str) -> float:
     """Return how long a run took, without the time between a stop and its resume."""
-    records = journal.records(runs.directory(run))
+    records = journal.records(runs.directory(run_id))
     return float(sum(after["at"] - before["at"] for before, after in pairwise(records) if after["kind"] != "resumed"))

@@ -6,6 +6,7 @@
 . ./maintenance/packages/images.sh
 set -u
 close=$1; shift
+# `find_missing_images` lists the absent images in `$dir/missing`, and the indispensable ones in `$dir/needed`.
 # In a subshell, because `stop_closing` must not run with traps.
 lacks_only_unused_pause() (
   make_temp_dir
@@ -16,6 +17,7 @@ lacks_only_unused_pause() (
 if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ] && lacks_only_unused_pause 2> /dev/null; then
   set -- "$@" --ignore-preflight-errors=ImagePull,CreateJob
 fi
+# Close connections to an API server or etcd that is shutting down, so that its clients reconnect.
 [ "$close" = no ] || start_closing
 with_proxies "$@"; rc=$?
 stop_closing

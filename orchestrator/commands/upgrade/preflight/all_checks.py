@@ -43,6 +43,7 @@ def accepted_checks(values: Collection[str] | None) -> tuple[str, ...]:
 
     Our names may be typed in any spelling. Other names are kept as typed, because they may be kubeadm's.
     """
+    # Only `AT_RISK` may be limited to a subject, as in NAME=SUBJECT. Every plain name counts as known.
     typed = [item.strip() for value in values or () for item in value.split(",") if "=" not in item]
     names = accepted_names(values, (*typed, *ACCEPTABLE, *safeguards.ACCEPTABLE, AT_RISK), limited=(AT_RISK,))
     return tuple(name for name in names if name != AT_RISK)

@@ -1,4 +1,8 @@
-"""Preflight checks of what the drains will do to workloads, according to the forecast. Pure."""
+"""Preflight checks of what the drains will do to workloads, according to the forecast. Pure.
+
+An application `stops` the upgrade until the user accepts its risk. An impact is what happens to one pod: it is
+`pending` if its replacement cannot be scheduled, and `lacks` lists what suitable nodes are short of, such as CPU.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,8 @@ def applications(situation: Situation) -> Iterator[Finding]:
     """Find workloads that block the upgrade, delay it, or will have downtime."""
     forecast = situation.forecast
     if blocking := [each for each in forecast.applications if each.stops]:
-        yield _finding(AT_RISK, Severity.FORBIDDEN, blocking, _RISK, refusal(forecast)[1])
+        _, remedy = refusal(forecast)
+        yield _finding(AT_RISK, Severity.FORBIDDEN, blocking, _RISK, remedy)
     # PodsRefused reports the pods that a drain refuses. Those that only need a flag still have their downtime.
     others = [each for each in forecast.applications if not each.stops and each.is_evictable]
     for check, verdicts, what, remedy in _WARNINGS:
@@ -65,7 +70,7 @@ def _finding(
 def spare_capacity(situation: Situation) -> Iterator[Finding]:
     """Find pods that cannot be scheduled elsewhere while their node is drained."""
     if situation.at_once:
-        return  # that is nearly all pods, and no surprise
+        return  # with all workers drained together, nearly all pods are pending, as expected
     pending: defaultdict[str, list[PodImpact]] = defaultdict(list)
     for application in situation.forecast.applications:
         for impact in application.impacts:

@@ -1,4 +1,8 @@
-"""Preflight checks of the cluster: API servers, nodes, etcd, version skew, pods. Pure."""
+"""Preflight checks of the cluster: API servers, nodes, etcd, version skew, pods. Pure.
+
+A hop is one version on the upgrade path; workers may skip it. `situation.touched` has the hosts to upgrade. The `line`
+of a version is its (major, minor). An ERROR blocks the upgrade unless the user accepts it; FORBIDDEN always does.
+"""
 
 from __future__ import annotations
 
@@ -45,12 +49,8 @@ def servers(situation: Situation) -> Iterator[Finding]:
             )
             yield Finding("ApiServer", Severity.FORBIDDEN, host.node, text, remedy)
     unreachable = any(node.control_plane and node.name in situation.unreachable for node in situation.nodes)
-    if (
-        len(control_planes) == 1
-        and not unreachable
-        and control_planes[0].node in situation.upgrading
-        and situation.hops
-    ):
+    is_only_control_plane = len(control_planes) == 1 and not unreachable
+    if is_only_control_plane and control_planes[0].node in situation.upgrading and situation.hops:
         times = "" if len(situation.hops) == 1 else f", {len(situation.hops)} times"
         # Measured on hosts with two cores.
         text = f"this is the only control plane node: expect 15-45s of API downtime{times}; pods keep running"
@@ -78,9 +78,9 @@ def etcd(situation: Situation) -> Iterator[Finding]:
     """Check members, quorum, alarms, sizes and versions."""
     facts = situation.etcd
     control_planes = situation.control_plane_hosts
-    static = any("etcd" in host.manifests for host in control_planes)
+    is_static_pod = any("etcd" in host.manifests for host in control_planes)
     if not facts.members:
-        if static:
+        if is_static_pod:
             text = "etcd runs on the control plane nodes, but no member responds"
             remedy = "run on a control plane node: `crictl ps -a --name etcd`"
             yield Finding("EtcdHealth", Severity.FORBIDDEN, CLUSTER, text, remedy)
@@ -103,9 +103,9 @@ def etcd(situation: Situation) -> Iterator[Finding]:
             remedy = f"if {urls} failed to join, remove it:\n{_etcdctl(control_planes)} member remove {unstarted.id:x}"
         yield Finding("EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {problem}", remedy)
     yield from _etcd_sizes(situation)
-    if static:
+    if is_static_pod:
         yield from _quorum(situation)
-        yield from _etcd_versions(situation)
+        yield from _stale_member_lists(situation)
     elif control_planes:
         text = "etcd is not a static pod, so it will not be backed up or upgraded"
         remedy = f"take a snapshot first: {suggest.orchestrator('etcd backup')}"
@@ -144,9 +144,11 @@ def _quorum(situation: Situation) -> Iterator[Finding]:
     voters = {member.id for member in facts.members if not member.learner}
     healthy = {s.id for s in facts.statuses if facts.health.get(s.endpoint) == ""}  # checked, and no error
     problem = members.why_none_may_stop(facts.members, healthy)
-    if not problem or (len(voters) == 1 and voters <= healthy):
-        return  # the finding SingleControlPlane covers a single member
-    if voters <= healthy:  # two members: the API is down while one of them restarts, and nothing breaks
+    all_healthy = voters <= healthy
+    is_single_healthy_member = len(voters) == 1 and all_healthy  # the finding SingleControlPlane covers that
+    if not problem or is_single_healthy_member:
+        return
+    if all_healthy:  # two members: the API is down while one of them restarts, and nothing breaks
         remedy = "add a third control plane node, or expect a minute of API downtime for each of the two"
         yield Finding("EtcdQuorum", Severity.ERROR, CLUSTER, problem, remedy)
     else:
@@ -174,7 +176,7 @@ def _etcd_sizes(situation: Situation) -> Iterator[Finding]:
 
 
 def hosts_to_check_for_stale_members(situation: Situation) -> tuple[str, ...]:
-    """Return the hosts with an etcd static pod, if kubeadm would take an affected etcd to 3.6."""
+    """Return the hosts with an etcd static pod, if kubeadm would install 3.6 over a possibly stale member list."""
     if situation.target is None or situation.target.line < ETCD_36_SINCE:
         return ()
     if not stale_members.members_to_check(situation.etcd):
@@ -182,7 +184,7 @@ def hosts_to_check_for_stale_members(situation: Situation) -> tuple[str, ...]:
     return tuple(host.node for host in situation.control_plane_hosts if "etcd" in host.manifests)
 
 
-def _etcd_versions(situation: Situation) -> Iterator[Finding]:
+def _stale_member_lists(situation: Situation) -> Iterator[Finding]:
     if hosts_to_check_for_stale_members(situation):
         # Source: kubeadm 1.33 installs etcd 3.5.21 or later (`constants.go`).
         patch_upgrade = str(suggest.orchestrator("upgrade apply --to 1.33"))
@@ -192,7 +194,7 @@ def _etcd_versions(situation: Situation) -> Iterator[Finding]:
 
 # ---- version skew ---------------------------------------------------------------------------------------------------
 
-#: (node, component) -> its version.
+#: (node, component) -> its version. A "part" is one such component on one node.
 _Components = dict[tuple[str, str], Component]
 
 
@@ -211,7 +213,8 @@ def skew(situation: Situation) -> Iterator[Finding]:
         severity = _severity(violation, Severity.ERROR)
         remedy = f"change that version, unless this upgrade resolves the skew; see {POLICY}"
         proxy_is_ahead = part.component == "kube-proxy" and part.version.line > oldest_server
-        if proxy_is_ahead and (part.node, part.component) not in unresolved:
+        upgrade_resolves = (part.node, part.component) not in unresolved
+        if proxy_is_ahead and upgrade_resolves:
             # This is the normal state after a rollback, and must not block the next upgrade.
             severity = Severity.WARNING
             remedy = "this upgrade resolves the skew"
@@ -293,6 +296,7 @@ def _host_components(host: HostFacts) -> Iterator[Component]:
     manifests = {name: manifest.version for name, manifest in host.manifests.items()}
     versions = {name: host.components.get(name) or manifests.get(name) for name in CONTROL_PLANE}
     kubectl = host.packages.get("kubectl")
+    # `host.running` is the version of the kubelet's process, and `host.kubelet` that of its binary.
     versions |= {"kubelet": host.running or host.kubelet, "kube-proxy": host.proxy}
     versions["kubectl"] = kubectl.version if kubectl else None
     return (Component(component, host.node, version) for component, version in versions.items() if version)
@@ -304,7 +308,8 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
     for host in situation.hosts.values():
         if running := host.running or host.kubelet:
             by_minor[minor(running)].append(host.node)
-        if host.running and host.kubelet and (host.replaced or host.running != host.kubelet):
+        binary_changed_since_start = host.replaced or host.running != host.kubelet
+        if host.running and host.kubelet and binary_changed_since_start:
             text = f"kubelet {host.kubelet} is installed, but {host.running} is still running"
             remedy = f"run `systemctl restart kubelet` on {host.node}; drain it first if the minor versions differ"
             yield Finding("KubeletNotRestarted", Severity.WARNING, host.node, text, remedy)
@@ -327,7 +332,7 @@ def pods(situation: Situation) -> Iterator[Finding]:
             text += "; all-at-once ignores PDBs and deletes their pods"
             remedy = "use --strategy rolling, which respects PDBs"
         yield Finding("NoDisruptionAllowed", Severity.WARNING, CLUSTER, text, remedy)
-    yield from _at_once(situation, moving)
+    yield from _all_at_once_downtime(situation, moving)
     for node, refused in sorted(situation.refused_pods.items()):
         if refused:
             yield _refused(node, dict(sorted(refused.items())))
@@ -353,19 +358,21 @@ def _blocking_pdbs(situation: Situation, moving: list[Pod]) -> Iterator[str]:
     exempt = harmless & replaced_first
     evicted = [pod for pod in moving if pod.key not in exempt]
 
-    lookup = Lookup(ClusterFacts((), tuple(situation.pods), workloads=tuple(situation.workloads)))
+    lookup = Lookup(ClusterFacts(nodes=(), pods=tuple(situation.pods), workloads=tuple(situation.workloads)))
     for budget in situation.budgets:
         blocks = budget.allowed <= 0 and any(budget.covers(pod) for pod in evicted)
+        # A PDB that opens on demand allows evictions once the node is cordoned. all-at-once does not wait for that.
         if blocks and (situation.at_once or not opens_on_demand(lookup, budget)):
             yield f"{budget.key} ({budget.healthy} ready, {budget.needed} needed)"
 
 
-def _at_once(situation: Situation, moving: list[Pod]) -> Iterator[Finding]:
+def _all_at_once_downtime(situation: Situation, moving: list[Pod]) -> Iterator[Finding]:
     """Find workloads that lose all of their pods when all workers are drained together."""
     if not situation.at_once or not situation.hops:
         return
     control_planes = {host.node for host in situation.control_plane_hosts}
-    leaving = {name for name in situation.upgrading if name not in control_planes} or set(situation.upgrading[:1])
+    workers = {name for name in situation.upgrading if name not in control_planes}
+    leaving = workers or set(situation.upgrading[:1])  # control plane nodes are still upgraded one at a time
     owners = {(w.kind, w.namespace, w.name): w.controller for w in situation.workloads}
 
     def workload(pod: Pod) -> str:
@@ -379,7 +386,7 @@ def _at_once(situation: Situation, moving: list[Pod]) -> Iterator[Finding]:
     down = sorted({workload(pod) for pod in moved if pod.node in leaving} - staying)
     effect = f"these workloads will be down: {named(down)}" if down else "every workload keeps some pods"
     text = f"drained at the same time, ignoring PDBs: {named(sorted(leaving))}; {effect}"
-    detail = "\n".join(down) if len(down) > NAMES else ""
+    detail = "\n".join(down) if len(down) > NAMES else ""  # `named` lists only that many
     yield Finding("AllAtOnce", Severity.WARNING, CLUSTER, text, "to avoid this, use --strategy rolling", detail)
 
 
@@ -391,7 +398,7 @@ def _refused(node: str, refused: dict[str, tuple[Reason, ...]]) -> Finding:
     remedies = [f"add {' '.join(flags)}"] if flags else []
     remedies += dict.fromkeys(each.remedy or "move or delete these pods manually" for each in reasons if not each.flag)
     if set(reasons) == {EMPTY_DIR}:  # the same text for all nodes; `EmptyDirData` lists what would be lost
-        remedy = f"{remedies[0]}\nto list them: {suggest.orchestrator('forecast --all --reboot -v')}"
+        remedy = f"add {EMPTY_DIR.flag}\nto list them: {suggest.orchestrator('forecast --all --reboot -v')}"
         return Finding(
             "PodsRefused",
             Severity.FORBIDDEN,

@@ -1,4 +1,8 @@
-"""Preflight checks of manual edits: which ones the upgrade keeps, which it would lose, and which it must not. Pure."""
+"""Preflight checks of manual edits: which ones the upgrade keeps, which it would lose, and which it must not. Pure.
+
+A manual edit is a setting that differs from what kubeadm would write; its `target` is its component. It is keepable if
+a kubeadm patch can carry it over. `where` is a node's name, or `CLUSTER` for the addons.
+"""
 
 from __future__ import annotations
 
@@ -104,11 +108,15 @@ def not_compared(situation: Situation) -> Iterator[Finding]:
 def data_settings(situation: Situation) -> Iterator[Finding]:
     """Find settings without which the stored data would be unreadable. No `--accept` can drop them."""
     for host in (host for host in situation.touched if host.node in situation.edits.nodes):
-        can_keep = not situation.keeps_edits and any(situation.edits.nodes[host.node].keepable)
+        keep_edits_may_help = not situation.keeps_edits and any(situation.edits.nodes[host.node].keepable)
         for component in (name for name in _DATA_FLAGS if name in host.manifests):
             if lost := list(_lost_data_settings(situation, host, component)):
                 text = f"{component} needs these settings to read the stored data, but would lose them"
-                remedy = KEEP_HINT if can_keep else f"give kubeadm's configuration the same values:\n{KUBEADM_MAP}"
+                remedy = (
+                    KEEP_HINT
+                    if keep_edits_may_help
+                    else f"give kubeadm's configuration the same values:\n{KUBEADM_MAP}"
+                )
                 yield Finding("DataSettings", Severity.FORBIDDEN, host.node, text, remedy, "\n".join(lost))
 
 
@@ -116,11 +124,12 @@ def _lost_data_settings(situation: Situation, host: HostFacts, component: str) -
     current = host.manifests[component]
     flags = _DATA_FLAGS[component]
     document = situation.next_documents(host.node).get(component)
-    if document is None:  # kubeadm did not say what it would write
+    if document is None:  # kubeadm did not say what it would write, so search the text of its ClusterConfiguration
         yield from (f"--{flag}" for flag in flags if current.flag(flag) and flag not in situation.configuration)
         return
     planned = as_manifest(component, document)
-    if "etcd" not in host.manifests and not set(_etcd_servers(current)) & set(_etcd_servers(planned)):
+    etcd_is_external = "etcd" not in host.manifests
+    if etcd_is_external and set(_etcd_servers(current)).isdisjoint(_etcd_servers(planned)):
         yield f"--etcd-servers={current.flag('etcd-servers')}"
     for flag in flags:
         value = current.flag(flag)
@@ -138,7 +147,7 @@ def _etcd_servers(server: Manifest) -> list[str]:
 
 
 def _possible_kms_plugins(current: Manifest, planned: Manifest) -> Iterator[str]:
-    """Yield lost sidecars, and lost volumes that no flag refers to. Only the file with the keys names a KMS socket."""
+    """Yield lost sidecars, and lost volumes that no flag refers to. No flag shows where a KMS plugin's socket is."""
     # Source: Kubernetes' documentation, "Using a KMS provider for data encryption".
     planned_names = {container.get("name") for container in planned.spec["containers"]}
     for container in current.spec["containers"]:

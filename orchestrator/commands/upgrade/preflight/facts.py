@@ -77,7 +77,7 @@ class Situation:
     #: core group is empty. None if this user may not read it.
     deprecated_requests: tuple[str, ...] | None
     configuration: str  # kubeadm's ClusterConfiguration, as YAML
-    hops: UpgradePath
+    hops: UpgradePath  # the versions to go through; empty if Kubernetes keeps its version
     upgrading: tuple[str, ...]  # nodes to upgrade
     now: float  # seconds since the epoch
     #: Control plane -> images that the first hop needs.
@@ -100,8 +100,8 @@ class Situation:
     misplaced_data: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     readiness: tuple[Finding, ...] = ()  # what a reboot would break, and other work on the hosts
     edits: ClusterEdits = field(default_factory=ClusterEdits)
-    keeps_edits: bool = False
-    renews: bool = True
+    keeps_edits: bool = False  # patches carry manual edits over
+    renews: bool = True  # kubeadm renews certificates
     skips_etcd: bool = False  # kubeadm leaves etcd alone, as at the start of a trial
     importing: frozenset[str] = frozenset()  # nodes that get images from `--files`
     #: Control plane node, or `CLUSTER` -> the later health checks that are already failing.

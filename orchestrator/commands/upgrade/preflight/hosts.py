@@ -1,4 +1,8 @@
-"""Preflight checks of hosts: packages, disks, kubeadm's own checks, certificates, clocks. Pure."""
+"""Preflight checks of hosts: packages, disks, kubeadm's own checks, certificates, clocks. Pure.
+
+A hop is one version on the upgrade path; workers may skip it. `situation.touched` has the hosts to upgrade.
+An ERROR blocks the upgrade unless the user accepts it; FORBIDDEN always does.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +78,7 @@ def repositories(situation: Situation) -> Iterator[Finding]:
             if not hop.workers and not host.control_plane:
                 continue  # the worker skips this hop
             available = situation.available.get(host.node, {}).get(minor(hop.to), _NO_REPOSITORY)
-            if available.error and available is not _NO_REPOSITORY:
+            if available.error and available is not _NO_REPOSITORY:  # PackageVersion reports a missing repository
                 yield unusable_repository(host, minor(hop.to), available, Severity.ERROR)
             if hop.to not in available.versions:
                 lacking.append(f"{host.node} ({_offered(available)})")
@@ -90,7 +94,8 @@ def repositories(situation: Situation) -> Iterator[Finding]:
         return
     for host in situation.touched:
         available = situation.available.get(host.node, {}).get(situation.missing_minor, _NO_REPOSITORY)
-        if available.error and not available.absent:
+        is_unreleased = available.absent
+        if available.error and not is_unreleased:
             severity = Severity.WARNING if situation.hops else Severity.ERROR
             yield unusable_repository(
                 host, situation.missing_minor, available, severity, "; there may be a newer version"
@@ -112,6 +117,7 @@ def keys(situation: Situation) -> Iterator[Finding]:
         expires: dict[str, float] = {}
         for available in situation.available.get(host.node, {}).values():
             expires.update(available.keys)
+        # Without a hop, use the version of the host's API server or kubelet.
         newest = max((hop.to for hop in situation.hops), default=host.server or host.kubelet)
         yield from expiring_keys(host, expires, minor(newest) if newest else "", situation.now)
 
@@ -119,8 +125,8 @@ def keys(situation: Situation) -> Iterator[Finding]:
 def installed(situation: Situation) -> Iterator[Finding]:
     """Find packages that are held, half installed or missing."""
     for host in situation.touched:
-        if host.unfinished or not all(package.fully_installed for package in host.packages.values()):
-            broken = [package.name for package in host.packages.values() if not package.fully_installed]
+        broken = [package.name for package in host.packages.values() if not package.fully_installed]
+        if host.unfinished or broken:  # `unfinished` is the package manager's own report
             what = host.unfinished.strip().partition("\n")[0] or named(broken)
             text = f"{'rpm' if host.source == 'dnf' else 'dpkg'} has an unfinished installation: {what}"
             remedy = f"run on the node: `{_REPAIR_COMMANDS[host.source]}`"
@@ -164,7 +170,8 @@ def binaries(situation: Situation) -> Iterator[Finding]:
             yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
         # The finding Runtime reports a control plane node without containerd.
         pulls = upgrades_static_pods and runtimes.get(host.node, "").startswith("containerd://")
-        if "ctr" in host.missing_binaries and (pulls or host.node in situation.importing):
+        imports_image_files = host.node in situation.importing
+        if "ctr" in host.missing_binaries and (pulls or imports_image_files):
             text = "containerd's ctr is not installed, and the upgrade needs it to list and import images"
             remedy = f"install ctr on {host.node}, from the containerd package or archive"
             yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
@@ -245,6 +252,7 @@ def _space_needs(situation: Situation, host: HostFacts) -> Iterator[_SpaceNeed]:
     if not host.control_plane:
         return
     # Source: kubeadm copies the data directory before each upgrade of etcd, and never removes a copy.
+    # The only directories whose size was measured are etcd's data and `BACKUPS`.
     etcd_bytes = sum(size_bytes for path, size_bytes in host.sizes_bytes.items() if path != BACKUPS)
     backup_bytes = COPIES_BYTES + etcd_bytes * max(1, len(situation.hops))
     directory = BACKUPS if BACKUPS in host.disks else "/etc/kubernetes"  # the first upgrade creates BACKUPS
@@ -257,7 +265,7 @@ def _space_needs(situation: Situation, host: HostFacts) -> Iterator[_SpaceNeed]:
 
 
 def kubeadm(situation: Situation) -> Iterator[Finding]:
-    """Report kubeadm's own preflight checks, and manifests that kubeadm would overwrite."""
+    """Report kubeadm's own preflight checks, and duplicate static pod manifests."""
     checked_nodes = [host.node for host in situation.touched] if situation.hops else []
     for name in checked_nodes:
         errors, problem = situation.kubeadm_checks.get(name, ((), "the node was not checked"))
@@ -295,15 +303,17 @@ def certificates(situation: Situation) -> Iterator[Finding]:
             remedy = f"run on {host.node}: `kubeadm certs check-expiration`"
             yield Finding("CertificatesUnread", Severity.ERROR, host.node, text, remedy)
         # Source: kubeadm 1.36, `upgradeComponent`: certificates are renewed only with a changed manifest.
-        on_trial = running_trial(host.manifests.values()) is not None  # finishing it changes the manifests
-        changes = host.node in situation.upgrading and any(on_trial or hop.to != host.server for hop in situation.hops)
+        # In a trial, the new version already runs, and emulates the old one. Finishing it changes the manifests.
+        on_trial = running_trial(host.manifests.values()) is not None
+        is_upgraded = host.node in situation.upgrading
+        manifests_change = is_upgraded and any(on_trial or hop.to != host.server for hop in situation.hops)
         for certificate in host.certificates:
             # A missing certificate cannot expire: only the first control plane node has super-admin.conf.
             if not certificate.missing and certificate.expires is not None:
                 remaining_s = certificate.expires - situation.now
                 # Source: kubeadm 1.34, `renewCertsByComponent`: etcd's are renewed only if etcd is upgraded.
                 skipped = situation.skips_etcd and certificate.name.startswith("etcd-")
-                renewed = situation.renews and changes and not skipped
+                renewed = situation.renews and manifests_change and not skipped
                 yield from _certificate(host.node, certificate, remaining_s, renewed=renewed)
 
 
@@ -323,19 +333,21 @@ def _certificate(node: str, certificate: Certificate, remaining_s: float, *, ren
         remedy = str(suggest.orchestrator("certificates renew"))
         if certificate.external:
             remedy = f"have your external CA renew {name} on {node}; kubeadm does not have the CA's key"
+    gets_renewed = renewed and not certificate.is_ca and not certificate.external
     if remaining_s <= 0:
         text += f" expired {-remaining_s / 86400:.0f} days ago"
         yield Finding(f"{check}Ended", Severity.FORBIDDEN, node, text, remedy)
-    elif remaining_s < warning_s and (certificate.is_ca or certificate.external or not renewed):
+    elif remaining_s < warning_s and not gets_renewed:
         text += f" expires in {remaining_s / 86400:.0f} days, and this upgrade does not renew it"
         yield Finding(f"{check}Ends", Severity.WARNING, node, text, remedy)
 
 
 def clocks(situation: Situation) -> Iterator[Finding]:
     """Compare all clocks, including this machine's, with their median. Certificates, tokens and leases need them."""
-    median_s = median_low([0.0, *situation.clocks.values()])
+    own_offset_s = 0.0  # the hosts' offsets are relative to this machine
+    median_s = median_low([own_offset_s, *situation.clocks.values()])
     hosts = [(name, "the clock", offset_s) for name, offset_s in sorted(situation.clocks.items())]
-    for where, clock, offset_s in [*hosts, (CLUSTER, "this machine's clock", 0.0)]:
+    for where, clock, offset_s in [*hosts, (CLUSTER, "this machine's clock", own_offset_s)]:
         distance_s = offset_s - median_s
         if abs(distance_s) > CLOCK_WARNING_S:
             severity = Severity.ERROR if abs(distance_s) > CLOCK_ERROR_S else Severity.WARNING

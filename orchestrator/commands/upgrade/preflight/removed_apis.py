@@ -1,7 +1,7 @@
 """Flags, feature gates and API versions that each minor version of Kubernetes removed or locked. Pure.
 
 A component does not start with an unknown flag or feature gate, and a removed API version returns 404. Users have to
-change these before the upgrade.
+change these before the upgrade. In the tables, a key such as 37 means Kubernetes 1.37, whose `Version.line` is (1, 37).
 
 Source of all lists: the code of Kubernetes 1.28 to 1.38, compared version by version, and its changelogs
 (https://git.k8s.io/kubernetes/CHANGELOG). Flags: the options of each component. Feature gates: `pkg/features` and those
@@ -67,7 +67,7 @@ FLAGS: Mapping[str, Mapping[int, tuple[str, ...]]] = {
     },
 }
 
-#: This minor version of Kubernetes 1 has an etcd without any `--experimental-` flag: all got another name, or became an
+#: From Kubernetes 1.37 on, kubeadm's etcd has no `--experimental-` flags: all got another name, or became an
 #: entry of `--feature-gates`. Source: etcd's upgrade guide to 3.7, "Flags removed".
 EXPERIMENTAL = "--experimental-"
 EXPERIMENTAL_UNTIL = 37
@@ -275,7 +275,8 @@ def flags(arguments: Iterable[str], target: Version, component: str = "kubelet")
     names = dict.fromkeys(flag_name(argument) for argument in arguments if argument.startswith("--"))
     removed = FLAGS.get(component, {})
     if component == "etcd":
-        removed = {EXPERIMENTAL_UNTIL: tuple(name for name in names if name.startswith(EXPERIMENTAL)), **removed}
+        experimental = tuple(name for name in names if name.startswith(EXPERIMENTAL))
+        removed = {EXPERIMENTAL_UNTIL: experimental, **removed}
     return _listed_up_to(names, removed, target)
 
 

@@ -1,4 +1,8 @@
-"""Preflight checks of settings: what the new version removed, and what its kubelet needs to start. Pure."""
+"""Preflight checks of settings: what the new version removed, and what its kubelet needs to start. Pure.
+
+A hop is one version on the upgrade path; workers may skip it. `situation.touched` has the hosts to upgrade. The `line`
+of a version is its (major, minor). An ERROR blocks the upgrade unless the user accepts it; FORBIDDEN always does.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"
 KUBELET_MAP = suggest.kubectl("edit configmap kubelet-config -n kube-system")
 KUBEADM_MAP = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
 
-_SELINUX_MOUNT = (1, 37)
+_SELINUX_MOUNT_SINCE = (1, 37)
 _UNIT = "the kubelet's unit (`systemctl cat kubelet`)"
 #: `--name` or `--name=value` in an environment file.
 _FLAG = re.compile(r"(?<![\w-])--[a-zA-Z][\w-]*(?:=[^\s\"']*)?")
@@ -75,7 +79,8 @@ def _kubelet_gates(situation: Situation, host: HostFacts, target: Version) -> It
         if removed.name in in_flags:
             files = [path for path, gates in in_files.items() if removed.name in gates]
             location = f"{' and '.join(files) or _UNIT} on {host.node}"
-        elif situation.keeps_edits and removed.name not in _cluster_gates(situation):
+        elif situation.keeps_edits and removed.name not in _kubelet_configmap_gates(situation):
+            # The gate is a manual edit of this node's file, which the upgrade would carry over.
             location = f"{host.layout.kubelet_config} on {host.node}"
         else:
             location = _kubelet_config_location(host)
@@ -83,7 +88,7 @@ def _kubelet_gates(situation: Situation, host: HostFacts, target: Version) -> It
         yield _removal_finding("RemovedFeatureGates", host.node, "kubelet feature gate", removed, remedy)
 
 
-def _cluster_gates(situation: Situation) -> Mapping[str, bool]:
+def _kubelet_configmap_gates(situation: Situation) -> Mapping[str, bool]:
     return (_parse_mapping(situation.kubelet or "") or {}).get("featureGates") or {}
 
 
@@ -100,8 +105,9 @@ def _kubelet_config_location(host: HostFacts) -> str:
 
 def _kubeadm_removes_flag(situation: Situation, host: HostFacts, flag: str) -> bool:
     """Return whether kubeadm removes a flag from `KUBELET_ENV`: one version does, and the plan may skip that."""
-    version = removed_apis.CLEANED.get(flag)
-    return any(hop.to.line == version and (hop.workers or host.control_plane) for hop in situation.hops)
+    removing_minor = removed_apis.CLEANED.get(flag)
+    hops_of_host = (hop for hop in situation.hops if hop.workers or host.control_plane)
+    return any(hop.to.line == removing_minor for hop in hops_of_host)
 
 
 def proxies(situation: Situation) -> Iterator[Finding]:
@@ -161,7 +167,7 @@ def _removed_from(component: str, arguments: list[str], target: Version) -> Iter
 
 def _removal_finding(check: str, where: str, kind: str, removed: RemovedFeature, remedy: str) -> Finding:
     text = f"{kind} {removed.name} was removed in {removed.since}, and the new version will not start with it"
-    if removed.locked is not None:
+    if removed.locked is not None:  # not removed, but a feature gate that is locked to this value
         check = "LockedFeatureGates"
         value, other = ("true", "false") if removed.locked else ("false", "true")
         text = f"{kind} {removed.name}={other} prevents the new version from starting"
@@ -170,7 +176,7 @@ def _removal_finding(check: str, where: str, kind: str, removed: RemovedFeature,
 
 
 def _kubelet_flags(host: HostFacts) -> Mapping[str, list[str]]:
-    """Return flag of the kubelet -> the files that set it, and the command line."""
+    """Return kubelet flag -> the files that set it, or `_UNIT` if it is only among the running kubelet's arguments."""
     locations: dict[str, list[str]] = {}
     for path in host.layout.kubelet_env_files:
         for flag in _flags_in(host.files.get(path, "")):
@@ -226,12 +232,13 @@ def _next_kubelet_config(situation: Situation, host: HostFacts) -> Mapping[str, 
     """Return the configuration of the new kubelet: the one that kubeadm will write, or else the host's own."""
     if KUBELET in (planned := situation.next_documents(host.node)):
         return planned[KUBELET]
-    of_cluster = _parse_mapping(situation.kubelet or "") if _reads_kubeadm_config(host) else None
-    return of_cluster or _kubelet_config(host) or {}
+    from_configmap = _parse_mapping(situation.kubelet or "") if _reads_kubeadm_config(host) else None
+    return from_configmap or _kubelet_config(host) or {}
 
 
 @cache  # several checks read the same text, and most nodes have the same one
 def _parse_mapping(text: str) -> Mapping[str, Any] | None:
+    """Parse YAML. Return {} for an empty text, and None if it is invalid or not a mapping."""
     try:
         content = yaml.safe_load(text)
     except yaml.YAMLError:
@@ -252,7 +259,7 @@ def etcd(situation: Situation) -> Iterator[Finding]:
     for removed in removed_apis.flags(_extra_args(local.get("extraArgs")), situation.target, "etcd"):
         yield _removal_finding("RemovedFlags", CLUSTER, "etcd flag", removed, _remove_hint(removed))
     if not situation.keeps_edits:
-        return
+        return  # kubeadm overwrites manually added flags
     for node, comparison in situation.edits.nodes.items():
         kept = [edit.flag for edit in comparison.keepable if edit.target == "etcd" and edit.flag and edit.value]
         for removed in removed_apis.flags(kept, situation.target, "etcd"):
@@ -292,7 +299,7 @@ def apis(situation: Situation) -> Iterator[Finding]:
         delete = suggest.kubectl("delete", kind.name, "--all", "--all-namespaces")
         remedy = f"delete them now, and recreate them after the upgrade: {delete}"
         yield Finding("UnreadableObjects", Severity.ERROR, CLUSTER, text, remedy)
-    # Objects are served in other versions. The client that wrote them will write again.
+    # Only a warning: the objects are still served in other versions, but their client's next write would fail.
     for use in situation.removed_api_uses or ():
         for removed in removed_apis.apis([use.api], target):
             text = (
@@ -307,6 +314,7 @@ def apis(situation: Situation) -> Iterator[Finding]:
 
 def _requested(request: str, target: Version) -> Finding:
     """Return the finding for an API that clients request: `GROUP/VERSION/RESOURCE@RELEASE`."""
+    # RELEASE is the version that removes the API, if the server knows it. The core group is empty.
     name, _, release = request.removeprefix("/").rpartition("@")
     removed = removed_apis.apis([name], target)
     since = removed[0].since if removed else release
@@ -384,14 +392,14 @@ def _cgroup_v1(situation: Situation, host: HostFacts, target: Version) -> Findin
 def selinux(situation: Situation) -> Iterator[Finding]:
     """Warn once before kubelets on SELinux hosts begin to mount volumes with one label, instead of relabeling them."""
     # Source: Kubernetes 1.37's urgent upgrade notes, and KEP-1710: the feature gate SELinuxMount is on by default.
-    if situation.target is None or situation.target.line < _SELINUX_MOUNT:
+    if situation.target is None or situation.target.line < _SELINUX_MOUNT_SINCE:
         return
     versions = {node.name: parse(node.kubelet_version) for node in situation.nodes}
-    older = {name for name, version in versions.items() if version and version.line < _SELINUX_MOUNT}
+    older = {name for name, version in versions.items() if version and version.line < _SELINUX_MOUNT_SINCE}
     if hosts := [host.node for host in situation.touched if host.selinux and host.node in older]:
         text = (
-            f"SELinux is enabled on {names(hosts, 3)}. From 1.37 on, pods with different SELinux labels may fail to "
-            "start if they share a volume"
+            f"SELinux is enabled on {names(hosts, max_names=3)}. From 1.37 on, pods with different SELinux labels "
+            "may fail to start if they share a volume"
         )
         remedy = "set `securityContext.seLinuxChangePolicy: Recursive` in such pods"
         yield Finding("SELinuxMount", Severity.WARNING, CLUSTER, text, remedy)

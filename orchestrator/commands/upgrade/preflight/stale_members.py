@@ -37,12 +37,12 @@ class _Difference:
     """One way in which the v3 copy differs from the member list in use."""
 
     text: str
-    voter: Member | None = None  # set if writing this member's entry again removes the difference
+    member_to_rewrite: Member | None = None  # None if `etcdctl member update` cannot remove the difference
 
 
 def members_to_check(etcd: EtcdFacts) -> tuple[Member, ...]:
     """Return the members that may have a stale v3 copy. If there are any, this includes members that do not respond."""
-    old_ids = _ids_older_than(etcd, SELF_REPAIRING)
+    old_ids = _ids_older_than(etcd, SELF_REPAIRING)  # from that version on, etcd repairs the copy itself
     if not old_ids:
         return ()
     return tuple(member for member in etcd.members if member.id in old_ids or member.id not in etcd.status_by_id)
@@ -103,12 +103,12 @@ def _differences(membership: Membership) -> Iterator[_Difference]:
 
 def _remedy(etcd: EtcdFacts, differences: Sequence[_Difference], commands: RepairCommands) -> str:
     """Return the least disruptive fix that removes all differences."""
-    if any(difference.voter is None for difference in differences):
+    if any(difference.member_to_rewrite is None for difference in differences):
         return _restore_hint()
     if _ids_older_than(etcd, _OVERWRITES_MEMBERS):
         return f"upgrade etcd to 3.5.20 or later, then check again:\n{commands.patch_upgrade}"
     # Source: etcd 3.5.21, `UpdateRaftAttributes`: every member writes the whole entry to its database.
-    voters = dict.fromkeys(difference.voter for difference in differences if difference.voter)
+    voters = dict.fromkeys(difference.member_to_rewrite for difference in differences if difference.member_to_rewrite)
     updates = [f"{commands.etcdctl} member update {m.id:x} --peer-urls={','.join(m.peer_urls)}" for m in voters]
     return "\n".join(["make etcd rewrite these entries (nothing restarts):", *updates])
 

@@ -69,14 +69,14 @@ def rollback(
     accepted = accepted_names(accept, rollbacks.ACCEPTABLE, limited=(AT_RISK,))
     choice = SettingsChoice(keep_settings, accepted, node)
     app = application(common)
-    timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None
+    timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None  # 0 means no limit
     detour_was_given = any(argument.option == "--detour" for argument in typed_arguments())
     prepared = rollbacks.prepare(
         app,
         node,
         flags=drain_params(drains),
         drain_timeout_s=timeout_s,
-        detour=detour if detour_was_given else None,
+        detour=detour if detour_was_given else None,  # None: as the trial was started
         hooks=read_hooks(hooks),
         choice=choice,
         say=say,

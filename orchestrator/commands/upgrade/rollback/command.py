@@ -1,4 +1,8 @@
-"""Prepare the rollback of a control plane node to the version before its last upgrade."""
+"""Prepare the rollback of a control plane node to the version before its last upgrade.
+
+A `target` lists the files to restore from kubeadm's backups; it is None if only packages are rolled back. In a trial,
+the new control plane emulates the old minor version. Trials and systemd services have their own rollbacks.
+"""
 
 from __future__ import annotations
 
@@ -56,6 +60,8 @@ from orchestrator.transport.locate import network_address, provider_of
 ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL)
 _COMMAND = "upgrade rollback"
 _DEFAULT_CHOICE = SettingsChoice()
+#: The argument of a health query: for how many seconds it keeps checking.
+_CHECK_ONCE = "0"
 
 
 def prepare(
@@ -111,15 +117,19 @@ def _prepare_node(
     choice: SettingsChoice,
     say: Callable[[str], None],
 ) -> PreparedRollback:
-    """Prepare the rollback of one of kubeadm's control plane nodes. With `cached`, the only API server is down."""
+    """Prepare the rollback of one of kubeadm's control plane nodes.
+
+    `cached` is the cluster as an earlier run recorded it. It is only given if the only API server is down.
+    """
+    api_down = cached is not None
     reader = app.reader
-    control_planes = (node,) if cached else tuple(n.name for n in nodes if n.control_plane)
+    control_planes = (node,) if api_down else tuple(n.name for n in nodes if n.control_plane)
     by_name = {n.name: n for n in nodes}
     if node not in by_name:
         raise BadUsage(f'node "{node}" not found', remedy=f"the nodes are {', '.join(by_name)}")
-    if cached:
+    if api_down:  # otherwise `prepare` has checked this
         refuse_unfinished(reader, _COMMAND, [node])
-    host, target, to = _read_target(reader, node, nodes, cached=cached is not None)
+    host, target, to = _read_target(reader, node, nodes, api_down=api_down)
     etcd = read_members(reader, control_planes)
     if cached:
         _check_only_member(node, etcd, cached)
@@ -128,17 +138,18 @@ def _prepare_node(
                 f"warning: cannot reach {', '.join(cached.unreachable)}; "
                 f"make sure that no kubelet there is newer than {to}"
             )
+    # `only_etcd`: a run of kubeadm failed after it had replaced etcd, and left the other components as they were.
     if target and target.only_etcd and _needs_old_data(host, target, etcd):
         say(f"etcd on {node} keeps its version, because downgrading it would lose data")
         target = target.without_etcd()
     _check_data_directory(reader, host, target)
     check_old_binaries(host, to)
-    data, losses = _old_data(reader, host, target, etcd)
+    etcd_data_copy, losses = _old_data(reader, host, target, etcd)
     manifests = read_manifests(reader, node, to, sorted(target.files.values()) if target else ())
-    check_decryption(app, manifests, choice, say, data=data)
+    check_decryption(app, manifests, choice, say, data=etcd_data_copy)
     check_settings(reader, manifests, choice, say)
     missing_images = manifests.missing_images()
-    if missing_images and cached:
+    if missing_images and api_down:
         say(f"warning: the kubelet of {node} will have to pull {', '.join(missing_images)}")
     others = [n for n in control_planes if n != node]
     warn_about_gate(reader, node, others, say)
@@ -150,26 +161,26 @@ def _prepare_node(
         api_address=options.api_address,
         flags=options.flags,
         drain_timeout_s=options.drain_timeout_s,
-        data=data,
-        takes_snapshot=bool(etcd.statuses),
+        data=etcd_data_copy,
+        takes_snapshot=bool(etcd.statuses),  # only if a member responds
         etcd=str(target.etcd or "") if target else "",
         updates_kubeadm_config=others_have_old_version,
         packages=host.source != "files",
-        api_down=bool(cached),
+        api_down=api_down,
         hooks=options.hooks,
         address=network_address(by_name[node]),
         provider=provider_of(by_name[node]),
         keep_settings=choice.keeps,
-        lacks_images=bool(missing_images) and not cached,  # kubeadm needs the API to list them
+        lacks_images=bool(missing_images) and not api_down,  # kubeadm needs the API to list them
     )
-    if request.updates_kubeadm_config and not cached:
+    if request.updates_kubeadm_config and not api_down:
         check_kubectl(reader, node, to, choice.accept)
-    data_dir = _data_directory(reader, node, target) if target and data else ""
+    data_dir = _data_directory(reader, node, target) if target and etcd_data_copy else ""
     return PreparedRollback(to, rollback(node, to, target, request), losses, options.api_address, data_dir)
 
 
 def _api_server_version(reader: ClusterReader, node: str) -> Version | None:
-    _, version = parse_api(reader.ask(node, queries.API, "0"))
+    _, version = parse_api(reader.ask(node, queries.API, _CHECK_ONCE))
     return version
 
 
@@ -203,12 +214,12 @@ def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Non
 
 
 def _read_target(
-    reader: ClusterReader, node: str, nodes: tuple[Node, ...], *, cached: bool
+    reader: ClusterReader, node: str, nodes: tuple[Node, ...], *, api_down: bool
 ) -> tuple[HostFacts, RollbackTarget | None, Version]:
     """Return the host's facts, the files to restore, and their version."""
     host, backups = read_control_plane(reader, node, queries.HOST_VERSIONS)
     # An interrupted rollback may have left the host without an API server manifest.
-    if not host.control_plane and not cached:
+    if not host.control_plane and not api_down:
         raise BadUsage(
             f"{node} is a worker, and only control plane nodes can be rolled back",
             remedy="resume the upgrade, or leave the node as it is: a kubelet may be up to three minor versions behind",
@@ -230,8 +241,10 @@ def _choose_backups(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> Roll
     target = rollback_target(backups, current_versions, host.kubeadm)
     newest = latest_version(current_versions)
     kubeadm_is_ahead = newest and host.kubeadm and host.kubeadm > newest
-    if target or kubeadm_is_ahead:
+    if target:
         return target
+    if kubeadm_is_ahead:  # the upgrade installed kubeadm, but left no newer manifest
+        return None
     raise Refused(
         f"{host.node}: {BACKUPS} has no complete set of manifests older than {newest}",
         remedy=f"restore an etcd snapshot, or continue the upgrade: {suggest.orchestrator('upgrade plan')}",
@@ -258,13 +271,16 @@ def _needs_old_data(host: HostFacts, target: RollbackTarget, etcd: EtcdFacts) ->
     if target.etcd is None or (running and target.etcd.line == running.line):
         return False
     storage = {s.storage_version for s in etcd.statuses if s.storage_version}
-    return not (storage and all(v.startswith(f"{target.etcd.major}.{target.etcd.minor}.") for v in storage))
+    if not storage:
+        return True  # no member reports its storage version, so assume the newer one
+    older_minor_prefix = f"{target.etcd.major}.{target.etcd.minor}."
+    return any(not version.startswith(older_minor_prefix) for version in storage)
 
 
 def _old_data(
     reader: ClusterReader, host: HostFacts, target: RollbackTarget | None, etcd: EtcdFacts
 ) -> tuple[str, tuple[str, ...]]:
-    """Return the copy of etcd's data that the older etcd needs, and what is lost with it."""
+    """Return the copy of etcd's data that the older etcd needs, as a path, and what is lost. Both are empty if none."""
     node = host.node
     if target is None or not _needs_old_data(host, target, etcd):
         return "", ()

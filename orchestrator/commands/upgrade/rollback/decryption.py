@@ -1,4 +1,7 @@
-"""Check that the API server can decrypt the data that it will have after a rollback."""
+"""Check that the API server can decrypt the data that it will have after a rollback.
+
+`host.current` has a node's current manifests, and `host.copies` has kubeadm's backups from before the upgrade.
+"""
 
 from __future__ import annotations
 
@@ -33,6 +36,7 @@ def check_decryption(
     prefix = Manifest(_API_SERVER, manifest).flag("etcd-prefix")
     try:
         if data:
+            # Unlike a snapshot, a copied database file has no trailer with a checksum.
             with open_verified(Repository(app, (), trailer=False), f"{host.node}:{data}/member/snap/db") as copy:
                 stored = check.stored_in_snapshot(copy.path, trailer=False, prefix=prefix)
         else:

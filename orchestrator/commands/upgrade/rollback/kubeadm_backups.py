@@ -57,7 +57,7 @@ def rollback_target(
     if newest is None:
         return None
     if kubeadm and kubeadm > newest:
-        return _with_etcd(newest, {}, backups, current)
+        return _with_etcd(newest, sources={}, backups=backups, current=current)
     backed_up = {backup.versions.get(name) for backup in backups for name in CONTROL_PLANE}
     older_versions = [version for version in backed_up if version and version < newest]
     for version in sorted(older_versions, reverse=True):
@@ -84,6 +84,7 @@ def _with_etcd(
         files = {ETCD: f"{server_backup.directory}/{ETCD}.yaml", **files}
         return RollbackTarget(version, files, server_backup.versions[ETCD], server_backup.data)
     earlier = backups[backups.index(server_backup) + 1 :] if server_backup else backups
+    # A backup has no `version` if its run replaced no Kubernetes component.
     without_kubernetes = takewhile(lambda backup: backup.version is None, earlier)
     etcd_backups = [backup for backup in without_kubernetes if ETCD in backup.versions]
     backup = next((each for each in etcd_backups if each.versions[ETCD] != current.get(ETCD)), None)

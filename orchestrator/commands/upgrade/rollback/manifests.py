@@ -1,7 +1,8 @@
 """Work out the manifest that a static pod gets in a rollback: the older version, with the current settings. Pure.
 
 Everything in the current manifest counts as a setting, except the image, the marks of a trial, and what kubeadm itself
-writes differently from one version to the next.
+writes differently from one version to the next. The `in_style_of…` functions convert the latter. A trial, in which
+the new version emulates the old one, is marked by a flag and an environment variable.
 """
 
 from __future__ import annotations

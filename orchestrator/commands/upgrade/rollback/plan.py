@@ -56,11 +56,13 @@ class RollbackRequest:
 def rollback_hint(plan: Plan, history: History, err: Exception) -> str:
     """Suggest a rollback if an upgrade stopped because the only API server is down, or before any worker; else ""."""
     steps: list[Step[Any]] = [*plan.steps_of(UpgradeWithKubeadm.Params), *plan.steps_of(SwitchService.Params)]
-    sole_nodes = [step.node for step in steps if step.id in history and step.params.control_planes == (step.node,)]
+    started = [step for step in steps if step.id in history]
+    sole_control_planes = [step.node for step in started if step.params.control_planes == (step.node,)]
     api_down = isinstance(err, ApiUnreachable) or (isinstance(err, LeaseLost) and err.unanswered)
-    if sole_nodes and api_down:
-        return f"if the API server stays down, roll back: {suggest.orchestrator('upgrade rollback', sole_nodes[0])}"
-    upgraded = {step.node for step in steps if step.id in history}
+    if sole_control_planes and api_down:
+        command = suggest.orchestrator("upgrade rollback", sole_control_planes[0])
+        return f"if the API server stays down, roll back: {command}"
+    upgraded = {step.node for step in started}
     if isinstance(err, GoalNotReached) and upgraded and upgraded.issubset(plan.control_planes):
         return f"this run has upgraded no worker. For a rollback, see: {suggest.orchestrator('help rollback')}"
     return ""
@@ -78,6 +80,7 @@ def rollback(node: str, to: Version, target: RollbackTarget | None, request: Rol
     def work(_drain: Step[Any] | None) -> Iterator[Step[Any]]:
         if request.packages:
             yield step(SetPackageRepository.Params(minor=minor(to)), FILE_S)
+        # Move the API's virtual IP, if there is one, to another node until this one is healthy again.
         yield from handover.hand_over(build, node, request.api_address)
         kubelet = DowngradePackages.Params(version=version, packages=KUBELET_PACKAGES, control_planes=control_planes)
         yield step(kubelet, PACKAGE_S, ":kubelet")
@@ -91,7 +94,7 @@ def rollback(node: str, to: Version, target: RollbackTarget | None, request: Rol
                 keep_settings=request.keep_settings,
                 address=request.address,
                 provider=request.provider,
-                turns_back=bool(request.data),
+                turns_back=bool(request.data),  # the old data also reverts the run's own Lease
             )
             yield step(manifests, KUBEADM_S)
         yield step(DowngradePackages.Params(version=version, packages=("kubeadm",)), PACKAGE_S, ":kubeadm")
@@ -100,7 +103,7 @@ def rollback(node: str, to: Version, target: RollbackTarget | None, request: Rol
             version=version,
             control_planes=control_planes,
             lasts_s=LASTS_S,
-            noted="",
+            noted="",  # no baseline to compare with
             rollback=True,
         )
         yield step(gate, GATE_S, ":back")
@@ -114,7 +117,7 @@ def rollback(node: str, to: Version, target: RollbackTarget | None, request: Rol
     if request.lacks_images:
         lane.append(step(PrefetchPackages.Params(version=version, packages=("kubeadm",), images=True), FETCH_S))
     if request.api_down:
-        lane += work(None)
+        lane += work(_drain=None)
     else:
         options = MaintenanceOptions(request.name, request.owner, request.flags, request.drain_timeout_s)
         lane += MaintenanceSteps(build, control_planes, options, reason=f"back to {version}").out_of_service(node, work)

@@ -3,6 +3,7 @@
 . ./cluster/facts/frame.sh
 . ./cluster/facts/paths.sh
 set -u
+# `heading`, `body` and `ask` (frame.sh) print named sections. `$pods` (paths.sh) is /etc/kubernetes/manifests.
 for file; do
   if [ -f "$file" ]; then heading copy "$(basename -- "$file" .yaml)"; body < "$file"; fi
 done

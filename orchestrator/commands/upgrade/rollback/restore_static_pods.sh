@@ -16,6 +16,8 @@
 . ./maintenance/etcd/restore_tool.sh
 . ./maintenance/components/stop.sh
 set -eu; umask 077
+# From the included files: `$pods` is /etc/kubernetes/manifests, `$short_grace_s` is a few seconds, and
+# `find_restore_tool_of` sets `$restore_tool`.
 data=$1 plan=$2
 shift 2
 at_exit 'unmount_images; start_kubelet'
@@ -58,6 +60,7 @@ if [ -n "$data" ] && [ ! -e "$plan_dir/data-replaced" ]; then
   move_manifest_aside kube-apiserver; move_manifest_aside etcd
   terminate pod "kube-apiserver etcd"
   await_stop pod "kube-apiserver etcd" "$short_grace_s"
+  # Move the live data aside, and the restored data into its place. Each move is skipped if an earlier attempt made it.
   if [ -n "$is_mount_point" ]; then
     mkdir -p -- "$replaced_dir"
     [ ! -e "$live_dir/member" ] || [ -e "$replaced_dir/member" ] || mv -- "$live_dir/member" "$replaced_dir/member"

@@ -25,6 +25,8 @@ from orchestrator.shell import script
 READ_MANIFESTS = define("rollback-manifests", script(__file__, "read_manifests.sh"), 30.0)
 #: The value of --accept that skips the flag check.
 UNKNOWN_FLAGS = "unknown-flags"
+#: The argument of a health query: for how many seconds it keeps checking.
+_CHECK_ONCE = "0"
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +126,8 @@ def check_settings(
         return
     older_manifests = host.with_current_settings()
     changes = _list_changes(older_manifests)
-    if changes and choice.keep is None and parse_api(reader.ask(host.node, queries.API, "0"))[0]:
+    user_has_chosen = choice.keep is not None
+    if changes and not user_has_chosen and _api_server_is_down(reader, host.node):
         raise Refused(
             f"{host.node}: the API server is down, and these settings differ from before the upgrade. They may be "
             f"the cause, or your data may need them; nothing was changed\n{changes}",
@@ -147,6 +150,11 @@ def check_settings(
             f"{choice.command('--old-settings')}",
             with_flags=(accept_flag(UNKNOWN_FLAGS),),
         )
+
+
+def _api_server_is_down(reader: ClusterReader, node: str) -> bool:
+    problem, _ = parse_api(reader.ask(node, queries.API, _CHECK_ONCE))
+    return bool(problem)
 
 
 def _announce_old_settings(host: NodeManifests, choice: SettingsChoice, say: Callable[[str], None]) -> None:
@@ -175,6 +183,7 @@ def _unknown_to_older_binary(
     reader: ClusterReader, host: NodeManifests, name: str, manifest: OlderManifest, say: Callable[[str], None]
 ) -> list[str]:
     """Ask the older binary about the flags, feature gates and admission plugins that it did not run with."""
+    # The older binary ran with kubeadm's copy, so it knows every name in that text.
     known_names = set(re.findall(r"[\w-]+", host.copies.get(name, "")))
     unknown = unknown_settings(reader, host.node, manifest.image, name, manifest.flags, known_names)
     if unknown is None:

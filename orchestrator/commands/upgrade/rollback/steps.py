@@ -1,4 +1,8 @@
-"""Steps that roll back a control plane node: static pods, etcd's data, packages."""
+"""Steps that roll back a control plane node: static pods, etcd's data, packages.
+
+Manifests are replaced by a job: a command on the host that outlives the connection. `facts.job_state` is its state, and
+`facts.succeeded` means that it exited with code 0. In a trial, the new control plane emulates the old version.
+"""
 
 from __future__ import annotations
 
@@ -73,11 +77,11 @@ class RollBackStaticPods(Converge):
     class Params(StepParams, frozen=True, kw_only=True):
         """The manifests to restore."""
 
-        rollback: ClassVar[bool] = True
+        rollback: ClassVar[bool] = True  # marks the step as part of a rollback
 
         version: str
         manifests: tuple[str, ...] = ()
-        backup: str = ""  # the directory of the manifests, in runs of an earlier version
+        backup: str = ""  # the directory of the manifests, in plans of earlier releases, which lack `manifests`
         data: str  # a copy of the etcd member's data that replaces the current data; "" to keep it
         etcd: str  # the version of etcd's manifest, if that is restored; else ""
         detour: bool = False  # redirect new connections while this API server restarts
@@ -99,7 +103,8 @@ class RollBackStaticPods(Converge):
                 f"find these manifests in {BACKUPS} on {step.node}, copy them to /etc/kubernetes/manifests, and resume",
             )
         outdated = outdated_components(facts, wanted)
-        if not outdated and (facts.succeeded or not step.params.data):
+        must_restore_data = bool(step.params.data) and not facts.succeeded
+        if not outdated and not must_restore_data:
             return Done(f"static pods run {version}")
         work = f"{', '.join(outdated) or 'etcd'} to {version}"
         return Needed(f"{work}, with the data from {step.params.data}" if step.params.data else work)
@@ -181,15 +186,16 @@ class ReinstateStaticPods(Converge):
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the manifests are back. The pods need not run, because they may have been broken before."""
         before = step.params.before
-        run = step.params.of_run
+        rollback_run = step.params.of_run
         if facts.rollback == "running":
-            remedy = f"wait a moment, then try again: {suggest.orchestrator('undo', run)}"
+            remedy = f"wait a moment, then try again: {suggest.orchestrator('undo', rollback_run)}"
             return Blocked(f"{step.node}: the rollback is still replacing manifests", remedy)
         mismatched = [name for name, version in before.items() if facts.manifests.get(name) != version]
         if not mismatched and facts.job_state != "running":
             return Done("the manifests are restored")
         for name in CONTROL_PLANE:
-            if (version := facts.manifests.get(name)) not in (None, before.get(name), step.params.version):
+            version = facts.manifests.get(name)  # None if the rollback has moved the manifest aside
+            if version is not None and version not in (before.get(name), step.params.version):
                 why = f"{step.node}: {name} has been changed to {version} since the rollback"
                 return Blocked(why, str(suggest.orchestrator("upgrade plan")))
         return Needed(
@@ -233,7 +239,8 @@ class RestoreKubeadmSettings(Converge):
                 reader.ping_api()  # fails immediately, without retries
             configuration = reader.kubeadm_configuration()
         except ApiError as err:
-            if not step.params.without_api or not err.retryable:
+            is_expected_downtime = step.params.without_api and err.retryable
+            if not is_expected_downtime:
                 raise
             configuration = ""
         version = configured_version(configuration)
@@ -251,7 +258,7 @@ class RestoreKubeadmSettings(Converge):
         run.guard()
         changed = with_version(writer.kubeadm_configuration(), str(packages.target_version(step)))
         if _ends_trial(changed, step):
-            changed = with_emulation(changed, "", None)
+            changed = with_emulation(changed, emulated="", since=None)
         write_cluster_configuration(writer, step.node, changed)
 
 
@@ -269,7 +276,7 @@ class DowngradePackages(Converge):
     class Params(packages.PackagesParams, frozen=True):
         """Packages, and the earlier version that they get."""
 
-        CONFIRMED = True
+        CONFIRMED = True  # the user must confirm the plan, even if it changes only one node
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> KubeletFacts:
         return kubelet_state(reader, step)
@@ -279,8 +286,11 @@ class DowngradePackages(Converge):
         version = packages.target_version(step)
         held = packages.held_before(facts, step, history)
         problem = packages.package_problem(facts, tuple(step.params.packages), version, held)
+        # `running` is the version of the kubelet's process; `replaced` means that its binary has changed since it
+        # started.
         kubelet_is_current = facts.running == str(version) and not facts.replaced
-        if not problem and (kubelet_is_current or "kubelet" not in step.params.packages):
+        needs_restart = "kubelet" in step.params.packages and not kubelet_is_current
+        if not problem and not needs_restart:
             return Done(f"{version} is installed")
         return Needed(problem or f"kubelet {facts.running or 'not running'} to {version}")
 

@@ -1,4 +1,7 @@
-"""Prepare the rollback of a trial: restore the old version, and keep all data in etcd."""
+"""Prepare the rollback of a trial: restore the old version, and keep all data in etcd.
+
+In a trial, the control plane runs the new version but emulates the old one, so that a rollback loses no data.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +12,7 @@ from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts, parse_api
+from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.rollback.checks import (
     check_kubectl,
     check_kubelets,
@@ -29,6 +33,9 @@ from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.transport.locate import network_address, provider_of
 
+#: The argument of a health query: for how many seconds it keeps checking.
+_CHECK_ONCE = "0"
+
 
 def prepare(
     app: Connection,
@@ -42,13 +49,13 @@ def prepare(
 ) -> tuple[Version, Plan]:
     """Return the old version, and a plan that rolls back `node`, or else all control plane nodes.
 
-    If `detour` is None, the trial's own option applies.
+    `detour` redirects new connections while an API server restarts. If it is None, the trial's own option applies.
     """
     reader = app.reader
     control_planes = tuple(each.name for each in nodes if each.control_plane)
     configuration = reader.kubeadm_configuration()
     hosts_and_backups = run_all(
-        control_planes if configuration else (),
+        control_planes if configuration else (),  # a cluster without kubeadm has no trial
         lambda control_plane: read_control_plane(reader, control_plane, queries.EXAMINE),
     )
     hosts = {control_plane: host for control_plane, (host, _) in hosts_and_backups.items()}
@@ -61,10 +68,8 @@ def prepare(
             ),
         )
     # Broken API servers go first, so that the healthy ones keep serving.
-    is_serving = run_all(
-        [node] if node else control_planes,
-        lambda control_plane: not parse_api(reader.ask(control_plane, queries.API, "0"))[0],
-    )
+    selected = (node,) if node else control_planes
+    is_serving = run_all(selected, lambda control_plane: _api_server_is_healthy(reader, control_plane))
     by_name = {each.name: each for each in nodes}
     returning = []
     for name in sorted(is_serving, key=lambda name: is_serving[name]):
@@ -80,15 +85,16 @@ def prepare(
         check_decryption(app, manifests, choice, say)
         check_settings(reader, manifests, choice, say)
     members = [each.name for each in returning if "etcd" in hosts[each.name].components]
-    other_hosts = [host for control_plane, host in hosts.items() if control_plane not in is_serving]
+    other_hosts = [host for control_plane, host in hosts.items() if control_plane not in selected]
     if detour is None:
         stored = record.read_options(reader, control_planes, trial)
         detour = stored.detour if stored else True
+    etcd_responds = bool(members and read_members(reader, members).statuses)
     request = TrialRollback(
         options.name,
         control_planes,
         tuple(returning),
-        snapshot_node=members[0] if members and read_members(reader, members).statuses else "",
+        snapshot_node=members[0] if etcd_responds else "",
         ends_trial=all(_runs_minor_version(host, to) for host in other_hosts),
         detour=detour and len(control_planes) > 1,
         keep_settings=choice.keeps,
@@ -97,6 +103,11 @@ def prepare(
     if request.ends_trial:
         check_kubectl(reader, returning[0].name, to, choice.accept)
     return to, rollback(request)
+
+
+def _api_server_is_healthy(reader: ClusterReader, node: str) -> bool:
+    problem, _ = parse_api(reader.ask(node, queries.API, _CHECK_ONCE))
+    return not problem
 
 
 def _with_location(returning: ReturningControlPlane, node: Node) -> ReturningControlPlane:

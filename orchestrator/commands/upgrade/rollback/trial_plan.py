@@ -1,4 +1,7 @@
-"""The plan that rolls back a trial. Pure."""
+"""The plan that rolls back a trial. Pure.
+
+In a trial, the control plane runs the new version but emulates the old one, so that a rollback loses no data.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ class TrialRollback:
 
     name: str  # the name of the plan
     control_planes: tuple[str, ...]  # all of them, even those that are not rolled back
-    returning: tuple[ReturningControlPlane, ...]  # in order
+    returning: tuple[ReturningControlPlane, ...]  # the nodes to roll back, in order
     snapshot_node: str  # the node that takes the etcd snapshot; "" if none can
     ends_trial: bool  # the trial is over afterwards
     detour: bool = False  # redirect new connections while an API server restarts
@@ -55,7 +58,7 @@ def rollback(request: TrialRollback) -> Plan:
         manifests = RollBackStaticPods.Params(
             version=version,
             manifests=node.manifests,
-            data="",
+            data="",  # etcd keeps its data and its version
             etcd="",
             control_planes=request.control_planes,
             detour=request.detour,
@@ -72,7 +75,7 @@ def rollback(request: TrialRollback) -> Plan:
             version=version,
             control_planes=rolled_back,
             lasts_s=LASTS_S,
-            noted="",
+            noted="",  # no baseline to compare with
             rollback=True,
         )
         yield build.step(node.name, gate, GATE_S, ":back")
@@ -80,7 +83,7 @@ def rollback(request: TrialRollback) -> Plan:
 
     build.wave(*map(prepare, returning))
     for count, node in enumerate(returning, start=1):
-        if node.manifests or node.uncopied:
+        if node.manifests or node.uncopied:  # it has static pods to roll back, with or without kubeadm's backup
             build.wave(static_pods(node, tuple(each.name for each in returning[:count])))
     version = min(node.version for node in returning)
     if request.ends_trial:
@@ -95,5 +98,5 @@ def _downgrade_kubeadm(build: PlanBuilder, node: ReturningControlPlane, *, ends_
         yield build.step(node.name, SetPackageRepository.Params(minor=minor(node.version)), FILE_S)
     yield build.step(node.name, DowngradePackages.Params(version=str(node.version), packages=("kubeadm",)), PACKAGE_S)
     if ends_trial:
-        yield store_options(build, node.name, "")
+        yield store_options(build, node.name, text="")  # deletes the trial's stored options
     yield build.step(node.name, TidyHost.Params(), FILE_S)

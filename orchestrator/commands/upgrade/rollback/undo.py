@@ -1,4 +1,7 @@
-"""The plan that undoes a rollback: restore the newer manifests and packages, then uncordon the node. Pure."""
+"""The plan that undoes a rollback: restore the newer manifests and packages, then uncordon the node. Pure.
+
+`history` has the facts that each step of the rollback found, so `step.id in history` means that the step has begun.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     first_step_id = ""
     restored = [step for step in plan.steps_of(RollBackStaticPods.Params) if step.id in history]
     for step in reversed(restored):
-        lane = list(_static_pods(build, step, history, lock=restored[0].node))
+        lane = list(_static_pods(build, step, history, lock_node=restored[0].node))
         build.wave(lane)
         first_step_id = first_step_id or lane[0].id
     # Only now: a kubelet must not be newer than its API server.
@@ -56,6 +59,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
             steps = [_depending_on(first_step_id, build, step) for step in drain_lane.steps]
             lanes.append(steps)
         build.wave(*lanes)
+    # "release" is the stored kind of undo plans.
     return replace(build.plan("release", f"undo {run}"), waves=tuple(wave for wave in build.waves if wave.lanes))
 
 
@@ -80,12 +84,12 @@ def _check_reversible(run: str, plan: Plan, history: History) -> None:
 
 
 def _static_pods(
-    build: PlanBuilder, step: Step[RollBackStaticPods.Params], history: History, *, lock: str
+    build: PlanBuilder, step: Step[RollBackStaticPods.Params], history: History, *, lock_node: str
 ) -> Iterator[Step[Any]]:
     before = read_facts(history[step.id], StaticPodVersions)
     params = ReinstateStaticPods.Params(
         plan=_undo_plan_name(step),
-        lock=lock,
+        lock=lock_node,  # the API may be down, so the run's lock is on this node's disk
         address=step.params.address,
         provider=step.params.provider,
         control_planes=step.params.control_planes,
@@ -96,6 +100,7 @@ def _static_pods(
     )
     yield build.step(step.node, params, KUBEADM_S)
     if "kube-apiserver" in before.components:  # else the newer version was broken, and will be again
+        # Accept any version, and compare with no baseline (`noted`).
         gate = HealthGate.Params(
             checks=("api",), version="", control_planes=(step.node,), lasts_s=LASTS_S, noted="", rollback=True
         )
@@ -107,7 +112,7 @@ def _packages(build: PlanBuilder, plan: Plan, history: History, node: str) -> It
     """Return to the repository and the versions that the rollback found."""
     for switch in plan.steps_of(SetPackageRepository.Params):
         if switch.node == node and switch.id in history:
-            sources = read_facts(history[switch.id], SetPackageRepository.Facts).sources
+            sources = read_facts(history[switch.id], SetPackageRepository.Facts).sources  # file -> its minor versions
             versions = [parse(name) for minors in sources.values() for name in minors]
             newest = max(filter(None, versions))
             yield build.step(node, msgspec.structs.replace(switch.params, minor=minor(newest)), FILE_S)
@@ -115,6 +120,7 @@ def _packages(build: PlanBuilder, plan: Plan, history: History, node: str) -> It
     for step in reversed(begun):
         package = step.params.packages[0]
         installed = read_facts(history[step.id], PackageFacts).installed.get(package, step.params.version)
+        # Despite its name, the same kind of step installs the newer version again.
         params = msgspec.structs.replace(step.params, version=installed, plan=_undo_plan_name(step))
         yield build.step(node, params, PACKAGE_S, f":{package}")
     if begun:

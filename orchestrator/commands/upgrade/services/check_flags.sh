@@ -14,12 +14,16 @@
 . ./maintenance/packages/files/receive.sh
 set -u
 component=$1 unit=$2 process=$3 installed=$4
+# Sets `$new` to the path of the new binary, and `$dir` to a temporary directory. Also from the included files:
+# `property UNIT NAME` prints a systemd property, and `heading`, `body` and `ask` print named sections.
 receive_binary "$component"
 # The copy of the settings has one line for each: `arg --flag=value` or `env NAME=value`.
 if [ "$process" = 0 ]; then unit_env_and_args "$unit"; else process_env_and_args "$process"; fi > "$dir/settings"
 flag_value() { flags_of "$component" < "$dir/settings" | sed -n "s/^$1=//p" | tail -n 1; }
+# Relative paths must resolve as they do for the unit. systemd may prefix the directory with `-` or `!`.
 working_dir=$(property "$unit" WorkingDirectory | sed 's/^[-!]*//'); cd "${working_dir:-/}" 2> /dev/null || cd / || exit
 if [ "$component" = etcd ]; then config=$(flag_value config-file); else config=$(flag_value config); fi
+# The files that a setting may come from.
 files=$({ property "$unit" FragmentPath; property "$unit" DropInPaths | tr ' ' '\n'
   property "$unit" EnvironmentFiles | sed 's/ (ignore_errors=[a-z]*)$//'; echo "$config"; } | grep .)
 # `report_setting KIND NAME TEXT` reports a setting, with the file that contains TEXT and the error message.
@@ -32,6 +36,7 @@ report_setting() {
 edit() { awk "$@" "$dir/settings" > "$dir/edited" && mv "$dir/edited" "$dir/settings"; }
 variable() { echo "ETCD_$1" | tr a-z- A-Z_; }
 # Remove a flag from the copy in all of its forms: `--name value`, `--name=value`, and etcd's variable.
+# In awk, `value` is true after a bare `--name`, whose value may be on the next line.
 drop_flag() {
   edit -v name="$1" -v variable="$(variable "$1")" '
     value && /^arg [^-]/ { value = 0; next }
@@ -83,6 +88,7 @@ extract_from_error() { printf '%s\n' "$error" | sed -n -E "$@" | sed 1q; }
 
 if ! "$new" --version > "$dir/output" 2>&1; then heading other; sed 1q "$dir/output" | body; exit 0; fi
 if [ "$component" = etcd ]; then
+  # Report variables and keys that the installed etcd knows, and the new one would silently ignore.
   error=
   for name in $(if [ -n "$config" ]; then etcd_config_flags "$unit"
     else grep '^env ' "$dir/settings" | flags_of etcd | cut -d = -f 1; fi); do
@@ -91,6 +97,7 @@ if [ "$component" = etcd ]; then
       if [ -n "$config" ]; then report_setting ignored "$name" "$name"; else report_setting ignored "$name" "$(variable "$name")"; fi
     fi
   done
+  # Keep the check away from the member's data and logs.
   for name in data-dir wal-dir log-outputs; do drop_flag "$name"; done
 fi
 # Source: kubelet, `NewContainerManager`: it looks for swap after the point where this check stops it.
@@ -107,10 +114,12 @@ while :; do
   error=$(last_error)
   if [ "$rc" = 137 ]; then error="the binary did not exit within 30s"; fi
   if [ "$rc" = 0 ] || [ -z "$error" ]; then
+    # The settings are valid, unless the binary failed without one of the errors that `try_start` provokes.
     [ "$rc" = 0 ] || grep -q -E 'secure-port 70000|no lock file specified|/dev/null/check' "$dir/output" ||
       { heading other; echo "the binary exited with code $rc" | body; }
     break
   fi
+  # Find what was rejected: an unknown flag, an item of a list, or else a flag with an invalid value.
   flag=$(extract_from_error -e 's/.*(unknown flag: --|not defined: -)([A-Za-z0-9_.-]+).*/\2/p')
   item=$(extract_from_error -e 's/.*(unrecognized feature gate:|cannot set feature gate) ([A-Za-z0-9]+).*/\2/p' \
     -e 's/.*admission-plugins plugin "([A-Za-z0-9]+)" is unknown.*/\1/p')
@@ -124,6 +133,7 @@ while :; do
     -e "unrecognized feature gate: $item\\>|cannot set feature gate $item to [a-z]+(, feature is locked to [a-z]+)?" \
     -e "[a-z-]+ plugin \"$item\" is unknown" | sed 1q)
   error=${clause:-$error}
+  # Stop if removing the setting did not help.
   case $seen in *" $flag$item "*) break ;; esac
   seen="$seen$flag$item "
   if [ -n "$flag" ]; then report_setting flag "$flag" "-$flag"; drop_flag "$flag"

@@ -1,4 +1,8 @@
-"""Preflight checks for systemd services: units, binaries, flags, etcd and version skew. Pure."""
+"""Preflight checks for systemd services: units, binaries, flags, etcd and version skew. Pure.
+
+An `instance` is one service on one host. To switch it is to replace its binary and restart it. The managers are the
+controller manager and the scheduler. The `line` of a version is its (major, minor).
+"""
 
 from __future__ import annotations
 
@@ -54,7 +58,7 @@ class ServiceSituation:
         for step in self.plan.steps_of(SwitchService.Params):
             yield (
                 by_host_and_component[step.node, step.params.component],
-                parse(step.params.version) or Version(0, 0, 0),
+                parse(step.params.version) or Version(0, 0, 0),  # only for the type: the plan's versions are valid
             )
 
     def etcd_switches(self) -> list[tuple[HostService, Version]]:
@@ -77,6 +81,7 @@ def units(situation: ServiceSituation) -> Iterator[Finding]:
         service = instance.service
         if host not in situation.layout.selected:
             continue
+        # `installed` is the version of the binary, and `running` that of the process.
         if service.installed is None:
             text = f"{service.unit} starts {service.binary}, which is not a {service.component} binary"
             text += ", so it cannot be upgraded"
@@ -116,13 +121,13 @@ def _changed_units(situation: ServiceSituation) -> Iterator[Finding]:
 
 def binaries(situation: ServiceSituation) -> Iterator[Finding]:
     """Find binaries that cannot be replaced, or that a package or another unit depends on."""
-    needs: defaultdict[tuple[str, str], list[HostService]] = defaultdict(list)
+    by_directory: defaultdict[tuple[str, str], list[HostService]] = defaultdict(list)
     for instance in situation.touched:
         host = instance.host
         binary = instance.program
         path = instance.service.binary
         directory = path.rpartition("/")[0]
-        needs[host, directory].append(instance)
+        by_directory[host, directory].append(instance)
         if binary.readonly:
             remedy = f"copy it to /opt/bin, and use that path in {instance.service.unit}"
             yield Finding("ReadOnly", Severity.FORBIDDEN, host, f"{path} is on a read-only file system", remedy)
@@ -134,7 +139,7 @@ def binaries(situation: ServiceSituation) -> Iterator[Finding]:
             text = f"{', '.join(others)} also uses {path}, and would get the new version at its next restart"
             remedy = "give that unit its own copy of the binary, or restart it right after the upgrade"
             yield Finding("SharedProgram", Severity.ERROR, host, text, remedy)
-    for (host, directory), services in needs.items():
+    for (host, directory), services in by_directory.items():
         needed = BINARY_GROWTH_FACTOR * sum(instance.program.size_bytes for instance in services)
         free = services[0].program.free_bytes
         if free < needed:
@@ -156,7 +161,7 @@ def flags(situation: ServiceSituation) -> Iterator[Finding]:
         ]
         reported |= {(host, instance.component, each.name or each.message) for each in unreported}
         remedy = "change the setting on the host, then run: systemctl daemon-reload"
-        if not service.direct:
+        if not service.direct:  # a script starts it, so the check reads the flags of the running process
             remedy += f" && systemctl restart {service.unit}"
         if refused := [each for each in unreported if each.kind != "ignored"]:
             text = f"{instance.component} {to} would not start: {'; '.join(each.message for each in refused)}"
@@ -176,17 +181,17 @@ def etcd_members(situation: ServiceSituation) -> Iterator[Finding]:
     """Check health and quorum, and that each member's host is known."""
     facts = situation.etcd
     status = str(ETCD_STATUS)
-    restarts = any(instance.component == ETCD for instance in situation.touched)
+    restarts_etcd = any(instance.component == ETCD for instance in situation.touched)
     if not facts.members:
         text = "cannot query any etcd member, so this upgrade can neither check nor back up etcd"
         remedy = f"install etcdctl next to etcd, and list its hosts in services.hosts. See: {SETTINGS}\n{status}"
-        yield Finding("EtcdUnknown", Severity.FORBIDDEN if restarts else Severity.ERROR, CLUSTER, text, remedy)
+        yield Finding("EtcdUnknown", Severity.FORBIDDEN if restarts_etcd else Severity.ERROR, CLUSTER, text, remedy)
         return
     for alarm in facts.alarms:
         yield Finding("EtcdAlarm", Severity.FORBIDDEN, CLUSTER, f"etcd has an active {alarm} alarm", status)
     for problem in members.find_problems(facts):
         yield Finding("EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {problem}", f"repair that member first: {status}")
-    if not restarts:
+    if not restarts_etcd:
         return
     known = {member_of(facts, instance.service) for instance in situation.layout.of(ETCD) if instance.service.installed}
     for member in (member for member in facts.members if member not in known):
@@ -232,7 +237,7 @@ def hosts_to_check_for_stale_members(situation: ServiceSituation) -> tuple[str, 
     services = situation.layout.of(ETCD)
     versions = {instance.host: instance.service.version for instance in services if instance.service.version}
     for instance, to in situation.etcd_switches():
-        if to.line == (3, 6) and min(versions.values()) < SELF_REPAIRING:
+        if to.line == (3, 6) and min(versions.values()) < SELF_REPAIRING:  # from then on, etcd repairs the list itself
             return tuple(each.host for each in services)
         versions[instance.host] = to
     return ()
@@ -266,7 +271,9 @@ def hosts(situation: ServiceSituation) -> Iterator[Finding]:
             severity = Severity.WARNING
         yield Finding("HostUnknown", severity, name, f"cannot check this host: {why}", remedy)
     for name, host in discovered.hosts.items():
-        if not host.node and situation.ca_hash and host.ca_sha256 not in ("", situation.ca_hash):
+        is_node = host.node
+        both_cas_known = bool(situation.ca_hash and host.ca_sha256)
+        if not is_node and both_cas_known and host.ca_sha256 != situation.ca_hash:
             text = "its API server trusts a different CA than your kubeconfig; the host may belong to another cluster"
             remedy = "check which machine has that address. This is harmless if client certificates have their own CA"
             yield Finding("OtherAuthority", Severity.ERROR, name, text, remedy)
@@ -274,7 +281,7 @@ def hosts(situation: ServiceSituation) -> Iterator[Finding]:
             text = f"{component} is a static pod in a cluster of systemd services, so it is not upgraded"
             severity = Severity.FORBIDDEN if component == API_SERVER else Severity.ERROR
             yield Finding("NoService", severity, name, text, "change the image in its manifest after each upgrade")
-        if host.node and name in layout.selected and not host.of(KUBELET):
+        if is_node and name in layout.selected and not host.of(KUBELET):
             remedy = f"list its unit in services.units. See: {SETTINGS}"
             yield Finding("NoService", Severity.ERROR, name, "no kubelet service was found", remedy)
     for component in (component for component in MANAGERS if not discovered.hosts_of(component)):
@@ -322,7 +329,9 @@ def skew(situation: ServiceSituation) -> Iterator[Finding]:
                 reported.add(key)
                 yield Finding(check, severity, violation.part.node, f"{when}{violation}", f"{POLICY}; {remedy}")
 
-    yield from new_violations("Skew", Severity.ERROR, "", "change that version, unless this upgrade resolves the skew")
+    yield from new_violations(
+        "Skew", Severity.ERROR, when="", remedy="change that version, unless this upgrade resolves the skew"
+    )
     for instance, to in situation.switches():
         if instance.component == ETCD:
             continue

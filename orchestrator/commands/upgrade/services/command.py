@@ -1,4 +1,8 @@
-"""Prepare an upgrade of systemd services: detect them, check their flags with the new binaries, and build the plan."""
+"""Prepare an upgrade of systemd services: detect them, check their flags with the new binaries, and build the plan.
+
+An `instance` is one service on one host. To switch it is to replace its binary and restart it. The managers are the
+controller manager and the scheduler. The `line` of a version is its (major, minor).
+"""
 
 from __future__ import annotations
 
@@ -68,16 +72,19 @@ class PreparedServices:
 def discover_services(app: Connection, survey: HostSurvey, *, with_files: bool) -> ClusterServices:
     """Find the services, unless kubeadm runs everything, or there is nothing to do for its external etcd."""
     reachable = survey.hosts.values()
-    if any(host.machines for host in reachable) or not reachable:
+    uses_cluster_api = any(host.machines for host in reachable)
+    if uses_cluster_api or not reachable:
         return ClusterServices()
     if not any(API_SERVER in host.manifests for host in reachable):
         # Do not connect again to a kubeadm control plane node that was just unreachable.
         control_plane_unreachable = any(node.control_plane and node.name in survey.unreachable for node in survey.nodes)
         by_kubeadm = control_plane_unreachable and not any(API_SERVER in host.services for host in reachable)
         return ClusterServices() if by_kubeadm else Topology(app, survey.nodes).services()
-    if any(ETCD in host.manifests for host in reachable) or not (
-        with_files or any(ETCD in h.services for h in reachable)
-    ):
+    # kubeadm runs the API servers, so only etcd can be a service.
+    if any(ETCD in host.manifests for host in reachable):
+        return ClusterServices()
+    node_runs_etcd_service = any(ETCD in host.services for host in reachable)
+    if not with_files and not node_runs_etcd_service:
         return ClusterServices()
     discovered = Topology(app, survey.nodes).services(all_nodes=False)
     # In a kubeadm cluster, an API server that runs as a service belongs to some application.
@@ -164,13 +171,16 @@ def with_leaders(reader: ClusterReader, layout: ServiceLayout) -> ServiceLayout:
 
 @dataclass(frozen=True, slots=True)
 class EtcdUpgrade:
-    """The services of a cluster, and the etcd versions that `--files` provides."""
+    """The services of a cluster, and the etcd versions that `--files` provides.
+
+    In a kubeadm cluster, `layout` has only etcd. Otherwise it has all components, and the methods cover them all.
+    """
 
     discovered: ClusterServices
     layout: ServiceLayout
     members: EtcdFacts
     files: ReleaseFiles
-    path: tuple[Version, ...]
+    path: tuple[Version, ...]  # the versions that etcd goes through
 
     def files_for(self, instance: HostService, to: Version) -> tuple[BinaryFile, ...]:
         """Return the verified binary of a service, and those of its client tools that `--files` provides."""
@@ -197,7 +207,8 @@ class EtcdUpgrade:
         self, reader: ClusterReader, plan: Plan, kubeadm_findings: Sequence[Finding], say: Callable[[str], None]
     ) -> tuple[Finding, ...]:
         """Replace the etcd findings of the kubeadm checks with those for an etcd service."""
-        if not self.layout.services or not (self.members.members or self.path):
+        responds_or_is_upgraded = bool(self.members.members or self.path)
+        if not self.layout.services or not responds_or_is_upgraded:
             return tuple(kubeadm_findings)
         situation = self.situation(reader, plan, say)
         others = [f for f in kubeadm_findings if f.check not in ("ExternalEtcd", "EtcdHealth", "EtcdAlarm")]
@@ -222,8 +233,11 @@ class EtcdUpgrade:
 
     def _check_flags(self, reader: ClusterReader, instance: HostService, to: Version) -> tuple[RefusedSetting, ...]:
         service = instance.service
-        binary = Path(self.files_for(instance, to)[0].path)
-        args = (service.component, service.unit, str(0 if service.direct else service.pid), service.binary)
+        binary_file, *_tools = self.files_for(instance, to)
+        binary = Path(binary_file.path)
+        # If a script starts the binary, only the process has the flags. 0 tells the query to read them from the unit.
+        flags_pid = 0 if service.direct else service.pid
+        args = (service.component, service.unit, str(flags_pid), service.binary)
         try:
             return facts.parse_flag_check(reader.ask(instance.host, facts.CHECK_FLAGS, *args, stdin=binary))
         except OrchestratorError as err:
@@ -248,7 +262,7 @@ def read_etcd(
 ) -> EtcdUpgrade:
     """Read the services of these components, and find the versions that etcd goes through."""
     if not discovered.of(ETCD) and not discovered.of(API_SERVER):
-        return EtcdUpgrade(discovered, ServiceLayout((), frozenset()), EtcdFacts(), files, ())
+        return EtcdUpgrade(discovered, ServiceLayout(services=(), selected=frozenset()), EtcdFacts(), files, path=())
     layout, members = read_layout(
         reader, discovered, options.nodes or (*discovered.hosts, *discovered.unreached), components
     )
@@ -277,12 +291,12 @@ def prepare(
     _check_options(options)
     selected = select_hosts(tuple(dict.fromkeys((*discovered.hosts, *discovered.unreached))), options.nodes)
     say("Reading the new binaries" if options.files else "Reading the services")
-    etcd = read_etcd(reader, discovered, options, ReleaseFiles(options.files, say), COMPONENTS)
-    layout = replace(with_leaders(reader, etcd.layout), nodes=frozenset(node.name for node in survey.nodes))
-    etcd = replace(etcd, layout=layout)
+    services = read_etcd(reader, discovered, options, ReleaseFiles(options.files, say), COMPONENTS)
+    layout = replace(with_leaders(reader, services.layout), nodes=frozenset(node.name for node in survey.nodes))
+    services = replace(services, layout=layout)
     current = _current_version(layout)
-    path = _upgrade_path(layout, current, options, etcd.files) if options.files else ()
-    plan = upgrade(etcd.method(PlanBuilder(plan=options.name), options), path)
+    path = _upgrade_path(layout, current, options, services.files) if options.files else ()
+    plan = upgrade(services.method(PlanBuilder(plan=options.name), options), path)
     non_nodes = [name for name, host in discovered.hosts.items() if not host.node]
     clocks = {
         outcome.item: outcome.value
@@ -294,12 +308,12 @@ def prepare(
             app, replace(survey, clocks={**survey.clocks, **clocks}), plan, layout.control_planes, current, path
         ),
         upgrading=tuple(name for name in selected if name in layout.nodes),
-        etcd=etcd.members,
+        etcd=services.members,
         readiness=host_findings,
         at_once=options.strategy == "all-at-once",
     )
     service_situation = replace(
-        etcd.situation(reader, plan, say),
+        services.situation(reader, plan, say),
         nodes=survey.nodes,
         api_problems=situation.api_problems,
         ca_hash=app.session.ca_sha256,
@@ -313,13 +327,14 @@ def prepare(
         for each in layout.services
         if each.component != ETCD and each.host not in layout.selected and each.behind(current)
     ]
-    behind = () if path else tuple({each.host: f"{each.host} ({each.service.version})" for each in older}.values())
+    label_by_older_host = {each.host: f"{each.host} ({each.service.version})" for each in older}
+    behind = () if path else tuple(label_by_older_host.values())
     return PreparedServices(
         current=current,
         path=path,
-        etcd=etcd.path,
+        etcd=services.path,
         plan=plan,
-        findings=worst_first([*findings, *etcd.unused_binary_notes()]),
+        findings=worst_first([*findings, *services.unused_binary_notes()]),
         services=layout.services,
         behind=behind,
     )
@@ -381,4 +396,5 @@ def _upgrade_path(layout: ServiceLayout, current: Version, options: UpgradeOptio
     # After an upgrade that stopped halfway, managers would be two minor versions behind the next API server.
     if path and oldest(*MANAGERS).line < current.line < path[0].to.line:
         path = (Stage(current, workers=True), *path)
-    return path if any(layout.behind(to, API_SERVER, *MANAGERS, *NODE_COMPONENTS)) else ()
+    has_outdated_services = any(layout.behind(to, API_SERVER, *MANAGERS, *NODE_COMPONENTS))
+    return path if has_outdated_services else ()

@@ -1,4 +1,7 @@
-"""What an upgrade of services knows about hosts and binaries, and which versions etcd goes through. Pure."""
+"""What an upgrade of services knows about hosts and binaries, and which versions etcd goes through. Pure.
+
+The `line` of a version is its (major, minor). A service's `next_flags` are those of its next start.
+"""
 
 from __future__ import annotations
 
@@ -72,7 +75,8 @@ def parse_binaries(answer: str) -> dict[str, HostBinary]:
             values.setdefault(key, []).append(value)
         fields = {key: texts[-1] for key, texts in values.items()}
         kept_versions = [parse(text) for text in values.get("kept", ())]
-        binaries[" ".join(section.fields)] = HostBinary(
+        requested_name = " ".join(section.fields)
+        binaries[requested_name] = HostBinary(
             path=fields.get("path", ""),
             version=parse(fields.get("version", "")),
             kept=tuple(sorted(filter(None, kept_versions))),
@@ -137,17 +141,17 @@ def etcd_path(current: Version, offered: Iterable[Version]) -> tuple[Version, ..
     # Source: etcd, "Upgrading etcd clusters and applications": one minor version at a time, from the newest patch.
     newest = {version.line: version for version in sorted(offered) if version.released and version > current}
     path = [newest[current.line]] if current.line in newest else []
-    line = (current.major, current.minor + 1)
-    while line in newest:
-        path.append(newest[line])
-        line = (line[0], line[1] + 1)
+    next_minor = current.minor + 1
+    while (current.major, next_minor) in newest:
+        path.append(newest[current.major, next_minor])
+        next_minor += 1
     return tuple(path)
 
 
 def etcd_skew_problem(etcd: EtcdFacts, to: Version) -> str:
     """Return why no member may start with this version yet; "" if one may."""
     # Source: etcd 3.6, `server/etcdserver/version`: the leader raises the version of the cluster some seconds after the
-    # last member has a new one; the version of the storage follows. Before 3.6 there is none.
+    # last member has a new one; the version of the storage follows. Before 3.6 there is no storage version.
     for status in etcd.statuses:
         for version in filter(None, map(parse, (status.version, status.storage_version))):
             if version.line < (to.major, to.minor - 1):
@@ -183,8 +187,10 @@ def _list_flags_diff(flags: Mapping[str, str], rejected: Collection[str]) -> Ite
 
 
 def _as_written(service: SystemdService, name: str, file: str) -> str:
+    """Return a setting in the syntax of its file: a key, a variable or a flag."""
     value = service.next_flags.get(name, "…")
     if file and file == service.config_file:
         return f"{name}: {value}"
+    # What is neither a unit nor a drop-in is an environment file.
     is_variable = service.component == ETCD and file and not file.endswith((".service", ".conf"))
     return f"ETCD_{name.upper().replace('-', '_')}={value}" if is_variable else f"--{name}={value}"

@@ -1,4 +1,9 @@
-"""The plans to upgrade systemd services, and to roll back one host. Pure."""
+"""The plans to upgrade systemd services, and to roll back one host. Pure.
+
+An `instance` is one service on one host. To switch it is to replace its binary and restart it. Of the shared steps,
+`gate(host, name, *checks)` waits for health checks, `baseline` records the health that they compare with, and
+`hand_over` and `take_back` move the API's virtual IP away from a host and back.
+"""
 
 from __future__ import annotations
 
@@ -35,6 +40,8 @@ if TYPE_CHECKING:
 SWITCH_S = 900.0
 MANAGERS = (CONTROLLER_MANAGER, SCHEDULER)
 NODE_COMPONENTS = (KUBELET, PROXY)
+#: Makes a health check accept every version.
+_ANY_VERSION = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +86,7 @@ class ServicesMethod(UpgradeMethod):
     ) -> None:
         super().__init__(build, layout.control_planes, options)
         self.layout = layout
-        self.etcd = etcd
+        self.etcd_path = etcd
         self.files = files
         self._switched_by: dict[str, str] = {}  # host -> the latest step that switches its API server
         self._touched: dict[str, None] = {}  # the hosts that have steps, as an ordered set
@@ -87,11 +94,11 @@ class ServicesMethod(UpgradeMethod):
 
     def title(self, path: Sequence[Stage]) -> str:
         """Return the title of the plan."""
-        return f"upgrade etcd to {self.etcd[-1]}" if self.etcd and not path else super().title(path)
+        return f"upgrade etcd to {self.etcd_path[-1]}" if self.etcd_path and not path else super().title(path)
 
     def begin(self, path: Sequence[Stage]) -> None:
         """Upgrade the etcd members one by one, the leader last. Each waits until the others have a quorum."""
-        for to in self.etcd:
+        for to in self.etcd_path:
             members = self.layout.behind(to, ETCD)
             self._stage(members, to)
             for member in members:
@@ -172,7 +179,7 @@ class ServicesMethod(UpgradeMethod):
     def _member_steps(self, member: HostService, to: Version) -> Steps:
         """Restart an etcd member. systemd also restarts an API server whose unit has `Requires=etcd.service`."""
         host = member.host
-        if not self.layout.control_planes:
+        if not self.layout.control_planes:  # a kubeadm cluster: no API server is a service
             return self._with_hooks(host, self._switches([member], to))
         restart = self._with_hooks(host, [*self.steps.hand_over(host), *self._switches([member], to)])
         return [*restart, self.steps.gate(host, "served", "api"), *self.steps.take_back(host)]
@@ -197,7 +204,8 @@ class ServicesMethod(UpgradeMethod):
             return self._with_hooks(name, self._switches(services, to))
 
         def work(drain: Step[DrainParams]) -> Steps:
-            version = str(to) if services[0].component == KUBELET else ""
+            switches_kubelet = services[0].component == KUBELET  # it sorts before kube-proxy
+            version = str(to) if switches_kubelet else _ANY_VERSION
             upgraded = self.steps.gate(name, "upgraded", "node", "daemons", version=version)
             return [*self._switches(services, to, drain), upgraded]
 
@@ -215,8 +223,8 @@ class ServicesMethod(UpgradeMethod):
         for instance in services:
             params = msgspec.structs.replace(
                 _switch_params(self.layout, instance, to, drain),
-                tools=tuple(file.host_path for file in self.files(instance, to)[1:]),
-                servers=None if instance.component == ETCD else servers,
+                tools=tuple(file.host_path for file in self.files(instance, to)[1:]),  # all but the service's binary
+                servers=None if instance.component == ETCD else servers,  # the skew policy does not cover etcd
                 after=dict(self._switched_by),
                 close_connections=self.options.close_connections,
             )
@@ -251,7 +259,7 @@ def _switch_params(
         elected=instance.component in layout.elected,
         drain=drain.params if drain else None,
         drained=drain.id if drain else "",
-        takes_out=instance.component in (ETCD, API_SERVER),
+        takes_out=instance.component in (ETCD, API_SERVER),  # the host then counts as out of service
     )
 
 
@@ -279,7 +287,7 @@ def rollback(
         params = msgspec.structs.replace(_switch_params(layout, instance, to, drain), tools=its_tools, rollback=True)
         return build.step(name, params, SWITCH_S, f":{instance.component}")
 
-    is_node = bool(node_services) and name in layout.nodes and not api_down
+    checks_node = bool(node_services) and name in layout.nodes and not api_down
 
     def work(drain: Step[DrainParams] | None) -> Steps:
         lane = [
@@ -288,14 +296,15 @@ def rollback(
         ]
         if any(instance.component in (ETCD, API_SERVER) for instance in control_plane_services):
             lane = [*steps.hand_over(name), *lane, *steps.take_back(name)]
-        if is_node:
-            version = str(to) if node_services[-1].component == KUBELET else ""
+        if checks_node:
+            switches_kubelet = node_services[-1].component == KUBELET  # last, because the order is reversed
+            version = str(to) if switches_kubelet else _ANY_VERSION
             lane.append(steps.gate(name, "back", "node", "daemons", version=version, rollback=True))
         return lane
 
     # A kubelet that is not running stops no pods, so a drain would wait forever.
-    can_drain = is_node and all(instance.service.runs for instance in node_services)
-    lane = steps.out_of_service(name, work) if can_drain else work(None)
+    can_drain = checks_node and all(instance.service.runs for instance in node_services)
+    lane = steps.out_of_service(name, work) if can_drain else work(drain=None)
     lane = options.hooks.around(build, name, lane)
     build.wave([*lane, build.step(name, TidyHost.Params(), PATCH_S)])
     return build.plan("rollback", f"roll back {name} to {'etcd ' if services[0].component == ETCD else ''}{to}")
