@@ -60,11 +60,11 @@ class Verification(Enum):
 
 
 class Holding(Enum):
-    """When `hold` pauses a run."""
+    """When the `hold` command pauses a run."""
 
     NEVER = auto()  # backups, repairs and short runs
     BY_NAME = auto()  # only if it is the run that was held
-    WITH_CLUSTER = auto()  # also if it starts later
+    WITH_CLUSTER = auto()  # also if it starts while the cluster is on hold
 
 
 class Run(NamedTuple):
@@ -126,5 +126,5 @@ def run_kind(kind: str) -> Run:
 
 @cache
 def permissions() -> Mapping[str, tuple[Rule, ...]]:
-    """Return the permissions of each command. `runs` needs no cluster. All users may read `/version` and `/readyz`."""
+    """Return the permissions of each command. `/version` and `/readyz` are left out: all users may read them."""
     return {command: rules for feature in features() for command, rules in feature.permissions.items()}

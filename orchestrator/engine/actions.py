@@ -57,7 +57,7 @@ class StepContext:
     #: Returns whether SIGTERM asked to stop. Unlike Ctrl-C, it may not have reached child processes.
     terminated: Callable[[], bool] = lambda: False
     history: Callable[[], History] = History  # returns what the journal has recorded so far
-    note: Callable[[str, StepFacts], None] = lambda _name, _value: None  # see `Journal.note`
+    note: Callable[[str, StepFacts], None] = lambda _name, _value: None  # stores a value in `history`, by name
 
     def first_facts(self, facts: F) -> F:
         """Return the step's facts as they were before this run first applied it; `facts` if this is the first time."""
@@ -88,13 +88,14 @@ class Action(ABC):
     name: ClassVar[str]
     label: ClassVar[str]  # on the screen, such as `drain`
     doing: ClassVar[str] = ""  # the label before a node's name, such as `draining`
-    label_has_mark: ClassVar[bool] = False  # the mark in the step's ID completes the label, as in `restart etcd`
+    label_has_mark: ClassVar[bool] = False  # the suffix of the step's ID completes the label, as in `restart etcd`
     quick: ClassVar[bool] = False  # a run of only such steps prints no duration
     #: The step creates the host of its node. If it is needed, a preview assumes that the node's later steps are, too.
     creates_host: ClassVar[bool] = False
     Params: ClassVar[type[StepParams]]
 
     def __init_subclass__(cls) -> None:
+        """Register each class that sets its own `name`, except those from outside this package, as in tests."""
         if "name" in vars(cls):
             cls.Params.ACTION = cls.name
             if cls.__module__.startswith(f"{_ROOT}."):
@@ -129,7 +130,7 @@ class Wait(Action):
     """A step that waits for conditions, until `decide` returns Done. It stops at the first Ctrl-C."""
 
     def describe(self, step: Step[Any]) -> str:
-        """Say what the step waits for, if that only comes to exist in earlier steps. A preview then does not probe."""
+        """Override this if earlier steps create what this one waits for. A preview shows the text and skips `probe`."""
         return ""
 
     @final
@@ -181,7 +182,7 @@ class Actions(Mapping[str, Action]):
             kind = action_type(name)
             if kind is None:
                 raise KeyError(name)
-            self._created.setdefault(name, kind(self._tools))
+            self._created.setdefault(name, kind(self._tools))  # keeps the instance of a thread that was faster
         return self._created[name]
 
     def __iter__(self) -> Iterator[str]:

@@ -16,8 +16,8 @@ from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.json_lines import JsonLines
 
 FILE = "events.jsonl"
-#: Later events are left out. Events of `runs.recorder` may use as much again: without them, workloads would
-#: never seem to recover.
+#: Events are dropped once the file has this size. `availability.*` events may fill it to twice the size: without them,
+#: workloads would never seem to recover.
 MAX_BYTES = 2 << 20
 #: What a step waits for is saved when it changes, and otherwise after this time.
 REPEAT_S = 60.0
@@ -36,6 +36,7 @@ class EventLog:
         self._sink = sink
         self._clock = clock
         self._mutex = threading.Lock()
+        # (event name, step ID) -> when its last event was saved, and what the step was waiting for
         self._waits: dict[tuple[str, object], tuple[float, object]] = {}
 
     def emit(self, event: Event) -> None:
@@ -74,7 +75,10 @@ class _BoundedFile:
         fd = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             size = os.fstat(fd).st_size
-            if size + len(data) <= self._max_bytes and os.write(fd, data) < len(data):
+            if size + len(data) > self._max_bytes:
+                return
+            written = os.write(fd, data)
+            if written < len(data):
                 os.ftruncate(fd, size)
         finally:
             os.close(fd)

@@ -192,7 +192,8 @@ def format_command(argv: Sequence[str], most: int = 120) -> str:
 
 def describe_command(argv: Sequence[str]) -> str:
     """Name a command in an error. The beginning of a shell script is a comment, which would only confuse."""
-    if any("\n" in word.strip() for word in argv):
+    has_script = any("\n" in word.strip() for word in argv)
+    if has_script:
         return "a script"
     return f"`{format_command(argv)}`"
 
@@ -201,7 +202,7 @@ def check_result(host: Host, done: Completed, *, remedy: str = "") -> Completed:
     """Return `done`, or raise CommandFailed if its exit status is not 0."""
     if done.rc == 0:
         return done
-    # A URL that is cut off in its password would no longer be recognized as one.
+    # Mask a longer tail than is shown: a URL that is cut off in its password would no longer be recognized as one.
     output = without_passwords((done.stderr.strip() or done.stdout.strip())[-4096:].decode(errors="replace"))
     raise CommandFailed(
         f"{host.name}: {describe_command(done.argv)} exited with code {done.rc}: {output[-256:] or 'no output'}",

@@ -43,7 +43,8 @@ FORMAT = 1
 #: How long to try to lock a run: `orchestrator runs` holds the lock for an instant to see whether it is free.
 LOCK_S = 0.15
 
-#: Kind of the latest such record -> state of the run.
+#: Kind of the latest such record -> state of the run, if no process works on it. So after `plan` or `resumed`, the run
+#: counts as stopped: its process died before it could record why.
 STATES = {
     "plan": "stopped",
     "resumed": "stopped",
@@ -102,7 +103,8 @@ def records(directory: Path) -> list[Record]:
             f"run {directory.name} stopped before its plan was written; no step was started", remedy="start a new run"
         )
     with _damage_explained(directory):
-        return [json.loads(line) for line in data.split(b"\n")[:-1]]
+        complete_lines = data.split(b"\n")[:-1]
+        return [json.loads(line) for line in complete_lines]
 
 
 @contextmanager
@@ -142,7 +144,7 @@ def _parse(records: list[Record]) -> Contents:
             last = kind
             if kind == "resumed":
                 meta |= {"machine": record["machine"]} if "machine" in record else {}
-                began.clear()
+                began.clear()  # an interrupted step gets no duration
         elif kind != "command":
             raise ValueError(f'unknown record "{kind}"')
     plan = Plan.from_json(head["plan"])
@@ -235,7 +237,7 @@ class Journal:
         write: Callable[[int, bytes], None] = write_and_fsync,
     ) -> Journal:
         """Open the journal of a run to resume the run. An incomplete last line is removed."""
-        read(directory)
+        read(directory)  # raises for a missing or damaged journal, before any file is created
         with _writable(directory.name):
             journal = cls(directory, wall=wall, write=write)
         try:
@@ -296,14 +298,17 @@ class Journal:
             self._history_copy = None
 
     def note(self, name: str, value: StepFacts) -> None:
-        """Record a value, which `recorded` finds by its name. Unlike the ID of a step, a name begins with a letter."""
+        """Record a value in `history`. Begin its name with a letter, so that it cannot clash with a step's ID."""
         record = self.mark("noted", name=name, value=msgspec.to_builtins(value))
         with self._mutex:
             self._history[name] = record["value"]
             self._history_copy = None
 
     def finished(self, step: str, outcome: str, **details: str) -> None:
-        """Record that a step reached its goal; `outcome` is `changed` or `skipped`. Reports show a `result`."""
+        """Record that a step reached its goal; `outcome` is `changed` or `skipped`.
+
+        Reports show `details["result"]`.
+        """
         self.mark("finished", step=step, outcome=outcome, **details)
         with self._mutex:
             self._done.add(step)
@@ -367,7 +372,10 @@ def lock(directory: Path) -> int:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             pid = os.pread(fd, 32, 0).decode().strip()
-            if time.monotonic() - began >= (child_process.ENDING_S if _was_killed(pid) else LOCK_S):
+            waited_s = time.monotonic() - began
+            # The children of a killed process hold its lock until they exit, so give them time.
+            timeout_s = child_process.ENDING_S if _was_killed(pid) else LOCK_S
+            if waited_s >= timeout_s:
                 break
             time.sleep(0.01)
         else:

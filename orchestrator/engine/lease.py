@@ -26,6 +26,7 @@ RENEW_S = 5.0
 MARGIN_S = 2.0
 #: After a renewal, the next step needs no renewal for this long. Runs that are shorter neither renew nor watch.
 CONFIRMED_S = 1.0
+_RETRY_PAUSE_S = 1.0
 
 DELETED = "somebody deleted the Lease"
 
@@ -121,7 +122,7 @@ class Lease:
         self._mutex = threading.Lock()
         self._released = threading.Event()
         # When the last successful write was sent, on the monotonic clock and on the wall clock.
-        self._confirmed = self._confirmed_wall = 0.0
+        self._confirmed_at = self._confirmed_at_wall = 0.0
         self._why_lost = ""
         self._failing = False  # the latest renewal failed
         self._unanswered = False  # the lease was lost because the API server did not respond
@@ -169,7 +170,7 @@ class Lease:
         self._emit("lease.in_doubt", for_s=round(self._unconfirmed_s()))
 
         def attempt() -> None:
-            if self._unconfirmed_s() >= self._valid_s:
+            if self._unconfirmed_s() >= self._valid_s:  # otherwise, another thread has renewed it in the meantime
                 self._renew_once()
 
         try:
@@ -179,32 +180,31 @@ class Lease:
 
     @property
     def _valid_until(self) -> float:
-        return self._confirmed + self._valid_s
+        return self._confirmed_at + self._valid_s
 
     def _unconfirmed_s(self) -> float:
         """Return the seconds since the last successful renewal was sent, by whichever clock advanced more."""
         # Source: Linux clock_gettime(2): CLOCK_MONOTONIC stands still while the machine is suspended.
-        return max(self.clock.now() - self._confirmed, self.clock.wall() - self._confirmed_wall)
+        return max(self.clock.now() - self._confirmed_at, self.clock.wall() - self._confirmed_at_wall)
 
     def _acquire(self) -> None:
         """Create the lease, or take it over from a run that no longer renews it."""
-        while not self._write():
+        while not self._try_to_take():
             old = retry.call(retry.API_READ, self.store.read, clock=self.clock)
             if old is None:
                 continue
-            if old.run != self.run and not self.unattended(old.run) and not self._wait_for_expiry(old):
-                continue
-            if self._write(old):
+            can_take_over = old.run == self.run or self.unattended(old.run) or self._wait_for_expiry(old)
+            if can_take_over and self._try_to_take(old):
                 if old.run != self.run:
                     self._emit("lease.taken_over", holder=old.holder, from_run=old.run)
                 return
 
-    def _write(self, old: LeaseRecord | None = None) -> bool:
+    def _try_to_take(self, old: LeaseRecord | None = None) -> bool:
         """Create the record, or replace `old`. Return False if another run was faster."""
 
         def attempt() -> bool:
-            self._confirmed = self.clock.now()
-            self._confirmed_wall = self.clock.wall()
+            self._confirmed_at = self.clock.now()
+            self._confirmed_at_wall = self.clock.wall()
             try:
                 if old is None:
                     self._record = self.store.create(self._new_record())
@@ -236,7 +236,10 @@ class Lease:
         )
 
     def _wait_for_expiry(self, record: LeaseRecord) -> bool:
-        """Watch the lease of another run for its duration. Return True if nobody renews it, False if it is deleted."""
+        """Watch the lease of another run for its duration. Return True if nobody renews it, False if it is deleted.
+
+        Raise Locked if the other run still holds it.
+        """
         # The clocks of two machines differ, so the times in the record do not suffice. It does no harm if the watch
         # breaks or cannot start: a record that has changed cannot be replaced.
         if self.clock.wall() < record.renewed + record.duration_s:
@@ -259,14 +262,15 @@ class Lease:
         """Renew the lease until it is released or lost, and watch for other runs in between."""
         # Without a response, this continues until the run ends: kubeadm waits up to 5 minutes for an API server that it
         # replaced. `guard` limits the wait before the next change.
-        if self.wait(self._released, CONFIRMED_S):
+        released_early = self.wait(self._released, CONFIRMED_S)
+        if released_early:
             return
         while True:
-            self._watch_until(self._confirmed + self.renew_s)
+            self._watch_until(self._confirmed_at + self.renew_s)
             if self._released.is_set() or self._why_lost:
                 return
             if not self._renew(deadline=self._valid_until):
-                self.wait(self._released, CONFIRMED_S)
+                self.wait(self._released, _RETRY_PAUSE_S)
 
     def _watch_until(self, end: float) -> None:
         """Watch the lease until the next renewal. If the watch breaks, the renewal notices changes."""
@@ -283,7 +287,8 @@ class Lease:
 
     def _is_lost(self, record: LeaseRecord | None) -> bool:
         """Compare the stored record with this run, and return whether the lease is lost."""
-        if self.turns_back and (record is None or record.renewed < self._started_wall):
+        reverted_by_this_run = self.turns_back and (record is None or record.renewed < self._started_wall)
+        if reverted_by_this_run:
             return False
         if record is None:
             self._lose(DELETED)
@@ -323,10 +328,10 @@ class Lease:
             except ApiConflict:
                 self._read_again()
                 if not self._why_lost:
-                    raise
+                    raise  # the caller retries with the version that was just read
             if not self._why_lost:
-                self._confirmed = now
-                self._confirmed_wall = wall
+                self._confirmed_at = now
+                self._confirmed_at_wall = wall
 
     def _delete(self) -> None:
         with self._mutex:
@@ -337,12 +342,13 @@ class Lease:
             except ApiConflict:
                 self._read_again()
                 if not self._why_lost:
-                    raise
+                    raise  # the caller retries with the version that was just read
 
     def _read_again(self) -> None:
         """Read the lease after a conflict: an answer was lost, somebody added a label, or another run has it."""
         stored = self.store.read()
         if not self._is_lost(stored) and stored is not None:
+            # Another run's record can only be an old one that this run has restored, so it will be overwritten.
             self._record = stored if stored.run == self.run else self._new_record(stored)
 
     def _lose(self, why: str, *, unanswered: bool = False) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
-from typing import Any, Generic, Self, TypeVar, cast
+from typing import Any, Generic, Literal, Self, TypeVar, cast
 
 from orchestrator.errors import OrchestratorError
 
@@ -41,7 +41,7 @@ def attempt_all(items: Iterable[K], work: Callable[[K], T], *, at_once: int = AT
     todo = list(items)
     if not todo:
         return ()
-    with ThreadPoolExecutor(min(at_once, len(todo)), "host") as pool:
+    with ThreadPoolExecutor(min(at_once, len(todo)), thread_name_prefix="host") as pool:
         return tuple(pool.map(attempt, todo))
 
 
@@ -76,11 +76,10 @@ class Workers:
 
     def __init__(self, size: int) -> None:
         self._size = size
-        # Each entry starts with how many submitted functions it completes: 1 for a result, 0 for an iterator's item.
-        self._arrived: queue.SimpleQueue[tuple[int, Any]] = queue.SimpleQueue()
+        self._arrived: queue.SimpleQueue[tuple[Literal["function", "iterator"], Any]] = queue.SimpleQueue()
         self._work: queue.SimpleQueue[tuple[str, Callable[[], Any]] | None] = queue.SimpleQueue()
         self._threads = 0
-        self._outstanding = 0
+        self._outstanding = 0  # submitted functions whose result has not been taken yet
         self._sources = ExitStack()
 
     def __enter__(self) -> Self:
@@ -89,7 +88,7 @@ class Workers:
     def __exit__(self, *_error: object) -> None:
         self._sources.close()
         for _ in range(self._threads):
-            self._work.put(None)
+            self._work.put(None)  # tells one thread to exit
 
     def submit(self, name: str, work: Callable[[], Any]) -> None:
         """Run `work` in a thread. `take` returns its result, or TaskFailed."""
@@ -107,10 +106,11 @@ class Workers:
     def take(self, timeout_s: float) -> Any | None:
         """Return the next result or item; None after `timeout_s` seconds. 0 does not wait."""
         try:
-            submitted, item = self._arrived.get(timeout=timeout_s) if timeout_s > 0 else self._arrived.get_nowait()
+            origin, item = self._arrived.get(timeout=timeout_s) if timeout_s > 0 else self._arrived.get_nowait()
         except queue.Empty:
             return None
-        self._outstanding -= submitted
+        if origin == "function":
+            self._outstanding -= 1
         return item
 
     def _run_submitted(self) -> None:
@@ -120,11 +120,11 @@ class Workers:
                 result = work()
             except Exception as err:  # noqa: BLE001  the caller of `take` handles it
                 result = TaskFailed(name, err)
-            self._arrived.put((1, result))
+            self._arrived.put(("function", result))
 
     def _read(self, name: str, items: Iterator[Any]) -> None:
         try:
             for item in items:
-                self._arrived.put((0, item))
+                self._arrived.put(("iterator", item))
         except Exception as err:  # noqa: BLE001  the caller of `take` handles it
-            self._arrived.put((0, TaskFailed(name, err)))
+            self._arrived.put(("iterator", TaskFailed(name, err)))

@@ -51,7 +51,7 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     ON_NODE: ClassVar[bool] = True
     #: The node's result after this step, such as `added`, if it differs from the command's result for other nodes.
     RESULT: ClassVar[str] = ""
-    #: If there is nothing to do, the reason is the result for the node.
+    #: If the step has nothing to do, its `Done.why` is shown as the result for the node.
     EXPLAINS: ClassVar[bool] = False
     #: The step prepares its node for maintenance, such as a user's hook. A later step of the lane has to revert that.
     PREPARES: ClassVar[bool] = False
@@ -81,9 +81,12 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def skipped(self, history: History) -> bool:
         """Return whether the facts that an earlier step recorded make this step unnecessary."""
-        if self.unless and history.get(self.unless, {}).get("needed", False):
+        # As long as the earlier step has recorded nothing, this one is not skipped.
+        alternative_is_needed = self.unless and history.get(self.unless, {}).get("needed", False)
+        if alternative_is_needed:
             return True
-        return bool(self.only_if) and not history.get(self.only_if, {}).get("needed", True)
+        is_needed = not self.only_if or history.get(self.only_if, {}).get("needed", True)
+        return not is_needed
 
 
 class StepFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -287,7 +290,7 @@ class Blocked:
     #: done, a preview shows this one as needed.
     until: str = ""
     then: str = ""  # the reason that the preview shows in this case
-    with_flags: tuple[str, ...] = field(default=(), kw_only=True)  # as in `OrchestratorError`
+    with_flags: tuple[str, ...] = field(default=(), kw_only=True)  # flags that would unblock it, such as `--force`
 
 
 Decision = Done | Needed | Blocked

@@ -30,23 +30,23 @@ class Policy:
 
 # An API server restarts in 20 to 40 s, and an operator will wait a minute for it. Attempts are at most 2 s apart:
 # often enough to notice the restart soon, and rarely enough that a hundred clients do not overload the server.
-API_READ = Policy("api-read", 0.2, 2, 2, 60)
+API_READ = Policy("api-read", first_s=0.2, factor=2, max_s=2, give_up_s=60)
 # A change includes the version of the object, so a repeated change cannot take effect twice.
-API_WRITE = Policy("api-write", 0.2, 2, 2, 60)
+API_WRITE = Policy("api-write", first_s=0.2, factor=2, max_s=2, give_up_s=60)
 # Gives up before a 15 s lease expires whose renewal was due after 5 s.
-LEASE_RENEW = Policy("lease-renew", 0.2, 2, 1, 7)
+LEASE_RENEW = Policy("lease-renew", first_s=0.2, factor=2, max_s=1, give_up_s=7)
 # For a lease that may have expired. A cluster's only API server is down for up to 70 s when it restarts.
-LEASE_PROVE = Policy("lease-prove", 0.2, 2, 2, 90)
+LEASE_PROVE = Policy("lease-prove", first_s=0.2, factor=2, max_s=2, give_up_s=90)
 # At the end of a run. A lease that is not deleted expires.
-LEASE_GIVE_BACK = Policy("lease-give-back", 0.2, 2, 1, 2)
+LEASE_GIVE_BACK = Policy("lease-give-back", first_s=0.2, factor=2, max_s=1, give_up_s=2)
 # Wait for the effect of a step, until the step's deadline. The pauses grow slowly, so that noticing the effect adds
 # at most a tenth to the wait.
-SETTLE = Policy("settle", 0.2, 1.1, 5, math.inf)
+SETTLE = Policy("settle", first_s=0.2, factor=1.1, max_s=5, give_up_s=math.inf)
 # A host that is up responds within seconds. Steps that reboot a host wait for it themselves.
 # `transport.backoff` limits how many of these attempts open a connection.
-HOST_CONNECT = Policy("host-connect", 0.5, 2, 2, 30)
+HOST_CONNECT = Policy("host-connect", first_s=0.5, factor=2, max_s=2, give_up_s=30)
 # A detached command continues while the network is down, so wait until the command's deadline.
-HOST_DOWN = Policy("host-away", 0.5, 2, 5, math.inf)
+HOST_DOWN = Policy("host-away", first_s=0.5, factor=2, max_s=5, give_up_s=math.inf)
 
 #: Pauses are random between this fraction and their full length, so that clients do not retry in lockstep.
 MIN_PART = 0.5
@@ -79,7 +79,10 @@ def call(
 
     def pause(state: tenacity.RetryCallState) -> float:
         pause_s = _pause_s(policy, state)
-        return pause_s if _error(state) else max(0.0, min(pause_s, end - clock.now()))
+        if _error(state):
+            return pause_s
+        # The result did not satisfy `until`. Shorten the pause, so that the last check happens at the end.
+        return max(0.0, min(pause_s, end - clock.now()))
 
     def is_last(state: tenacity.RetryCallState) -> bool:
         """After an error, no attempt may start after the end. After a result, one last check is allowed."""

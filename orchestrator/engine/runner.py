@@ -10,6 +10,19 @@ order, the lanes of a wave in parallel, and the steps of a lane in order. For ea
    A `RunOnce` step is finished when its `apply` returns.
 
 A resumed run does the same with the steps that are not finished. `apply` may therefore run twice for the same step.
+
+The runner reads these fields of a step's parameters:
+
+    takes_out       from this step to the end of its lane, the node is out of service
+    PREPARES        the step prepares its node for maintenance, as a user's hook does
+    VERIFIES        the step only checks the outcome of other steps
+    precondition    a resumed run repeats the step, unless the work on its node has begun
+    only_if         the ID of an earlier step, which finds out whether this one is needed
+    turns_back      the step reverts etcd to an earlier state, including the run's Lease
+    LOCK            where the run's lock is: `api`, unless the step stops the API server or makes it read-only
+    ON_NODE         False if `step.node` names something else, such as a step of a playbook
+
+The first request to stop is `soft`: running steps finish. The second is `hard`: nothing more is changed.
 """
 
 from __future__ import annotations
@@ -79,18 +92,18 @@ def preview(plan: Plan, reader: object, actions: Mapping[str, Action]) -> tuple[
 
     def decide_node(node: str) -> dict[str, Decision]:
         decisions: dict[str, Decision] = {}
-        has_host = True
+        host_is_missing = False
         for step in steps[node]:
             action = actions[step.action]
             if step.params.only_if:
                 decisions[step.id] = Needed(IF_NEEDED)
-            elif not has_host:
+            elif host_is_missing:
                 decisions[step.id] = Needed("once its machine exists")
             elif isinstance(action, Wait) and (waits_for := action.describe(step)):
                 decisions[step.id] = Needed(waits_for)
             else:
                 decisions[step.id] = action.decide(action.probe_in_plan(reader, step, plan), step, History())
-                has_host = not (action.creates_host and isinstance(decisions[step.id], Needed))
+                host_is_missing = action.creates_host and isinstance(decisions[step.id], Needed)
         return decisions
 
     by_node = run_all(steps, decide_node)
@@ -98,7 +111,7 @@ def preview(plan: Plan, reader: object, actions: Mapping[str, Action]) -> tuple[
     previews: list[Preview] = []
     for step in plan.steps():
         decision = by_node[step.node][step.id]
-        if isinstance(decision, Blocked) and decision.until in needed:
+        if isinstance(decision, Blocked) and decision.until in needed:  # that earlier step will unblock this one
             decision = Needed(decision.then or decision.why)
         if isinstance(decision, Needed) and not step.params.only_if:
             needed.add(step.id)
@@ -107,7 +120,8 @@ def preview(plan: Plan, reader: object, actions: Mapping[str, Action]) -> tuple[
 
 
 def _without_needless_checks(previews: list[Preview]) -> tuple[Preview, ...]:
-    if all(isinstance(each.decision, Done) or each.step.params.VERIFIES for each in previews):
+    changes_nothing = all(isinstance(each.decision, Done) or each.step.params.VERIFIES for each in previews)
+    if changes_nothing:
         return tuple(each for each in previews if not each.step.params.VERIFIES)
     return tuple(previews)
 
@@ -157,9 +171,9 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
         sink=sink,
         stop=stop,
         resumed=resumed,
-        closed=closed,
+        why_window_closed=closed,
         check_hold=check_hold,
-        obsolete=obsolete,
+        why_obsolete=obsolete,
         would_undo=would_undo,
         positions=_positions(plan),
     )
@@ -232,8 +246,10 @@ def _progress(plan: Plan) -> dict[int, str]:
         return progress
     noun = "node" if all(step.params.ON_NODE for step in plan.steps()) else "step"
     last_waves = {lane.node: number for number, wave in enumerate(plan.waves, start=1) for lane in wave.lanes}
-    reached = enumerate(sorted(last_waves.values()), start=1)
-    return {number: f"{noun} {count} of {len(last_waves)}" for count, number in reached}
+    return {
+        wave_number: f"{noun} {position} of {len(last_waves)}"
+        for position, wave_number in enumerate(sorted(last_waves.values()), start=1)
+    }
 
 
 def _positions(plan: Plan) -> dict[str, dict[str, int]]:
@@ -278,9 +294,9 @@ class _Run:
     sink: Sink
     stop: Stop
     resumed: bool
-    closed: Callable[[Lane], str]
+    why_window_closed: Callable[[Lane], str]
     check_hold: Callable[[Lane], None]
-    obsolete: Callable[[Lane], str]
+    why_obsolete: Callable[[Lane], str]
     would_undo: Callable[[str], bool]
     positions: Mapping[str, Mapping[str, int]]
     lease: Lease = field(init=False)
@@ -313,7 +329,7 @@ class _Run:
                 self.journal.failed(err, step.id if step else None)
         except Refused as unwritten:
             err.add_note(str(unwritten))
-        commands = ["resume", "release"] if self.would_undo(run) else ["resume"]
+        commands = ["resume", "release"] if self.would_undo(run) else ["resume"]  # `release` is an alias of `undo`
         self.emit(
             "run.stopped",
             level="warning" if interrupted else "error",
@@ -358,7 +374,7 @@ class _Run:
         if len(wave.lanes) == 1:
             self._run_lane(wave_number, wave.lanes[0])
             return
-        with ThreadPoolExecutor(min(LANES, len(wave.lanes)), "lane") as pool:
+        with ThreadPoolExecutor(min(LANES, len(wave.lanes)), thread_name_prefix="lane") as pool:
             lanes = [pool.submit(self._run_lane, wave_number, lane) for lane in wave.lanes]
         for lane in lanes:
             lane.result()
@@ -383,14 +399,14 @@ class _Run:
         todo = [step for step in lane.steps if not self.journal.is_done(step.id)]
         if todo and not self._has_begun(lane):
             todo = [step for step in lane.steps if step in todo or step.params.precondition]
-        if todo and (why := self.obsolete(lane)):
+        if todo and (why := self.why_obsolete(lane)):
             for step in todo:
                 self._skip(step, why)
         else:
             self._run_steps(wave_number, lane, todo)
 
     def _run_steps(self, wave_number: int, lane: Lane, todo: list[Step[Any]]) -> None:
-        may_repeat = self.resumed
+        may_repeat = self.resumed  # only the first step after a resume may restart the lane
         while todo and not self.stop.soft and self._may_continue(lane):
             step = todo.pop(0)
             try:
@@ -408,19 +424,20 @@ class _Run:
             may_repeat = False
 
     def _check_may_begin(self, lane: Lane) -> None:
+        """Raise if an operator has put the run on hold, or the maintenance window is closed."""
         if self.journal.history.has_started and all(step.params.VERIFIES for step in lane.steps):
-            return  # what was changed is always checked
+            return  # changes that were already made are verified regardless
         self.check_hold(lane)
-        if why := self.closed(lane):
+        if why := self.why_window_closed(lane):
             raise Paused(why, remedy=self._resume_hint("resume the run when the window is open"))
 
     def _may_continue(self, lane: Lane) -> bool:
         """Return whether a lane continues after failures in other lanes."""
+        if not self.failures:
+            return True
         # A lane whose node is out of service continues, to bring the node back. Exception: if another lane failed with
         # its node out of service, the same could happen here.
-        return not self.failures or (
-            self._out_of_service(lane) and not any(failure.out_of_service for failure in self.failures)
-        )
+        return self._out_of_service(lane) and not any(failure.out_of_service for failure in self.failures)
 
     def _out_of_service(self, lane: Lane) -> bool:
         return any(step.params.takes_out and step.id in self.journal.history for step in lane.steps)
@@ -429,17 +446,20 @@ class _Run:
         return any(step.params.PREPARES and step.id in self.journal.history for step in lane.steps)
 
     def _has_begun(self, lane: Lane) -> bool:
-        """Return whether the lane has done something that should not stay as it is until the next window."""
+        """Return whether the node's maintenance has begun, and so should not wait for the next maintenance window."""
         return self._out_of_service(lane) or self._is_prepared(lane)
 
     def _steps_to_repeat(self, lane: Lane, step: Step[Any], blocked: Blocked) -> list[Step[Any]]:
         """Return the lane's steps, after the step of an earlier wave that can unblock `step`; [] if nothing can."""
-        earlier = [
+        unblocking = [
             s for s in self.plan.steps() if s.id == blocked.until and s not in lane.steps and s.id in self.journal.done
         ]
-        # A hook may itself break a precondition: Ceph warns about `noout`.
-        again = [each for each in lane.steps if not (each.params.precondition and self._is_prepared(lane))]
-        return [*earlier, *again] if earlier or lane.steps[0] is not step else []
+        if step is lane.steps[0] and not unblocking:
+            return []
+        if self._is_prepared(lane):
+            # Skip the preconditions, because the hook may itself break them: Ceph warns about `noout`.
+            return [*unblocking, *(each for each in lane.steps if not each.params.precondition)]
+        return [*unblocking, *lane.steps]
 
     def _add_failure(self, failure: _Failure) -> None:
         self.failures.append(failure)
@@ -473,6 +493,7 @@ class _Run:
                 del self.stop.running[step.id]
             outcome = "changed"
         else:
+            # If an interrupted step is Done now, its earlier attempt made the change.
             outcome = "changed" if interrupted else "skipped"
         self.journal.finished(step.id, outcome)
         name = "step.skipped" if outcome == "skipped" else "step.finished"
@@ -515,8 +536,8 @@ class _Run:
             decision = action.decide(latest, step, self.journal.history)
             if isinstance(decision, Blocked):
                 raise Refused(decision.why, remedy=decision.remedy, with_flags=decision.with_flags)
-            overdue = only_waits and self.clock.now() - reported_at >= REPEAT_S
-            if isinstance(decision, Needed) and (decision.why != last_why or overdue):
+            reminder_is_due = only_waits and self.clock.now() - reported_at >= REPEAT_S
+            if isinstance(decision, Needed) and (decision.why != last_why or reminder_is_due):
                 last_why = decision.why
                 reported_at = self.clock.now()
                 self.emit_step(step, "step.waiting", why=last_why)

@@ -1,4 +1,8 @@
-"""The runs that this user started on this machine: a directory for each, with its journal and command output."""
+"""The runs that this user started on this machine: a directory for each, with its journal and command output.
+
+A playbook is a run whose steps are commands, which have runs of their own. A rollout runs a playbook on many clusters.
+Journals call an undo `release`, and a run that was undone `released`.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +48,7 @@ PLAYBOOK_STEP = "ORCHESTRATOR_PLAYBOOK_STEP"
 
 #: The kind of run that records a rollout.
 ROLLOUT_KIND = "rollout"
-#: The kinds whose runs are named after their commands. Journals and JSON keep the kind, and so do the IDs of old runs.
+#: Kind -> the prefix of its run IDs, if they differ. Journals and JSON keep the kind, and so do the IDs of old runs.
 _PREFIXES = {"release": "undo", "confirm": "cleanup"}
 #: Tells `play` that it is part of a rollout: the rollout's key and the cluster's name, with a space in between.
 ROLLOUT_MEMBER = "ORCHESTRATOR_ROLLOUT"
@@ -117,7 +121,7 @@ def id_for(plan: Plan, wall: float) -> str:
 
 def kind_of(run: str) -> str:
     """Return the kind of a run by its id."""
-    prefix = run.rsplit("-", 3)[0]
+    prefix = run.rsplit("-", 3)[0]  # without the date, the time and the random suffix
     return next((kind for kind, shown in _PREFIXES.items() if shown == prefix), prefix)
 
 
@@ -151,12 +155,12 @@ def _summary(path: Path) -> RunSummary | None:
         contents = journal.read(path)
     except (BadUsage, FactUnreadable):
         try:
-            changed = path.stat().st_mtime
+            modified_at = path.stat().st_mtime
         except FileNotFoundError:
             return None
         if not running and journal.empty(path):
-            return RunSummary(path.name, "stopped", changed, "stopped before its plan was written", over=True)
-        return RunSummary(path.name, "running" if running else "damaged", changed, "")
+            return RunSummary(path.name, "stopped", modified_at, "stopped before its plan was written", over=True)
+        return RunSummary(path.name, "running" if running else "damaged", modified_at, title="")
     state = "running" if running else contents.state
     over = not running and (contents.ended or not contents.history.has_started)
     playbook, step = contents.meta.get(PLAYBOOK) or ("", "")
@@ -196,8 +200,9 @@ def _read_kind(kind: str) -> Iterator[Contents]:
 
 def resumable(kind: str, server: str) -> str:
     """Return the last run of a kind that began to change a cluster, or its playbook, if it can be resumed; else ""."""
-    stopped = {run.id: run.playbook or run.id for run in listing() if run.open and run.state != "running"}
-    return next((stopped.get(run.run, "") for run in journals_of(kind, server) if run.history.has_started), "")
+    id_to_resume = {run.id: run.playbook or run.id for run in listing() if run.open and run.state != "running"}
+    latest_id = next((contents.run for contents in journals_of(kind, server) if contents.history.has_started), "")
+    return id_to_resume.get(latest_id, "")
 
 
 def durations(kind: str) -> Iterator[tuple[Plan, Mapping[str, float]]]:
@@ -231,7 +236,7 @@ def resolve(name: str) -> str:
 def last(*, releases: bool = True) -> RunSummary | None:
     """Return the run that an operator means by `last`: the newest open run, else the newest that is not an undo.
 
-    With `releases`, the open run can be an undo. A rollout is open for days, so it only counts by its age.
+    With `releases`, the open run can be an undo. A rollout is open for days, so being open gives it no priority.
     """
     runs = listing()
     open_runs = {run.id for run in runs if run.open}
@@ -302,7 +307,9 @@ def owner_process_dead(run: str) -> bool:
     """
     path = next((path for path in _directories() if path.name == run), None)
     try:
-        if path is None or journal.read(path).meta.get(MACHINE) != machine() or journal.locked(path) is None:
+        if path is None or journal.read(path).meta.get(MACHINE) != machine():
+            return False
+        if journal.locked(path) is None:  # the lock file cannot be opened, so it proves nothing
             return False
         journal.wait_until_free(path)
         _wait_for_commands(run)
@@ -316,6 +323,6 @@ def retain(kept: int = KEPT) -> None:
     listed = listing()
     open_rollouts = {run.rollout for run in listed if run.open and kind_of(run.id) == ROLLOUT_KIND}
     needed = {run.id for run in listed if run.rollout in open_rollouts}
-    removable = [run for run in listed if run.over and needed.isdisjoint((run.id, run.playbook))]
+    removable = [run for run in listed if run.over and run.id not in needed and run.playbook not in needed]
     for run in removable[kept:]:
         shutil.rmtree(directory(run.id), ignore_errors=True)

@@ -18,7 +18,7 @@ class Stop:
     """Counts requests to stop. Has no lock, so it is safe in threads and in signal handlers."""
 
     def __init__(self) -> None:
-        self._requests: list[None] = []
+        self._requests: list[None] = []  # a counter: `append` is atomic, unlike `+= 1`
         self.running: dict[str, Step[Any]] = {}  # id -> step
         self.terminated = False  # SIGTERM was one of the requests
 

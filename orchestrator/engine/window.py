@@ -110,7 +110,7 @@ def parse(text: str) -> Window:
     if not hours:
         raise _invalid(text, "the hours are missing, such as 22:00-04:00")
     opens, closes = _times(text, hours)
-    if opens == closes and hours["end_hour"] != "24":
+    if opens == closes and hours["end_hour"] != "24":  # 00:00-24:00 is the whole day
         raise _invalid(text, "it opens and closes at the same time")
     days = _parse_days(text, plain[: hours.start()])
     return Window(days, opens, closes, _parse_zone(text, plain[hours.end() :].strip(" ()")))
@@ -122,6 +122,7 @@ def check(text: str) -> None:
     hours = _HOURS.search(_plain(text).lower())
     if not hours or _has_am_pm(hours) or window.opens < window.closes:
         return
+    # The window passes midnight, but `9-5` may have been meant as 9am to 5pm.
     is_24_hour = len(hours["end_hour"]) == 2 and (hours["start_minute"] or hours["end_minute"])  # such as 11:00-10:00
     if _TWELVE_HOUR.fullmatch(hours["start_hour"]) and _TWELVE_HOUR.fullmatch(hours["end_hour"]) and not is_24_hour:
         raise _invalid(text, f"`{hours[0].strip()}` is ambiguous: add am and pm, or write both times as HH:MM")
@@ -162,9 +163,10 @@ def _parse_time(text: str, hour: str, minute: str | None, am_pm: str | None) -> 
         if not 1 <= value <= 12:
             raise _invalid(text, f"{hour}{am_pm} is not a valid time")
         value = value % 12 + (12 if am_pm == "pm" else 0)
-    if value > 24 or int(minute or 0) > 59 or (value == 24 and int(minute or 0)):
+    minutes = int(minute or 0)
+    if value > 24 or minutes > 59 or (value == 24 and minutes > 0):
         raise _invalid(text, f"{hour}:{minute or '00'} is not a valid time")
-    return time(value % 24, int(minute or 0))
+    return time(value % 24, minutes)
 
 
 def _parse_days(text: str, day_list: str) -> frozenset[int]:
@@ -178,7 +180,8 @@ def _parse_days(text: str, day_list: str) -> frozenset[int]:
             first, dash, last = part.partition("-")
             begin = _parse_day(text, first)
             end = _parse_day(text, last) if dash else begin
-            days |= {(begin + n) % 7 for n in range((end - begin) % 7 + 1)}
+            day_count = (end - begin) % 7 + 1  # a range may wrap around, as in `fri-mon`
+            days |= {(begin + n) % 7 for n in range(day_count)}
     return frozenset(days) or _ALL_DAYS
 
 
@@ -208,13 +211,17 @@ def _zone_hint(name: str, zones: Mapping[str, str]) -> str:
     general = "use a region and a city, such as Europe/Berlin or America/New_York"
     if offset := _OFFSET.fullmatch(name):
         # Source: tzdata, `etcetera`: as in POSIX, the zones east of Greenwich have a minus sign.
-        fixed = zones.get(f"etc/gmt{-int(offset[1] + offset[2]):+}")
+        sign, hours = offset.groups()
+        hours_east = int(sign + hours)
+        fixed = zones.get(f"etc/gmt{-hours_east:+}")
         return f"{general}; without daylight saving time, use {fixed} (its sign is reversed)" if fixed else general
     region, _, city = name.replace(" ", "_").rpartition("/")
     if not region and re.fullmatch(r"[a-z]{1,4}[tz]", city):  # an abbreviation, such as CEST or MESZ
         return general
     regions = region if region in _REGIONS else _REGIONS
-    cities = {zone.rpartition("/")[2]: known for zone, known in sorted(zones.items()) if zone.startswith(regions)}
+    cities = {
+        zone.rpartition("/")[2]: proper_name for zone, proper_name in sorted(zones.items()) if zone.startswith(regions)
+    }
     match = closest(city, cities, min_similarity=0.8)
     return f"did you mean {cities[match]}?" if match else general
 

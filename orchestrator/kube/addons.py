@@ -18,6 +18,7 @@ from orchestrator.kube.wire import Wire
 
 #: The timeout of a request to a Service through the API server.
 PROXY_S = 15.0
+_ALL_NAMESPACES = ""
 
 
 class _Named(Wire):
@@ -71,7 +72,8 @@ class KubeAddons(ApiReader):
         query = {"labelSelector": selector} if selector else {}
         if name:
             query["fieldSelector"] = f"metadata.name={name}"
-        return self._list(path, dict[str, Any], query, f"list {path.rpartition('/')[2]}")[0]
+        objects, _ = self._list(path, dict[str, Any], query, f"list {path.rpartition('/')[2]}")
+        return objects
 
     def read_service(self, namespace: str, service: str, path: str) -> WebAnswer:
         # Source: Kubernetes documentation, "Access Services Running on Clusters": the apiserver proxy.
@@ -81,7 +83,7 @@ class KubeAddons(ApiReader):
 
     def load_balancers(self) -> tuple[LoadBalancer, ...]:
         balancers = []
-        for service in self._in("", "/api/v1", "services", wire.ServiceObject):
+        for service in self._in(_ALL_NAMESPACES, "/api/v1", "services", wire.ServiceObject):
             if service.spec.type == "LoadBalancer" and not _is_served_by_kube_vip(service):
                 meta = service.metadata
                 local = service.spec.external_traffic_policy == "Local"
@@ -90,6 +92,7 @@ class KubeAddons(ApiReader):
         return tuple(balancers)
 
     def _endpoint_nodes(self, namespace: str, service: str) -> frozenset[str] | None:
+        """Return the nodes with a ready endpoint; None without permission. An unset `ready` counts as ready."""
         path = f"/apis/discovery.k8s.io/v1/namespaces/{quote(namespace)}/endpointslices"
         query = {"labelSelector": f"kubernetes.io/service-name={service}"}
         try:

@@ -52,13 +52,15 @@ def why_short(reader: KubeReader, workload: Workload) -> str:
         return workload.failure
     pods = (p for p in pods_in(reader, workload.namespace) if p.controller and p.controller.uid == workload.uid)
     unready = [pod for pod in pods if not pod.ready and not pod.finished]
-    causes = find_causes(reader, unready, ())
+    causes = find_causes(reader, unready, waiting=())
     return causes[0].says if causes else newest_warning(reader, workload.namespace, workload.uid)
 
 
 def pods_in(reader: KubeReader, namespace: str, labels: Mapping[str, str] | None = None) -> tuple[Pod, ...]:
     """List the pods of a namespace: all, or those with these labels."""
-    return reader.pods_of(Budget(namespace, "", Selector(labels or {}), allowed=0, healthy=0, needed=0, expected=0))
+    # `pods_of` lists the pods that a PDB selects, so wrap the selector in a placeholder.
+    placeholder_pdb = Budget(namespace, "", Selector(labels or {}), allowed=0, healthy=0, needed=0, expected=0)
+    return reader.pods_of(placeholder_pdb)
 
 
 def find_warnings(reader: KubeReader, pods: Iterable[Pod]) -> tuple[Cause, ...]:

@@ -1,5 +1,6 @@
 """The changes to one resource since a list, and the proof that none is missing.
 
+A gap is a time in which changes may have been missed, such as after a watch broke or etcd was restored.
 `docs/dev/decisions/0025-one-view-per-run.md` has the reasoning.
 """
 
@@ -22,8 +23,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-#: The duration of each background watch. Only its punctual end shows that the server was there all along, so it is
-#: shorter than a restore of etcd.
+#: The duration of each background watch. Only a watch that ends on time proves that the server was up throughout.
+#: This is shorter than a restore of etcd takes, so that none goes unnoticed.
 BACKGROUND_S = 10
 #: The shortest watch that gets a bookmark. Source: k8s.io/apiserver, `pkg/storage/cacher/cache_watcher.go`,
 #: nextBookmarkTime: one is due 2 s before the timeout, unless that moment has passed.
@@ -38,13 +39,13 @@ class ChangeFeed(Generic[T]):
     def __init__(self, session: Session, clock: Clock, resource: Resource[T], version: int) -> None:
         self.version = version  # all changes up to this resource version have arrived
         self.closed = False
-        self.forbidden = False
+        self.forbidden = False  # the feed closed because a permission is missing
         self._session = session
         self._clock = clock
         self._resource = resource
         self._changes: dict[str, T | None] = {}
         self._lock = threading.Lock()
-        self._note_renewal()
+        self._note_watch_start()
         self._background = contextlib.ExitStack()
         versions = self._background.enter_context(Watch(self._watch_repeatedly, session))
         threading.Thread(target=self._follow, args=(versions,), name=f"view-{resource.plural}", daemon=True).start()
@@ -81,14 +82,14 @@ class ChangeFeed(Generic[T]):
             reached = self.version >= target
         return reached and self._is_intact()
 
-    def _note_renewal(self) -> None:
-        self._renewed_at = self._clock.now()
-        self._renewed_at_wall = self._clock.wall()
+    def _note_watch_start(self) -> None:
+        self._watch_started_at = self._clock.now()
+        self._watch_started_at_wall = self._clock.wall()
 
     def _is_intact(self) -> bool:
         """Return whether there was no gap. Close the feed if the background watch is overdue."""
         # The monotonic clock stops while this machine is suspended, and the wall clock can be set back.
-        age_s = max(self._clock.now() - self._renewed_at, self._clock.wall() - self._renewed_at_wall)
+        age_s = max(self._clock.now() - self._watch_started_at, self._clock.wall() - self._watch_started_at_wall)
         if age_s > BACKGROUND_S + LATE_S:
             self.close()
         return not self.closed
@@ -108,7 +109,7 @@ class ChangeFeed(Generic[T]):
 
     def _watch_repeatedly(self, watch: Watch[int]) -> Iterator[int]:
         while self._is_intact():
-            self._note_renewal()
+            self._note_watch_start()
             yield from self._receive(watch, BACKGROUND_S)
 
     def _receive(self, watch: Watch[int], timeout_s: int) -> Iterator[int]:

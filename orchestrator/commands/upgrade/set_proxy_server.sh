@@ -5,6 +5,7 @@
 . ./cluster/facts/temp_dir.sh
 set -eu
 api() { kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n kube-system "$@"; }
+# Sets `dir`.
 make_temp_dir
 file=$dir/kubeconfig.conf
 api get configmap kube-proxy -o 'jsonpath={.data.kubeconfig\.conf}' > "$file"

@@ -26,6 +26,9 @@ from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.forecast.survey import survey_plan
 
+#: The argument of `queries.API`: for how many seconds to keep checking.
+_CHECK_ONCE = "0"
+
 
 @dataclass(frozen=True, slots=True)
 class HostSurvey:
@@ -88,6 +91,7 @@ def read_situation(
     for step in plan.steps_of(DrainParams):
         pods = classify_pods(reader, step.node, step.params, now)
         refused = pods.having(PodAction.REFUSE)
+        # With `--wait-for-jobs`, the pods in `pods.jobs` finish before the drain, so they do not block it.
         refused_pods[step.node] = {each.pod.key: each.reasons for each in refused if each.pod.key not in pods.jobs}
     surveyed = survey_plan(reader, plan, now)
     facts = surveyed.facts
@@ -102,7 +106,7 @@ def read_situation(
         kubeadm_checks={},
         pods=facts.pods,
         budgets=facts.budgets,
-        # The forecast can do without workloads, but health checks cannot, so raise the permission error here.
+        # The forecast can do without workloads, but health checks cannot: read them again to raise the error.
         workloads=reader.workloads() if "workloads" in facts.unread else facts.workloads,
         forecast=surveyed.forecast,
         refused_pods=refused_pods,
@@ -145,6 +149,7 @@ def _deprecated_apis(reader: ClusterReader, control_planes: Sequence[str]) -> tu
 
 def _api_problem(reader: ClusterReader, name: str) -> str:
     try:
-        return parse_api(reader.ask(name, queries.API, "0"))[0]
+        problem, _version = parse_api(reader.ask(name, queries.API, _CHECK_ONCE))
     except OrchestratorError as err:
         return str(err)
+    return problem

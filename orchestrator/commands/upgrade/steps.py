@@ -1,4 +1,9 @@
-"""Steps that upgrade Kubernetes on a node: kubeadm, then the kubelet."""
+"""Steps that upgrade Kubernetes on a node: kubeadm, then the kubelet.
+
+Both run as a job: a command that continues on the host if the connection breaks. In the facts, `job_state` is `absent`
+until the job starts and `ended` once it has exited, and `succeeded` means that its exit code was 0.
+A version's `line` is its major and minor number. In a trial, the new control plane emulates the previous minor version.
+"""
 
 from __future__ import annotations
 
@@ -91,7 +96,7 @@ class UpgradeWithKubeadm(Converge):
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked without the right kubeadm, or if the version skew policy does not allow the upgrade."""
         version = packages.target_version(step)
-        new_kubelet = set(facts.kubelet.values()) == {str(version)}
+        has_new_kubelet = set(facts.kubelet.values()) == {str(version)}
         if facts.control_plane:
             outdated = outdated_components(facts, dict.fromkeys(CONTROL_PLANE, str(version)))
             wrongly_emulating = [name for name, emulated in facts.emulated.items() if emulated != step.params.emulated]
@@ -100,12 +105,12 @@ class UpgradeWithKubeadm(Converge):
             outdated = outdated or wrongly_emulating
             # kubeadm changes more than the static pods, so it has to exit successfully. If another run started it,
             # the only evidence is a new kubelet, which is installed afterwards.
-            upgraded_before = step.params.mode == "node" and facts.job_state == "absent" and new_kubelet
+            upgraded_before = step.params.mode == "node" and facts.job_state == "absent" and has_new_kubelet
             if not outdated and (facts.succeeded or upgraded_before):
                 return Done(f"static pods run {version}")
             work = f"{', '.join(outdated) or 'kubeadm configuration'} to {version}"
         else:
-            if facts.succeeded or new_kubelet:
+            if facts.succeeded or has_new_kubelet:
                 return Done(f"kubelet configuration is at {version}")
             work = f"kubelet configuration to {version}"
         if facts.kubeadm != str(version) and facts.job_state != "running":
@@ -122,7 +127,8 @@ class UpgradeWithKubeadm(Converge):
         if control_plane and facts.job_state != "running":
             _check_data_directory(writer, step)
             wait_for_quorum_without(writer, step, facts.job_state, run)
-            problem_after_polling(run, lambda: _missing_mirror_pods(writer, step.node), MIRROR_PODS_S)
+            # Best effort: after the timeout, kubeadm runs anyway.
+            problem_after_polling(run, lambda: _mirror_pod_problem(writer, step.node), MIRROR_PODS_S)
         run.guard()
         argv = _wrapped_kubeadm(writer, step, control_plane=control_plane)
         lines: list[str] = []
@@ -155,7 +161,7 @@ def _wrapped_kubeadm(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Params
     """Return kubeadm's command line, within the scripts that close and redirect connections."""
     argv = kubeadm_command(step)
     if not control_plane:
-        # The script puts kubeadm on the PATH.
+        # A worker only needs the script if kubeadm is outside the default PATH, which the script extends.
         return invocation(RUN_KUBEADM, close="no", command=argv) if reader.layout(step.node).extra_path else argv
     argv = invocation(RUN_KUBEADM, close="yes" if step.params.close_connections else "no", command=argv)
     return invocation(WITH_DETOUR, command=argv) if step.params.detour else argv
@@ -195,7 +201,7 @@ def _describe_failure(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Param
     stderr = done.stderr.decode(errors="replace")
     lines = [line for line in stderr.splitlines() if line.strip()]
     errors = [line for line in lines if "[ERROR" in line or line.startswith("error:")] or lines[-1:]
-    command = " ".join(kubeadm_command(step)[:3])
+    command = " ".join(kubeadm_command(step)[:3])  # `kubeadm upgrade apply` or `kubeadm upgrade node`
     reason = " ".join(errors[-3:]).strip()[:600]
     state = _describe_node_state(reader, step.node, f"{stdout}\n{stderr}")
     log = f"\nfull output: {done.log}" if done.log else ""
@@ -210,15 +216,15 @@ def _describe_node_state(reader: ClusterReader, node: str, output: str) -> str:
         files = ", ".join(path.rpartition("/")[2] for path in progress.replaced)
         restored = "and restored them" if progress.recovered else "and did not restore them"
         # Source: kubeadm 1.36, `rollbackOldManifests`: if a component after etcd fails, the new etcd stays.
-        if progress.recovered and "etcd.yaml" in files and len(progress.replaced) > 1:
+        failed_after_etcd = "etcd.yaml" in files and len(progress.replaced) > 1
+        if progress.recovered and failed_after_etcd:
             restored += ", except etcd.yaml"
-        changes = (
-            f"kubeadm replaced {files} {restored}; backups: {', '.join(sorted(set(progress.replaced.values())))}\n"
-        )
+        backups = ", ".join(sorted(set(progress.replaced.values())))
+        changes = f"kubeadm replaced {files} {restored}; backups: {backups}\n"
     return changes + static_pods.describe_static_pods(reader, node)
 
 
-def _missing_mirror_pods(reader: ClusterReader, node: str) -> str:
+def _mirror_pod_problem(reader: ClusterReader, node: str) -> str:
     """Return the static pods whose mirror pods are outdated; "" if there are none, or the host is unreachable."""
     # kubeadm reads the hash of a mirror pod, replaces the manifest, and waits until the hash is another one. After a
     # rollback, an outdated mirror pod may already have the hash of the new manifest: kubeadm would wait five
@@ -251,9 +257,9 @@ def other_versions(versions: Mapping[str, str], wanted: Mapping[str, str]) -> li
 
     def matches(name: str) -> bool:
         version = versions.get(name, "")
-        return version == wanted[name] or (
-            name == "etcd" and version.partition("-")[0] == wanted[name].partition("-")[0]
-        )
+        if name == "etcd":
+            return version.partition("-")[0] == wanted[name].partition("-")[0]
+        return version == wanted[name]
 
     return [name for name in wanted if not matches(name)]
 
@@ -340,8 +346,8 @@ class UpgradeKubelet(Converge):
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked if the kubelet would be newer than an API server, or the node is not drained."""
         version = packages.target_version(step)
-        held = packages.held_before(facts, step, history)
-        problem = packages.package_problem(facts, tuple(step.params.packages), version, held)
+        held_packages = packages.held_before(facts, step, history)
+        problem = packages.package_problem(facts, tuple(step.params.packages), version, held_packages)
         if not problem and facts.running == str(version) and not facts.replaced:
             return Done(f"{version} is running")
         work = f"kubelet {facts.running or 'not running'} to {version}"
@@ -365,8 +371,9 @@ class UpgradeKubelet(Converge):
         )
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        entry = RESTART_KUBELET if step.params.close_connections else INSTALL_AND_RESTART
-        install_and_restart(writer, step, facts, run, command=packages.source_of(facts).install(entry))
+        # Both scripts restart the kubelet after the installation. Only the first also closes stale connections.
+        restart_script = RESTART_KUBELET if step.params.close_connections else INSTALL_AND_RESTART
+        install_and_restart(writer, step, facts, run, command=packages.source_of(facts).install(restart_script))
 
 
 def kubelet_state(reader: ClusterReader, step: Step[Any]) -> KubeletFacts:
@@ -380,7 +387,7 @@ def install_and_restart(
     writer: ClusterWriter, step: Step[Any], facts: KubeletFacts, run: StepContext, *, command: str, remedy: str = ""
 ) -> None:
     """Install the step's packages. If that restarts an etcd member, first wait until quorum does not depend on it."""
-    # The first start of a kubelet with another minor version restarts static pods: see `steps.health_gate`.
+    # The first start of a kubelet with another minor version restarts static pods.
     running = parse(facts.running)
     if running is None or running.line != packages.target_version(step).line:
         wait_for_quorum_without(writer, step, facts.job_state, run)

@@ -1,4 +1,8 @@
-"""What an upgrade or a rollback will do, on one screen: for its confirmation, and for `upgrade plan`."""
+"""What an upgrade or a rollback will do, on one screen: for its confirmation, and for `upgrade plan`.
+
+An upgrade has one hop for each version on its path. Its `work` is the OS updates and reboots that come with it.
+In a trial, the new control plane emulates the previous minor version, so it can still be rolled back.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ from orchestrator.maintenance.findings import (
     is_accepted,
     is_hidden_note,
 )
-from orchestrator.maintenance.host_updates import output as systems
+from orchestrator.maintenance.host_updates import output as host_updates_output
 from orchestrator.maintenance.rolling import safeguards
 from orchestrator.maintenance.rolling.durations import estimated_duration, restarts_api
 from orchestrator.maintenance.verification.soak_steps import Soak
@@ -44,6 +48,7 @@ if TYPE_CHECKING:
 _WIDTH = 80
 _MAX_ROWS = 9
 _MAX_NAMES = 3
+_HANGING_INDENT = 2
 _INDENT = " " * len("  1. ")
 #: Action -> its words in the outline. Other actions are left out, or are described by `_activities`.
 _ACTIVITIES = {
@@ -83,7 +88,7 @@ def plan_screen(
     """Return the result of `upgrade plan`. It ends with a verdict and the next command, `apply`."""
     blocks = [trial_status(upgrade, now), services.table(upgrade.services) if upgrade.services else []]
     if upgrade.blocked_by_trial:
-        blocks.append([findings_text(upgrade.findings, ())])
+        blocks.append([findings_text(upgrade.findings, accepted=())])
     elif upgrade.idle:
         relevant = [f for f in upgrade.findings if f.check in (*HIDING, "RepositoryKey")]
         blocks += [findings_text(relevant, upgrade.accepted).splitlines(), [nothing_to_do(upgrade)]]
@@ -115,8 +120,9 @@ def rollback_confirmation(rollback: PreparedRollback, cluster: str, accepted: Co
     else:
         downtime = ", and ".join(_address_outages(rollback.api_address, plan)) or "none expected"
     title = f"Roll back {names(plan.nodes(), _MAX_NAMES)} in {cluster} to {rollback.to}"
+    no_measured_durations: Durations = {}
     lines = [
-        *wrapped(f"{title} ({estimated_duration(plan, {})})", 2),
+        *wrapped(f"{title} ({estimated_duration(plan, no_measured_durations)})", _HANGING_INDENT),
         *outline(plan),
         *_labelled("API downtime", downtime),
         *_labelled("DATA LOSS" if rollback.losses else "Data loss", ". ".join(rollback.losses) or "none"),
@@ -130,7 +136,7 @@ def rollback_confirmation(rollback: PreparedRollback, cluster: str, accepted: Co
 
 def trial_status(upgrade: PreparedUpgrade, now: float) -> list[str]:
     """Return a line about the trial in progress, if there is one."""
-    return wrapped(f"Trial {trials.describe(upgrade.trial, now)}", 2) if upgrade.trial else []
+    return wrapped(f"Trial {trials.describe(upgrade.trial, now)}", _HANGING_INDENT) if upgrade.trial else []
 
 
 def nothing_to_do(upgrade: PreparedUpgrade) -> str:
@@ -146,10 +152,11 @@ def nothing_to_do(upgrade: PreparedUpgrade) -> str:
 
 
 def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> list[str]:
-    lines = [systems.text(upgrade.work, durations), ""] if upgrade.work.targets else []
-    lines += wrapped(f"{_title(upgrade, cluster)} ({estimated_duration(upgrade.plan, durations)})", 2)
+    lines = [host_updates_output.text(upgrade.work, durations), ""] if upgrade.work.targets else []
+    lines += wrapped(f"{_title(upgrade, cluster)} ({estimated_duration(upgrade.plan, durations)})", _HANGING_INDENT)
     lines += [*outline(upgrade.plan), *services.etcd_line(upgrade.services, upgrade.etcd)]
-    if upgrade.why or upgrade.strategy != "rolling":
+    chosen_automatically = bool(upgrade.why)
+    if chosen_automatically or upgrade.strategy != "rolling":
         note = upgrade.why or _STRATEGY_NOTES.get(upgrade.strategy, "")
         lines += _labelled("Strategy", f"{upgrade.strategy} ({note})" if note else upgrade.strategy)
     lines += _labelled("API downtime", _api_downtime(upgrade))
@@ -159,6 +166,7 @@ def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> l
     for label, text in safeguards.describe(upgrade.plan).items():
         lines += _labelled(label, text)
     if soaks := list(upgrade.plan.steps_of(Soak.Params)):
+        # A soak that does not check its node follows the control plane as a whole.
         after = dict.fromkeys(step.node if "node" in step.params.checks else "the control plane" for step in soaks)
         lines += _labelled("Soak", f"{elapsed(soaks[0].params.soak_s)} after {names(list(after))}")
     if upgrade.addons:
@@ -179,6 +187,7 @@ def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> l
 
 
 def _accepted(upgrade: PreparedUpgrade) -> list[str]:
+    """Return the errors that the user has accepted. Workloads at risk are only a warning once they are accepted."""
     accepted = _check_names(f for f in upgrade.findings if is_accepted(f, upgrade.accepted))
     if at_risk := _workloads((f for f in upgrade.findings if f.severity is Severity.WARNING), AT_RISK):
         accepted.append(f"{AT_RISK} ({names(at_risk, _MAX_NAMES)})")
@@ -195,7 +204,7 @@ def _title(upgrade: PreparedUpgrade, cluster: str) -> str:
     *via, to = (str(hop.to) for hop in upgrade.hops)
     if upgrade.phase is TrialPhase.FINISH:
         return f"End the trial and finish upgrading {cluster} to {to}"
-    start = "Start a trial upgrade of" if upgrade.phase else "Upgrade"
+    start = "Start a trial upgrade of" if upgrade.phase is TrialPhase.BEGIN else "Upgrade"
     # After a partial upgrade, the API servers already have the target version.
     origin = "" if str(upgrade.current) == to else f" from {upgrade.current}"
     return f"{start} {cluster}{origin} to {to}" + (f" via {', '.join(via)}" if via else "")
@@ -207,7 +216,9 @@ def _verdict(upgrade: PreparedUpgrade, apply: Suggestion, *, verbose: bool) -> l
         warnings = group_findings(f for f in upgrade.findings if f.severity is Severity.WARNING)
         caveat = f", with {count(len(warnings), 'warning')}" if warnings else ""
         return [*lines, f"Ready to upgrade{caveat}.", f"Next: {apply}"]
-    lines += wrapped(f"Not ready to upgrade: blocked by {', '.join(_check_names(upgrade.unaccepted))}.", 2)
+    lines += wrapped(
+        f"Not ready to upgrade: blocked by {', '.join(_check_names(upgrade.unaccepted))}.", _HANGING_INDENT
+    )
     if upgrade.loses_edits:
         lines.append(f"To keep the edits: {replace(apply, args=(*apply.args, KEEP_EDITS))}")
     else:
@@ -247,10 +258,11 @@ def _api_downtime(upgrade: PreparedUpgrade) -> str:
         outages.append(f"15-45s{each} while {single.where} is upgraded")
     elif restarts and "EtcdQuorum" in by_check:
         outages.append("up to a minute each time an etcd member restarts")
-    if upgrade.work.outages:
-        outages.append(f"while {names(list(upgrade.work.outages), _MAX_NAMES)} reboots")
+    rebooting_nodes = upgrade.work.outages  # only those whose reboot takes the API down
+    if rebooting_nodes:
+        outages.append(f"while {names(list(rebooting_nodes), _MAX_NAMES)} reboots")
     outages += _address_outages(upgrade.api_address, upgrade.plan)
-    if len(outages) == 1 and not upgrade.work.outages:
+    if len(outages) == 1 and not rebooting_nodes:
         return f"{outages[0]}; pods keep running"
     return ", and ".join(outages) or "none expected"
 
@@ -287,7 +299,7 @@ class _Row:
     activities: str
     version: str = ""
     nodes: list[str] = field(default_factory=list)  # empty if the activity concerns the whole cluster
-    parallel: int = 1
+    parallel: int = 1  # the largest number of these nodes in one wave
 
 
 def outline(plan: Plan) -> list[str]:
@@ -342,9 +354,10 @@ def _rows(plan: Plan) -> list[_Row]:
             activities = ", ".join(dict.fromkeys(_activities(lane, plan)))
             if not activities:
                 continue
-            key = activities, _kubeadm_version(lane), lane.node in control_planes
-            if key not in mergeable or lane.node in mergeable[key].nodes:
-                mergeable[key] = _Row(activities, _kubeadm_version(lane))
+            key = activities, _target_version(lane), lane.node in control_planes
+            repeats_node = key in mergeable and lane.node in mergeable[key].nodes
+            if key not in mergeable or repeats_node:
+                mergeable[key] = _Row(activities, _target_version(lane))
                 rows.append(mergeable[key])
             row = mergeable[key]
             row.nodes.append(lane.node)
@@ -353,7 +366,7 @@ def _rows(plan: Plan) -> list[_Row]:
     return rows
 
 
-def _kubeadm_version(lane: Lane) -> str:
+def _target_version(lane: Lane) -> str:
     return next((s.params.version for s in lane.steps if s.action in ("kubeadm.upgrade", "kubelet.upgrade")), "")
 
 
@@ -365,6 +378,8 @@ def _activities(lane: Lane, plan: Plan) -> Iterator[str]:
         elif step.action == "packages.downgrade":
             activity = f"downgrade {step.params.packages[0]}"
         elif step.action == "service.switch":
-            activity = f"{'upgrade' if plan.kind == 'upgrade' else 'roll back'} {step.id.rpartition(':')[2]}"
+            verb = "upgrade" if plan.kind == "upgrade" else "roll back"
+            _, _, component = step.id.rpartition(":")
+            activity = f"{verb} {component}"
         if activity:
             yield f"{activity} if needed" if step.params.only_if else activity

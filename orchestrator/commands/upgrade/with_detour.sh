@@ -6,6 +6,9 @@
 . ./cluster/facts/ask_api.sh
 . ./maintenance/components/detour.sh
 set -u
+# From the includes: `address` and `port` are those of this host's API server, and `api` is kubectl for it.
+# `detour PORT SERVICE_IP PEER` adds the iptables rules, and `end_detour` removes them.
+# `find_peer` sets `peer` to HOST:PORT of another API server that is ready, or fails.
 find_peer() {
   for peer in $(api -n default get endpointslice kubernetes -o 'jsonpath={.endpoints[*].addresses[0]}' | grep -x '[0-9a-f.: ]*'); do
     case $peer in *:*) peer="[$peer]" ;; esac
@@ -15,6 +18,7 @@ find_peer() {
   done
   return 1
 }
+# Remove any rules that an earlier attempt left. If no detour is possible, the command runs without one.
 end_detour
 find_peer || exec "$@"
 at_exit end_detour

@@ -41,19 +41,22 @@ def prepare(
     """
     reader = app.reader
     discovered = _discover_services(app, host, nodes)
-    by_kubeadm = not discovered.of(API_SERVER)
+    api_down = nodes is None
+    by_kubeadm = not discovered.of(API_SERVER)  # no API server is a service, but etcd may still be one
     if by_kubeadm and host not in discovered.of(ETCD):
         return None
     if host in discovered.unreached:
         reason, remedy = discovered.unreached[host]
         raise Refused(f"{host} is unreachable: {reason}", remedy=remedy)
-    select_hosts(tuple(discovered.hosts), [host])
+    select_hosts(tuple(discovered.hosts), [host])  # raises BadUsage if the host is unknown
     layout, etcd = read_layout(reader, discovered, [host], (ETCD,) if by_kubeadm else COMPONENTS)
     # On a kubeadm control plane node, etcd is only rolled back while its own upgrade is incomplete.
     versions = {instance.service.running for instance in layout.of(ETCD)}
     etcd_is_uniform = len(versions) == 1 and None not in versions
-    if by_kubeadm and discovered.hosts[host].node and etcd_is_uniform:
+    is_kubeadm_node = by_kubeadm and bool(discovered.hosts[host].node)
+    if is_kubeadm_node and etcd_is_uniform:
         return None
+    # Besides kubeadm's backups, this query lists the detached commands that runs have started on the host.
     if running := parse_running_commands(reader.ask(host, queries.KUBEADM_BACKUPS)):
         find = suggest.orchestrator("runs")
         resume = suggest.orchestrator("resume RUN")
@@ -61,7 +64,7 @@ def prepare(
             f"commands are still running on {host}: {', '.join(running)}",
             remedy=f"wait for them, or find their run with `{find}` and continue it with `{resume}`",
         )
-    if nodes is None:
+    if api_down:
         say("The API is down, so nothing is drained and cordons are left as they are.")
     else:
         layout = with_leaders(reader, layout)
@@ -71,10 +74,10 @@ def prepare(
     paths = [path for instance in target.services for path in instance.tools.values()]
     tools = facts.parse_binaries(reader.ask(host, facts.READ_BINARIES, *paths))
     tools_to_roll_back = [path for path, tool in tools.items() if target.to in tool.kept]
-    can_move = nodes is not None and len(layout.control_planes) > 1
-    address = find_address(reader, layout.control_planes, app.session.server) if can_move else None
+    can_hand_over_ip = not api_down and len(layout.control_planes) > 1
+    address = find_address(reader, layout.control_planes, app.session.server) if can_hand_over_ip else None
     options = replace(options, api_address=address)
-    plan = planner.rollback(layout, target.services, target.to, tools_to_roll_back, options, api_down=nodes is None)
+    plan = planner.rollback(layout, target.services, target.to, tools_to_roll_back, options, api_down=api_down)
     return target.to, plan, address
 
 
@@ -85,10 +88,12 @@ def _discover_services(app: Connection, host: str, nodes: Sequence[Node] | None)
     if nodes is not None:
         has_services = switched or not app.reader.kubeadm_configuration()
         return Topology(app, tuple(nodes)).services() if has_services else ClusterServices()
+    # The API is down, so only the last upgrade's journal shows whether the host has services, and how to reach it.
     if run is None or not switched:
         return ClusterServices()
     if busy := runs.active_run(app.session.server):
         raise Locked(f"{busy} is still running on this cluster", remedy="stop it with Ctrl-C, and try again")
     use_ssh_like(app, run)
-    app.session.answered = True  # so that an API server that comes back gets its time to start
+    # Act as if the API had responded before, so that an API server that comes back gets its time to start.
+    app.session.answered = True
     return discover_offline(app, ApiUnreachable("no API server responds", remedy="")).services()

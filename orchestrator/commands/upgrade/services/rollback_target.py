@@ -49,10 +49,12 @@ def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Se
         previous = previous_version(instance)
         if previous and instance.service.version == newest:
             candidates.setdefault(previous, []).append(instance)
-    to = previous_version(member) if member else None
-    if member and to and (not candidates or not member.service.runs):
-        _check_data(member, to, etcd)
-        return ServiceRollbackTarget(to, (member,))
+    previous_etcd = previous_version(member) if member else None
+    only_etcd_is_left = not candidates
+    etcd_is_down = member is not None and not member.service.runs
+    if member and previous_etcd and (only_etcd_is_left or etcd_is_down):
+        _check_data(member, previous_etcd, etcd)
+        return ServiceRollbackTarget(previous_etcd, (member,))
     if not candidates:
         raise Refused(
             f"{host} has no older binaries to roll back to",
@@ -61,10 +63,12 @@ def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Se
     to = max(candidates)
     services = tuple(candidates[to])
     newer = _hosts_with_newer_clients(layout, services, [node for node in nodes if node.name != host], to)
-    if not newer or not any(instance.component == API_SERVER for instance in services):
+    violates_skew_policy = bool(newer) and any(instance.component == API_SERVER for instance in services)
+    if not violates_skew_policy:
         return ServiceRollbackTarget(to, services)
     why = f"components on {names(newer)} would be newer than its API server"
-    if len(services) == 1:
+    only_api_server_is_left = len(services) == 1
+    if only_api_server_is_left:
         remedy = f"continue the upgrade, or roll those back first: {suggest.orchestrator('upgrade rollback', newer[0])}"
         raise Refused(f"cannot roll back {host} to {to}: {why}", remedy=remedy)
     note = f"The API server on {host} stays at {newest}: {why}. Roll those back, then {host} again."
@@ -88,8 +92,8 @@ def _hosts_with_newer_clients(
 def _check_data(member: HostService, to: Version, etcd: EtcdFacts) -> None:
     """Raise if the older etcd cannot read the data. Source: etcd, "Upgrade etcd from 3.5 to 3.6", "Downgrade"."""
     # The cluster keeps to the older minor version until its last member has the new one.
-    lines = {version.line for status in etcd.statuses if (version := parse(status.version))}
-    if lines and min(lines) > to.line:
+    minor_versions = {version.line for status in etcd.statuses if (version := parse(status.version))}
+    if minor_versions and min(minor_versions) > to.line:
         raise Refused(
             f"{member.host}: only etcd is left to roll back, but all members are already upgraded, and "
             f"etcd {to} cannot read their data",

@@ -1,4 +1,8 @@
-"""The step that switches a service to another version of its binary."""
+"""The step that switches a service to another version of its binary.
+
+The switch runs as a job: a command that continues on the host if the connection breaks. Its state is `absent` until it
+starts, and `ended` once it has exited with any code.
+"""
 
 from __future__ import annotations
 
@@ -42,14 +46,16 @@ from orchestrator.text import names
 
 SWITCH = script(__file__, "switch.sh")
 #: How long a new process must stay up, or the host rolls back. The binaries check their settings in the first second.
-LASTS_S = 3
+MIN_UPTIME_S = 3
 #: How long a process that stays up may take to become ready.
 READY_S = 300.0
 #: The exit codes of `SWITCH`.
 SWITCHED_BACK = 3  # the old binary is running again
 STILL_DOWN = 4  # nothing is running
 #: This many restarts by systemd count as a crash loop. A single one may be due to API downtime.
-CRASHES = 3
+CRASH_LOOP_RESTARTS = 3
+#: The argument of `queries.API`: for how many seconds to keep checking.
+_CHECK_ONCE = "0"
 
 
 class SwitchService(Converge):
@@ -58,14 +64,14 @@ class SwitchService(Converge):
     name = "service.switch"
     label = "replace"
     doing = "replacing a binary on"
-    label_has_mark = True
+    label_has_mark = True  # the component in the step's ID completes the label: `replace etcd`
 
     class Params(StepParams, frozen=True):
         """A service, and the version that it gets. The binaries are already on the host."""
 
         component: str
         unit: str
-        program: str
+        program: str  # the path of the binary
         version: str
         tools: tuple[str, ...] = ()  # the paths of clients that get the same version
         servers: dict[str, str] | None = None  # host -> the unit of its API server, for the version skew policy
@@ -80,7 +86,7 @@ class SwitchService(Converge):
     class Facts(StepFacts, frozen=True, kw_only=True):
         installed: str = ""  # the version of the binary
         running: str = ""  # the version of the process
-        switched: bool = False
+        switched: bool = False  # the new binary is running, but may not be ready yet
         job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the switch
         problem: str = ""  # after the switch: why the service is not ready
         servers: dict[str, str] = {}  # before the switch: host -> the version of its API server
@@ -92,10 +98,11 @@ class SwitchService(Converge):
         service = _read_service(reader, step)
         job = packages.job_status(reader, step)
         has_version = str(service.running) == params.version and str(service.installed) == params.version
+        runs_new_binary = has_version and not service.replaced  # `replaced`: the file changed after the process started
         facts = self.Facts(
             installed=str(service.installed or ""),
             running=str(service.running or ""),
-            switched=has_version and not service.replaced and (job.state == "absent" or job.succeeded),
+            switched=runs_new_binary and (job.state == "absent" or job.succeeded),
             job_state=job.state,
         )
         if facts.switched:
@@ -118,7 +125,7 @@ class SwitchService(Converge):
         work = f"{params.component} {facts.running or 'not running'} to {params.version}"
         if facts.job_state == "running":
             return Needed(f"{work} (already started)")
-        return _skew(facts, step, work) or _not_drained(facts, step, work) or Needed(work)
+        return _check_version_skew(facts, step, work) or _check_drained(facts, step, work) or Needed(work)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if not facts.switched:
@@ -142,7 +149,7 @@ def _read_service(reader: ClusterReader, step: Step[SwitchService.Params]) -> Sy
     return service
 
 
-def _skew(facts: SwitchService.Facts, step: Step[SwitchService.Params], work: str) -> Blocked | None:
+def _check_version_skew(facts: SwitchService.Facts, step: Step[SwitchService.Params], work: str) -> Blocked | None:
     """Block the switch if an API server is too old for the new version."""
     # Source: Kubernetes "Version Skew Policy": API servers are within one minor version, and nothing is newer.
     params = step.params
@@ -160,7 +167,7 @@ def _skew(facts: SwitchService.Facts, step: Step[SwitchService.Params], work: st
     return None
 
 
-def _not_drained(facts: SwitchService.Facts, step: Step[SwitchService.Params], work: str) -> Blocked | None:
+def _check_drained(facts: SwitchService.Facts, step: Step[SwitchService.Params], work: str) -> Blocked | None:
     if not facts.unschedulable:
         reason = f"{step.node} is not cordoned"
     elif facts.left:
@@ -203,7 +210,8 @@ def _switch(
     params = step.params
     service = _read_service(writer, step)
     before = run.first_facts(facts).installed
-    fallback_version = "" if params.rollback or before == params.version else before
+    can_switch_back = not params.rollback and before != params.version
+    fallback_version = before if can_switch_back else ""
     port = _client_port(service) if params.close_connections else ""
     argv = invocation(
         SWITCH,
@@ -211,7 +219,7 @@ def _switch(
         program=params.program,
         version=params.version,
         before=fallback_version,
-        lasts=str(LASTS_S),
+        lasts=str(MIN_UPTIME_S),
         port=port,
         tools=params.tools,
     )
@@ -236,14 +244,15 @@ def _switch(
 
 def _client_port(service: SystemdService) -> str:
     if service.component == ETCD:
-        return next((split_url(url)[1] for url in service.urls("listen-client-urls")), "2379")
+        ports = (port for _, port in map(split_url, service.urls("listen-client-urls")))
+        return next(ports, "2379")
     return str(api_port(service.flags)) if service.component == API_SERVER else ""
 
 
 def _wait_until_ready(reader: ClusterReader, step: Step[SwitchService.Params], run: StepContext) -> None:
     params = step.params
     initial = _read_service(reader, step)
-    renewals: set[float] = set()
+    renewal_times: set[float] = set()
 
     def fail(why: str) -> GoalNotReached:
         text = f"{step.node}: {params.component} {params.version} did not become ready: {why}"
@@ -252,16 +261,19 @@ def _wait_until_ready(reader: ClusterReader, step: Step[SwitchService.Params], r
     def find_problem() -> str:
         try:
             service = _read_service(reader, step)
-            if service.restarts >= initial.restarts + CRASHES or service.state.startswith(("failed", "inactive")):
+            is_crash_looping = service.restarts >= initial.restarts + CRASH_LOOP_RESTARTS
+            if is_crash_looping or service.state.startswith(("failed", "inactive")):
                 raise fail(f"{service.unit} is {service.state}, after {service.restarts} restarts")
             if not params.elected or not service.runs:
                 return _readiness_problem(reader, step, service)
             # The lease of a leader that has exited looks fresh for a few seconds: only a renewal proves leadership.
             lease = reader.leader_lease(params.component)
         except OrchestratorError as err:
-            return problems_if_temporary(err)[0]
-        renewals.add(lease.at if lease else 0.0)
-        return "" if len(renewals) > 1 else f"no {params.component} has renewed the lease yet"
+            [problem] = problems_if_temporary(err)  # raises the error again unless waiting may help
+            return problem
+        renewal_times.add(lease.at if lease else 0.0)
+        was_renewed = len(renewal_times) > 1
+        return "" if was_renewed else f"no {params.component} has renewed the lease yet"
 
     if why := problem_after_polling(run, find_problem, READY_S):
         raise fail(why)
@@ -273,7 +285,8 @@ def _readiness_problem(reader: ClusterReader, step: Step[SwitchService.Params], 
         return f"{service.unit} is {service.state}"
     try:
         if service.component == API_SERVER:
-            return parse_api(reader.ask(step.node, queries.API, "0"))[0]
+            problem, _version = parse_api(reader.ask(step.node, queries.API, _CHECK_ONCE))
+            return problem
         return _member_problem(reader, step.node, service, service.running) if service.component == ETCD else ""
     except FactUnreadable as err:  # a starting server gives incomplete responses
         return str(err)
@@ -285,7 +298,8 @@ def _member_problem(reader: ClusterReader, host: str, service: SystemdService, v
     status = etcd.status_by_id.get(member.id) if member else None
     if status is None or parse(status.version) != version:
         return "its etcd member is not responding yet"
-    return "; ".join(find_problems(without_absent(etcd)))
+    responding_members = without_absent(etcd)
+    return "; ".join(find_problems(responding_members))
 
 
 def _recovery_hint(step: Step[SwitchService.Params], *, switched: bool) -> str:

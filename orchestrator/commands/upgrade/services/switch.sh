@@ -17,6 +17,7 @@ restart() {
   # Source: systemd.unit(5), StartLimitBurst: after a crash loop, systemd refuses to start the unit.
   systemctl reset-failed -- "$unit" 2> /dev/null
   systemctl restart -- "$unit" & restarting=$!
+  # While the old process is shutting down, count the polls since it closed its port. A PID of 0 means no process.
   while [ -n "$port" ] && [ "$old" != 0 ] && [ "$(main_pid)" = "$old" ] && kill -0 "$restarting" 2> /dev/null; do
     if listens "$port"; then closed_polls=0; else closed_polls=$((closed_polls + 1)); fi
     [ "$closed_polls" -lt 8 ] || close_sockets "( sport = :$port )"

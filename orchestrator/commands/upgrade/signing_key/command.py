@@ -1,4 +1,8 @@
-"""Compare the key that a package repository publishes with each host's copy, and plan the renewal."""
+"""Compare the key that a package repository publishes with each host's copy, and plan the renewal.
+
+A host's `offers` map each minor version of Kubernetes to what apt found in that version's repository. An offer is
+`absent` if the repository does not exist, which no key can fix. Its `keys` map each keyring to its key's expiry time.
+"""
 
 from __future__ import annotations
 
@@ -135,12 +139,12 @@ def _find_host_keys(reader: ClusterReader, node: str, offers: Mapping[str, Avail
     # A new key counts only where apt refuses the repository without it: mirrors that sign by themselves may still
     # publish the original's key.
     candidates = [*renewals, *_new_keys(keyrings, valid)]
-    refused_minors = [minor for minor, offer in offers.items() if offer.error and not offer.absent]
+    refused_minors = [minor for minor, offer in offers.items() if _is_refused(offer)]
     updated = dict(offers)
     for minor in refused_minors:
         for candidate in candidates:
             retried = parse_available(reader.ask(node, APT.offers, minor, _encoded(candidate.key)))
-            if not retried.error or retried.absent:
+            if not _is_refused(retried):
                 updated[minor] = replace(retried, with_key=_encoded(candidate.key))
                 if candidate not in renewals:
                     renewals.append(candidate)
@@ -150,6 +154,11 @@ def _find_host_keys(reader: ClusterReader, node: str, offers: Mapping[str, Avail
         keyrings[renewal.path] += (renewal.key,)
     expiries = key_expiries(keyrings, published)
     return _HostKeys(tuple(renewals), {minor: replace(offer, keys=expiries) for minor, offer in updated.items()})
+
+
+def _is_refused(offer: AvailablePackages) -> bool:
+    """Return whether apt fails to read a repository that exists."""
+    return bool(offer.error) and not offer.absent
 
 
 def _keyrings(offers: Mapping[str, AvailablePackages]) -> dict[str, tuple[PgpKey, ...]]:
@@ -180,31 +189,36 @@ def _extended_keys(keyrings: Mapping[str, Collection[PgpKey]], published: Mappin
 
 def _new_keys(keyrings: Mapping[str, Collection[PgpKey]], published: Mapping[str, PgpKey]) -> list[KeyRenewal]:
     """Return the published keys that the host lacks. They never go where apt would trust them for all repositories."""
-    paths = [path for path in keyrings if not path.startswith(TRUSTED)]
-    if not paths:
+    repository_keyrings = [path for path in keyrings if not path.startswith(TRUSTED)]
+    if not repository_keyrings:
         return []
     known = tuple(key for keys in keyrings.values() for key in keys)
     new_fingerprints = published.keys() - {key.fingerprint for key in known}
-    return [KeyRenewal(paths[0], published[fingerprint], known) for fingerprint in sorted(new_fingerprints)]
+    return [
+        KeyRenewal(repository_keyrings[0], published[fingerprint], known) for fingerprint in sorted(new_fingerprints)
+    ]
 
 
 def _notes(
     node: str, offers: Mapping[str, AvailablePackages], renewals: Collection[KeyRenewal], now: float
 ) -> Iterator[Finding]:
     """Report revoked keys, and when each copy expires. The preflight warns about those that expire soon."""
-    revoked = {key.fingerprint for key in _published_keys(offers) if key.revoked}
+    revoked_upstream = {key.fingerprint for key in _published_keys(offers) if key.revoked}
     for path, keys in _keyrings(offers).items():
-        for key in (key for key in keys if key.fingerprint in revoked and not key.revoked):
+        for key in (key for key in keys if key.fingerprint in revoked_upstream and not key.revoked):
             text = f"the signing key {key.fingerprint} has been revoked, but apt still trusts it: {path}"
             yield Finding("RepositoryKey", Severity.WARNING, node, text, "ask the repository's owner for the new key")
     for renewal in renewals:
         if renewal.extends:
-            before = _expiry(renewal.known[0].expires, now)
+            host_copy = renewal.known[0]
+            before = _expiry(host_copy.expires, now)
             after = _expiry(renewal.key.expires, now)
             text = f"{before}; the upgrade renews it, and then it {after}"
         else:
             text = f"is new; the upgrade adds {_described(renewal.key, now)}"
-        yield Finding("RepositoryKey", Severity.NOTE, node, f"the repository's signing key {text}: {renewal.path}", "")
+        yield Finding(
+            "RepositoryKey", Severity.NOTE, node, f"the repository's signing key {text}: {renewal.path}", remedy=""
+        )
     expiries: dict[str, float] = {}
     for offer in offers.values():
         expiries.update(offer.keys)
@@ -212,7 +226,7 @@ def _notes(
         expires_soon = 0 < expires_at - now < CERTIFICATE_EXPIRY_WARNING_S
         if not expires_soon and path not in {renewal.path for renewal in renewals}:
             text = f"the repository's signing key {_expiry(expires_at, now)}: {path}"
-            yield Finding("RepositoryKey", Severity.NOTE, node, text, "")
+            yield Finding("RepositoryKey", Severity.NOTE, node, text, remedy="")
 
 
 def _expiry(expires_at: float, now: float) -> str:

@@ -54,8 +54,10 @@ class RenewSigningKey(Converge):
         key = step.params.parsed
         content = base64.b64decode(parts.text("key"))
         keys = parse_keys(content)
+        file_exists = "key" in parts
+        is_empty = not content
         return self.Facts(
-            readable="key" in parts and bool(keys or not content),
+            readable=file_exists and (is_empty or bool(keys)),
             renewed=any(each.fingerprint == key.fingerprint and each.expires >= key.expires for each in keys),
         )
 

@@ -1,4 +1,8 @@
-"""What a trial allows, and what it means for the preflight checks. Pure."""
+"""What a trial allows, and what it means for the preflight checks. Pure.
+
+In a trial, the control plane runs the next minor version but emulates the current one, so it can still be rolled back.
+A version's `line` is its major and minor number. `host.server` is the version of a host's API server.
+"""
 
 from __future__ import annotations
 
@@ -63,8 +67,8 @@ def _newer(version: Version | None, emulated: Version) -> bool:
 def target(phase: TrialPhase, trial: Trial | None, control_planes: Sequence[HostFacts], to: str) -> str:
     """Return the `--to` of a command that starts or finishes a trial. Raise if the cluster does not allow that."""
     servers = sorted(host.server for host in control_planes if host.server)
-    newest_server = servers[-1]
-    old = trial.emulated if trial else servers[0]
+    oldest_server, newest_server = servers[0], servers[-1]
+    old = trial.emulated if trial else oldest_server
     new = Version(old.major, old.minor + 1, 0)
     if phase is TrialPhase.FINISH and trial is None:
         apply = suggest.orchestrator("upgrade apply --to", minor(newest_server))
@@ -95,7 +99,7 @@ def target(phase: TrialPhase, trial: Trial | None, control_planes: Sequence[Host
 
 def remaining_path(path: UpgradePath, control_planes: Sequence[HostFacts], configuration: str) -> UpgradePath:
     """Return the path of `upgrade apply --trial`; () if all control plane nodes already run the trial's version."""
-    if len(path) > 1:
+    if len(path) > 1:  # a trial covers one minor version, so earlier hops are for kubelets that lag behind
         raise Refused(
             f"some kubelets are too old for {path[-1].to}",
             remedy=f"upgrade them first: {suggest.orchestrator('upgrade apply --to', path[0].to)}",
@@ -103,6 +107,7 @@ def remaining_path(path: UpgradePath, control_planes: Sequence[HostFacts], confi
 
     def is_reached(to: Version) -> bool:
         running = {host.components.get(name) for host in control_planes for name in CONTROL_PLANE}
+        # Setting the version changes nothing if the ClusterConfiguration already has it.
         return running == {to} and with_version(configuration, str(to)) == configuration
 
     return tuple(hop for hop in path if not is_reached(hop.to))
@@ -150,7 +155,8 @@ def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated:
     )
     if not versions and host.kubelet and host.kubelet.line == emulated.line:
         versions = {host.kubelet}
-    if len(versions) != 1 or not all(current[name] for name in uncopied):
+    can_rewrite_uncopied = all(current[name] for name in uncopied)
+    if len(versions) != 1 or not can_rewrite_uncopied:
         raise Refused(
             f"{host.node}: {BACKUPS} has no complete set of {minor(emulated)} manifests",
             remedy=f"restore kubeadm's backups, or keep the new version: {suggest.orchestrator('upgrade finish')}",
@@ -162,7 +168,8 @@ def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated:
         if manifest.name in CONTROL_PLANE
     )
     # The kubelet deletes images that no pod uses when the disk fills up. Source: Kubernetes, "Garbage Collection".
-    lacks_images = bool(copies or uncopied) and not set(images) <= host.images
+    replaces_manifests = bool(copies or uncopied)
+    lacks_images = replaces_manifests and not set(images).issubset(host.images)
     return ReturningControlPlane(
         host.node, version, tuple(copies), lacks_images, packages=host.source != "files", uncopied=uncopied
     )

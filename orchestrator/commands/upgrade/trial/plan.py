@@ -1,4 +1,7 @@
-"""The start and the end of a trial, as variations of an upgrade with kubeadm. Pure."""
+"""The start and the end of a trial, as variations of an upgrade with kubeadm. Pure.
+
+In a trial, the control plane runs the next minor version but emulates the current one, so it can still be rolled back.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +24,7 @@ from orchestrator.commands.upgrade.trial.steps import SetEmulation, store_option
 from orchestrator.kube.versions import Stage, Version
 from orchestrator.maintenance.rolling.steps import TidyHost
 
+_NO_EMULATION = ""
 #: What kubeadm skips in a trial. etcd cannot be downgraded again; kubelets and kube-proxy must not be newer
 #: than the emulated version. Source: kubeadm 1.32 to 1.37, the phases of `upgrade apply` and `upgrade node`.
 _SKIP_FLAGS = {
@@ -56,11 +60,11 @@ class TrialMethod(KubeadmMethod):
             lane += self.install_kubeadm(node, to)
             lane += self.run_kubeadm(node, to)
             lane.append(self.steps.gate(node.name, "static-pods", *checks, version=str(to), lasting=True))
-            lane += self.steps.take_back(node.name)
+            lane += self.steps.take_back(node.name)  # the API's virtual IP
             lane += self.steps.end_node(node.name)
             lane.append(self.build.step(node.name, TidyHost.Params(), FILE_S))
             self.build.wave(lane)
-            self.pause("first-control-plane", node.name)
+            self.pause("first-control-plane", node.name)  # at most once, and only if the user asked for it
 
     def etcd_flags(self, node: UpgradeNode) -> tuple[str, ...]:
         """Leave etcd's manifest alone."""
@@ -83,13 +87,13 @@ class FinishTrialMethod(KubeadmMethod):
 
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
         """End the trial, now that all downloads have succeeded, and upgrade as usual."""
-        self.build.add(self.control_planes[0].name, SetEmulation.Params(minor=""), FILE_S)
+        self.build.add(self.control_planes[0].name, SetEmulation.Params(minor=_NO_EMULATION), FILE_S)
         super().upgrade_control_plane(to, first_workers)
 
     def end(self, path: Sequence[Stage]) -> None:
         """Delete the trial's options."""
         super().end(path)
-        self.build.wave(*([store_options(self.build, node.name, "")] for node in self.control_planes))
+        self.build.wave(*([store_options(self.build, node.name, text="")] for node in self.control_planes))
 
     def kubeadm_params(self, node: UpgradeNode, to: Version) -> UpgradeWithKubeadm.Params:
         """Leave the addons to the last control plane node."""
@@ -98,9 +102,9 @@ class FinishTrialMethod(KubeadmMethod):
         params = super().kubeadm_params(node, to)
         if not node.control_plane:
             return params
-        waiting = [other for other in control_plane_order(self.setup.nodes) if behind(other, to)]
-        skipped = ("--skip-phases=addon",) if node in waiting[:-1] else ()
-        return msgspec.structs.replace(params, options=(*params.options, *skipped), emulated="")
+        outdated_nodes = [other for other in control_plane_order(self.setup.nodes) if behind(other, to)]
+        skipped = ("--skip-phases=addon",) if node in outdated_nodes[:-1] else ()
+        return msgspec.structs.replace(params, options=(*params.options, *skipped), emulated=_NO_EMULATION)
 
 
 def _previous_minor(version: Version) -> str:

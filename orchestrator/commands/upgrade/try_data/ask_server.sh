@@ -8,6 +8,9 @@
 # 405 is for kinds that only the server creates.
 # Source: Kubernetes 1.34, `SpecialDefaultResourcePrefixes`, for the keys that are not named like their resource.
 # Source: k8s.io/apiextensions-apiserver 1.36: a custom resource needs no webhook in the version that it is stored in.
+#
+# `try_data.sh` provides `restart ROLE` (new or present), `next_to_server`, which runs a command in the server's network
+# namespace, and `k`, which is kubectl for that server. `$paths` is the awk program that turns keys into lines of a batch.
 # shellcheck disable=SC2154 # `try_data.sh` sets the directories, the port and the token
 paths='
 . ./commands/upgrade/try_data/paths.awk

@@ -1,4 +1,7 @@
-"""Run the data check for each version of an upgrade, and add its findings to the preflight's."""
+"""Run the data check for each version of an upgrade, and add its findings to the preflight's.
+
+The data check starts a temporary API server of the new version on a copy of etcd's data, and has it read every object.
+"""
 
 from __future__ import annotations
 
@@ -55,8 +58,8 @@ def with_tried_data(
         say(f"Checking that {version} can read a copy of the data (on {node})")
         try:
             if binary:
-                # The empty arguments are only for a static pod: see `with_next_server.sh`.
-                answer = app.reader.ask(node, TRY_DATA, "", "", "", stdin=binary)
+                image = encryption_config = sockets = ""  # only for an API server in a static pod
+                answer = app.reader.ask(node, TRY_DATA, image, encryption_config, sockets, stdin=binary)
                 tried = facts.parse_try(version, node, answer)
             else:
                 tried = _try_image(app, upgrade, node, version, say, fetch=fetch)
@@ -89,7 +92,8 @@ def _try_image(
     manifest = parts.text("manifest")
     if not image:
         return facts.not_tried(version, node, f"kubeadm did not list the image: {parts.text('said')}")
-    if image not in parts.text("there").split():
+    images_on_host = parts.text("there").split()
+    if image not in images_on_host:
         if not fetch:
             check = suggest.orchestrator("upgrade plan --try-data --to", version.removeprefix("v"))
             why = f"a dry run does not pull the image, but `{check}` does"

@@ -1,4 +1,8 @@
-"""Parse and compare how the new and the current API server responded to a copy of the data. Pure."""
+"""Parse and compare how the new and the current API server responded to a copy of the data. Pure.
+
+Each object is sent as a dry-run `update`, and if that passes, as a dry-run `create`. Only rejections are reported, and
+the current server only gets the objects that the new one rejected.
+"""
 
 from __future__ import annotations
 
@@ -121,8 +125,8 @@ def not_tried(version: str, node: str, why: str) -> TriedData:
 def parse_try(version: str, node: str, answer: str) -> TriedData:
     """Parse the answer of `try_data.sh`, which calls the two API servers `new` and `present`."""
     parts = sections(answer)
-    asked = {section.fields[0] for section in parts.get("asked", ())}
-    if "new" not in asked:
+    finished_servers = {section.fields[0] for section in parts.get("asked", ())}
+    if "new" not in finished_servers:
         return not_tried(version, node, _failure(parts))
     unready = {section.fields[0] for section in parts.get("unready", ())}
     new = dict(map(_parse_rejection, parts.get("new", ())))
@@ -130,13 +134,13 @@ def parse_try(version: str, node: str, answer: str) -> TriedData:
     objects, prefix = parts["objects"][0].fields
     problems = []
     for key, rejection in new.items():
-        before = current.get(key)
-        check, causes = _classify(rejection, before, pod=key.startswith("pods/"))
-        if rejection.request == "unserved" and "new" in unready and causes:
+        check, causes = _classify(rejection, current.get(key), is_pod=key.startswith("pods/"))
+        kind_may_be_undiscovered = rejection.request == "unserved" and "new" in unready
+        if causes and kind_may_be_undiscovered:
             check = NOT_TRIED
             causes = (Cause("", "the server did not list all of its kinds"),)
-        elif "present" not in asked:
-            # Without a comparison, the copy may be at fault; and most that cannot be created never could.
+        elif "present" not in finished_servers:
+            # Without a comparison, the copy may be at fault, or the current version may reject the object too.
             check = NOT_TRIED
             causes = tuple(
                 Cause(field, f"{text}; could not compare with the current version") for field, text in causes
@@ -157,12 +161,12 @@ def parse_try(version: str, node: str, answer: str) -> TriedData:
     return TriedData(version, node, objects=int(objects), failure="", problems=problems)
 
 
-def _classify(new: Rejection, current: Rejection | None, *, pod: bool) -> tuple[str, tuple[Cause, ...]]:
+def _classify(new: Rejection, current: Rejection | None, *, is_pod: bool) -> tuple[str, tuple[Cause, ...]]:
     """Return the check that a rejection by the new server counts for, and the causes to report; often none."""
     if new.request == "unserved":
         # Keys that no server has a kind for are left over from removed kinds, or belong to aggregated APIs.
         if current and current.request == "unserved":
-            return UNREADABLE, ()
+            return UNREADABLE, ()  # no causes, so nothing is reported
         return UNREADABLE, (Cause("", "this version does not serve the kind"),)
     if not new.is_conclusive:
         return NOT_TRIED, new.causes
@@ -174,7 +178,7 @@ def _classify(new: Rejection, current: Rejection | None, *, pod: bool) -> tuple[
         known = {field for field, _ in current.causes} if current and current.request == "create" else set()
         causes = tuple(cause for cause in new.causes if cause.field not in known)
         # A drain evicts each Pod, and its controller has to create it again.
-        return REFUSED if pod else NOT_CREATABLE, causes
+        return REFUSED if is_pod else NOT_CREATABLE, causes
     return _classify_update(new, current)
 
 
@@ -182,7 +186,9 @@ def _classify_update(new: Rejection, current: Rejection | None) -> tuple[str, tu
     """Like `_classify`, for an object that the new server cannot read or rejects as it is stored."""
     if new.unreadable and current and current.request == "unserved":
         return UNREADABLE, tuple(Cause(field, f"{text}; only etcdctl can access it") for field, text in new.causes)
-    if current and current.request == "update" and (current.unreadable or (current.invalid and new.invalid)):
+    already_unreadable = current is not None and current.unreadable
+    already_invalid = current is not None and current.request == "update" and current.invalid
+    if already_unreadable or (already_invalid and new.invalid):
         return DAMAGED, new.causes
     return REFUSED if new.invalid else UNREADABLE, new.causes
 
@@ -213,11 +219,14 @@ def _safe_line(message: str, kind: str = "") -> str:
 
 
 def _failure(parts: Sections) -> str:
-    for section in parts.get("missing", ()):
-        return f"the host has no {section.fields[0]}"
-    for section in parts.get("failed", ()):
-        last = section.text.strip().rpartition("\n")[2]
-        return f"{_FAILED[section.fields[0]]}: {last}" if section.fields[0] in _FAILED else last
+    """Return why the data check could not run."""
+    if missing := parts.get("missing"):
+        tool = missing[0].fields[0]
+        return f"the host has no {tool}"
+    if failed := parts.get("failed"):
+        stage = failed[0].fields[0]
+        last_line = failed[0].text.strip().rpartition("\n")[2]
+        return f"{_FAILED[stage]}: {last_line}" if stage in _FAILED else last_line
     message = _ERROR_PREFIX.sub("", parts.text("ended"))
     return f"the API server stopped: {_safe_line(message)}" if message else "the API server did not respond"
 
@@ -237,7 +246,7 @@ def findings(tried: TriedData) -> Iterator[Finding]:
         yield Finding(NOT_TRIED, Severity.WARNING, tried.node, text, f"see its requirements: {HELP}")
         return
     text = f"{tried.version} was checked against a copy of {count(tried.objects, 'object')}"
-    yield Finding(TRIED, Severity.NOTE, tried.node, text, "")
+    yield Finding(TRIED, Severity.NOTE, tried.node, text, remedy="")
     for check, (severity, text, remedy) in _FINDINGS.items():
         if problems := [problem for problem in tried.problems if problem.check == check]:
             objects = count(len({problem.key for problem in problems}), "object")

@@ -8,6 +8,9 @@
 . ./commands/upgrade/try_data/ask_server.sh
 . ./commands/upgrade/try_data/impossible.sh
 set -u
+# From the includes: `$dir` has the copy, and `ask_copy` is etcdctl for it. `$server` is the temporary API server's PID,
+# `$url` its address, and `send options` is curl for it. `setting NAME` prints a value from the file `flags`.
+# `ask_all ROLE KEYS` checks each object, and writes the rejections to `answers`. The role `present` is the current server.
 server_binary=$ORCHESTRATOR_SERVER_BINARY kubectl=$ORCHESTRATOR_SERVER_KUBECTL port=$ORCHESTRATOR_SERVER_PORT
 network_isolation=$ORCHESTRATOR_SERVER_WALL token=$(cut -d , -f 1 tokens.csv)
 at_exit 'kill_server "$server"'
@@ -39,6 +42,7 @@ restart() {
   server_binary=$dir/next-server
   set -- --enable-priority-and-fairness=false
   [ "$role" = new ] || server_binary=$current_binary
+  # Pass on those that are set, except that the new server emulates no older version.
   for name in etcd-prefix service-node-port-range emulated-version; do
     value=$(setting "$name")
     [ -z "$value" ] || [ "$role $name" = "new emulated-version" ] || set -- "$@" "--$name=$value"
@@ -50,6 +54,7 @@ restart() {
   [ -n "$disabled_plugins" ] || { echo "error: its help does not list its admission plugins" > server.log; return 1; }
   start_server "$@"
   wait_for_paths 120 version || return
+  # A socket in the EncryptionConfiguration belongs to a KMS plugin.
   if grep -q -s '^[^#]*unix://' encryption.yaml && ! { wait_for_paths 15 readyz/kms-providers || responds_at readyz/kms-provider-0; }
   then echo "error: it does not reach the KMS plugin that has the keys" >> server.log; return 1; fi
   wait_for_paths 30 readyz/poststarthook/crd-informer-synced readyz/poststarthook/apiservice-discovery-controller \

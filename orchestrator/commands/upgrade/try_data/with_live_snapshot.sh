@@ -38,6 +38,7 @@ free=$(awk '$1 == "MemAvailable:" { print int($2 / 1024) }' /proc/meminfo) neede
 [ "$free" -ge "$needed" ] || impossible room "only $free MiB of memory is available, but $needed MiB is needed"
 # The snapshot, its restored copy, etcd's log, and the binaries.
 needed=$((2 * mib + 600))
+# The kubelet's eviction limits, such as `10% 2G`; 0 if no kubelet is running. layout.sh sets `kubelet_config`.
 limits=$(document_fields "$kubelet_config" '{..nodefs\.available} {..imagefs\.available}' 2> /dev/null |
   grep -o -E '[0-9.]+[%GM]' | tr '\n' ' ')
 [ -n "$(programs kubelet)" ] || limits=0
@@ -56,6 +57,8 @@ disk_problem=$(df -P -m . | awk -v needed="$needed" -v limits="${limits:-10% 15%
 # Throttled like a backup, except for a small database, where throttling would only slow down the start of etcdctl.
 share=10%; [ "$mib" -ge 8 ] || share=
 save_snapshot "$dir/snapshot.db" 900s "$size" "$share" 2> errors || impossible snapshot "$(tail -n 1 errors)"
-# 536870912 is 512 MiB, and 1073741824 is 1 GiB.
+# The arguments: the directory, no directory of binaries, the snapshot ends with a checksum, and the memory limits of
+# etcd and of the API server. 536870912 is 512 MiB, and 1073741824 is 1 GiB.
 export_copy "$dir" "" yes "$((4 * size + 536870912))" "$((2 * size + 1073741824))"
+# `tied` prints a prefix that kills the command when this shell dies.
 $(tied) "$@"

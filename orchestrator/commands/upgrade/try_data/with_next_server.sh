@@ -10,6 +10,7 @@ image=$1 keys_at=$2 sockets=$3; shift 3
 at_exit unmount_images
 # The binary gets another name, so that nothing mistakes it for the host's API server.
 if [ -n "$image" ]; then
+  # Sets `mount` to the image's root directory, or to "" if that fails.
   mount_image "$image"
   [ -n "$mount" ] || impossible image "ctr cannot mount $image"
   cp "$mount/usr/local/bin/kube-apiserver" next-server 2> errors || impossible image "$(cat errors)"
@@ -20,7 +21,9 @@ fi
 printf %s "$keys_at" > keys-at; printf %s "$sockets" > sockets
 # Source: kube-apiserver 1.33 to 1.37, `Options.Complete`: it makes its own key before it reads that for tokens.
 ln -s certs/apiserver.key accounts.key
+# Sets the four variables that are exported for the command.
 prepare_server
 export ORCHESTRATOR_SERVER_BINARY="$server_binary" ORCHESTRATOR_SERVER_KUBECTL="$kubectl"
 export ORCHESTRATOR_SERVER_PORT="$port" ORCHESTRATOR_SERVER_WALL="$network_isolation"
+# `tied` prints a prefix that kills the command when this shell dies.
 $(tied) "$@"
