@@ -83,7 +83,7 @@ def test_command_invalidates_earlier_answers(place):
     place.writer.ask("node-1", queries.HOST_VERSIONS)
     finish(place)
 
-    assert STEP.plan in parse_host("node-1", place.writer.ask("node-1", queries.HOST_VERSIONS)).job_plans
+    assert STEP.plan in place.writer.ask("node-1", queries.JOB_PLANS).split()
     assert place.looks() == 2
 
 

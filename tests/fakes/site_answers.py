@@ -44,6 +44,7 @@ def answer(machine, query, words, since, stdin=b""):
         return machine.part_answers[query](*words, **({"stdin": stdin} if stdin else {}))
     answers = {
         queries.HOST_VERSIONS: lambda: _look(machine),
+        queries.JOB_PLANS: lambda: "\n".join(sorted(machine.left)),
         queries.EXAMINE: lambda: _examine(machine),
         queries.CLOCK: lambda: section("clock", text=f"{machine.site.wall() + machine.ahead_s:.3f}"),
         LAYOUT: lambda: _layout(machine),
@@ -113,7 +114,6 @@ def _look(machine):
     ]
     parts = [
         section("boot", text=f"boot-{machine.boots}"),
-        section("left", text="\n".join(sorted(machine.left))),
         section("os", text="Debian GNU/Linux 12 (bookworm)\n/usr/bin/apt-get"),
         section("server", text=f"https://{machine.address if machine.asks_itself else 'api.example.org'}:6443"),
         section("kubeadm", text=f"v{machine.packages['kubeadm'].version}"),

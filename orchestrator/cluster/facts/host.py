@@ -75,7 +75,6 @@ class HostFacts:
     certificates_unread: str = ""  # the error if the certificates could not be read
     proxy: Version | None = None  # the version of the running kube-proxy
     api_server: str = ""  # the URL of the API server that the kubelet uses
-    job_plans: frozenset[str] = frozenset()  # the plans with files of commands in `/var/lib/orchestrator`
     missing_binaries: frozenset[str] = frozenset()  # of those that `examine.sh` lists
     layout: HostLayout = field(default_factory=HostLayout)  # only an upgrade's survey fills this in
 
@@ -155,7 +154,6 @@ def parse_host(node: str, answer: str) -> HostFacts:
         files=texts_by_subject("file"),
         images=frozenset(text("images").split()),
         api_server=text("server"),
-        job_plans=frozenset(text("left").split()),
         certificates=kubeadm.parse_certificates(text("certificates")) if has_certificates else (),
         certificates_unread=certificate_error,
         proxy=_version(text("proxy")),

@@ -7,7 +7,6 @@
 . ./cluster/facts/manifest_values.sh
 describe_node() {
   ask boot cat /proc/sys/kernel/random/boot_id
-  ask left ls /var/lib/orchestrator
   ask os sh -c '. /etc/os-release; echo "$PRETTY_NAME"'
   ask architecture uname -m
   ask server kubeconfig_value /etc/kubernetes/kubelet.conf server

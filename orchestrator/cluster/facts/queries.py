@@ -54,3 +54,5 @@ KUBEADM_BACKUPS = define("kept", script(__file__, "kept.sh"), 30.0)
 #: Whether a new etcd manifest would start the member on different data. Takes the current data directory, and the new
 #: one.
 OTHER_DATA = define("other-data", script(__file__, "other_data.sh"), 30.0)
+#: The plans whose commands have left files on the host, one on each line.
+JOB_PLANS = define("job-plans", "ls /var/lib/orchestrator 2> /dev/null || true", 30.0)

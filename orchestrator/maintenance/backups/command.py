@@ -12,6 +12,7 @@ import msgspec
 
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts import queries
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.topology import identifies_cluster
 from orchestrator.engine import journal, runs
@@ -47,7 +48,6 @@ from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
 from orchestrator.maintenance.etcd.members import CORRUPT, STRAY, keys_differ, serves_reads_despite
-from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.text import size
 
 #: Local space for the downloaded snapshot and its compressed copy, as a multiple of the database size.
@@ -378,7 +378,7 @@ def _abandoned_on_hosts(
     for backup in earlier:
         if backup.ended or backup.node not in etcd.hosts:
             continue
-        if backup.plan in host_facts(app.reader, backup.node).job_plans:
+        if backup.plan in app.reader.ask(backup.node, queries.JOB_PLANS).split():
             abandoned.append((backup.node, backup.plan))
     return tuple(abandoned)
 

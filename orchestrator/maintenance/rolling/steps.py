@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from orchestrator.cluster.commands import run_command
+from orchestrator.cluster.facts import queries
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, RunOnce, StepContext
 from orchestrator.engine.host import STATE
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import Paused
-from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.shell import invocation, script
 
 CLEAR = script(__file__, "remove_plan_files.sh")
@@ -48,7 +48,7 @@ class TidyHost(Converge):
         left: bool  # the host has files of the plan
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        return self.Facts(left=step.params.plan in host_facts(reader, step.node).job_plans)
+        return self.Facts(left=step.params.plan in reader.ask(step.node, queries.JOB_PLANS).split())
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when there are none. Before the run's first step there are none yet."""

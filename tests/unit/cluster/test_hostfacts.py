@@ -151,10 +151,6 @@ def test_binary_that_shadows_the_packaged_one_is_detected():
     assert found.shadowing_binaries == {"kubeadm": "/usr/local/bin/kubeadm"}
 
 
-def test_what_commands_left_on_a_host_is_known_by_plan():
-    assert host.parse_host("n", "@@left\n upgrade-a\n upgrade-b\n").job_plans == {"upgrade-a", "upgrade-b"}
-
-
 @pytest.mark.parametrize(
     ("manifest", "process", "server"),
     [
