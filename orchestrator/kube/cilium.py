@@ -58,7 +58,10 @@ def selectors(policies: Iterable[CiliumPolicy]) -> tuple[PolicySelector, ...] | 
             if not _OPAQUE_RULES.isdisjoint(part):
                 return None
             selector = SelectorObject(part.get("matchLabels"), part.get("matchExpressions")).fact()
-            conditions += (PolicySelector(name, "", each, kind="Cilium's policy") for each in _conditions(selector))
+            conditions += (
+                PolicySelector(name, namespace="", selector=each, kind="Cilium's policy")
+                for each in _conditions(selector)
+            )
     return tuple(conditions)
 
 
@@ -75,6 +78,10 @@ def _mappings(value: object) -> Iterator[dict[str, Any]]:
 def _conditions(selector: Selector) -> Iterator[Selector]:
     """Split a selector, because it may also ask for labels that only Cilium adds. Drop sources, such as `k8s:`."""
     for key, value in selector.labels.items():
-        yield Selector({key.rpartition(":")[2]: value})
+        yield Selector({_without_source(key): value})
     for each in selector.expressions:
-        yield Selector(expressions=(replace(each, key=each.key.rpartition(":")[2]),))
+        yield Selector(expressions=(replace(each, key=_without_source(each.key)),))
+
+
+def _without_source(label_key: str) -> str:
+    return label_key.rpartition(":")[2]

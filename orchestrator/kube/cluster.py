@@ -1,4 +1,11 @@
-"""Read and change a cluster through its API server. `kube.protocols` documents the methods."""
+"""Read and change a cluster through its API server. `kube.protocols` documents the methods.
+
+- Responses are decoded into `wire` types, whose `fact()` returns the matching type of `kube.model`.
+- `what` is a request in words, for errors: "cannot {what}".
+- The "view" answers a run's reads of a large cluster from watches instead of lists.
+- `_cache` holds this reader's own results for `FRESH_S`. `_recent` holds results that its callers share.
+- Conflicts are retried. To prevent that, an `attempt` function returns the error instead of raising it.
+"""
 
 from __future__ import annotations
 
@@ -90,6 +97,9 @@ _REFUSED = (400, 403, INVALID)
 #: The timeout of a dry run. A webhook that does not respond would delay the response by up to 30 s.
 CHECK_TIMEOUT_S = 3.0
 
+_ALL_NAMESPACES = ""
+_NOT_CACHED = (0.0, None)
+
 _NODE = decoder(wire.NodeObject)
 _POD = decoder(PodObject)
 
@@ -111,14 +121,16 @@ class ApiReader:
         self._sink = sink
         self._retry_timeout_s = retry_timeout_s
         self._chunk_size = chunk_size
-        self._cache: dict[str, tuple[float, Any]] = {}
-        self._budgets: tuple[float, tuple[Budget, ...] | None] = (0.0, None)
+        self._cache: dict[str, tuple[float, Any]] = {}  # key -> when it was read, and the result
+        self._cached_budgets: tuple[float, tuple[Budget, ...] | None] = _NOT_CACHED
         self._recent = RecentReads(clock.now)
         self._recent_lock = threading.Lock()
         self._startup = StartupDetector(session, clock)
         self._run_view: ClusterView | None = None
         self._longest_list = 0
-        self._moment: int | None = None  # see `as_of_now`
+        #: Set on the copy that `as_of_now` returns. Its reads must contain every change from before this moment of the
+        #: view, so they skip cached lists, which may be older.
+        self._moment: int | None = None
 
     @contextlib.contextmanager
     def viewing(self, limits: ViewLimits) -> Iterator[None]:
@@ -140,7 +152,7 @@ class ApiReader:
     def as_of_now(self) -> Self:
         view = self._view
         if view is None:
-            self._budgets = (0.0, None)
+            self._cached_budgets = _NOT_CACHED
             return self
         reader = copy.copy(self)
         reader._moment = view.catch_up()  # noqa: SLF001  of this class
@@ -158,7 +170,8 @@ class ApiReader:
         return self._parse(decoder(wire.ListObject[wirescheduling.NamedObject]), answer, what).metadata.resource_version
 
     def _all(self, *kinds: Resource[T]) -> tuple[T, ...]:
-        return self._all_with_version(*kinds)[0]
+        objects, _ = self._all_with_version(*kinds)
+        return objects
 
     def _all_with_version(self, *kinds: Resource[T]) -> tuple[tuple[T, ...], str]:
         """Read resources in all namespaces, through the view if there is one."""
@@ -211,11 +224,11 @@ class ApiReader:
         return self._all(resources.PODS)
 
     def budgets(self) -> tuple[Budget, ...]:
-        at, known = self._budgets
-        if known is not None and self._moment is None and self._clock.now() - at < FRESH_BUDGETS_S:
+        read_at, known = self._cached_budgets
+        if known is not None and self._moment is None and self._clock.now() - read_at < FRESH_BUDGETS_S:
             return known
         budgets = self._all(resources.BUDGETS)
-        self._budgets = (self._clock.now(), budgets)
+        self._cached_budgets = (self._clock.now(), budgets)
         return budgets
 
     def workloads(self) -> tuple[Workload, ...]:
@@ -243,7 +256,9 @@ class ApiReader:
             if not config.allows_relabeling:
                 return None
             policies = [
-                each for kind in cilium.POLICIES for each in self._in("", cilium.API, kind, cilium.CiliumPolicy)
+                each
+                for kind in cilium.POLICIES
+                for each in self._in(_ALL_NAMESPACES, cilium.API, kind, cilium.CiliumPolicy)
             ]
         except (ApiForbidden, ApiNotFound):
             return None
@@ -252,9 +267,12 @@ class ApiReader:
     def policy_engines(self) -> tuple[str, ...]:
         served = discovery.discover(self, roots=("/apis",)).types
         engines = sorted({identity_engine(kind.group) for kind in served} - {""})
+        # Cilium is listed under another name if its settings allow a decision for each pod.
         if CILIUM in engines and self._cilium_selectors() is not None:
             engines[engines.index(CILIUM)] = CILIUM_SOCKET_LB
-        if set(engines) <= {ISTIO, CILIUM_SOCKET_LB}:  # the others apply to every pod anyway
+        # Any other engine already rules out relabeling every pod, so more kinds of policies would make no difference.
+        may_relabel_some_pods = set(engines) <= {ISTIO, CILIUM_SOCKET_LB}
+        if may_relabel_some_pods:
             engines += [k.full_name for k in served if is_foreign_policy(k.group, k.name) and self._may_exist(k)]
         return tuple(engines)
 
@@ -274,7 +292,7 @@ class ApiReader:
             endpoint.target_ref.uid
             for each in slices
             for endpoint in each.endpoints or ()
-            if endpoint.target_ref and endpoint.conditions.ready is not False
+            if endpoint.target_ref and endpoint.conditions.ready is not False  # unset means ready
         )
 
     def api_server_addresses(self) -> tuple[str, ...]:
@@ -291,8 +309,8 @@ class ApiReader:
     def last_replicas(self) -> Mapping[str, tuple[str, ...]]:
         try:
             return longhorn.last_replicas(
-                self._in("", longhorn.API, "settings", longhorn.SettingObject),
-                self._in("", longhorn.API, "replicas", longhorn.ReplicaObject),
+                self._in(_ALL_NAMESPACES, longhorn.API, "settings", longhorn.SettingObject),
+                self._in(_ALL_NAMESPACES, longhorn.API, "replicas", longhorn.ReplicaObject),
             )
         except ApiNotFound:
             return {}
@@ -306,7 +324,7 @@ class ApiReader:
     def _webhook_configurations(self) -> Iterator[wirescheduling.WebhooksObject]:
         api = "/apis/admissionregistration.k8s.io/v1"
         for which in ("mutating", "validating"):
-            yield from self._in("", api, f"{which}webhookconfigurations", wirescheduling.WebhooksObject)
+            yield from self._in(_ALL_NAMESPACES, api, f"{which}webhookconfigurations", wirescheduling.WebhooksObject)
 
     def namespaces(self) -> Mapping[str, Mapping[str, str]]:
         return dict(self._all_cached(resources.NAMESPACES))
@@ -348,10 +366,13 @@ class ApiReader:
         except ApiError:
             return None
         status = wire.read_status(answer.body) if answer.status >= 400 else None
-        if status is None or "metadata.uid" in status.message:  # another pod has taken its name
+        if status is None:
+            return None
+        if "metadata.uid" in status.message:  # another pod has taken its name
             return None
         refusal = read_refusal(status.message)
-        return refusal if answer.status in _REFUSED or refusal.by is RefusedBy.OUTAGE else None
+        is_admission_outage = refusal.by is RefusedBy.OUTAGE  # such as a webhook that does not respond
+        return refusal if answer.status in _REFUSED or is_admission_outage else None
 
     def recent_reads(self) -> RecentReads:
         with self._recent_lock:
@@ -373,7 +394,8 @@ class ApiReader:
         if (fresh := self._cached(path, list)) is not None:
             return fresh
         what = f"list {resource} in {namespace}" if namespace else f"list {resource}"
-        return self._remember(path, self._list(path, kind, {}, what)[0])
+        items, _ = self._list(path, kind, {}, what)
+        return self._remember(path, items)
 
     def warning(self, namespace: str, uid: str) -> str:
         # Source: `pkg/registry/core/event/strategy.go`: the field selector `involvedObject.uid`.
@@ -388,7 +410,8 @@ class ApiReader:
         try:
             self._get(path, {}, f"read daemonset {namespace}/{name}")
         except ApiNotFound as err:
-            return str(err).partition(": ")[2] or str(err)
+            _, _, server_message = str(err).partition(": ")
+            return server_message or str(err)
         return ""
 
     def pods_of(self, budget: Budget) -> tuple[Pod, ...]:
@@ -398,21 +421,25 @@ class ApiReader:
             return _covered(budget, self.pods())
         path = f"/api/v1/namespaces/{quote(budget.namespace)}/pods"
         query = _label_query(str(budget.selector))
-        return tuple(p.fact() for p in self._list(path, PodObject, query, f"list the pods of PDB {budget.key}")[0])
+        pods, _ = self._list(path, PodObject, query, f"list the pods of PDB {budget.key}")
+        return tuple(pod.fact() for pod in pods)
 
     def _covers_many_watched_pods(self, budget: Budget) -> bool:
+        """Return whether the PDB has so many pods that the view is faster than a list."""
         view = self._view
         if view is None or not view.is_watched(resources.PODS):
             return False
         return len(_covered(budget, view.last_read((resources.PODS,)))) >= view.limits.namespace
 
     def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:
-        api, kind, ours = wireevictions.API, wireevictions.EvictionObject, wireevictions.REQUESTER
+        api = wireevictions.API
+        kind = wireevictions.EvictionObject
+        only_ours = _label_query(wireevictions.REQUESTER)
         try:
-            requests, _ = self._list(f"{api}/evictionrequests", kind, _label_query(ours), "list eviction requests")
+            requests, _ = self._list(f"{api}/evictionrequests", kind, only_ours, "list eviction requests")
         except ApiNotFound:
             return None
-        evicting, _ = self._list(f"{api}/evictions", kind, _label_query(ours), "list evictions")
+        evicting, _ = self._list(f"{api}/evictions", kind, only_ours, "list evictions")
         return tuple(wireevictions.facts(requests, evicting, node))
 
     def watch_pods(self, node: str, since: PodList, selector: str = "") -> AbstractContextManager[Iterator[PodChange]]:
@@ -433,8 +460,8 @@ class ApiReader:
         )
 
     def _cached(self, key: str, kind: type[T]) -> T | None:
-        at, value = self._cache.get(key, (0.0, None))
-        return value if isinstance(value, kind) and self._clock.now() - at < FRESH_S else None
+        read_at, value = self._cache.get(key, _NOT_CACHED)
+        return value if isinstance(value, kind) and self._clock.now() - read_at < FRESH_S else None
 
     def _remember(self, key: str, value: T) -> T:
         self._cache[key] = (self._clock.now(), value)
@@ -460,7 +487,8 @@ class ApiReader:
             try:
                 page = self._parse(pages, self._get(path, {**query, **paging}, what, **request), what)
             except ApiError as err:
-                if err.status != watch.GONE or "continue" not in paging:
+                list_expired = err.status == watch.GONE and "continue" in paging
+                if not list_expired:
                     raise
                 items = []
                 paging = {}
@@ -547,7 +575,7 @@ class ApiWriter(_ChangeRequests):
         return self._set_scheduling(node, {"unschedulable": True}, wire.write_cordon(record))
 
     def uncordon(self, node: Node) -> Node:
-        return self._set_scheduling(node, {"unschedulable": None}, None)
+        return self._set_scheduling(node, {"unschedulable": None}, record=None)
 
     def delete_node(self, node: Node) -> None:
         # Source: API conventions, `DeleteOptions.preconditions`: 409 if the object has another UID.
@@ -574,10 +602,10 @@ class ApiWriter(_ChangeRequests):
         self._cache.pop(f"node/{node.name}", None)
 
     def add_taint(self, node: Node, taint: Taint) -> None:
-        self._replace_taints(node, taint, [taint])
+        self._replace_taints(node, old=taint, new=[taint])
 
     def remove_taint(self, node: Node, taint: Taint) -> None:
-        self._replace_taints(node, taint, [])
+        self._replace_taints(node, old=taint, new=[])
 
     def _replace_taints(self, node: Node, old: Taint, new: list[Taint]) -> None:
         """Replace the taints with the key and the effect of `old`."""
@@ -648,6 +676,7 @@ class ApiWriter(_ChangeRequests):
         its response was lost.
         """
         latest = node
+        original = (node.uid, node.unschedulable, node.cordon)
         desired = (node.uid, spec["unschedulable"] is True, wire.read_cordon(record))
 
         def attempt() -> Node | ApiConflict:
@@ -657,9 +686,10 @@ class ApiWriter(_ChangeRequests):
             except ApiConflict as err:
                 self._cache.clear()
                 current = self.node(node.name)
-                if (current.uid, current.unschedulable, current.cordon) == desired:
+                actual = (current.uid, current.unschedulable, current.cordon)
+                if actual == desired:
                     return current
-                if (current.uid, current.unschedulable, current.cordon) != (node.uid, node.unschedulable, node.cordon):
+                if actual != original:
                     return err
                 latest = current
                 raise
@@ -676,7 +706,7 @@ class ApiWriter(_ChangeRequests):
         self._cache = {key: reading for key, reading in tuple(self._cache.items()) if key.startswith("pods/")}
         if node.unschedulable:
             self._recent.forget(NODES)
-        else:
+        else:  # pending pods may now be scheduled
             self._forget_recent_reads()
 
     def evict(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
@@ -704,10 +734,10 @@ class ApiDryRun(_ChangeRequests):
     """Reads a cluster, and sends changes as server-side dry runs."""
 
     def would_cordon(self, node: Node) -> None:
-        self._patch_node(node, {"unschedulable": True}, None, dry_run=True)
+        self._patch_node(node, {"unschedulable": True}, record=None, dry_run=True)
 
     def would_uncordon(self, node: Node) -> None:
-        self._patch_node(node, {"unschedulable": None}, None, dry_run=True)
+        self._patch_node(node, {"unschedulable": None}, record=None, dry_run=True)
 
     def would_delete(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
         return self._remove_pod(pod, grace_s=grace_s, timeout_s=timeout_s, evict=False, dry_run=True)
@@ -733,7 +763,8 @@ def _relabel_patch(pod: Pod, labels: Mapping[str, str | None], record: MoveRecor
 
 def _covered(budget: Budget, pods: tuple[Pod, ...]) -> tuple[Pod, ...]:
     neighbors = by_namespace(pods).get(budget.namespace, ())
-    return tuple(neighbors if budget.selector == Selector() else filter(budget.covers, neighbors))
+    selects_all = budget.selector == Selector()
+    return tuple(neighbors if selects_all else filter(budget.covers, neighbors))
 
 
 def _label_query(selector: str) -> dict[str, str]:

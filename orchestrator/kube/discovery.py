@@ -17,9 +17,10 @@ T = TypeVar("T")
 
 #: Source: API concepts, "Aggregated discovery": one document for all groups, stable since Kubernetes 1.30.
 AGGREGATED = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
+_CORE_GROUP = ""
 #: Kinds that two groups serve from the same objects -> the group that is kept.
 #: Source: kube-apiserver, `DefaultStorageFactory`, cohabitating resources. The others are gone since Kubernetes 1.22.
-_DUPLICATES = {("events.k8s.io", "events"): ""}
+_DUPLICATES = {("events.k8s.io", "events"): _CORE_GROUP}
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,7 +41,7 @@ def long_duration(text: str, flag: str) -> float:
     """
     seconds = duration(text, flag)
     if text.endswith("m") and 0 < seconds < _HOUR_S:
-        days_if_months = seconds / 2  # 30 days for every 60 s
+        days_if_months = seconds * 30 / 60  # 30 days for every minute
         raise BadUsage(
             f'invalid {flag} "{text}": m could mean minutes or months',
             remedy=f"use {seconds:.0f}s for minutes, or {days_if_months:.0f}d for months",

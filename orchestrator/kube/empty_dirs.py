@@ -33,12 +33,13 @@ def content_of(
 
 @lru_cache(maxsize=4096)
 def _guess(volume: str, path: str, *, shared: bool) -> EmptyDirContent:
-    text = f"{volume} {path}".lower().replace("_", "-")
-    if _TEMPORARY.search(text):
+    name_and_path = f"{volume} {path}".lower().replace("_", "-")
+    if _TEMPORARY.search(name_and_path):
         return EmptyDirContent.SCRATCH
     is_named_as_data = _DATA.search(volume) and not _GENERATED.search(volume) and volume != "metadata"
     # If a second container mounts such a volume, it usually generates the content.
     is_own_state = not shared and (is_named_as_data or path == _STATE_DIRECTORY)
-    if is_own_state or _DATA.search(text):
+    is_mounted_as_data = _DATA.search(name_and_path)  # the pattern matches only at the end
+    if is_own_state or is_mounted_as_data:
         return EmptyDirContent.DATA
-    return EmptyDirContent.SCRATCH if _GENERATED.search(text) else EmptyDirContent.DATA
+    return EmptyDirContent.SCRATCH if _GENERATED.search(name_and_path) else EmptyDirContent.DATA

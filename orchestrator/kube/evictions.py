@@ -64,7 +64,8 @@ def read(  # noqa: PLR0911  a table with one row for each outcome
         case 404:
             return _read_not_found(status_object, text)
         case 409:
-            return Gone() if "precondition" in text.lower() and "uid" in text.lower() else TryLater(text, retry_after_s)
+            name_was_reused = "precondition" in text.lower() and "uid" in text.lower()
+            return Gone() if name_was_reused else TryLater(text, retry_after_s)
         case 429 if BUDGET_CAUSE in causes:
             name = _BUDGET_NAME.search(causes[BUDGET_CAUSE])
             return BudgetExhausted(causes[BUDGET_CAUSE], name[1] if name else "", retry_after_s)

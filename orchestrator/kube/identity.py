@@ -46,12 +46,12 @@ class Identities:
 
     def __init__(self, choice: Choice) -> None:
         self._choice = choice
-        self.server = choice.server or Cluster()
+        self.server = choice.server or Cluster()  # the kubeconfig's cluster entry; its own `server` is the URL
         self.user = choice.login or User()
         self._lock = threading.Lock()
-        self._files: dict[str, bytes] = {}
+        self._files: dict[str, bytes] = {}  # path -> the last content that could be read
         self._from_plugin: UserIdentity | None = None
-        self._expires = math.inf
+        self._plugin_expires_at = math.inf
 
     @property
     def ca_pem(self) -> bytes:
@@ -66,9 +66,10 @@ class Identities:
             return UserIdentity()
         with self._lock:
             configured = self._from_kubeconfig()
-            if not self.user.plugin or configured != UserIdentity():
+            has_other_credentials = configured != UserIdentity()
+            if has_other_credentials or not self.user.plugin:
                 return configured
-            if not self._from_plugin or time.time() >= self._expires:
+            if not self._from_plugin or time.time() >= self._plugin_expires_at:
                 self._from_plugin = self._run_plugin(self.user.plugin)
             return self._from_plugin
 
@@ -90,7 +91,8 @@ class Identities:
             cluster = kubeconfig.again(self._choice).server if self._choice.files else None
             known = self.server.certificate_authority_data
             listed = cluster.certificate_authority_data if cluster else b""
-            if known != listed and set(_CERTIFICATE.findall(known)) & set(_CERTIFICATE.findall(listed)):
+            shared_cas = set(_CERTIFICATE.findall(known)) & set(_CERTIFICATE.findall(listed))
+            if known != listed and shared_cas:
                 self.server = msgspec.structs.replace(self.server, certificate_authority_data=listed)
                 return True
         return False
@@ -142,11 +144,11 @@ class Identities:
             credential = plugins.run(plugin, self.server, self.ca_pem, self._choice.context)
         except ApiUnauthorized as err:
             if self._from_plugin:
-                raise ApiUnreachable(str(err), remedy=err.remedy) from err
+                raise ApiUnreachable(str(err), remedy=err.remedy) from err  # callers retry this error
             raise
         certificate = credential.client_certificate_data.encode()
         stated = credential.expiration_timestamp.timestamp() if credential.expiration_timestamp else math.inf
-        self._expires = min(stated, expiry.of_certificate(certificate) or math.inf)
+        self._plugin_expires_at = min(stated, expiry.of_certificate(certificate) or math.inf)
         return UserIdentity(
             token=credential.token, basic="", certificate=certificate, key=credential.client_key_data.encode()
         )
@@ -159,13 +161,18 @@ class Identities:
                 f'context {self._choice.context}: auth-provider "{provider.name}" is no longer supported',
                 remedy="get a new kubeconfig from your cloud provider's CLI; it will use a credential plugin",
             )
-        # Check the token before and after each way to renew it; None stands for the last check.
-        for renew in (self._read_again, self._refresh_with_kubectl, None):
-            token = (self.user.auth_provider or provider).config.get("id-token", "")
-            if token and time.time() < (expiry.of_token(token) or math.inf):
+
+        def unexpired_token() -> str:
+            latest = self.user.auth_provider or provider  # a renewal replaces `self.user`
+            token = latest.config.get("id-token", "")
+            return token if token and time.time() < (expiry.of_token(token) or math.inf) else ""
+
+        if token := unexpired_token():
+            return token
+        for renew in (self._read_again, self._refresh_with_kubectl):
+            renew()
+            if token := unexpired_token():
                 return token
-            if renew:
-                renew()
         raise ApiUnauthorized(
             f"context {self._choice.context}: the OIDC id-token has expired, and kubectl did not refresh it",
             remedy=f"log in again, then check with: {suggest.kubectl('get nodes')}",

@@ -27,7 +27,8 @@ def csi_namespaces(pods: Iterable[Pod]) -> set[str]:
 def find_webhook_services(api: KubeReader) -> list[Service]:
     """Return the Services behind the cluster's admission webhooks."""
     names = api.webhook_services()
-    return [service for service in api.services("") if (service.namespace, service.name) in names]
+    in_all_namespaces = api.services("")
+    return [service for service in in_all_namespaces if (service.namespace, service.name) in names]
 
 
 def is_webhook(pod: Pod, webhooks: Iterable[Service]) -> bool:

@@ -100,7 +100,8 @@ def _parse_part(match: re.Match[str]) -> PathPart:
         return _parse_filter(match["filter"])
     if match["index"]:
         index = int(match["index"])
-        return PathPart(partial(_items, slice(index, index + 1 or None)), needs_list=True)
+        stop = None if index == -1 else index + 1  # [-1:0] would be empty
+        return PathPart(partial(_items, slice(index, stop)), needs_list=True)
     if match["slice"]:
         start, end = (int(bound) if bound else None for bound in match["slice"].split(":"))
         return PathPart(partial(_items, slice(start, end)), needs_list=True)
@@ -135,7 +136,7 @@ def _parse_filter(text: str) -> PathPart:
     if match is None or (match["sign"] and match["sign"] not in _SIGNS):
         raise ValueError(f'invalid JSONPath filter `{text}`: write one such as `@.type=="Ready"`')
     left = _parse_path(match["left"])
-    if not match["sign"]:
+    if not match["sign"]:  # `[?(@.field)]` selects the items that have the field
         return _filter(left.find, left)
     compare = _SIGNS[match["sign"]]
     right = _parse_operand(match["right"])
@@ -148,7 +149,8 @@ def _parse_filter(text: str) -> PathPart:
 
 
 def _filter(matches: Callable[[Any], object], *operands: JsonPath) -> PathPart:
-    return PathPart(lambda value: filter(matches, _items(slice(None), value)), needs_list=True, operands=operands)
+    whole_list = slice(None)
+    return PathPart(lambda value: filter(matches, _items(whole_list, value)), needs_list=True, operands=operands)
 
 
 def _parse_operand(text: str) -> JsonPath:

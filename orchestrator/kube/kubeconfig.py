@@ -41,10 +41,12 @@ def files(kubeconfig: str | None) -> tuple[Path, ...]:
     """Return the paths of the kubeconfig files by precedence, whether or not they exist."""
     # Source: kubectl: `--kubeconfig` is one file; else `$KUBECONFIG` is a list of paths, in which `~` is not expanded:
     # a file that kubectl ignores could select another cluster; else `~/.kube/config`.
-    if kubeconfig and f"/{CONTEXT_FILE}{os.pathsep}" not in kubeconfig:  # a hook may pass on its $KUBECONFIG
+    # The exception: a hook may run `--kubeconfig "$KUBECONFIG"`, which is a list that starts with CONTEXT_FILE.
+    is_list_from_hook = f"/{CONTEXT_FILE}{os.pathsep}" in (kubeconfig or "")
+    if kubeconfig and not is_list_from_hook:
         return (Path(kubeconfig).expanduser(),)
-    if named := kubeconfig or os.environ.get("KUBECONFIG"):
-        return tuple(Path(p) for p in dict.fromkeys(named.split(os.pathsep)) if p)
+    if path_list := kubeconfig or os.environ.get("KUBECONFIG"):
+        return tuple(Path(p) for p in dict.fromkeys(path_list.split(os.pathsep)) if p)
     return (Path.home() / ".kube" / "config",)
 
 
@@ -61,7 +63,7 @@ def choose(kubeconfig: str | None, context: str | None) -> Choice:
     existing = _read(wanted)
     if kubeconfig and not existing:
         raise BadUsage(f"kubeconfig {wanted[0]} does not exist", remedy="pass an existing file to --kubeconfig")
-    if not any(file.current_context or file.clusters or file.users or file.contexts for file in existing.values()):
+    if not any(file.current_context or _has_entries(file) for file in existing.values()):
         return _in_cluster_choice(wanted, existing)
     known = _contexts(existing.values())
     name = context or next((file.current_context for file in existing.values() if file.current_context), "")
@@ -77,11 +79,7 @@ def choose(kubeconfig: str | None, context: str | None) -> Choice:
             f"context {name!r} not found in {searched}", remedy=f"{hint}pass --context, one of: {_format_names(known)}"
         )
     # Journals, schedules and hints must not name the temporary file, unless a script has added entries to it.
-    permanent = {
-        path: file
-        for path, file in existing.items()
-        if path.name != CONTEXT_FILE or file.clusters or file.users or file.contexts
-    }
+    permanent = {path: file for path, file in existing.items() if path.name != CONTEXT_FILE or _has_entries(file)}
     choice = _resolve_context(permanent, name, known[name])
     _refuse_two_clusters(existing, choice)
     return choice
@@ -109,6 +107,7 @@ def selecting(choice: Choice, file: Path) -> tuple[str, str]:
     """Return the content of `file`, and the value of KUBECONFIG, with which other programs use this context."""
     # Source: kubectl, "Merging kubeconfig files": the first file that sets `current-context` wins.
     content = json.dumps({"apiVersion": "v1", "kind": "Config", "current-context": choice.context})
+    # Inside a pod there are no files, and KUBECONFIG stays empty.
     paths = [file, *(each.absolute() for each in choice.files)] if choice.files else []
     return content, os.pathsep.join(map(str, paths))
 
@@ -119,6 +118,10 @@ def reaching(files: Sequence[str], context: str) -> str:
         return "run it where the run was started, in a pod of that cluster"
     where = f"pass --kubeconfig {files[0]}" if len(files) == 1 else f"set KUBECONFIG={':'.join(files)} and pass"
     return f"{where} --context {context}"
+
+
+def _has_entries(file: KubeconfigFile) -> bool:
+    return bool(file.clusters or file.users or file.contexts)
 
 
 def _resolve_context(existing: dict[Path, KubeconfigFile], name: str, context: Context) -> Choice:
@@ -145,9 +148,9 @@ def _refuse_two_clusters(existing: dict[Path, KubeconfigFile], choice: Choice) -
     # kubectl silently uses the first file's cluster for all of them.
     defining_files = [path for path, file in existing.items() if any(c.name == choice.context for c in file.contexts)]
     for path in defining_files:
-        intended = _resolve_context(
-            {path: existing[path]}, choice.context, _contexts([existing[path]])[choice.context]
-        ).server
+        only_this_file = {path: existing[path]}
+        context = _contexts(only_this_file.values())[choice.context]
+        intended = _resolve_context(only_this_file, choice.context, context).server
         if intended and choice.server and not _same_cluster(intended, choice.server):
             first = next(p for p, file in existing.items() if any(c.name == choice.cluster for c in file.clusters))
             raise BadUsage(
@@ -174,7 +177,7 @@ def _read_ca(cluster: Cluster) -> bytes:
 
 def _in_cluster_choice(wanted: Iterable[Path], existing: Iterable[Path]) -> Choice:
     """Return the cluster of this pod, if there is no kubeconfig."""
-    from orchestrator.kube.kubeconfig_file import Cluster, User  # noqa: PLC0415  as below
+    from orchestrator.kube.kubeconfig_file import Cluster, User  # noqa: PLC0415  YAML is slow to import
 
     if host := os.environ.get("KUBERNETES_SERVICE_HOST"):
         address = join_host_port(host, os.environ.get("KUBERNETES_SERVICE_PORT", "443"))

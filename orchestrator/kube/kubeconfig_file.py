@@ -132,8 +132,8 @@ def _parse(path: Path, directory: Path, content: bytes) -> KubeconfigFile:
         raise _unreadable(path, f"not a kubeconfig: its kind is {file.kind}")
     if miscased := next(_wrong_case(raw), ""):
         raise _unreadable(path, f"{miscased}: field names are case-sensitive")
-    for kind in (file.clusters, file.users, file.contexts):
-        names = [entry.name for entry in kind]
+    for entries in (file.clusters, file.users, file.contexts):
+        names = [entry.name for entry in entries]
         if duplicate := next((name for name in names if names.count(name) > 1), ""):
             raise _unreadable(path, f'two entries of the same kind are named "{duplicate}"')
     _resolve_paths(file, directory)
@@ -149,11 +149,13 @@ def _read_pipe(path: Path) -> bytes:
 def _load_yaml(raw: bytes) -> Any:
     """Parse the first document. Only booleans and null are converted: a token may look like a number."""
     base: type[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # kubeconfigs of hundreds of clusters are common
-    known = {
+    # PyYAML infers types with a class attribute: a value's first character -> the tags and patterns to try.
+    kept_resolvers = {
         first: [(tag, pattern) for tag, pattern in resolvers if tag.endswith((":null", ":bool", ":merge"))]
         for first, resolvers in base.yaml_implicit_resolvers.items()
     }
-    loader = type("Loader", (base,), {"yaml_implicit_resolvers": known})(raw)
+    loader_class = type("Loader", (base,), {"yaml_implicit_resolvers": kept_resolvers})
+    loader = loader_class(raw)
     try:
         return loader.get_data()
     finally:
@@ -180,8 +182,9 @@ def _wrong_case(raw: dict[str, Any]) -> Iterator[str]:
     for part, kind in [(raw, KubeconfigFile), *parts]:
         known = _fields(kind)
         for key in part:
-            if known.get(str(key).lower(), key) != key:
-                yield f"found {key} instead of {known[key.lower()]}"
+            correct_key = known.get(str(key).lower())
+            if correct_key and correct_key != key:
+                yield f"found {key} instead of {correct_key}"
 
 
 @functools.cache

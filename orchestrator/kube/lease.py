@@ -76,7 +76,7 @@ class KubeLeases:
     def read(self) -> LeaseRecord | None:
         """Read the record; None without one."""
         try:
-            return self._lease("GET", f"{_PATH}/{NAME}", None, "read the run lock")
+            return self._lease("GET", f"{_PATH}/{NAME}", body=None, what="read the run lock")
         except ApiNotFound:
             return None
 

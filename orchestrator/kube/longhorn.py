@@ -90,7 +90,9 @@ def shortfalls(
 ) -> Iterator[str]:
     """Describe each volume that would lose a replica with the `removed` nodes, and has no node to rebuild it on."""
     # Source: longhorn-manager, `scheduler/replica_scheduler.go`: replicas only share a node with soft anti-affinity.
-    soft = any(each.metadata.name == "replica-soft-anti-affinity" and each.value == "true" for each in settings)
+    may_share_by_default = any(
+        each.metadata.name == "replica-soft-anti-affinity" and each.value == "true" for each in settings
+    )
     staying = [node for node in nodes if node.metadata.name not in removed]
     nodes_of: dict[str, list[str]] = defaultdict(list)
     for replica in replicas:
@@ -102,15 +104,17 @@ def shortfalls(
         if surviving == nodes_of[name]:
             continue
         candidates = {node.metadata.name for node in staying if node.accepts(spec)}
-        may_share = {"enabled": True, "disabled": False}.get(spec.replica_soft_anti_affinity, soft)
-        possible = len(surviving) + len(candidates.difference(surviving))
-        if possible < spec.number_of_replicas and not (may_share and candidates):
-            yield f"{name} ({possible} of {spec.number_of_replicas})"
+        may_share = {"enabled": True, "disabled": False}.get(spec.replica_soft_anti_affinity, may_share_by_default)
+        possible_replicas = len(surviving) + len(candidates.difference(surviving))
+        fits_by_sharing = may_share and bool(candidates)
+        if possible_replicas < spec.number_of_replicas and not fits_by_sharing:
+            yield f"{name} ({possible_replicas} of {spec.number_of_replicas})"
 
 
 def last_replicas(settings: Iterable[SettingObject], replicas: Iterable[ReplicaObject]) -> dict[str, tuple[str, ...]]:
     """Return node -> the volumes that have no healthy replica elsewhere, if Longhorn's policy blocks its drain then."""
-    if any(each.metadata.name == "node-drain-policy" and each.value not in ("", _BLOCKING_POLICY) for each in settings):
+    configured_policies = (each.value for each in settings if each.metadata.name == "node-drain-policy" and each.value)
+    if any(policy != _BLOCKING_POLICY for policy in configured_policies):
         return {}
     nodes_of: dict[str, set[str]] = defaultdict(set)
     for spec in (replica.spec for replica in replicas):

@@ -95,10 +95,11 @@ class KubeMaintenance(ApiReader):
 
     def ask_kubelet(self, node: str) -> Answer:
         failure = self.kubelet_failure(node)
-        alive = not any(text in failure for text in (*_UNREACHABLE_ERRORS, NO_TUNNEL))
-        return Answer(alive=alive, text=failure or "its kubelet responds to the API server")
+        is_silent = any(text in failure for text in (*_UNREACHABLE_ERRORS, NO_TUNNEL))
+        return Answer(alive=not is_silent, text=failure or "its kubelet responds to the API server")
 
     def kubelet_failure(self, node: str) -> str:
+        """Return why the API server cannot reach the kubelet; "" if it responds, even with a TLS error."""
         # Source: API server, `nodes/proxy`: 503 with the network error if the connection fails. A kubelet that rejects
         # the request responds without a Status.
         path = f"/api/v1/nodes/{quote(node)}/proxy/healthz"
@@ -110,7 +111,7 @@ class KubeMaintenance(ApiReader):
         if status is None or any(text in status.message for text in _TLS_ERRORS):
             return ""
         err = self._startup.failure(answer, f"reach the kubelet of {node}")
-        if not isinstance(err, ApiUnreachable):
+        if not isinstance(err, ApiUnreachable):  # such as a 403, which says nothing about the kubelet
             raise err
         return str(err)
 
@@ -137,7 +138,7 @@ class KubeMaintenance(ApiReader):
         return LeaseRenewal(at.timestamp(), server_time(answer.headers, self._clock.wall())) if at else None
 
     def ping_api(self) -> None:
-        """Make one authenticated request, without retries.
+        """Make one authenticated request, without waiting for the API to come back.
 
         Try twice, because a pooled connection may have been closed long ago.
         """
@@ -192,10 +193,10 @@ class KubeMaintenance(ApiReader):
         use.
         Source: server-side field management: each entry of managedFields names the API version of the request.
         """
-        groups: dict[str, list[list[str]]] = {}
+        groups: dict[str, list[str]] = {}
         for version in versions:
-            parts = version.split("/")
-            groups.setdefault(parts[0], []).append(parts)
+            group, _, _ = version.partition("/")
+            groups.setdefault(group, []).append(version)
         try:
             uses = [
                 entry
@@ -205,10 +206,10 @@ class KubeMaintenance(ApiReader):
         except ApiForbidden:
             return None
         counts = Counter((api, manager) for api, manager, _ in uses)
-        examples = {(api, manager): example for api, manager, example in reversed(uses)}
-        return tuple(FieldManagerUse(*key, count, examples[key]) for key, count in sorted(counts.items()))
+        first_examples = {(api, manager): example for api, manager, example in reversed(uses)}
+        return tuple(FieldManagerUse(*key, count, first_examples[key]) for key, count in sorted(counts.items()))
 
-    def _managed_field_entries(self, group: str, versions: list[list[str]]) -> Iterator[tuple[str, str, str]]:
+    def _managed_field_entries(self, group: str, versions: list[str]) -> Iterator[tuple[str, str, str]]:
         """Yield API version with resource, manager and object for each managedFields entry in these versions."""
         what = f"read the resources of {group}"
         try:
@@ -217,16 +218,26 @@ class KubeMaintenance(ApiReader):
             return
         preferred = self._parse(_GROUP, answer, what).preferred_version.group_version
         for resource in self._parse(_RESOURCES, self._get(f"/apis/{preferred}", {}, what), what).resources:
-            wanted_versions = {f"{group}/{version}" for _, version, *name in versions if name in ([], [resource.name])}
-            if not wanted_versions or "list" not in resource.verbs or "/" in resource.name:
+            wanted_versions = set(_api_versions_for(resource.name, versions))
+            is_subresource = "/" in resource.name
+            if not wanted_versions or "list" not in resource.verbs or is_subresource:
                 continue
             path = f"/apis/{preferred}/{resource.name}"
-            for item in self._list(path, _Object, {}, f"list {resource.name}.{group}", accept=_METADATA)[0]:
+            items, _ = self._list(path, _Object, {}, f"list {resource.name}.{group}", accept=_METADATA)
+            for item in items:
                 meta = item.metadata
                 key = f"{meta.namespace}/{meta.name}" if meta.namespace else meta.name
                 for entry in meta.managed_fields or ():
                     if entry.api_version in wanted_versions:
                         yield f"{entry.api_version}/{resource.name}", entry.manager, key
+
+
+def _api_versions_for(resource: str, versions: Iterable[str]) -> Iterator[str]:
+    """Yield `GROUP/VERSION` of each `GROUP/VERSION[/RESOURCE]` that applies to the resource."""
+    for each in versions:
+        group, version, *limited_to = each.split("/")
+        if not limited_to or limited_to == [resource]:
+            yield f"{group}/{version}"
 
 
 def server_time(headers: Mapping[str, str], otherwise: float) -> float:

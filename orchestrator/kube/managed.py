@@ -39,8 +39,8 @@ class _Signs:
     labels: tuple[str, ...] = ()  # prefixes of label keys
     version: str = ""  # a pattern in the kubelet's version
     image: str = ""  # a prefix of the OS image
-    #: Provider IDs of the provider's own cloud, where the version indicates its managed service instead. Elsewhere, the
-    #: version counts only on a node with a provider ID.
+    #: For products such as EKS Anywhere, which share their kubelet build with a cloud service: the prefixes of that
+    #: cloud's provider IDs. `version` then counts only on a node that has a different provider ID.
     own_cloud: tuple[str, ...] = ()
 
 
@@ -231,7 +231,7 @@ def managed_cluster(nodes: Sequence[Node]) -> ManagedCluster | None:
 
 
 def check_kubeadm_upgrades(nodes: Sequence[Node]) -> None:
-    """Raise Refused if the cluster has to be upgraded with a tool other than kubeadm."""
+    """Raise ManagedElsewhere if the cluster has to be upgraded with a tool other than kubeadm."""
     if managed := managed_cluster(nodes):
         text = f"this cluster is managed by {managed.name}, not by kubeadm ({managed.evidence})"
         raise ManagedElsewhere(text, remedy=managed.remedy)
@@ -242,8 +242,9 @@ def _evidence(signs: _Signs, node: Node) -> str:
     for key, value in sorted(node.labels.items()):
         if key.startswith(signs.labels):
             return f"{node.name} has the label {key}={value}"
-    elsewhere = not signs.own_cloud or (node.provider_id and not node.provider_id.startswith(signs.own_cloud))
-    if signs.version and elsewhere and re.search(signs.version, node.kubelet_version):
+    has_other_provider = bool(node.provider_id) and not node.provider_id.startswith(signs.own_cloud)
+    version_counts = has_other_provider if signs.own_cloud else True
+    if signs.version and version_counts and re.search(signs.version, node.kubelet_version):
         return f"{node.name} runs kubelet {node.kubelet_version}"
     if signs.image and node.os_image.startswith(signs.image):
         return f"{node.name} runs {node.os_image}"

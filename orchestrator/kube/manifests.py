@@ -42,7 +42,7 @@ _JOB_LABELS = (
     "job-name",
 )
 _TOKEN = "kubernetes.io/service-account-token"  # noqa: S105  a type of Secret
-_OWNER = ("apiVersion", "kind", "name")
+_OWNER_FIELDS = ("apiVersion", "kind", "name")
 _RETAIN = "Retain"
 #: Kinds that hold what a controller cannot recreate: random passwords, and data.
 _IRREPLACEABLE = {("v1", "Secret"), ("v1", "PersistentVolumeClaim")}
@@ -50,7 +50,7 @@ _IRREPLACEABLE = {("v1", "Secret"), ("v1", "PersistentVolumeClaim")}
 _STATE_FIELD = re.compile("handleID|container(id|ID)|(node|ownerNode)(Name|ID)?|pod(Name|Ref|ref)?")
 #: Kinds with such state and no such field. Source: `cilium.io/v2` and `v2alpha1`.
 _STATE_KINDS = {"CiliumEndpointSlice", "CiliumIdentity"}
-_OF_RANCHER = re.compile(r".+\.node-password\.(k3s|rke2)|(k3s|rke2)-serving")
+_RANCHER_SECRET_NAME = re.compile(r".+\.node-password\.(k3s|rke2)|(k3s|rke2)-serving")
 _APPLY_ORDER = ("Namespace", "ServiceAccount", "Secret", "ConfigMap", "PersistentVolumeClaim", "Role", "RoleBinding")
 
 
@@ -105,7 +105,9 @@ def created_again(stored: Mapping[str, Any]) -> bool:
     """Whether a controller or the API server recreates the object, judging by the object alone."""
     owners = stored["metadata"].get("ownerReferences") or ()
     kind = (_group(stored), stored.get("kind"))
-    if any(_is_node_or_pod(owner) or (owner.get("controller") and kind not in _IRREPLACEABLE) for owner in owners):
+    describes_node_or_pod = any(map(_is_node_or_pod, owners))
+    has_controller = any(owner.get("controller") for owner in owners)
+    if describes_node_or_pod or (has_controller and kind not in _IRREPLACEABLE):
         return True
     return kind in _IS_GENERATED and _IS_GENERATED[kind](stored)
 
@@ -117,8 +119,13 @@ def is_runtime_state(manifest: Mapping[str, Any], owners: Sequence[Mapping[str, 
     IPAMBlock and IPAMHandle, Whereabouts' IPPool, TopoLVM's LogicalVolume and Longhorn's Replica.
     """
     spec = _map_at(dict(manifest), "spec")
-    named = any(isinstance(value, str) and value and _STATE_FIELD.fullmatch(key) for key, value in spec.items())
-    return named or "allocations" in spec or manifest["kind"] in _STATE_KINDS or any(map(_is_node_or_pod, owners))
+    has_state_field = any(
+        isinstance(value, str) and value and _STATE_FIELD.fullmatch(key) for key, value in spec.items()
+    )
+    allocates_addresses = "allocations" in spec
+    return (
+        has_state_field or allocates_addresses or manifest["kind"] in _STATE_KINDS or any(map(_is_node_or_pod, owners))
+    )
 
 
 def in_order(objects: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
@@ -141,7 +148,8 @@ def _is_node_or_pod(owner: Mapping[str, Any]) -> bool:
 
 def _without_uid(owner: Mapping[str, Any]) -> dict[str, Any]:
     """Return an owner reference that is still valid after a restore."""
-    return {key: str(owner.get(key, "")) for key in _OWNER} | ({"controller": True} if owner.get("controller") else {})
+    reference = {key: str(owner.get(key, "")) for key in _OWNER_FIELDS}
+    return reference | ({"controller": True} if owner.get("controller") else {})
 
 
 def _appliers(metadata: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -203,7 +211,9 @@ def _clean_service(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _Fact
     """
     spec = _map_at(manifest, "spec")
     address = spec.get("clusterIP")
-    if "uid" not in _map_at(dict(stored), "metadata") or address in (None, "None"):
+    is_already_manifest = "uid" not in _map_at(dict(stored), "metadata")  # so its address is intended
+    is_headless = address == "None"
+    if is_already_manifest or is_headless or address is None:
         return {}, []
     if _is_set_by_client(stored, "clusterIP"):
         return {}, []
@@ -282,40 +292,41 @@ def _always(_: Mapping[str, Any]) -> bool:
     return True
 
 
-def _marked(section: str, key: str, *values: str) -> Callable[[Mapping[str, Any]], bool]:
+def _match_metadata(section: str, key: str, *values: str) -> Callable[[Mapping[str, Any]], bool]:
     """Return a function that looks for a label or an annotation, with one of the values if there are any."""
 
-    def created(stored: Mapping[str, Any]) -> bool:
+    def matches(stored: Mapping[str, Any]) -> bool:
         marks = stored["metadata"].get(section) or {}
         return key in marks and (not values or marks[key] in values)
 
-    return created
+    return matches
 
 
-def _named(*names: str, namespace: str = "") -> Callable[[Mapping[str, Any]], bool]:
+def _match_name(*names: str, namespace: str = "") -> Callable[[Mapping[str, Any]], bool]:
     """Return a function that compares the name, and the namespace if there is one."""
 
-    def created(stored: Mapping[str, Any]) -> bool:
+    def matches(stored: Mapping[str, Any]) -> bool:
         metadata = stored["metadata"]
         return metadata["name"] in names and (not namespace or metadata.get("namespace") == namespace)
 
-    return created
+    return matches
 
 
 def _is_generated_config_map(stored: Mapping[str, Any]) -> bool:
     of_api_server = ("extension-apiserver-authentication", "kube-apiserver-legacy-service-account-token-tracking")
-    return _named("kube-root-ca.crt")(stored) or _named(*of_api_server, namespace="kube-system")(stored)
+    return _match_name("kube-root-ca.crt")(stored) or _match_name(*of_api_server, namespace="kube-system")(stored)
 
 
 def _is_default_account(stored: Mapping[str, Any]) -> bool:
-    """Keep a default ServiceAccount that a user has changed, because it may have image pull secrets."""
-    changed = stored.keys() - {"apiVersion", "kind", "metadata", "secrets"}
+    """Recognize an unchanged default ServiceAccount. A changed one may have image pull secrets."""
+    added_fields = stored.keys() - {"apiVersion", "kind", "metadata", "secrets"}
     metadata = stored["metadata"]
-    return metadata["name"] == "default" and not (changed or metadata.get("labels") or metadata.get("annotations"))
+    is_changed = added_fields or metadata.get("labels") or metadata.get("annotations")
+    return metadata["name"] == "default" and not is_changed
 
 
 def _is_generated_token(stored: Mapping[str, Any]) -> bool:
-    """Keep token Secrets that a user created. Kubernetes only fills them in."""
+    """Recognize bootstrap tokens and generated token Secrets, but not a user's, which Kubernetes only fills in."""
     # Source: Kubernetes 1.23, `pkg/controller/serviceaccount/tokens_controller.go`: the name is ACCOUNT-token-xxxxx.
     metadata = stored["metadata"]
     account = (metadata.get("annotations") or {}).get("kubernetes.io/service-account.name", "")
@@ -328,7 +339,7 @@ def _is_generated_secret(stored: Mapping[str, Any]) -> bool:
     """Recognize tokens, and Secrets that tie k3s and RKE2 to their machines and would lock other nodes out."""
     # Source: k3s, `pkg/nodepassword` and `pkg/cluster/https.go`. Both Secrets are recreated.
     metadata = stored["metadata"]
-    is_rancher_secret = metadata.get("namespace") == "kube-system" and _OF_RANCHER.fullmatch(metadata["name"])
+    is_rancher_secret = metadata.get("namespace") == "kube-system" and _RANCHER_SECRET_NAME.fullmatch(metadata["name"])
     return bool(is_rancher_secret) or _is_generated_token(stored)
 
 
@@ -340,9 +351,9 @@ def _is_generated_endpoints(stored: Mapping[str, Any]) -> bool:
         for key in ("addresses", "notReadyAddresses")
         for address in subset.get(key) or ()
     ]
-    labelled = _marked("labels", "endpoints.kubernetes.io/managed-by", "endpoint-controller")(stored)
+    labelled = _match_metadata("labels", "endpoints.kubernetes.io/managed-by", "endpoint-controller")(stored)
     of_pods = all((address.get("targetRef") or {}).get("kind") == "Pod" for address in addresses)
-    return labelled or of_pods or _API_SERVER(stored)
+    return labelled or of_pods or _is_api_server_service(stored)
 
 
 def _is_api_server_bundle(stored: Mapping[str, Any]) -> bool:
@@ -353,20 +364,21 @@ def _is_api_server_bundle(stored: Mapping[str, Any]) -> bool:
 
 def _is_generated_slice(stored: Mapping[str, Any]) -> bool:
     controllers = ("endpointslice-controller.k8s.io", "endpointslicemirroring-controller.k8s.io")
-    return _marked("labels", "endpointslice.kubernetes.io/managed-by", *controllers)(stored) or _API_SERVER(stored)
+    is_managed = _match_metadata("labels", "endpointslice.kubernetes.io/managed-by", *controllers)
+    return is_managed(stored) or _is_api_server_service(stored)
 
 
 def _is_default_rbac(stored: Mapping[str, Any]) -> bool:
-    """Keep roles that a user has changed. The API server adds missing rules to them, and removes none."""
+    """Recognize unchanged default roles and bindings. The API server would not recreate a user's changes."""
     managers = {entry.get("manager") for entry in stored["metadata"].get("managedFields") or ()}
     unchanged = managers <= {"kube-apiserver", "clusterrole-aggregation-controller"}
-    return unchanged and _marked("labels", "kubernetes.io/bootstrapping", "rbac-defaults")(stored)
+    return unchanged and _match_metadata("labels", "kubernetes.io/bootstrapping", "rbac-defaults")(stored)
 
 
 #: Source: k3s, `pkg/cloudprovider/servicelb.go`: it creates one for each LoadBalancer Service, named by its UID.
-_SERVICE_LB = _marked("labels", "svccontroller.k3s.cattle.io/svcname")
-_API_SERVER = _named("kubernetes", namespace="default")
-_FLOW_CONTROL = _marked("annotations", "apf.kubernetes.io/autoupdate-spec", "true")
+_SERVICE_LB = _match_metadata("labels", "svccontroller.k3s.cattle.io/svcname")
+_is_api_server_service = _match_name("kubernetes", namespace="default")
+_FLOW_CONTROL = _match_metadata("annotations", "apf.kubernetes.io/autoupdate-spec", "true")
 
 #: API group (`v1` for the core group) and kind -> the function that recognizes what Kubernetes creates.
 _IS_GENERATED: Mapping[tuple[str, object], Callable[[Mapping[str, Any]], bool]] = {
@@ -375,11 +387,11 @@ _IS_GENERATED: Mapping[tuple[str, object], Callable[[Mapping[str, Any]], bool]] 
     ("v1", "Endpoints"): _is_generated_endpoints,
     ("v1", "Event"): _always,
     ("v1", "Node"): _always,
-    ("v1", "Pod"): _marked("annotations", "kubernetes.io/config.mirror"),
+    ("v1", "Pod"): _match_metadata("annotations", "kubernetes.io/config.mirror"),
     ("v1", "Secret"): _is_generated_secret,
-    ("v1", "Service"): _API_SERVER,
+    ("v1", "Service"): _is_api_server_service,
     ("v1", "ServiceAccount"): _is_default_account,
-    ("apiregistration.k8s.io", "APIService"): _marked("labels", "kube-aggregator.kubernetes.io/automanaged"),
+    ("apiregistration.k8s.io", "APIService"): _match_metadata("labels", "kube-aggregator.kubernetes.io/automanaged"),
     ("apps", "DaemonSet"): _SERVICE_LB,
     ("certificates.k8s.io", "CertificateSigningRequest"): _always,
     ("certificates.k8s.io", "ClusterTrustBundle"): _is_api_server_bundle,
@@ -390,13 +402,13 @@ _IS_GENERATED: Mapping[tuple[str, object], Callable[[Mapping[str, Any]], bool]] 
     ("flowcontrol.apiserver.k8s.io", "PriorityLevelConfiguration"): _FLOW_CONTROL,
     ("k3s.cattle.io", "Addon"): _always,  # k3s and RKE2 keep these records of files on their servers
     ("k3s.cattle.io", "ETCDSnapshotFile"): _always,
-    ("networking.k8s.io", "IPAddress"): _marked("labels", "ipaddress.kubernetes.io/managed-by"),
-    ("networking.k8s.io", "ServiceCIDR"): _named("kubernetes"),
+    ("networking.k8s.io", "IPAddress"): _match_metadata("labels", "ipaddress.kubernetes.io/managed-by"),
+    ("networking.k8s.io", "ServiceCIDR"): _match_name("kubernetes"),
     ("rbac.authorization.k8s.io", "ClusterRole"): _is_default_rbac,
     ("rbac.authorization.k8s.io", "ClusterRoleBinding"): _is_default_rbac,
     ("rbac.authorization.k8s.io", "Role"): _is_default_rbac,
     ("rbac.authorization.k8s.io", "RoleBinding"): _is_default_rbac,
-    ("scheduling.k8s.io", "PriorityClass"): _named("system-cluster-critical", "system-node-critical"),
+    ("scheduling.k8s.io", "PriorityClass"): _match_name("system-cluster-critical", "system-node-critical"),
     ("storage.k8s.io", "CSINode"): _always,
     ("storage.k8s.io", "VolumeAttachment"): _always,
 }

@@ -1,6 +1,9 @@
 """The objects of a cluster, with the fields that orchestrator needs.
 
 Times are seconds since the Unix epoch; CPU is in cores, memory in bytes.
+
+To "move" a pod is to start its replacement before it is evicted: a run removes labels, so that the pod leaves its
+ReplicaSet but keeps running. A "responder" is a controller that handles a pod's EvictionRequest.
 """
 
 from __future__ import annotations
@@ -156,7 +159,7 @@ class Pod:
     empty_dir_mounts: tuple[EmptyDirMount, ...] = ()
     in_istio: bool = False  # it has Istio's sidecar, is in its ambient mesh, or is one of its components
     manual_step: str = ""  # what a person has to do after it restarts
-    trait_overrides: tuple[tuple[str, bool], ...] = ()  # from its annotations; see `products.has_trait`
+    trait_overrides: tuple[tuple[str, bool], ...] = ()  # traits, such as `keeps-name`, that annotations set or clear
 
     @property
     def key(self) -> str:
@@ -183,9 +186,10 @@ class Pod:
         # Source: when all containers have exited and their resources are released, the kubelet deletes the pod with a
         # grace period of 0 (`pkg/kubelet/status/status_manager.go`, canBeDeleted). Finalizers can still keep the
         # object.
-        if not self.finalizers or self.deleting_since is None or self.deletion_grace_s or not self.finished:
+        if self.deleting_since is None:
             return None
-        return now - self.deleting_since
+        kubelet_is_done = self.finished and not self.deletion_grace_s
+        return now - self.deleting_since if kubelet_is_done and self.finalizers else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -307,7 +311,15 @@ class Node:
     def at(cls, name: str, address: str, provider_id: str = "") -> Self:
         """Return a node of which only the address is known."""
         addresses = (NodeAddress("InternalIP", address),) if address else ()
-        return cls(name, "", "", unschedulable=False, ready=False, addresses=addresses, provider_id=provider_id)
+        return cls(
+            name,
+            uid="",
+            resource_version="",
+            unschedulable=False,
+            ready=False,
+            addresses=addresses,
+            provider_id=provider_id,
+        )
 
     def addresses_of(self, kind: str) -> tuple[str, ...]:
         """Return the addresses of a type, the primary one first."""

@@ -35,7 +35,8 @@ class ApiObjects(ApiReader):
     def listed(self, path: str, selector: str = "") -> list[_JsonObject]:
         """List objects, page by page. Items of a list have no `kind`."""
         query = {"labelSelector": selector} if selector else {}
-        return self._list(path, _JsonObject, query, f"list {path.rpartition('/')[2]}")[0]
+        items, _ = self._list(path, _JsonObject, query, f"list {path.rpartition('/')[2]}")
+        return items
 
     def pages(self, path: str, query: Mapping[str, str]) -> Iterator[list[_JsonObject]]:
         """List objects and yield them page by page, for lists that do not fit in memory."""
@@ -52,14 +53,16 @@ class ApiObjects(ApiReader):
             page = self._parse(_PAGES, answer, what)
             items = page.items or []
             expired = answer.status == GONE
-            if expired and page.metadata.continue_ in ("", token):
+            has_new_token = page.metadata.continue_ not in ("", token)
+            if expired and not has_new_token:
                 raise self._session.failure(answer, what)
             yield items
             token = page.metadata.continue_
             if not token:
                 return
             if items:
-                limit = max(1, min(CHUNK_SIZE, _PAGE_BYTES * len(items) // len(answer.body)))
+                items_that_fit = _PAGE_BYTES * len(items) // len(answer.body)
+                limit = max(1, min(CHUNK_SIZE, items_that_fit))
 
     def found(self, path: str) -> _JsonObject | None:
         """Read one object. Return None if it does not exist."""
@@ -113,8 +116,9 @@ class ApiObjects(ApiReader):
             query["dryRun"] = "All"
         what = f"write {path}"
         if not exists:
+            collection_path, _, _ = path.rpartition("/")
             try:
-                self._answered("POST", path.rpartition("/")[0], what, query=query, body=manifest)
+                self._answered("POST", collection_path, what, query=query, body=manifest)
             except ApiConflict as err:
                 if err.reason != _EXISTS:
                     raise
@@ -132,7 +136,7 @@ class ApiObjects(ApiReader):
             self._answered("DELETE", path, f"delete {path}", body=body)
 
     def _answered(self, method: str, path: str, what: str, **request: Any) -> Response:
-        """Retry a request until the server responds, with any status."""
+        """Retry a request until the server responds without throttling it. Raise any other error immediately."""
 
         def attempt() -> Response | ApiError:
             try:
@@ -140,7 +144,7 @@ class ApiObjects(ApiReader):
             except ApiError as err:
                 if err.status is None or isinstance(err, ApiThrottled):
                     raise
-                return err
+                return err  # raising it here could cause a retry
 
         answer = self._retried(retry.API_WRITE, attempt)
         if isinstance(answer, ApiError):

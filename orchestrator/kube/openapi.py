@@ -72,7 +72,7 @@ class KindSchema:
             schema = self._follow(path, self.root, self.kind)
         except ValueError as err:
             return str(err)
-        if value is None or value == plain(None):
+        if value is None or value == plain(None):  # `<nil>`: `plain` formats values as Go does
             return ""
         allowed = [plain(each) for each in schema.enum]
         if allowed and value not in allowed:
@@ -92,7 +92,7 @@ class KindSchema:
                 return _ANYTHING
             elif part.needs_list and schema.type not in ("", "array"):
                 raise ValueError(f"{where} is not a list")
-            else:
+            else:  # an index, a slice, a filter or `*`
                 schema = self._resolve(schema.items or _ANYTHING)
                 for operand in part.operands:
                     self._follow(operand, schema, where)

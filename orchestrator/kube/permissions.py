@@ -1,6 +1,7 @@
 """Permissions that commands have in common, and the RBAC roles that grant those of a command.
 
-Each feature's `feature.py` lists what its commands need.
+Each feature's `feature.py` lists what its commands need. A command also works without an `optional` permission.
+A rule's `flag` is the flag, subcommand or environment variable that needs it; "" if the command always does.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from orchestrator.features import Rule, permissions
 
 
 def rules(group: str, resource: str, verbs: str, *, optional: bool = False, **where: str) -> tuple[Rule, ...]:
-    """Return a permission for each of `verbs`."""
+    """Return a permission for each word of `verbs`. `where` sets its `namespace`, `name` or `flag`."""
     return tuple(Rule(group, resource, verb, optional=optional, **where) for verb in verbs.split())
 
 
@@ -36,20 +37,23 @@ NAMESPACE, NAME = "kube-system", "kube-orchestrator"
 #: The Lease with holds and the state of rollouts.
 RECORDS_NAME = "kube-orchestrator-records"
 LEASE_KIND = ("coordination.k8s.io", "leases")
-#: Source: RBAC cannot restrict `create` to a name.
+#: To hold the run lock, and to update the records. Source: RBAC cannot restrict `create` to a name.
 LEASE = (
     *rules(*LEASE_KIND, "get watch update delete", namespace=NAMESPACE, name=NAME),
     *rules(*LEASE_KIND, "create", namespace=NAMESPACE),
     *rules(*LEASE_KIND, "get update", namespace=NAMESPACE, name=RECORDS_NAME, optional=True),
 )
+#: For `hold`, `continue` and `abandon`: to read the run lock, and to store the user's decision in the records.
 DECISIONS = (
     *rules(*LEASE_KIND, "get", namespace=NAMESPACE, name=NAME),
     *rules(*LEASE_KIND, "get update", namespace=NAMESPACE, name=RECORDS_NAME),
     *rules(*LEASE_KIND, "create", namespace=NAMESPACE),
 )
-#: A run knows the names of its nodes; the command that starts the run may have to find them.
+#: To cordon and uncordon nodes whose names are known.
 SCHEDULING = (*rules("", "nodes", "get patch"), *LEASE)
+#: To select the nodes of a new run. An existing run knows their names.
 FINDING = rules("", "nodes", "list")
+#: To report a drain in the node's conditions.
 CONDITIONS = rules("", "nodes/status", "patch", flag="KUBECTL_DRAIN_NODE_CONDITIONS", optional=True)
 #: To quote why pods cannot start. Pod conditions cover most cases.
 EVENTS = rules("", "events", "list", optional=True)
@@ -72,7 +76,8 @@ FORECAST = (
     *rules("longhorn.io", "settings", "list", optional=True),
     *rules("", "configmaps", "get", namespace=NAMESPACE, name="cluster-autoscaler-status", optional=True),
 )
-_LIFECYCLE, _BY_REQUESTS = "lifecycle.k8s.io", "--eviction-requests=auto"
+_LIFECYCLE = "lifecycle.k8s.io"
+_BY_REQUESTS = "--eviction-requests=auto"
 #: To find eviction requests, with what their responders report, and to withdraw them.
 WITHDRAWAL = (
     *rules(_LIFECYCLE, "evictionrequests", "list delete", flag=_BY_REQUESTS),
@@ -167,8 +172,9 @@ def of_playbook(steps: Iterable[Sequence[str]]) -> tuple[Rule, ...]:
     """
     wanted: list[Rule] = []
     for args in steps:
-        given = {"", *args, *(arg.partition("=")[0] for arg in args)}
-        wanted += [rule for rule in permissions().get(args[0], ()) if rule.flag in given]
+        given = {*args, *(arg.partition("=")[0] for arg in args)}
+        command = args[0]
+        wanted += [rule for rule in permissions().get(command, ()) if not rule.flag or rule.flag in given]
     return tuple(dict.fromkeys((*LEASE, *wanted)))
 
 
@@ -178,7 +184,7 @@ def manifests(command: str) -> list[dict[str, Any]]:
     A ClusterRole comes first, then a Role for each namespace.
     """
     name, *flags = command.split()
-    # Each flag that needs more also changes something, so the run lock is needed, too.
+    # A flag that needs more permissions also changes the cluster. `of_playbook` adds the run lock for that.
     wanted = of_playbook([(name, *flags)]) if flags else [rule for rule in permissions()[name] if not rule.flag]
     role = f"orchestrator-{re.sub('[^a-z]+', '-', command.lower())}"
     namespaces = sorted({rule.namespace for rule in wanted})

@@ -25,7 +25,9 @@ if TYPE_CHECKING:
     from orchestrator.kube.kubeconfig_file import Cluster, Plugin
 
 _GROUP = "client.authentication.k8s.io"
-_VERSIONS = (f"{_GROUP}/v1", f"{_GROUP}/v1beta1")
+_V1 = f"{_GROUP}/v1"
+_V1BETA1 = f"{_GROUP}/v1beta1"
+_STDIN_FD, _STDERR_FD = 0, 2
 #: The extension of a cluster that is passed to plugins.
 _EXTENSION = f"{_GROUP}/exec"
 #: One lock for each command line of a plugin.
@@ -62,7 +64,7 @@ def run(plugin: Plugin, cluster: Cluster, ca: bytes, context: str) -> PluginCred
         | {"KUBERNETES_EXEC_INFO": json.dumps(info)}
     )
     # On a terminal, the user sees the plugin's output immediately, such as a login code. Otherwise errors quote it.
-    attended = os.isatty(2) or interactive
+    attended = os.isatty(_STDERR_FD) or interactive
     # Contexts often share a login, which only works for one process at a time (int128/kubelogin#389).
     same_login = _LOGINS.setdefault((plugin.command, *plugin.args), threading.Lock())
     try:
@@ -93,15 +95,20 @@ def run(plugin: Plugin, cluster: Cluster, ca: bytes, context: str) -> PluginCred
 
 def _interactive(plugin: Plugin, context: str) -> bool:
     """Return whether the plugin may ask questions on the terminal."""
-    mode = plugin.interactive_mode or ("IfAvailable" if plugin.api_version == _VERSIONS[1] else "")
-    if not plugin.command or plugin.api_version not in _VERSIONS or mode not in ("Never", "IfAvailable", "Always"):
+    default_mode = "IfAvailable" if plugin.api_version == _V1BETA1 else ""  # v1 requires the field
+    mode = plugin.interactive_mode or default_mode
+    if (
+        not plugin.command
+        or plugin.api_version not in (_V1, _V1BETA1)
+        or mode not in ("Never", "IfAvailable", "Always")
+    ):
         raise BadUsage(
             f"context {context}: invalid credential plugin ({plugin.command or 'no command'}): apiVersion is"
             f" {plugin.api_version or 'not set'}, interactiveMode is {mode or 'not set'}",
-            remedy=f"in the kubeconfig, set apiVersion: {_VERSIONS[0]} and interactiveMode: IfAvailable, or update the"
+            remedy=f"in the kubeconfig, set apiVersion: {_V1} and interactiveMode: IfAvailable, or update the"
             " tool that wrote it",
         )
-    terminal = os.isatty(0)
+    terminal = os.isatty(_STDIN_FD)
     if mode == "Always" and not terminal:
         raise _failed(context, f"{plugin.command} needs a terminal", _TERMINAL)
     return terminal and mode != "Never"

@@ -48,8 +48,9 @@ def why_labels_stay(engines: Collection[str], pod: Pod, services: Iterable[Servi
     # sockets are closed with their backend.
     if CILIUM in engines or (CILIUM_SOCKET_LB in engines and not all(each.internal_tcp for each in services)):
         return "Cilium may break its connections if its labels change"
-    others = [name for name in engines if name != CILIUM_SOCKET_LB and (name != ISTIO or pod.in_istio)]
-    return f"{names(others, 2)} may depend on its labels" if others else ""
+    harmless = (CILIUM_SOCKET_LB,) if pod.in_istio else (CILIUM_SOCKET_LB, ISTIO)
+    others = [name for name in engines if name not in harmless]
+    return f"{names(others, max_names=2)} may depend on its labels" if others else ""
 
 
 def is_in_istio(labels: Mapping[str, str], annotations: Mapping[str, str]) -> bool:

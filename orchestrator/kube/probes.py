@@ -60,7 +60,8 @@ class ApiProbes(ApiObjects):
         metadata = {"generateName": "orchestrator-probe-", "labels": {PROBE_LABEL: owner}}
         body = {"apiVersion": "v1", "kind": kind, "metadata": metadata, "spec": spec}
         what = f"create a probe {kind}"
-        # Roles that may create pods for dry runs may not be allowed to delete them.
+        # Roles that may create pods for dry runs may not be allowed to delete them. Deleting a name that does not
+        # exist raises ApiForbidden for such a role, before it leaves a probe behind.
         self._attempt("DELETE", f"{path}/orchestrator-probe", f"delete a probe {kind}", accepted=404)
         return self._parse(decoder(dict[str, Any]), self._answered("POST", path, what, body=body), what)
 

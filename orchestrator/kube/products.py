@@ -36,14 +36,14 @@ _TRAIT_ANNOTATIONS = {f"kube-orchestrator.io/{trait}": trait for trait in Trait}
 class _ManualStep(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     container: str
     step: str
-    unless: tuple[str, ...]
+    unless: tuple[str, ...]  # patterns of container and variable names that show that the step is automated
 
 
 class _Products(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="kebab"):
-    scratch: dict[str, list[str]]
-    replicated: dict[str, list[str]]
-    traits: dict[Trait, frozenset[str]]
-    manual_step: dict[str, _ManualStep]
+    scratch: dict[str, list[str]]  # `APP` or `APP/COMPONENT` -> patterns of volume names
+    replicated: dict[str, list[str]]  # the same
+    traits: dict[Trait, frozenset[str]]  # the controllers whose pods have each trait, as `KIND` or `KIND.GROUP`
+    manual_step: dict[str, _ManualStep]  # by app
 
 
 @cache

@@ -3,6 +3,8 @@
 `kube.cluster` implements them, and so do the fakes in `tests/fakes`; `tests/contract` runs the same tests against both.
 All methods raise ApiError (see `orchestrator.errors`). They retry temporary failures by the policies of `engine.retry`,
 within `timeout_s` if they take one.
+
+To "move" a pod is to remove labels, so that it leaves its ReplicaSet, which starts a replacement before the eviction.
 """
 
 from __future__ import annotations
@@ -79,7 +81,7 @@ class KubeReader(Protocol):
     """Reads a cluster."""
 
     def as_of_now(self) -> Self:
-        """Return a reader for one look at several kinds of objects. Get a new one for the next look.
+        """Return a reader for one batch of reads, such as nodes, pods and PDBs. Get a new one for the next batch.
 
         Its results may lack changes from after this call. In return, a large cluster's watches are awaited only once.
         """

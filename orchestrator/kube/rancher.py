@@ -44,8 +44,8 @@ class Rancher:
         )
 
 
-K3S = Rancher("k3s", "k3s", "+k3s", "k3s", "https://docs.k3s.io")
-RKE2 = Rancher("RKE2", "rke2", "+rke2r", "rke2-server", "https://docs.rke2.io")
+K3S = Rancher(name="k3s", program="k3s", mark="+k3s", server_unit="k3s", docs="https://docs.k3s.io")
+RKE2 = Rancher(name="RKE2", program="rke2", mark="+rke2r", server_unit="rke2-server", docs="https://docs.rke2.io")
 
 
 def of_version(version: str) -> Rancher | None:

@@ -10,7 +10,7 @@ import msgspec
 from orchestrator.kube.wire import BudgetObject, ObjectMeta, Wire
 
 BUDGET = "PodDisruptionBudget"
-#: Kind -> its path, and which of its objects count.
+#: Kind -> its path, and the label selector of the objects that count.
 #:
 #: Source: the Deployment controller labels its ReplicaSets with `pod-template-hash`. The server leaves them out: there
 #: are up to ten old ones for each Deployment.
@@ -74,7 +74,8 @@ def count(obj: ReplicatedObject | BudgetObject) -> Replicas:
     """Return the counts of an object. One that is being deleted needs no pods."""
     meta = obj.metadata
     if isinstance(obj, BudgetObject):
-        wanted = 0 if meta.deletion_timestamp or obj.status.failed else obj.status.desired_healthy
+        counts_are_invalid = bool(obj.status.failed)  # the disruption controller reports SyncFailed
+        wanted = 0 if meta.deletion_timestamp or counts_are_invalid else obj.status.desired_healthy
         return Replicas(meta.namespace, meta.name, obj.status.current_healthy, wanted)
     wanted = 0 if meta.deletion_timestamp else obj.spec.replicas
     labels = obj.spec.template.metadata.labels or {}

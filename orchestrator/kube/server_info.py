@@ -26,7 +26,7 @@ T = TypeVar("T")
 TIMEOUT_S = 10.0
 
 _REVIEWS = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
-_CHECK = re.compile(r"^\[([+-])\]etcd(?:-readiness)? ", re.MULTILINE)
+_ETCD_CHECK = re.compile(r"^\[([+-])\]etcd(?:-readiness)? ", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,13 +108,14 @@ class ServerInfo:
     def server(self) -> ServerAnswer:
         """Return the version, the response time, and the difference of the clocks."""
         begun = self._clock.now()
-        at = self._clock.wall()
+        sent_at = self._clock.wall()
         answer = self._request("GET", "/version", "read the server's version")
         took_s = self._clock.now() - begun
         version = decode_answer(
             decoder(VersionObject), answer.body, "read the server's version", self._session.server
         ).git_version
-        return ServerAnswer(version, took_s, _ahead(answer.headers.get("Date"), at + took_s / 2))
+        midpoint = sent_at + took_s / 2
+        return ServerAnswer(version, took_s, _ahead(answer.headers.get("Date"), ours=midpoint))
 
     def version(self) -> str:
         """Return the server's version; "" without permission."""
@@ -139,7 +140,7 @@ class ServerInfo:
             answer = self._session.send("GET", "/readyz", query={"verbose": ""}, timeout_s=TIMEOUT_S)
         except ApiError:
             return None
-        signs = _CHECK.findall(answer.body.decode(errors="replace")) if answer.status in (200, 500) else []
+        signs = _ETCD_CHECK.findall(answer.body.decode(errors="replace")) if answer.status in (200, 500) else []
         return all(sign == "+" for sign in signs) if signs else None
 
     def serving_certificate_expiry(self) -> float | None:
@@ -158,7 +159,7 @@ class ServerInfo:
             return Credentials("client certificate", expiry.of_certificate(identity.certificate), renews=renews)
         if identity.token:
             return Credentials("token", expiry.of_token(identity.token), renews=renews)
-        return Credentials("password" if identity.basic else "none", None)
+        return Credentials("password" if identity.basic else "none", expires=None)
 
     def denied(self, rule: Rule) -> str:
         """Return why this user lacks a permission; "" if the user has it."""
@@ -195,8 +196,9 @@ class ServerInfo:
 
 
 def _ahead(date: str | None, ours: float) -> float | None:
-    """Return the seconds that the server's clock is ahead of `ours`. The header has whole seconds."""
+    """Return the seconds that the server's clock is ahead of `ours`."""
+    mean_truncation_s = 0.5  # the header has whole seconds
     try:
-        return parsedate_to_datetime(date).timestamp() + 0.5 - ours if date else None
+        return parsedate_to_datetime(date).timestamp() + mean_truncation_s - ours if date else None
     except ValueError:
         return None

@@ -1,6 +1,9 @@
 """Send requests to one API server.
 
 `Session.send` repeats a request only after rejected credentials were refreshed. `with_retries` retries failures.
+
+A `choice` is the chosen kubeconfig context. `choice.login` is its user entry. `choice.server` and `identities.server`
+are its cluster entry, whose own `server` is the URL.
 """
 
 from __future__ import annotations
@@ -133,7 +136,7 @@ class Session:
         """Read the kubeconfig again, after a run has given it a new certificate or CA. The server stays the same."""
         if self.offline or not self.choice.files:
             return
-        path = str(self.choice.files[0]) if len(self.choice.files) == 1 else None
+        path = str(self.choice.files[0]) if len(self.choice.files) == 1 else None  # several come from $KUBECONFIG
         choice = kubeconfig.choose(path, self.choice.context)
         if choice != self.choice and choice.server and choice.server.server.rstrip("/") == self.server:
             self.choice = choice
@@ -153,7 +156,7 @@ class Session:
         unverified = msgspec.structs.replace(self.identities.server, insecure_skip_tls_verify=True)
         with (
             contextlib.suppress(*transport.FAILURES),
-            transport.client(unverified, self.proxy, UserIdentity(), b"") as client,
+            transport.client(unverified, self.proxy, UserIdentity(), ca=b"") as client,
             client.call_api("GET", f"{self.server}/version", _request_timeout=timeout_s).response as answer,
         ):
             tls_socket = answer.connection.sock
@@ -179,7 +182,8 @@ class Session:
         headers = {"Accept": accept} | ({} if body is None else {"Content-Type": content_type})
         answer = self._request(method, path, query, headers, body, timeout_s=timeout_s)
         response = Response(answer.status, answer.headers, answer.read())
-        if response.status not in _GATEWAY_ERRORS or read_status(response.body):
+        from_load_balancer = response.status in _GATEWAY_ERRORS and read_status(response.body) is None
+        if not from_load_balancer:
             self._responded = True
         return response
 
@@ -216,7 +220,7 @@ class Session:
 
     def stream(self, path: str, *, query: Mapping[str, str], read_timeout_s: float) -> WatchStream:
         """Send a GET, and return the response as a stream."""
-        answer = self._request("GET", path, query, {}, timeout_s=read_timeout_s, read_body=False)
+        answer = self._request("GET", path, query, headers={}, timeout_s=read_timeout_s, read_body=False)
         if answer.status != 200:
             raise self.failure(Response(answer.status, answer.headers, answer.read()), f"watch {path}")
         self._responded = True
@@ -276,7 +280,7 @@ class Session:
         identity = self.identities.current()
         try:
             answer = attempt(identity)
-        except ApiUnauthorized:  # the request was not sent
+        except ApiUnauthorized:  # the request was not sent; the server may have a certificate from a new CA
             if not self.identities.reload_ca():
                 raise
             answer = attempt(identity)
@@ -349,7 +353,8 @@ class Session:
 def connect(path: str | None, context: str | None, clock: Clock | None = None) -> Session:
     """Return a session for the context. Run its credential plugin, but send no request."""
     choice = kubeconfig.choose(path, context)
-    for problem, remedy in _problems(choice):
+    if first_problem := next(_problems(choice), None):
+        problem, remedy = first_problem
         default_remedy = f"fix {', '.join(str(p) for p in choice.files)}, or get a new kubeconfig"
         raise BadUsage(f"context {choice.context}: {problem}", remedy=remedy or default_remedy)
     session = Session(choice, clock)
@@ -360,7 +365,7 @@ def connect(path: str | None, context: str | None, clock: Clock | None = None) -
 
 
 def _problems(choice: kubeconfig.Choice) -> Iterator[tuple[str, str]]:
-    """Yield what is invalid, each with a hint. Source: client-go `tools/clientcmd/validation.go`."""
+    """Yield what is invalid, each with a hint or "". Source: client-go `tools/clientcmd/validation.go`."""
     cluster, user = choice.server, choice.login
     if not cluster:
         yield f"cluster {choice.cluster} is not defined" if choice.cluster else "no cluster is set", ""
@@ -385,7 +390,7 @@ def unconnected(path: str | None, context: str | None, why: OrchestratorError, c
     try:
         session = Session(kubeconfig.choose(path, context), clock)
     except ApiUnreachable as err:
-        session = Session(kubeconfig.Choice((), "", "", ""), clock)
+        session = Session(kubeconfig.Choice(files=(), context="", cluster="", user=""), clock)
         why = err
     session.offline = why
     return session
@@ -393,7 +398,7 @@ def unconnected(path: str | None, context: str | None, why: OrchestratorError, c
 
 def _root_cause(err: BaseException) -> str:
     """Return the innermost cause of a connection error, in one line."""
-    # Source: urllib3 puts a cause into `reason`, or into `args` after a text. On ApiException see `transport.FAILURES`.
+    # Source: urllib3 puts a cause into `reason`, or into `args` after a text. ApiException wraps its SSLError.
     inner = err
     if isinstance(err, ApiException) and err.__context__:
         inner = err.__context__

@@ -23,6 +23,7 @@ class _Index(Generic[K, T]):
         self.groups: dict[K, tuple[T, ...]] = {}
 
     def updated(self, before: Mapping[str, T], changes: Mapping[str, T | None]) -> _Index[K, T]:
+        """Return the next index. Both mappings are by object name; None stands for a deleted object."""
         changed: dict[K, dict[str, T]] = {}
 
         def members_of(group: K) -> dict[str, T]:
@@ -70,7 +71,7 @@ class Snapshot(tuple[T, ...]):  # noqa: SLOT001  a tuple cannot have slots
                 by_name.pop(name, None)
             else:
                 by_name[name] = new
-        if sort and not changes.keys() <= self.by_name.keys():
+        if sort and any(name not in self.by_name for name in changes):
             by_name = {name: by_name[name] for name in sorted(by_name)}
         snapshot = self.of(by_name)
         for key, index in self._indexes.copy().items():  # another thread may add one
@@ -80,7 +81,7 @@ class Snapshot(tuple[T, ...]):  # noqa: SLOT001  a tuple cannot have slots
     def groups(self, key: Callable[[T], K | None]) -> Mapping[K, tuple[T, ...]]:
         """Return the index for `key`, which is built on first use."""
         if key not in self._indexes:
-            self._indexes[key] = _Index(key).updated({}, self.by_name)
+            self._indexes[key] = _Index(key).updated(before={}, changes=self.by_name)
         return self._indexes[key].groups
 
 
@@ -105,6 +106,7 @@ def having(objects: Iterable[T], predicate: Callable[[T], bool]) -> Collection[T
 
 @cache
 def _only_if(predicate: Callable[[T], bool]) -> Callable[[T], bool | None]:
+    """Return a key with one group, True. It is cached, because a snapshot finds its index by the key function."""
     return lambda each: predicate(each) or None
 
 

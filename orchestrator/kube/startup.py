@@ -27,11 +27,11 @@ class StartupDetector:
     def __init__(self, session: Session, clock: Clock) -> None:
         self._session = session
         self._clock = clock
-        self._since: float | None = None
+        self._unready_since: float | None = None
 
     def answered(self) -> None:
         """Note that the server granted a request."""
-        self._since = None
+        self._unready_since = None
         self._session.answered = True
 
     def failure(self, answer: Response, what: str) -> ApiError:
@@ -53,8 +53,8 @@ class StartupDetector:
         except ApiError:
             ready = False
         if ready:
-            self._since = None
+            self._unready_since = None
             return False
-        if self._since is None:
-            self._since = now
-        return now - self._since < (RESTARTING_S if self._session.answered else LOADING_S)
+        if self._unready_since is None:
+            self._unready_since = now
+        return now - self._unready_since < (RESTARTING_S if self._session.answered else LOADING_S)

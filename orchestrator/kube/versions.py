@@ -25,7 +25,9 @@ MANAGER_MAY_LAG = 1
 _VERSION = re.compile(r"^v?(\d+)\.(\d+)(?:\.(\d+))?(?:-(alpha|beta|rc)\.(\d+))?([-+].+)?")
 #: The stages of pre-releases in order; a release is later than all of them.
 _STAGES = ("alpha", "beta", "rc", "")
-#: First versions of Kubernetes. Source: changelog of 1.35 (#134298). #139121 announced the end of containerd 1.x for
+_RELEASED = _STAGES.index("")
+#: The first minor versions in which the kubelet refuses cgroup v1, and for which containerd 1.x gets a warning.
+#: Source: changelog of 1.35 (#134298). #139121 announced the end of containerd 1.x for
 #: 1.38, but the kubelet 1.38 starts with it: `getCgroupDriverFromCRI` in `cmd/kubelet/app/server.go`.
 CGROUP_V1_FAILS, CONTAINERD_1_WARNS = (1, 35), (1, 36)
 
@@ -37,7 +39,7 @@ class Version:
     major: int
     minor: int
     patch: int
-    stage: int = len(_STAGES) - 1
+    stage: int = _RELEASED
     number: int = 0
     #: The suffix of a provider, such as `-eks-1a2b` or `+k3s1`. Comparisons ignore it.
     vendor: str = field(default="", compare=False)
@@ -50,7 +52,7 @@ class Version:
     @property
     def released(self) -> bool:
         """Whether this is not a pre-release."""
-        return self.stage == len(_STAGES) - 1
+        return self.stage == _RELEASED
 
     def __str__(self) -> str:
         pre = "" if self.released else f"-{_STAGES[self.stage]}.{self.number}"
@@ -98,7 +100,7 @@ def kubelet_skew(kubelet: str, server: str) -> Skew:
         return Skew.UNKNOWN
     if kubelet_version.line > server_version.line:
         return Skew.NEWER
-    return Skew.TOO_OLD if _lags(kubelet_version, server_version, _kubelet_lag(kubelet_version)) else Skew.WITHIN
+    return Skew.TOO_OLD if _is_too_old_for(kubelet_version, server_version) else Skew.WITHIN
 
 
 # ---- the whole policy -------------------------------------------------------------------------------------------
@@ -163,9 +165,9 @@ def _limits(part: Component, oldest: Version, newest: Version) -> tuple[tuple[in
         case "kube-apiserver":
             return _older(newest, 1), newest.line, "API servers must be within one minor version of each other"
         case "kubectl":
-            return _older(newest, 1), _older(oldest, -1), "kubectl must be within one minor version of the API server"
+            return _older(newest, 1), _newer(oldest, 1), "kubectl must be within one minor version of the API server"
         case "kubelet" | "kube-proxy":
-            lag = _kubelet_lag(part.version)
+            lag = _allowed_lag(part.version)
             rule = f"{part.component} must not be newer than any API server, or more than {lag} minor versions older"
             return _older(newest, lag), oldest.line, rule
         case _:
@@ -177,24 +179,28 @@ def _proxy_kubelet_skew(proxy: Component, parts: Iterable[Component]) -> Violati
     kubelet = next((p.version for p in parts if p.component == "kubelet" and p.node == proxy.node), None)
     if kubelet is None:
         return None
-    lag = _kubelet_lag(min(kubelet, proxy.version))
+    lag = _allowed_lag(min(kubelet, proxy.version))
     low = _older(kubelet, lag)
-    high = _older(kubelet, -lag)
+    high = _newer(kubelet, lag)
     if low <= proxy.version.line <= high:
         return None
     return Violation(proxy, f"kube-proxy must be within {lag} minor versions of its node's kubelet", _range(low, high))
 
 
-def _kubelet_lag(version: Version) -> int:
+def _allowed_lag(version: Version) -> int:
     return KUBELET_MAY_LAG if version.minor >= LAG_SINCE_MINOR else KUBELET_MAY_LAG - 1
 
 
-def _lags(version: Version, server: Version, allowed: int) -> bool:
-    return version.major < server.major or server.minor - version.minor > allowed
+def _is_too_old_for(kubelet: Version, server: Version) -> bool:
+    return kubelet.major < server.major or server.minor - kubelet.minor > _allowed_lag(kubelet)
 
 
 def _older(version: Version, minors: int) -> tuple[int, int]:
     return version.major, version.minor - minors
+
+
+def _newer(version: Version, minors: int) -> tuple[int, int]:
+    return version.major, version.minor + minors
 
 
 def _range(low: tuple[int, int], high: tuple[int, int]) -> str:
@@ -234,8 +240,9 @@ def target(wanted: str, offered: Iterable[Version]) -> Version:
         raise Refused(
             f"{wanted!r} is not a Kubernetes version", remedy="use a minor or patch version, such as 1.37 or 1.37.2"
         )
-    exact = re.fullmatch(r"v?\d+\.\d+", wanted) is None
-    matching = [v for v in known if (v == named if exact else v.line == named.line and v.released)]
+    is_minor_only = re.fullmatch(r"v?\d+\.\d+", wanted) is not None
+    releases_of_minor = [v for v in known if v.line == named.line and v.released]
+    matching = releases_of_minor if is_minor_only else [v for v in known if v == named]
     if not matching:
         raise Refused(
             f"Kubernetes {wanted.removeprefix('v')} is not available in the nodes' package repositories",
@@ -272,7 +279,7 @@ def upgrade_path(
     newest = _newest(v for v in offered if v.released)
     stops = [_intermediate_release(minor, to, newest) for minor in range(current.minor + 1, to.minor)]
     stops += [to]
-    if _lags(kubelet, stops[0], _kubelet_lag(kubelet)):
+    if _is_too_old_for(kubelet, stops[0]):
         stops = [current, *stops]  # workers catch up first, or the skew would become too large
     return tuple(_with_workers(stops, kubelet, workers))
 
@@ -294,9 +301,7 @@ def _intermediate_release(minor: int, to: Version, newest: Mapping[tuple[int, in
 def _with_workers(stops: list[Version], kubelet: Version, workers: WorkerOrder) -> Iterator[Stage]:
     """Upgrade workers as requested, and before they would be too old for the next step."""
     for stop, next_stop in zip(stops, [*stops[1:], None], strict=True):
-        includes_workers = (
-            workers is WorkerOrder.EACH_HOP or next_stop is None or _lags(kubelet, next_stop, _kubelet_lag(kubelet))
-        )
+        includes_workers = workers is WorkerOrder.EACH_HOP or next_stop is None or _is_too_old_for(kubelet, next_stop)
         if includes_workers:
             kubelet = stop
         yield Stage(stop, includes_workers)

@@ -1,7 +1,9 @@
 """One view of a large cluster for a whole run. Each read is as fresh as a list, but transfers only the changes.
 
 A "moment" is a number from a counter that orders reads and freshness proofs. A read may use a watch's data only if a
-proof began after the read's moment. `docs/dev/decisions/0025-one-view-per-run.md` describes the proof.
+proof began after the read's moment. A "feed" is a watch that collects one resource's changes. A "proof" asks the API
+server for the current resource version, and waits until the feed has reached it. For the reasons, see
+`docs/dev/decisions/0025-one-view-per-run.md`.
 """
 
 from __future__ import annotations
@@ -29,6 +31,8 @@ Resources = tuple[Resource[T], ...]
 
 #: After this many watches in a row that were forbidden or got no bookmark, a resource is only listed.
 MAX_FAILURES = 3
+#: Earlier than every moment.
+_NEVER = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,14 +61,14 @@ class _Tracked:
     feed: ChangeFeed[Any] | None = None
     names: set[str] = field(default_factory=set)  # of its objects in the snapshot
     version: str = ""  # of these objects
-    proven_at: int = 0  # the list and the feed have every change from before this moment
+    proven_at: int = _NEVER  # the list and the feed have every change from before this moment
     list_s: float = 0.0  # how long the last list took
     failures: int = 0
     lock: threading.Lock = field(default_factory=threading.Lock)
 
     def invalidate(self) -> None:
         """Stop watching, and make the next read list the resource."""
-        self.proven_at = 0
+        self.proven_at = _NEVER
         if self.feed:
             self.feed.close()
             if self.feed.forbidden:
@@ -135,13 +139,15 @@ class ClusterView:
     def _prove(self, resource: Resource[Any], moment: int) -> None:
         tracked = self._tracked[resource]
         with tracked.lock:
-            if tracked.feed is None or tracked.feed.closed or tracked.proven_at > moment:
+            proven_by_other_thread = tracked.proven_at > moment
+            if tracked.feed is None or tracked.feed.closed or proven_by_other_thread:
                 return
             began = next(self._moments)
-            if tracked.feed.catch_up(lambda: self._lister.current_version(resource), tracked.list_s):
+            # Waiting longer than a list takes would not pay off.
+            if tracked.feed.catch_up(lambda: self._lister.current_version(resource), patience_s=tracked.list_s):
                 tracked.proven_at = began
                 tracked.failures = 0
-            elif not tracked.feed.closed:
+            elif not tracked.feed.closed:  # the watch works, but did not reach the version in time
                 tracked.failures += 1
                 tracked.feed.close()
 
@@ -159,6 +165,7 @@ class ClusterView:
         tracked.names.difference_update(name for name, fact in changes.items() if fact is None)
 
     def _changes(self, resource: Resource[T], known: Snapshot[T], moment: int) -> dict[str, T | None]:
+        """Return the objects that have changed since `known`, by name. None stands for a deleted object."""
         tracked = self._tracked[resource]
         if tracked.feed is None and tracked.proven_at > moment:  # another thread has just listed it
             return {}
@@ -185,7 +192,8 @@ class ClusterView:
         tracked.proven_at = moment
         tracked.list_s = self._clock.now() - began
         pays_off = len(listed) >= self.limits.resource and tracked.failures < MAX_FAILURES
-        if pays_off and tracked.version.isdecimal() and not self._closed.is_set():
+        can_compare_versions = tracked.version.isdecimal()  # a proof compares them as numbers
+        if pays_off and can_compare_versions and not self._closed.is_set():
             tracked.feed = ChangeFeed(self._session, self._clock, resource, int(tracked.version))
             if self._closed.is_set():  # `close` ran in the meantime, and may have missed this feed
                 tracked.feed.close()
