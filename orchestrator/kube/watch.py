@@ -1,4 +1,8 @@
-"""Watch objects: reopen lost connections, and list again after 410."""
+"""Watch objects: reopen lost connections, and list again after 410.
+
+A `relist` argument lists the objects, and returns them with the list's resource version. `obj.fact()` converts an API
+object to its type in `kube.model`, where a `Budget` is a PodDisruptionBudget.
+"""
 
 from __future__ import annotations
 
@@ -189,7 +193,7 @@ def _differences(known: dict[str, Pod], current: dict[str, Pod]) -> Iterator[Pod
 
 
 def budgets(session: Session, relist: Callable[[], tuple[Sequence[Budget], str]]) -> Watch[Budget]:
-    """Watch all PDBs, beginning with their current state. A deleted PDB is returned without a selector."""
+    """Watch all PDBs, beginning with their current state. A deleted PDB has no selector, so it covers no pod."""
 
     def follow(watch: Watch[Budget]) -> Iterator[Budget]:
         known: dict[str, Budget] = {}
@@ -220,12 +224,13 @@ def _changes(
 ) -> Iterator[Listed[T] | Changed[O] | Gap]:
     """Yield all changes until the context is left.
 
-    `relist` lists the objects, and returns the list's resource version. `since` is the version to start from; with it,
-    a lost connection continues where it left off. With "", each connection starts with a list.
+    `since` is the resource version to start from; with it, a lost connection continues where it left off. Without it,
+    the objects are listed at the start and after each lost connection.
     """
     # Source: API concepts, "Efficient detection of changes": after 410, list again; bookmarks update the version.
     object_decoder = decoder(kind)
-    version = since
+    resumes_after_gap = bool(since)
+    version = since  # empty when a list is due
     attempt = 0
     while not watch.closed:
         try:
@@ -240,12 +245,13 @@ def _changes(
                     yield Changed(obj, deleted=event.type == "DELETED")
         except Expired:
             version = ""
-            yield Gap("the watch has expired", 0.0)
+            yield Gap("the watch has expired", silent_s=0.0)
             attempt = watch.pause(attempt)
         except ApiError as err:
-            version = version if since else ""
+            if not resumes_after_gap:
+                version = ""
             timed_out = isinstance(err.__cause__, ReadTimeoutError)
-            yield Gap(str(err), WATCH_S + SILENCE_S if timed_out else 0.0)
+            yield Gap(str(err), silent_s=WATCH_S + SILENCE_S if timed_out else 0.0)
             attempt = watch.pause(attempt, err)
-        else:
-            watch.pause(0)
+        else:  # the request has ended normally, so the shortest pause is enough
+            watch.pause(attempt=0)

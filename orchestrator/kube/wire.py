@@ -2,6 +2,9 @@
 
 msgspec decodes the bytes directly: the typed models of the client library need 18 times the CPU
 (`docs/dev/decisions/0001-decode-from-bytes.md`).
+
+A method named `fact` does the conversion. A `Budget` is a PodDisruptionBudget. The records of cordons, load balancer
+exclusions and pod moves are JSON annotations that this program writes.
 """
 
 from __future__ import annotations
@@ -43,6 +46,7 @@ from orchestrator.kube.selectors import Requirement, Selector
 T = TypeVar("T")
 
 ROLE_PREFIX = "node-role.kubernetes.io/"
+_ANY_NAMESPACE = ""
 
 
 class Wire(msgspec.Struct, rename="camel"):
@@ -58,6 +62,8 @@ class OwnerObject(Wire):
 
 
 class Managed(Wire):
+    """An entry of `metadata.managedFields`."""
+
     manager: str = ""
     operation: str = ""
     time: datetime | None = None
@@ -308,10 +314,18 @@ class WorkloadSpec(Wire):
         rules = self.pod_failure_policy.rules if self.pod_failure_policy else None
         evicted = ConditionPattern("DisruptionTarget")
         action = next((rule.action for rule in rules or () if evicted in (rule.on_pod_conditions or ())), "Count")
+        # Whether a new pod starts while the old one is still terminating.
         replaces_early = self.pod_replacement_policy != "Failed" and self.pod_failure_policy is None
         if self.backoff_limit_per_index == 0:
-            return JobRules(0, "backoffLimitPerIndex: 0", action, replaces_early)
-        return JobRules(self.backoff_limit - failed, f"backoffLimit: {self.backoff_limit}", action, replaces_early)
+            return JobRules(
+                retries=0, limit="backoffLimitPerIndex: 0", on_disruption=action, replaces_early=replaces_early
+            )
+        return JobRules(
+            retries=self.backoff_limit - failed,
+            limit=f"backoffLimit: {self.backoff_limit}",
+            on_disruption=action,
+            replaces_early=replaces_early,
+        )
 
 
 class WorkloadStatus(Wire):
@@ -356,7 +370,7 @@ class WorkloadObject(Wire):
         annotations = meta.annotations or {}
         created = epoch(meta.creation_timestamp) or 0.0
         lock = annotations.get(KURED_LOCK, "")
-        pods = status.replicas or status.current_number_scheduled
+        pods = status.replicas or status.current_number_scheduled  # a DaemonSet has only the latter
         rolling = spec.update_strategy.rolling_update if spec.update_strategy else None
         return Workload(
             kind=kind,
@@ -468,7 +482,7 @@ class ServiceObject(Wire):
     spec: ServiceSpec = msgspec.field(default_factory=ServiceSpec)
 
     def fact(self) -> Service:
-        """Return the fact."""
+        """Convert to the model."""
         meta, spec = self.metadata, self.spec
         local = "Local" in (spec.external_traffic_policy, spec.internal_traffic_policy)
         return Service(
@@ -513,7 +527,7 @@ class PolicyObject(Wire):
         for rule in (*(self.spec.ingress or ()), *(self.spec.egress or ())):
             for peer in (*(rule.sources or ()), *(rule.to or ())):
                 if peer.pod_selector:
-                    where = namespace if peer.namespace_selector is None else ""
+                    where = namespace if peer.namespace_selector is None else _ANY_NAMESPACE
                     yield PolicySelector(name, where, peer.pod_selector.fact())
 
 
@@ -548,7 +562,7 @@ class ControllerObject(Wire):
 
     def _pod_spec(self) -> dict[str, Any]:
         # Source: `pkg/controller/statefulset/stateful_set_utils.go`, updateStorage: each claim template becomes a
-        # volume, which replaces a volume of the same name.
+        # volume, which replaces a volume of the same name. The PVC names are those of the pod with ordinal 0.
         spec: dict[str, Any] = self.spec.template.get("spec", {})
         claims = [template.metadata.name for template in self.spec.volume_claim_templates or ()]
         if not claims:
@@ -602,7 +616,8 @@ class EventObject(Wire):
         repeated = self.series.last_observed_time if self.series else None
         times = (epoch(at) for at in (self.first_timestamp, self.last_timestamp, self.event_time, repeated))
         version = self.metadata.resource_version
-        return max((at for at in times if at), default=0.0), int(version) if version.isdigit() else 0
+        last_seen = max((at for at in times if at), default=0.0)
+        return last_seen, int(version) if version.isdigit() else 0
 
 
 class ListMeta(Wire):
@@ -684,7 +699,7 @@ def read_cordon(text: str | None) -> CordonRecord | None:
         raw = json.loads(text)
         return CordonRecord(str(raw["owner"]), str(raw["reason"]), str(raw["run"]), float(raw["at"]))
     except (ValueError, KeyError, TypeError):
-        return CordonRecord("unknown", f"unreadable record: {text[:80]}", "", 0.0)
+        return CordonRecord(owner="unknown", reason=f"unreadable record: {text[:80]}", run="", at=0.0)
 
 
 def write_cordon(record: CordonRecord) -> str:
@@ -701,7 +716,7 @@ def _read_exclusion(text: str | None) -> BalancerExclusion | None:
 
 
 def read_move(text: str | None) -> MoveRecord | None:
-    """Decode the annotation of a pod that is being moved. A record without labels is useless."""
+    """Decode the annotation of a pod that was detached from its ReplicaSet for a move; None if it is invalid."""
     if text is None:
         return None
     try:
@@ -761,9 +776,10 @@ def quantity(text: str) -> float:
     """Parse a resource quantity; NaN if it is not valid. Cached, since most objects have the same few values."""
     # Source: Kubernetes API reference, `resource.Quantity`: decimal and binary suffixes, or an exponent.
     match = _QUANTITY.match(text)
-    if not match or (match[2] or "") not in _FACTOR:
+    if not match:
         return float("nan")
-    return float(match[1]) * _FACTOR[match[2] or ""]
+    number, suffix = match.groups(default="")
+    return float(number) * _FACTOR[suffix] if suffix in _FACTOR else float("nan")
 
 
 def is_shared(access_modes: list[str] | None) -> bool:

@@ -88,8 +88,9 @@ def facts(requests: Iterable[EvictionObject], evictions: Iterable[EvictionObject
         for responder in eviction.status.responders or ():
             if responder.name in active_names:
                 active[eviction.spec.target.pod.uid] = responder
+    no_responder = ResponderObject(name="")
     return [
-        _fact(request, active.get(request.spec.target.pod.uid) or ResponderObject(name=""))
+        _fact(request, active.get(request.spec.target.pod.uid) or no_responder)
         for request in requests
         if (request.metadata.annotations or {}).get(NODE_ANNOTATION) == node
     ]

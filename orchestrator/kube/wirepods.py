@@ -28,10 +28,13 @@ from orchestrator.kube.wire import Condition, ObjectMeta, Wire, epoch, quantity,
 from orchestrator.kube.wirescheduling import NULL, read_scheduling
 from orchestrator.kube.wirevolumes import Volume, VolumeMount
 
+#: JSON's `null`: the default of `Raw` fields, which stay undecoded until they are needed.
 _NULL = msgspec.Raw(NULL)
+_ALL_ADDRESSES = ""
+_DEFAULT_GRACE_S = 30.0
 
 
-class TolerationObject(msgspec.Struct, rename="camel", frozen=True):  # a key of a cache
+class TolerationObject(msgspec.Struct, rename="camel", frozen=True):  # hashable, for the cache of `_tolerations`
     key: str = ""
     operator: str = ""
     value: str = ""
@@ -101,7 +104,7 @@ class Container(Wire):
 
     @property
     def requests(self) -> dict[str, float]:
-        """The requests by resource, in the units of the model."""
+        """The requests by resource, in base units such as cores and bytes."""
         return _amounts(self.resources.requests if self.resources else None)
 
 
@@ -156,7 +159,7 @@ class PodSpec(Wire):
         # Source: kube-scheduler, `util/utils.go`, GetHostPorts: those of containers and sidecars.
         sidecars = (c for c in self.init_containers or () if c.restart_policy == "Always")
         ports = tuple(
-            HostPort(port.host_port, port.protocol or "TCP", "" if port.host_ip == "0.0.0.0" else port.host_ip)  # noqa: S104
+            HostPort(port.host_port, port.protocol or "TCP", _host_address(port))
             for container in (*(self.containers or ()), *sidecars)
             for port in container.ports or ()
             if port.host_port
@@ -241,7 +244,7 @@ class PodMeta(ObjectMeta):
     managed_fields: msgspec.Raw = _NULL
 
     @property
-    def names_node(self) -> bool:
+    def created_with_node_name(self) -> bool:
         """Whether the client that created the pod set `spec.nodeName`."""
         # Source: `pkg/registry/core/pod/storage/storage.go`, BindingREST: a scheduler's binding sets the field without
         # a field manager. So there is no need to read the controller's template.
@@ -276,7 +279,7 @@ class PodObject(Wire):
             # deletionTimestamp is the end of the grace period, not its start.
             deleting_since=None if meta.deletion_timestamp is None else meta.deletion_timestamp.timestamp() - grace,
             deletion_grace_s=grace,
-            grace_s=30.0 if spec_grace is None else float(spec_grace),
+            grace_s=_DEFAULT_GRACE_S if spec_grace is None else float(spec_grace),
             mirror="kubernetes.io/config.mirror" in (meta.annotations or {}),
             empty_dir=any(v.empty_dir is not None for v in self.spec.volumes or ()),
             empty_dir_mounts=self._empty_dir_mounts(),
@@ -301,7 +304,7 @@ class PodObject(Wire):
                 v.persistent_volume_claim.claim_name for v in self.spec.volumes or () if v.persistent_volume_claim
             ),
             move=self._move(),
-            pinned=meta.names_node,
+            pinned=meta.created_with_node_name,
             responders=tuple(responder.name for responder in self.spec.eviction_responders or ()),
             storage=self.spec.storage(),
             pre_stop=any(c.lifecycle and c.lifecycle.pre_stop for c in self.spec.all_containers),
@@ -312,6 +315,7 @@ class PodObject(Wire):
         )
 
     def _empty_dir_mounts(self) -> tuple[EmptyDirMount, ...]:
+        """Return the writable emptyDir mounts, each with a guess at what it contains."""
         volumes = {volume.name for volume in self.spec.volumes or () if volume.empty_dir is not None}
         if not volumes:
             return ()
@@ -319,19 +323,25 @@ class PodObject(Wire):
         written = {mount.mount_path: mount.name for mount in mounts if mount.name in volumes and not mount.read_only}
         labels = self.metadata.labels or {}
         annotations = self.metadata.annotations or {}
-        users = Counter(name for each in self.spec.all_containers for name in {mount.name for mount in each.mounts})
+        containers_per_volume = Counter(
+            name for each in self.spec.all_containers for name in {mount.name for mount in each.mounts}
+        )
         return tuple(
-            EmptyDirMount(path, content_of(name, path, labels, annotations, shared=users[name] > 1))
+            EmptyDirMount(path, content_of(name, path, labels, annotations, shared=containers_per_volume[name] > 1))
             for path, name in written.items()
         )
 
     def _move(self) -> MoveRecord | None:
-        """Return how the pod left its ReplicaSet. The record is void if the pod has its labels again."""
+        """Return the record of a move, which detaches a pod from its ReplicaSet by removing labels.
+
+        The record is void if the pod has those labels again.
+        """
         move = read_move((self.metadata.annotations or {}).get(MOVE_ANNOTATION))
         has_labels_again = move and move.labels.items() <= (self.metadata.labels or {}).items()
         return None if has_labels_again else move
 
     def _endpoints(self) -> tuple[tuple[str, int], ...]:
+        """Return each pair of IP address and TCP port. A pod with `hostNetwork` has no address of its own."""
         if self.spec.host_network:
             return ()
         ports = dict.fromkeys(port for container in self.spec.containers or () for port in container.tcp_ports)
@@ -346,15 +356,20 @@ class PodObject(Wire):
         containers = status.all_containers
         waiting = [(c, c.state.waiting) for c in containers if c.state and c.state.waiting and c.state.waiting.reason]
         if waiting:
-            container, why = min(waiting, key=lambda each: each[1].reason == "PodInitializing")  # others first
+            causes = ((c, state) for c, state in waiting if state.reason != "PodInitializing")
+            container, why = next(causes, waiting[0])
             ended = container.last_state.terminated if container.last_state else None
             crashed = ended and why.reason == "CrashLoopBackOff"
             return why.reason, str(ended) if crashed else why.message
         for condition in status.conditions or ():
             if condition.type in ("PodScheduled", "Ready") and condition.status == "False" and condition.reason:
-                listed = condition.reason.startswith("ContainersNot")
-                return condition.reason, "" if listed else condition.message
+                only_lists_containers = condition.reason.startswith("ContainersNot")
+                return condition.reason, "" if only_lists_containers else condition.message
         return status.reason, status.message
+
+
+def _host_address(port: ContainerPort) -> str:
+    return _ALL_ADDRESSES if port.host_ip == "0.0.0.0" else port.host_ip  # noqa: S104
 
 
 def _amounts(texts: Mapping[str, str | float] | None) -> dict[str, float]:
@@ -368,17 +383,19 @@ def _requests(spec: PodSpec) -> dict[str, float]:
     # overhead is added.
     running: dict[str, float] = {}
     sidecars: dict[str, float] = {}
-    starting: dict[str, float] = {}
+    init_peak: dict[str, float] = {}
     for container in spec.containers or ():
         _add(running, container.requests)
     for container in spec.init_containers or ():
-        together = dict(sidecars)
-        _add(together, container.requests)
+        with_sidecars = dict(sidecars)
+        _add(with_sidecars, container.requests)
         if container.restart_policy == "Always":
             _add(running, container.requests)
-            sidecars = together
-        starting = {name: max(starting.get(name, 0.0), together.get(name, 0.0)) for name in {*starting, *together}}
-    requests = {name: max(running.get(name, 0.0), starting.get(name, 0.0)) for name in (*running, *starting)}
+            sidecars = with_sidecars
+        init_peak = {
+            name: max(init_peak.get(name, 0.0), with_sidecars.get(name, 0.0)) for name in {*init_peak, *with_sidecars}
+        }
+    requests = {name: max(running.get(name, 0.0), init_peak.get(name, 0.0)) for name in (*running, *init_peak)}
     requests |= _amounts(spec.resources.requests if spec.resources else None)
     _add(requests, _amounts(spec.overhead))
     return requests

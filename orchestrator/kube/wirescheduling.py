@@ -1,4 +1,7 @@
-"""Decode what determines where pods can run: their constraints, their volumes, and admission webhooks."""
+"""Decode what determines where pods can run: their constraints, their volumes, and admission webhooks.
+
+A method named `fact` converts an API object to this program's own type, the model.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ class NodeTerm(Wire):
     match_fields: list[NodeRequirement] | None = None
 
     def requirements(self) -> tuple[Requirement, ...]:
-        """Return the requirements on a node's labels and on its name."""
+        """Return the requirements on a node's labels, and on its name, which is treated as the label `NODE_NAME`."""
         on_labels = [Requirement(r.key, r.operator, tuple(r.values or ())) for r in self.match_expressions or ()]
         on_name = [Requirement(NODE_NAME, r.operator, tuple(r.values or ())) for r in self.match_fields or ()]
         return (*on_labels, *on_name)
@@ -103,7 +106,7 @@ class SpreadObject(Wire):
         """Return the pods that the constraint counts. They need each label of `matchLabelKeys`."""
         selector = _selector(self.label_selector)
         if selector is None:
-            return PodTerm(self.topology_key, None)
+            return PodTerm(self.topology_key, None)  # no selector: it counts no pods
         keys = (Requirement(key, "Exists") for key in self.match_label_keys or ())
         return PodTerm(self.topology_key, Selector(selector.labels, (*selector.expressions, *keys)))
 
@@ -131,7 +134,10 @@ def read_scheduling(
     preempts: bool,
     devices: bool,
 ) -> Scheduling:
-    """Return a pod's constraints. The first two arguments are JSON. Cached, since a workload's pods share them."""
+    """Return a pod's constraints. Cached, since a workload's pods share them.
+
+    `affinity` and `spread` are JSON. `devices` is whether the pod claims devices by dynamic resource allocation.
+    """
     rules = decoder(Affinity).decode(affinity) if affinity != NULL else Affinity()
     constraints = decoder(list[SpreadObject]).decode(spread) if spread != NULL else []
     nodes = rules.node_affinity.required if rules.node_affinity else None
@@ -142,10 +148,11 @@ def read_scheduling(
         anti_affinity=rules.pod_anti_affinity.fact() if rules.pod_anti_affinity else (),
         spread=tuple(each.fact() for each in constraints if each.when_unsatisfiable == "DoNotSchedule"),
         ports=ports,
-        scheduler=scheduler or NO_RULES.scheduler,
+        scheduler=scheduler or NO_RULES.scheduler,  # the default scheduler
         priority=priority,
         preempts=preempts,
         devices=devices,
+        # The pods that it prefers to stay away from.
         apart=(*(each.term() for each in constraints), *(each.pod_affinity_term.fact() for each in avoided or ())),
     )
 
@@ -191,17 +198,17 @@ class VolumeObject(Wire):
         spec = self.spec
         labels = self.metadata.labels or {}
         nodes = spec.node_affinity.required if spec.node_affinity else None
-        claim = spec.claim_ref if self.status.phase != "Released" else None
+        claim = spec.claim_ref if self.status.phase != "Released" else None  # a released PV refers to a deleted PVC
         topology = (
             Requirement(_TOPOLOGY_LABELS[key], "In", tuple(labels[key].split("__")))
             for key in labels
             if key in _TOPOLOGY_LABELS
         )
         return PersistentVolume(
-            self.metadata.name,
-            f"{claim.namespace}/{claim.name}" if claim else "",
-            nodes.fact() if nodes else None,
-            tuple(topology),
+            name=self.metadata.name,
+            claim=f"{claim.namespace}/{claim.name}" if claim else "",
+            node_terms=nodes.fact() if nodes else None,
+            places=tuple(topology),
             shared=is_shared(spec.access_modes),
             directory=bool(spec.local or spec.host_path),
             # Source: `pkg/volume/csi`, GetVolumeName, and GetUniqueVolumeName in `pkg/volume/util`.
@@ -219,12 +226,12 @@ class AdmissionRule(Wire):
     def admits_pods(self) -> bool:
         """Whether the rule matches the creation of pods."""
         # Source: k8s.io/apiserver, `admission/plugin/webhook/predicates/rules`.
-        wanted = (
-            (self.operations, ("CREATE", "*")),
-            (self.api_groups, ("", "*")),
-            (self.resources, ("pods", "pods/*", "*", "*/*")),
+        return (
+            self.scope != "Cluster"
+            and any(operation in ("CREATE", "*") for operation in self.operations or ())
+            and any(group in ("", "*") for group in self.api_groups or ())
+            and any(resource in ("pods", "pods/*", "*", "*/*") for resource in self.resources or ())
         )
-        return self.scope != "Cluster" and all({*matching}.intersection(listed or ()) for listed, matching in wanted)
 
 
 class WebhookClient(Wire):

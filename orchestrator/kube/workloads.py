@@ -47,12 +47,16 @@ def replicated(pod: Pod) -> ApplicationKey | None:
     # Source: the Deployment controller names a ReplicaSet NAME-HASH, and labels its pods with the hash. So the pods of
     # the old and the new ReplicaSet belong to one application.
     owner = pod.controller
-    if owner is None or (owner.kind, owner.api_version.rpartition("/")[0]) not in _REPLICATING:
+    if owner is None or (owner.kind, _api_group(owner)) not in _REPLICATING:
         return None
     for label, value in pod.labels.items():
         if label.endswith(_HASH_LABEL) and owner.name.endswith(f"-{value}"):
             return ApplicationKey(pod.namespace, "Deployment", owner.name.removesuffix(f"-{value}"))
     return ApplicationKey(pod.namespace, owner.kind, owner.name)
+
+
+def _api_group(owner: OwnerRef) -> str:
+    return owner.api_version.rpartition("/")[0]
 
 
 def of_daemon_set(pod: Pod) -> bool:
@@ -82,9 +86,10 @@ class Application:
         """
         if self.workload is None or self.identity.kind not in _LONG_RUNNING or self.wanted is None:
             return 0
-        short = self.wanted - max(self.pods, self.workload.pods)
-        started = self.ready == self.pods and now - self.newest > CREATION_S
-        return max(0, short) if started or self.workload.failure else 0
+        shortfall = self.wanted - max(self.pods, self.workload.pods)
+        has_settled = self.ready == self.pods and now - self.newest > CREATION_S
+        is_stuck = has_settled or bool(self.workload.failure)  # the message of a ReplicaFailure condition
+        return max(0, shortfall) if is_stuck else 0
 
     @property
     def system(self) -> bool:
@@ -104,8 +109,7 @@ class Owners:
 
         Read the workloads after the pods, or a new controller would seem to be missing.
         """
-        group = owner.api_version.rpartition("/")[0]
-        return (owner.kind, group) in LISTED and owner.uid not in self._by_uid
+        return (owner.kind, _api_group(owner)) in LISTED and owner.uid not in self._by_uid
 
     def identity(self, pod: Pod) -> ApplicationKey:
         """Return the application of `pod`."""

@@ -16,6 +16,7 @@ for url in "$(kubeconfig_value /etc/kubernetes/admin.conf server)" "$@"; do
 done
 ask addresses ip -o address show
 ask links ip -o link show
+# kube-vip gets its address from a variable or a flag. `programs` prints the PIDs of a binary.
 for process in $(programs kube-vip); do
   heading kube-vip
   { lines_of "$process" environ; for flag in address vip; do echo "address=$(argument "$process" "$flag")"; done; } |
@@ -23,6 +24,7 @@ for process in $(programs kube-vip); do
 done
 ask unit systemctl is-active keepalived
 ask enabled systemctl is-enabled keepalived
+# Empty sections as flags: a handover has set a timer that will start keepalived; a keepalived process exists.
 ! has_timer 2> /dev/null || heading timer
 [ -z "$(programs keepalived)" ] || heading keepalived
 # Split the configuration into one token per line, without comments and passwords. Keep only IP addresses, closing

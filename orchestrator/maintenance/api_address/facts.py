@@ -1,4 +1,7 @@
-"""Which hosts have the API's address, and which can take it over. Pure."""
+"""Which hosts have the API's address, and which can take it over. Pure.
+
+The address is usually a virtual IP. Its manager is the program that assigns it to a host: keepalived or kube-vip.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ ADDRESS = define("api-address", script(__file__, "describe_address.sh"), 30.0)
 
 KEEPALIVED = "keepalived"
 KUBE_VIP = "kube-vip"
-#: The kubelet would restart it at once, and it would take the address back. So it cannot be asked to hand over.
+#: keepalived in a pod cannot hand over: the kubelet would restart it at once, and it would take the address back.
 KEEPALIVED_POD = "a keepalived pod"
 _HTTPS_PORT = 443
 #: The interface and the address in a line of `ip -o address show`, such as `2: eth0    inet 10.0.0.5/24 …`.
@@ -61,14 +64,15 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
     resolved: dict[str, frozenset[str]] = {}
     for section in parts.get("endpoint", ()):
         url = section.fields[0]
-        name = section.fields[-1]
+        hostname = section.fields[-1]  # may be an IP address; the section's text is what it resolves to
         port = re.search(r":(\d+)(/|$)", url)
-        resolved[name] = _addresses([name, *section.text.split()])
-        for address in sorted(resolved[name]):
+        resolved[hostname] = _addresses([hostname, *section.text.split()])
+        for address in sorted(resolved[hostname]):
             endpoints.setdefault(address, int(port[1]) if port else _HTTPS_PORT)
 
+    # keepalived's configuration, reduced to addresses, closing braces, keywords, `priority=N` and `weight=N`.
     tokens = parts.text("keepalived-words").split()
-    # Other blocks have the addresses of nodes, such as `unicast_peer`.
+    # Only these blocks contain virtual IPs. Others, such as `unicast_peer`, contain the nodes' own addresses.
     blocks = re.findall(r"virtual_ipaddress\w* ([^}]*)", " ".join(tokens))
     configured = _addresses(" ".join(blocks).split())
     runs = parts.text("unit") == "active"
@@ -79,7 +83,8 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
     assigned: dict[str, str] = {}
     for interface, address in _ASSIGNED_ADDRESS.findall(parts.text("addresses")):
         assigned |= dict.fromkeys(_addresses([address]), interface)
-    is_careful = "nopreempt" in tokens or any(token.startswith("track_") for token in tokens)
+    preempts = "nopreempt" not in tokens
+    has_health_check = any(token.startswith("track_") for token in tokens)
     return HostAddresses(
         endpoints=endpoints,
         assigned=assigned,
@@ -88,7 +93,7 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
         keepalived_runs=runs,
         enabled=parts.text("enabled") == "enabled",
         paused=paused,
-        takes_blindly=not is_careful,
+        takes_blindly=preempts and not has_health_check,
         priority=_priority(tokens),
         interfaces=frozenset(_INTERFACE_NAME.findall(parts.text("links"))),
     )
@@ -120,7 +125,8 @@ def _priority(tokens: Sequence[str]) -> VrrpPriority | None:
     priorities = [int(token.partition("=")[2]) for token in tokens if token.startswith("priority=")]
     weights = [int(token.partition("=")[2]) for token in tokens if token.startswith("weight=")]
     all_have_weights = len(weights) == tokens.count("vrrp_script") and all(weights)
-    if len(priorities) != 1 or not all_have_weights or {"nopreempt", "track_process", "track_file"} & set(tokens):
+    has_other_criteria = any(token in ("nopreempt", "track_process", "track_file") for token in tokens)
+    if len(priorities) != 1 or not all_have_weights or has_other_criteria:
         return None
     return VrrpPriority(
         healthy=priorities[0] + sum(weight for weight in weights if weight > 0),

@@ -21,6 +21,7 @@ has_moved() {
 }
 
 if [ "$manager" = keepalived ]; then
+  # Both timers (from keepalived.sh) are systemd timers that start keepalived after the given number of seconds.
   # Until another host has the address, only the short timer limits the outage if this script is killed.
   set_timer "$short_timer" 40 || exit
   at_exit start_keepalived
@@ -31,6 +32,7 @@ if [ "$manager" = keepalived ]; then
   at_exit :
   cancel_timer "$short_timer"
 else
+  # `programs` prints the PIDs of a binary.
   terminate process "$(programs kube-vip)"
   # It may win the next election, too. The step then repeats this, and the kubelet delays a second restart by 10 s.
   has_moved || holds_address || { echo "no other host took over $address" >&2; exit 6; }

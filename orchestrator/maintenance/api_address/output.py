@@ -10,6 +10,7 @@ from orchestrator.text import names
 
 def interrupting_holders(address: ApiAddress, stopping: Collection[str]) -> list[str]:
     """Return those of these nodes that still have the address when their API server stops."""
+    # An address that is on several nodes at once, as with BGP, is not handed over.
     is_shared = len(address.holders) > 1
     return [node for node in address.holders if node in stopping and (is_shared or not address.can_hand_over(node))]
 
@@ -31,10 +32,10 @@ def describe(address: ApiAddress | None, stopping: Collection[str], *, reboots: 
         lines.append(f"API downtime: until {address.address} moves away from {holders[0]}, which cannot hand it over.")
     elif holders:
         lines.append(f"API downtime: while {holders[0]} is down, because no other node can hold {address.address}.")
-    blind = [node for node in address.blind if node in stopping]
-    if reboots and blind:
+    taking_too_early = [node for node in address.blind if node in stopping]
+    if reboots and taking_too_early:
         lines.append(
-            f"API downtime: possible after the boot of {names(blind)}, where keepalived may take "
+            f"API downtime: possible after the boot of {names(taking_too_early)}, where keepalived may take "
             f"{address.address} before the API server is up. It has no track_script, or one with too little weight."
         )
     return lines

@@ -23,7 +23,7 @@ def hand_over(
         port=address.port,
         manager=address.managers[node],
         successors=tuple(other for other in address.successors(node) if other not in leaving),
-        required=bool(leaving),
+        required=bool(leaving),  # a removed node never comes back, so the run stops if no other can take over
     )
     return [build.step(node, params, TIMEOUT_S)]
 

@@ -1,4 +1,8 @@
-"""Steps that move the API's virtual IP away from a node, and let the node hold it again."""
+"""Steps that move the API's virtual IP away from a node, and let the node hold it again.
+
+A manager is the program that assigns the address to a host: keepalived or kube-vip. A host is paused while a handover
+keeps its keepalived stopped. A systemd timer then starts keepalived again, even if the run is killed.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +27,13 @@ DISABLE_KEEPALIVED = script(__file__, "disable_keepalived.sh")
 #: After this time, the host itself starts keepalived again. Longer work continues as it would without a handover.
 PAUSE_S = 900
 _COMMAND_S = 60.0
+#: The argument of `queries.API`: for how many seconds to keep checking.
+_CHECK_ONCE = "0"
+
+
+def _api_server_works(reader: ClusterReader, node: str) -> bool:
+    problem, _version = parse_api(reader.ask(node, queries.API, _CHECK_ONCE))
+    return not problem
 
 
 class HandOverAddress(Converge):
@@ -54,12 +65,12 @@ class HandOverAddress(Converge):
             return self.Facts()
         others = read_reachable(reader, step.params.successors, url)
         candidates = [node for node, host in others.items() if address in host.managers and not host.paused]
-        problems = attempt_all(candidates, lambda node: parse_api(reader.ask(node, queries.API, "0"))[0])
+        checks = attempt_all(candidates, lambda node: _api_server_works(reader, node))
         return self.Facts(
             holds=True,
             interface=assigned[address],
             other_holders=[node for node, host in others.items() if address in host.assigned],
-            ready=[each.item for each in problems if not each.error and not each.value],
+            ready=[check.item for check in checks if not check.error and check.value],
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -69,7 +80,7 @@ class HandOverAddress(Converge):
             return Done(f"{address} is on another node")
         if facts.other_holders:  # as with BGP
             return Done(f"{address} is also on {names(facts.other_holders)}")
-        if facts.ready:
+        if facts.ready:  # may take several attempts: this node's kube-vip can win the next election too
             return Needed(f"stop {step.params.manager}, so that {address} moves to another node", again=True)
         why = f"no other node with a working API server can take over {address}"
         if step.params.required:
@@ -103,14 +114,14 @@ class StartKeepalived(Converge):
         """No parameters: keepalived ran on the step's node when the plan was made."""
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        stopped: bool = False  # or a timer is left
+        stopped: bool = False  # also true if it is running, but the timer has not been canceled yet
         unreachable: bool = False
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         try:
             host = read_addresses(reader, step.node)
         except HostError:
-            if not step.params.of_run:
+            if not step.params.is_undo:
                 raise
             return self.Facts(unreachable=True)  # an undo must work for a host that did not come back
         return self.Facts(stopped=host.paused or not host.keepalived_runs)

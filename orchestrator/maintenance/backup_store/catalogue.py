@@ -1,4 +1,7 @@
-"""List what a destination holds: records, the state of their files, and files without a record."""
+"""List what a destination holds: records, the state of their files, and files without a record.
+
+A record is the JSON file that describes a snapshot, and lists its stored files.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,7 @@ class Catalogue:
     url: str
     snapshots: tuple[StoredSnapshot, ...]  # those with a record, newest first
     unread: tuple[tuple[str, str], ...] = ()  # file -> why it is not a valid record
-    strays: tuple[str, ...] = ()  # data files without a record
+    strays: tuple[str, ...] = ()  # `.db` and `.recovery.tar` files without a record
     #: Snapshots from other tools, newest first. Commands accept their file names.
     unrecorded: tuple[StoreEntry, ...] = ()
 
@@ -73,14 +76,14 @@ def read(store: ReadOnlyStore) -> Catalogue:
             snapshots.append(StoredSnapshot(result, store.url, name, _problem(result, sizes)))
             recorded.update(part.file for part in result.files)
     others = [file for file in files if file.name not in recorded]
+    # `is_snapshot_name` matches only the names that this program generates.
     foreign = (file for file in others if not records.is_snapshot_name(file.name) and looks_like_snapshot(file.name))
+    strays = (file.name for file in others if records.DATA in file.name or records.RECOVERY in file.name)
     return Catalogue(
         store.url,
         snapshots=tuple(sorted(snapshots, key=lambda s: (-s.record.at, s.record.name))),
         unread=tuple(invalid_records),
-        strays=tuple(
-            sorted(file.name for file in others if records.DATA in file.name or records.RECOVERY in file.name)
-        ),
+        strays=tuple(sorted(strays)),
         unrecorded=tuple(sorted(foreign, key=lambda file: (-file.modified, file.name))),
     )
 
@@ -100,6 +103,7 @@ def _problem(record: Record, sizes: dict[str, int]) -> str:
             return f"{part.file} is missing"
         if sizes[part.file] != part.size_bytes:
             return f"{part.file} has {sizes[part.file]} bytes, not {part.size_bytes}"
-    if record.prefixes and not record.of_kubernetes:
+    keys_were_counted = bool(record.prefixes)
+    if keys_were_counted and not record.of_kubernetes:
         return f"{record.name} contains no Kubernetes keys: it comes from a different etcd"
     return ""

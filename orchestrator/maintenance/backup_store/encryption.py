@@ -1,6 +1,9 @@
 """Compress and encrypt files for storage, and the reverse. Files of any size are streamed, not held in memory.
 
 Only this user can read the written files. If anything goes wrong, they are deleted.
+
+Encryption uses age: recipients are public keys, and identities are private keys. `ENCRYPTED` lists the headers that an
+age file can start with. A `Part` is the name, size and SHA-256 of a file.
 """
 
 from __future__ import annotations
@@ -89,7 +92,8 @@ def unpack(
     The target is a new file, or an open and empty one, such as one in memory.
     """
     with _OutputFile(target, source=source, limit_bytes=limit_bytes) as sink, _open(source) as file:
-        encrypted = file.read(max(map(len, ENCRYPTED))).startswith(ENCRYPTED)
+        header = file.read(max(map(len, ENCRYPTED)))
+        encrypted = header.startswith(ENCRYPTED)
         file.seek(0)
         keys = read_identities(source, identities) if encrypted else []
         writer = _Decompressor(sink, source) if compressed else sink
@@ -107,7 +111,7 @@ def decrypt_to_memory(source: Path, identities: Sequence[Path], limit_bytes: int
     """Like `unpack`, but return a file in memory. The file name determines whether `source` is compressed."""
     memory = memory_file()
     try:
-        compressed = ".zst" in source.suffixes[-2:]
+        compressed = ".zst" in source.suffixes[-2:]  # `.zst` or `.zst.age`
         unpack(source, memory, compressed=compressed, identities=identities, limit_bytes=limit_bytes)
     except BaseException:
         memory.close()
@@ -142,6 +146,7 @@ class _OutputFile:
 
     def __init__(self, target: Path | IO[bytes], *, source: Path | None = None, limit_bytes: int | None = None) -> None:
         self.failure: BaseException | None = None
+        self._owns_file = isinstance(target, Path)
         self._target_fd = None if isinstance(target, Path) else target.fileno()
         self._path = target if isinstance(target, Path) else Path(f"/dev/fd/{self._target_fd}")
         self._source = source
@@ -161,7 +166,7 @@ class _OutputFile:
 
     def __exit__(self, *exception: object) -> None:
         os.close(self._fd)
-        if not self._finished and self._target_fd is None:
+        if not self._finished and self._owns_file:
             self._path.unlink(missing_ok=True)
 
     def write(self, piece: bytes) -> int:
@@ -190,7 +195,7 @@ class _OutputFile:
 
     def finish(self) -> Part:
         """Sync the file and its directory to the disk, and keep the file."""
-        if self._target_fd is None:
+        if self._owns_file:
             try:
                 fsync_file(self._fd)
                 fsync_directory(self._path.parent)
@@ -206,10 +211,9 @@ class _Decompressor:
     def __init__(self, sink: _OutputFile, source: Path) -> None:
         zstd = import_zstd()
         self.failure: BaseException | None = None
-        self._error = zstd.ZstdError
-        self._frame = zstd.ZstdDecompressor(
-            options={zstd.DecompressionParameter.window_log_max: WINDOW_BYTES.bit_length() - 1}
-        )
+        self._zstd_error_type = zstd.ZstdError
+        window_log2 = WINDOW_BYTES.bit_length() - 1
+        self._frame = zstd.ZstdDecompressor(options={zstd.DecompressionParameter.window_log_max: window_log2})
         self._sink = sink
         self._source = source
 
@@ -219,10 +223,10 @@ class _Decompressor:
             rest = piece
             while not self._frame.eof and (rest or not self._frame.needs_input):
                 self._sink.write(self._frame.decompress(rest, PIECE_BYTES))
-                rest = self._frame.unused_data
+                rest = self._frame.unused_data  # empty until the frame ends: the decompressor buffers its input
             if rest:
                 raise self._invalid("there are extra bytes after its compressed data")
-        except self._error as err:
+        except self._zstd_error_type as err:
             self.failure = self._invalid(f"its compressed data is damaged ({err})")
             raise self.failure from err
         except BaseException as err:

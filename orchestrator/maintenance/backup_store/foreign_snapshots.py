@@ -57,7 +57,7 @@ def unpack(path: Path, directory: Path, identities: Sequence[Path] = ()) -> Path
         if not identities:
             raise BadUsage(f"{path} is encrypted", remedy="pass the private key with --identity FILE")
         encryption.unpack(path, plain, compressed=False, identities=identities, limit_bytes=LIMIT_BYTES)
-        return unpack(plain, directory)
+        return unpack(plain, directory)  # it may still be compressed
     if header.startswith(_ZSTD_MAGIC):
         encryption.unpack(path, plain, compressed=True, identities=(), limit_bytes=LIMIT_BYTES)
         return plain

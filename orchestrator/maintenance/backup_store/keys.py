@@ -55,8 +55,11 @@ def _check_recipient(text: str, where: str) -> str:
             remedy="use the output of `age-keygen -y FILE`, or the .pub file of an SSH key",
         )
     shown = " ".join(fields)[:40]
-    key = " ".join(fields[:2]) if shown.startswith("ssh-") else " ".join(fields)
-    key = key.lower() if key.isupper() else key  # Source: BIP 173: upper or lower case, never both
+    key = " ".join(fields)
+    if key.startswith("ssh-"):
+        key = " ".join(fields[:2])  # type and key, without the comment
+    if key.isupper():  # Source: BIP 173 (Bech32, the encoding of age keys): upper or lower case, never both
+        key = key.lower()
     try:
         parse_recipient(key)
     except pyrage.RecipientError as err:
@@ -100,7 +103,8 @@ def _identities_in(path: Path) -> list[Identity]:
     with contextlib.suppress(UnicodeDecodeError):
         content = "\n".join([*decode_text(content).strip().splitlines(), ""]).encode()
     try:
-        if content.startswith(b"-----BEGIN") and not content.startswith(ENCRYPTED):
+        is_pem_key = content.startswith(b"-----BEGIN") and not content.startswith(ENCRYPTED)
+        if is_pem_key:
             return [pyrage.ssh.Identity.from_buffer(_to_openssh(content) if content.startswith(_PKCS8) else content)]
         lines = [line.strip() for line in content.decode("ascii", errors="replace").splitlines()]
         if identities := [
@@ -123,7 +127,7 @@ def _to_openssh(content: bytes) -> bytes:
     """Convert a key from PKCS #8, as `openssl genpkey` writes it, to OpenSSH's format, which pyrage reads."""
     from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
 
-    key = serialization.load_pem_private_key(content, None)
+    key = serialization.load_pem_private_key(content, password=None)
     form = serialization.PrivateFormat.OpenSSH
     plain = serialization.NoEncryption()
     return key.private_bytes(serialization.Encoding.PEM, form, plain)
@@ -141,7 +145,8 @@ def _read_secret(path: Path) -> bytes:
     try:
         with path.open("rb") as file:
             status = os.fstat(file.fileno())
-            is_private = not status.st_mode & 0o077 or is_mounted_secret(status, os.fstatvfs(file.fileno()).f_flag)
+            is_owner_only = not status.st_mode & 0o077
+            is_private = is_owner_only or is_mounted_secret(status, os.fstatvfs(file.fileno()).f_flag)
             content = file.read(_MAX_IDENTITY_BYTES)
     except OSError as err:
         raise BadUsage(f"cannot read {path}: {err.strerror}", remedy=f"ls -l {path}") from err

@@ -1,7 +1,8 @@
 """The record of a snapshot: a JSON file next to it. Pure.
 
 A destination has `NAME.db` (with `.zst` if it is compressed, then `.age` if it is encrypted), the record `NAME.json`,
-and optionally the recovery set `NAME.recovery.tar` with the same endings.
+and optionally the recovery set `NAME.recovery.tar` with the same endings. A recovery set contains a control plane
+node's certificates, keys, manifests and kubeconfigs.
 """
 
 from __future__ import annotations
@@ -140,6 +141,7 @@ def split_name(file: str) -> tuple[str, str]:
 
 
 def is_snapshot_name(file: str) -> bool:
+    """Check whether a file name starts with a name that `snapshot_name` generates."""
     return bool(_NAME.match(file))
 
 
@@ -178,6 +180,7 @@ def _is_valid_part(part: Part, plain_name: str) -> bool:
 def decode_as(kind: type[T], content: bytes, where: str, what: str) -> T:
     """Decode the record of a backup. Refuse a record in a newer format."""
     with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError):
+        # If even the version cannot be decoded, the full decoding below reports the error.
         version = decoder(_RecordVersion).decode(content)
         if version.shape > SHAPE:
             raise SnapshotInvalid(

@@ -1,4 +1,10 @@
-"""Decide which snapshots a retention policy keeps. Pure: it deletes nothing, and reads no clock."""
+"""Decide which snapshots a retention policy keeps. Pure: it deletes nothing, and reads no clock.
+
+Counting rules (`last`, `daily`, …) select snapshots to keep. Limits (`max-age`, `max-size`) then delete the oldest of
+those, down to the minimum. Protected snapshots, such as pinned ones, are exempt from both.
+
+A snapshot is usable ("good") if its files are all present and its last drill (test restore) did not fail.
+"""
 
 from __future__ import annotations
 
@@ -126,7 +132,8 @@ def _evaluate_cluster(
     past_usable = [r for r in past if r.name in usable]
     protected = _protected(group, past_usable, now, unfinished)
     kept_by = _kept_by_rules(past_usable, policy)
-    # The rules are applied twice, so that a bad snapshot neither takes a good one's place nor loses its own.
+    # Usable snapshots were ranked among themselves, so a damaged one cannot displace them. Rank the damaged ones among
+    # all snapshots, so that they are kept as long as if they were usable.
     kept_by |= {name: rules for name, rules in _kept_by_rules(past, policy).items() if name not in usable}
     reasons = {r.name: protected.get(r.name, ()) + kept_by.get(r.name, ()) for r in group}
 
@@ -137,12 +144,13 @@ def _evaluate_cluster(
     added_for_minimum = set(unclaimed[:shortfall])
 
     candidates = [r for r in past if reasons[r.name] or r.name in added_for_minimum]
-    spared, expired = _apply_limits(candidates, policy, now, protected, usable)
+    kept_over_limit, expired = _apply_limits(candidates, policy, now, protected, usable)
     results = {}
     for record in group:
         name = record.name
         rules = reasons[name]
-        if name in spared or (name in added_for_minimum and name not in expired):
+        is_needed_for_minimum = name in kept_over_limit or (name in added_for_minimum and name not in expired)
+        if is_needed_for_minimum:
             results[name] = RetentionResult(record, keep=True, rules=(*rules, f"minimum {policy.minimum}"))
         elif name in expired or not rules:
             results[name] = RetentionResult(record, keep=False, rules=(expired.get(name, "no rule keeps it"),))
@@ -165,7 +173,8 @@ def _protected(
         reasons = []
         if record.pin:
             reasons.append(f"pinned: {record.pin}")
-        if record.reason.startswith("pre-") and record.run in unfinished:
+        taken_before_change = record.reason.startswith("pre-")  # such as `pre-upgrade`
+        if taken_before_change and record.run in unfinished:
             reasons.append(f"{record.reason}: run {record.run} has not completed")
         if record.at > now:
             reasons.append(f"dated {elapsed(record.at - now)} in the future: a clock is wrong")
@@ -207,7 +216,7 @@ def _apply_limits(
     """Apply both limits, oldest first. Return what only the minimum keeps, and what to delete, with the reason."""
     above_minimum = len([r for r in kept if r.name in usable]) - policy.minimum
     total = sum(stored_bytes(r) for r in kept)
-    spared: set[str] = set()
+    kept_over_limit: set[str] = set()
     expired: dict[str, str] = {}
     for record in reversed(kept):
         if policy.max_age_s is not None and now - record.at > policy.max_age_s:
@@ -219,13 +228,13 @@ def _apply_limits(
         if record.name in protected:
             continue
         if record.name in usable and above_minimum <= 0:
-            spared.add(record.name)
+            kept_over_limit.add(record.name)
             continue
         expired[record.name] = why
         total -= stored_bytes(record)
         if record.name in usable:
             above_minimum -= 1
-    return spared, expired
+    return kept_over_limit, expired
 
 
 def stored_bytes(record: Record) -> int:
@@ -280,7 +289,7 @@ def _parse_age(text: str) -> float:
     if text.startswith("-"):
         raise BadUsage(f"{FLAG}: max-age={text} is negative", remedy="use a positive duration, or omit max-age")
     seconds = long_duration(text, f"{FLAG} max-age")
-    # Someone who writes `60m` or `1y6m` probably means months, too. Only after hours is `m` clearly minutes.
+    # `m` is parsed as minutes, but `60m` or `1y6m` probably means months. Only after hours is `m` clearly minutes.
     if "m" in text and "h" not in text.lower():
         raise BadUsage(
             f'invalid {FLAG} max-age "{text}": m could mean minutes or months',

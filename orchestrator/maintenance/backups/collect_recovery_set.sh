@@ -1,6 +1,8 @@
 # Write a recovery set to standard output as a tar archive: this node's certificates, keys, manifests and kubeconfigs,
 # kubeadm's ConfigMaps, and etcd's tools.
 # "$@": the kubelet's config files, and the files that the manifests' flags refer to
+# From the included files: `pki` is the certificate directory, `tool NAME` prints the path of an etcd binary, and
+# `find_member_restore_tool` sets `restore_tool`.
 # Parameters: paths...
 # Runs after: maintenance/etcd/with_member.sh
 . ./at_exit.sh

@@ -1,4 +1,11 @@
-"""Back up etcd: check everything that a backup needs, find the result of a run, prune and pin snapshots."""
+"""Back up etcd: check everything that a backup needs, find the result of a run, prune and pin snapshots.
+
+- A recovery set is an archive of the cluster's keys and certificates. It is stored only if it can be encrypted, which
+  needs recipients (age public keys).
+- A stray member has lost its data, and now serves a new etcd cluster at its old address.
+- A trial is an upgrade whose control plane still emulates the previous minor version, so it can be rolled back.
+- A destination is a directory of backups, or a single uncompressed and unencrypted `FILE.db` (`Destination.file`).
+"""
 
 from __future__ import annotations
 
@@ -88,24 +95,24 @@ def prepare(app: Connection, options: BackupRequest, log: Callable[[str], None])
     servers: tuple[str, ...] = ()
     if not etcd.hosts[node].etcd_servers:  # a dedicated etcd host: the cluster's keys are on the API servers' hosts
         servers = tuple(name for name, host in etcd.hosts.items() if host.etcd_servers)
-    lock = ""
-    # In these cases a Lease cannot be the lock. A load balancer may pick a stray member's API server, which lacks it.
+    lock_node = ""  # the node whose disk holds the run's lock; "" to use a Lease
+    # A Lease cannot be written during an alarm or without the API, and a stray member's API server would not see it.
     if etcd.facts.alarms or etcd_status.stray_nodes(etcd) or not api_is_up:
-        lock = min(etcd.hosts)  # every run with an on-disk lock uses the first reachable control plane node
+        lock_node = min(etcd.hosts)  # every run with an on-disk lock uses the first reachable control plane node
         _check_no_other_run(app, api_is_up=api_is_up)
     request_with_facts = replace(
         request,
         name=runs.plan_name(planner.KIND, app.clock.wall()),
         node=node,
         recovery=request.recovery and bool(request.recipients) and not _api_servers_are_services(etcd),
-        recovery_node=next(iter(servers), ""),
+        recovery_node=next(iter(servers), ""),  # "" means `node`
         hosts=recorded_hosts(app, etcd.hosts, etcd.unreached),
         servers=servers,
         unfinished=unfinished_runs(),
         superseded=superseded,
         abandoned=_abandoned_on_hosts(app, etcd, earlier),
         used=_vanished_directories(request.destinations),
-        lock=lock,
+        lock=lock_node,
     )
     return planner.backup(request_with_facts)
 
@@ -152,14 +159,17 @@ def _open_trials(upgrades: Iterable[journal.Contents]) -> list[str]:
     """Return the runs that started an upgrade trial, unless a later run on this machine has ended it."""
     by_server: dict[str, list[str]] = {}
     for run in sorted(upgrades, key=lambda run: run.started):
-        # `commands.upgrade` declares this step. Its `minor` is empty when it ends a trial.
+        # The step's class is in `commands.upgrade`, which cannot be imported here. An empty `minor` stops emulating.
         emulated = [msgspec.to_builtins(s.params)["minor"] for s in run.plan.steps() if s.action == "kubeadm.emulate"]
+        starts_trial = any(emulated)
+        finalizes_trial = bool(emulated) and not starts_trial
         # Only the rollback of the last control plane node resets kubeadm's configuration.
         rolls_back_all = any(step.action == "kubeadm.settings" for step in run.plan.steps())
         trials = by_server.setdefault(str(run.meta.get("server")), [])
-        if any(emulated):
+        has_completed = run.last == "ended"
+        if starts_trial:
             trials.append(run.run)
-        elif run.last == "ended" and (emulated or rolls_back_all):
+        elif has_completed and (finalizes_trial or rolls_back_all):
             trials.clear()
     return [run for trials in by_server.values() for run in trials]
 
@@ -174,11 +184,12 @@ def _read_etcd(app: Connection, request: BackupRequest, log: Callable[[str], Non
         if isinstance(err, ApiUnauthorized) and request.reason == "scheduled":
             raise  # otherwise the expired credentials go unnoticed, and all later runs ignore the cluster's lock
         if not identifies_cluster(app, err):
-            raise
+            raise  # the kubeconfig does not even say which cluster is meant
         named = (request.node,) if request.node else ()
+        # Records of earlier snapshots list the hosts. A FILE.db has no record, and NODE:/DIR is on one of those hosts.
         urls = [u for u in request.destinations if not parse_destination(u).file and not match_node_path(u)]
         repository = Repository(app, [*urls, str(default_directory())])
-        etcd = read_status_offline(app, repository, log, err, "backup", named)
+        etcd = read_status_offline(app, repository, log, err, command="backup", named=named)
     if not etcd.hosts:
         raise HostUnreachable(
             f"cannot reach any control plane node: {'; '.join(etcd.unreached.values())}",
@@ -203,7 +214,7 @@ def _warnings(etcd: Etcd, node: str, request: BackupRequest) -> Iterator[str]:
         yield f"warning: {etcd_status.describe_stray(etcd, name)}"
     for alarm in etcd.facts.alarms:
         yield f"warning: etcd raised the alarm {alarm}{_alarm_advice(etcd, alarm)}"
-    # The other problems repeat an alarm.
+    # `serves_reads_despite` is true for alarms, which were reported above.
     if problems := [problem for problem in etcd.problems if not serves_reads_despite(problem)]:
         status = suggest.orchestrator("etcd status")
         yield f"warning: etcd is not healthy: {'; '.join(problems)}; taking the snapshot from {node}; see `{status}`"
@@ -220,14 +231,14 @@ def _warnings(etcd: Etcd, node: str, request: BackupRequest) -> Iterator[str]:
 
 def _restore_tool_warnings(reader: ClusterReader, etcd: Etcd) -> Iterator[str]:
     """Warn about members that could not restore this snapshot, while there is still time to install the tool."""
-    members = [host for _, host in etcd.running if host.managed]
+    members = [host for _, host in etcd.running if host.managed]  # static pods and systemd services
     for outcome in attempt_all(members, lambda host: restore_tool.require_for_member(reader, host)):
         if isinstance(outcome.error, Refused):
             yield f"warning: {outcome.error}\nhint: {outcome.error.remedy}"
 
 
 def _api_servers_are_services(etcd: Etcd) -> bool:
-    """Whether the API servers are services. A recovery set only covers kubeadm's files."""
+    """Whether an API server is a systemd unit or a bare process. A recovery set only covers kubeadm's files."""
     return any("kube-apiserver" in (*host.units, *host.loose) for host in etcd.hosts.values())
 
 
@@ -257,7 +268,10 @@ def _alarm_advice(etcd: Etcd, alarm: str) -> str:
 
 
 def readable_nodes(etcd: Etcd, is_healthy: Callable[[str], bool]) -> tuple[str, ...]:
-    """List the nodes of healthy members, followers before the leader. Learners cannot be read."""
+    """List the nodes of healthy members, followers before the leader. Learners cannot be read.
+
+    `is_healthy` gets a member's problem ("" if it has none), and decides whether that is acceptable.
+    """
     leaders = []
     followers = []
     for member in etcd.facts.members:
@@ -266,7 +280,7 @@ def readable_nodes(etcd: Etcd, is_healthy: Callable[[str], bool]) -> tuple[str, 
         if not status or not node or member.learner or not is_healthy(etcd.facts.problem_of(member)):
             continue
         if etcd.hosts[node].service and "etcdctl" not in etcd.hosts[node].tools:
-            continue
+            continue  # a systemd service has no container that would provide etcdctl
         if status.is_leader:
             leaders.append(node)
         else:
@@ -276,15 +290,18 @@ def readable_nodes(etcd: Etcd, is_healthy: Callable[[str], bool]) -> tuple[str, 
 
 def _choose_node(etcd: Etcd, requested_node: str, corrupt: Sequence[str]) -> str:
     """Return the requested node, or else preferably a follower's. Refuse an unhealthy member."""
-    if etcd.queried_from or (etcd.external and not any(host.start_method for host in etcd.hosts.values())):
+    no_host_has_etcd = not any(host.start_method for host in etcd.hosts.values())
+    client_node = etcd.queried_from  # the control plane node whose etcdctl reaches an external etcd, if any
+    is_remote_only = bool(client_node or (etcd.external and no_host_has_etcd))
+    if is_remote_only:
         voters = [m for m in etcd.facts.members if not m.learner and etcd.facts.status_by_id.get(m.id)]
         # etcdctl chooses the member, so none of them may be corrupt.
         if (
             not corrupt
-            and requested_node in ("", etcd.queried_from)
+            and (not requested_node or requested_node == client_node)
             and any(serves_reads_despite(etcd.facts.problem_of(m)) for m in voters)
         ):
-            return etcd.queried_from
+            return client_node
         raise Refused(
             f"no healthy member of the external etcd ({etcd.external}) "
             f"can be reached from {requested_node or 'a control plane node'}",
@@ -340,6 +357,7 @@ def _check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> 
 
 def _vanished_directories(urls: Sequence[str]) -> tuple[str, ...]:
     """Return the local directories that received a snapshot in an earlier backup, but no longer exist."""
+    # Such a directory may be on a share that is not mounted, so the backup must not create it again.
     missing = {url for url in urls if missing_directory(url)} - {str(default_directory())}
     if not missing:
         return ()
@@ -408,18 +426,17 @@ def _check_destination_space(
     shortages = []
     for url in request.destinations:
         destination = parse_destination(url)
-        plain = destination.file or request.level is None
+        uncompressed = bool(destination.file) or request.level is None
         needed = 0
         if host.status:
-            needed = host.status.db_size_bytes if plain else host.status.in_use_bytes // _BEST_COMPRESSION_RATIO
+            needed = host.status.db_size_bytes if uncompressed else host.status.in_use_bytes // _BEST_COMPRESSION_RATIO
         try:
             free = reader.read_store(destination.url, host.node, open_store).free_bytes()
         except (BackupError, HostError, ApiError):
             continue
         if free is not None and free < needed:
-            shortages.append(
-                f"{url} has {size(free)} free, but the snapshot needs {'' if plain else 'at least '}{size(needed)}"
-            )
+            qualifier = "" if uncompressed else "at least "
+            shortages.append(f"{url} has {size(free)} free, but the snapshot needs {qualifier}{size(needed)}")
     if len(shortages) == len(request.destinations):
         raise Refused(
             "; ".join(shortages),
@@ -438,7 +455,7 @@ class BackupResult:
 
 
 def result_of_run(app: Connection, urls: Sequence[str], run: str, node: str = "") -> BackupResult:
-    """Find the snapshot of a run at its destinations. `node:` in a URL means `node`."""
+    """Find the snapshot of a run at its destinations. The literal `node:` in a URL stands for the given node."""
     repository = Repository(app, urls, node)
     contents, _ = repository.catalogues()
     with_snapshot = []
@@ -472,7 +489,7 @@ def prune(
     for url in urls:
         store = repository.store(url)
         stored = catalogue.read(store).snapshots
-        if url not in repository.urls:
+        if url not in repository.urls:  # added for `automatic`: only snapshots such as `pre-upgrade` count
             stored = tuple(copy for copy in stored if copy.record.reason.startswith("pre-"))
             if not stored:
                 continue

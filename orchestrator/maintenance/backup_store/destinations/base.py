@@ -18,6 +18,7 @@ from orchestrator.errors import StoreError
 from orchestrator.paths import fsync_directory, fsync_file, refuse_special_file
 
 PIECE_BYTES = 1 << 20
+#: The name of a partial file: one that is renamed when it is complete.
 _PART = re.compile(r"\.(?P<name>[^/]+)\.part-[0-9a-f]{16}")
 
 
@@ -28,6 +29,7 @@ class StoreBase(ABC):
         self.url = url
 
     def names(self) -> tuple[StoreEntry, ...]:
+        """List the stored files by name, without hidden and partial ones."""
         return tuple(sorted((f for f in self._files() if is_plain(f.name)), key=lambda f: f.name))
 
     def put(self, source: Path, name: str, sha256: str) -> None:

@@ -52,7 +52,7 @@ class DirectoryStore(StoreBase):
         for name in names:
             try:
                 (self._path / name).unlink(missing_ok=True)
-            except NotADirectoryError:
+            except NotADirectoryError:  # the destination is not a directory, so none of the files exist
                 return
             except OSError as err:
                 raise self._failed(f"cannot remove {name}", err) from err

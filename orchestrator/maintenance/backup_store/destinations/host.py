@@ -44,7 +44,7 @@ _LIST = (
     " find . ! -name . -prune -type f -exec stat -c '%s %Y %n' {} +"
 )
 _HASH = 'cd -- "$1" && sha256sum < "$2"'
-#: Prints up to $3 bytes of the regular file $2.
+#: Prints up to $3 bytes of the regular file $2. Callers ask for one byte more than their limit, to detect larger files.
 _READ = f'cd -- "$1" 2>/dev/null && [ -f "$2" ] && [ ! -L "$2" ] || exit {_EXIT_MISSING}; head -c "$3" < "$2"'
 _REMOVE = 'if [ ! -e "$1" ]; then exit 0; fi; cd -- "$1" || exit; shift; rm -f -- "$@"'
 #: Runs df on the directory, or on its nearest parent that exists.
@@ -105,7 +105,7 @@ class HostStore(StoreBase):
         if result.rc == _EXIT_COMMAND_NOT_FOUND:
             with tempfile.TemporaryDirectory(prefix="orchestrator-") as scratch:
                 copy = Path(scratch) / "copy"
-                self._fetch(name, copy, None)
+                self._fetch(name, copy, limit_bytes=None)
                 with copy.open("rb") as file:
                     return hashlib.file_digest(file, "sha256").hexdigest()
         return self._check(result, f"cannot read back {name}").text.partition(" ")[0]
@@ -131,6 +131,7 @@ class HostStore(StoreBase):
         )
 
     def _run(self, script: str, *args: str, size_bytes: int = 0, timeout_s: float = 0.0, **options: Any) -> Completed:
+        """Run a script with the directory as $1. The default timeout allows for transferring `size_bytes`."""
         argv = command_line(script, [self._directory, *args])
         timeout_s = timeout_s or _BASE_TIMEOUT_S + size_bytes / _MIN_BYTES_PER_S
         return self._host.run(argv, timeout_s=timeout_s, sudo=self._sudo, repeatable=True, **options)

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 #: For uploads and downloads. S3 accepts up to 10,000 parts, each at least 5 MiB except the last.
 #: Source: Amazon S3 User Guide, "Amazon S3 multipart upload limits".
 PART_BYTES = 8 << 20
-UPLOADS = 4
+PARALLEL_UPLOADS = 4
 #: Metadata requests have a short timeout, so that a dead server is noticed before an upload. Transfers have a long one.
 CONNECT_S = 5
 METADATA_S = 12
@@ -43,6 +43,7 @@ RETRIES = 2
 #: No retry starts later than this.
 RETRY_S = 20
 
+#: Cloud -> the query parameters that its URLs may have.
 _SETTINGS = {
     "s3": ("endpoint", "region", "allow_http", "ca"),
     "gs": ("endpoint", "allow_http", "ca"),
@@ -59,6 +60,7 @@ _ENDPOINT_VARIABLES = {
 #: In obstore this variable overrides any setting. Source: arrow-rs-object-store 0.14, `AmazonS3Builder::build`.
 _OVERRIDING_VARIABLE = "AWS_ENDPOINT_URL_S3"
 _environment_lock = threading.Lock()
+#: Cloud -> the hint for missing or rejected credentials.
 CREDENTIALS = {
     "s3": "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment, and AWS_REGION if needed",
     "gs": "set GOOGLE_APPLICATION_CREDENTIALS to the path of a service account key file",
@@ -133,7 +135,7 @@ class ObjectStore(StoreBase):
         """Upload a file, and download it again. If it differs, it is deleted."""
         # Source: Amazon S3 User Guide, "Uploading and copying objects using multipart upload": the object appears when
         # the upload is completed. obstore aborts the upload when the iterator of its parts fails.
-        if isinstance(source, bytes):
+        if isinstance(source, bytes):  # small content, so one request with the short timeout
             with self._as_store_error(f"cannot write {name}"):
                 obstore.put(self._bucket(METADATA_S), name, source, use_multipart=False)
         else:
@@ -141,13 +143,15 @@ class ObjectStore(StoreBase):
             # An iterator, not a path: this thread reads each part, and can be interrupted there.
             parts = read_pieces(source, PART_BYTES)
             with self._as_store_error(f"cannot write {name}"), contextlib.closing(parts):
-                obstore.put(self._bucket(TRANSFER_S), name, parts, chunk_size=PART_BYTES, max_concurrency=UPLOADS)
+                obstore.put(
+                    self._bucket(TRANSFER_S), name, parts, chunk_size=PART_BYTES, max_concurrency=PARALLEL_UPLOADS
+                )
         digest = hashlib.sha256()
-        for piece in self._pieces(name, None):
+        for piece in self._pieces(name, limit_bytes=None):
             digest.update(piece)
         if digest.hexdigest() != sha256:
             self.remove(name)
-        self._verify_checksum(name, digest.hexdigest(), sha256)
+        self._verify_checksum(name, digest.hexdigest(), sha256)  # raises on a mismatch
 
     def _remove(self, names: Sequence[str]) -> None:
         for name in names:
@@ -270,7 +274,10 @@ def _parse_settings(url: str, cloud: str, query: str) -> dict[str, str]:
 
 
 def _is_unencrypted(url: str, endpoint: str, settings: Mapping[str, str]) -> bool:
-    """Check whether requests go to the endpoint without TLS. Only loopback addresses need no permission for that."""
+    """Check whether requests go to the endpoint without TLS.
+
+    Raise BadUsage for an invalid endpoint, and for HTTP to a non-loopback address without `allow_http=true`.
+    """
     if not endpoint:
         return False
     parts = urlsplit(endpoint)

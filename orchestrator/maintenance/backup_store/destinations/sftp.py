@@ -88,9 +88,9 @@ class SftpStore(StoreBase):
             try:
                 listed = files.list_directory(self._directory)
             except FileRefused as err:
-                if not err.missing or self._exists(files):
-                    raise
-                return []
+                if err.missing and not self._directory_exists(files):
+                    return []  # the first upload creates the directory
+                raise
             return [
                 StoreEntry(
                     f.name,
@@ -103,7 +103,7 @@ class SftpStore(StoreBase):
 
         return self._with_sftp(work, "cannot list files")
 
-    def _exists(self, files: Files) -> bool:
+    def _directory_exists(self, files: Files) -> bool:
         """Check whether the directory exists. OpenSSH also reports "no such file" when listing a regular file."""
         status = files.stat(self._directory, follow=True)
         if status and status.mode is not None and not stat.S_ISDIR(status.mode):
@@ -111,10 +111,10 @@ class SftpStore(StoreBase):
         return status is not None
 
     def _put(self, source: Path | bytes, size_bytes: int, name: str, sha256: str) -> None:
-        part = self._path_of(part_name(name))
+        part = self._path_of(part_name(name))  # a temporary name, until the upload is verified
 
         def work(files: Files) -> None:
-            if not self._exists(files):
+            if not self._directory_exists(files):
                 _make_directories(files, self._directory)
             status = files.stat(self._path_of(name))
             if status and stat.S_ISDIR(self._require_attribute(status.mode, name)):
@@ -123,7 +123,8 @@ class SftpStore(StoreBase):
             files.write(part, read_pieces(source))
             digest = hashlib.sha256()
             written = files.stat(part)
-            for piece in files.read(part, self._require_attribute(written.size_bytes if written else None, part)):
+            written_bytes = self._require_attribute(written.size_bytes if written else None, part)
+            for piece in files.read(part, written_bytes):
                 digest.update(piece)
             self._verify_checksum(name, digest.hexdigest(), sha256)
             files.rename(part, self._path_of(name))
@@ -132,7 +133,7 @@ class SftpStore(StoreBase):
             self._with_sftp(work, f"cannot write {name} ({size_bytes} bytes)")
         except BaseException:
             with contextlib.suppress(Exception):  # report the first error; `tidy` deletes the file later
-                self._with_sftp(lambda files: files.remove(part), "")
+                self._with_sftp(lambda files: files.remove(part), f"cannot remove {part}")
             raise
 
     def _pieces(self, files: Files, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
@@ -174,7 +175,7 @@ class SftpStore(StoreBase):
 
         try:
             return self._host.with_sftp(work_or_explain, silence_s=self._silence_s)
-        except ProtocolError as err:
+        except ProtocolError as err:  # not from `work`, so the SFTP session did not start
             raise StoreError(
                 f"{self.url}: {self._host.name} does not offer SFTP to this account: {err}",
                 remedy=f"try `{command}`; check ForceCommand and Subsystem in the server's sshd_config",

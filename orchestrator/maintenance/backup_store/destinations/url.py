@@ -37,7 +37,7 @@ class Destination:
 
 def parse_destination(text: str) -> Destination:
     """Parse a destination. One that ends in `.db` is a single plain file that etcdutl can restore."""
-    return Destination(*split_file(text)) if text.endswith(DATA) else Destination(text, "")
+    return Destination(*split_file(text)) if text.endswith(DATA) else Destination(text, file="")
 
 
 def open_store(url: str, *, host: Callable[[str], Host] | None) -> Store:
@@ -82,7 +82,7 @@ def is_remote_file(text: str) -> bool:
 
 
 def missing_directory(text: str) -> Path | None:
-    """Return a destination's local directory, if it does not exist."""
+    """Return a destination's local directory, if it does not exist. None for a single file or a remote destination."""
     if parse_destination(text).file:
         return None
     if text.lower().startswith("file://"):
@@ -96,28 +96,39 @@ def missing_directory(text: str) -> Path | None:
 
 def split_file(text: str) -> tuple[str, str]:
     """Split the URL of a file into the URL of its store and the file name."""
-    path, question_mark, query = text.partition("?") if _SCHEME.match(text) else (text, "", "")
+    path, query = _split_query(text)
     directory, slash, name = path.rpartition("/")
-    if not is_plain(name) or directory.endswith(":/"):
+    has_no_path = directory.endswith(":/")  # as in `s3://etcd.db`, where the name is the bucket
+    if not is_plain(name) or has_no_path:
         raise BadUsage(f"{text} has no file name", remedy="use DESTINATION/NAME.db")
     if not slash:
         return ".", name
     if not directory or directory.endswith(":"):  # the root directory, as in `/etcd.db` or `cp-1:/etcd.db`
         directory += "/"
-    return directory + question_mark + query, name
+    return directory + query, name
 
 
 def subdirectory(url: str, name: str) -> str:
     """Append a name to the path of a destination, before any query."""
-    path, question_mark, query = url.partition("?") if _SCHEME.match(url) else (url, "", "")
-    return f"{path.rstrip('/')}/{name}{question_mark}{query}"
+    path, query = _split_query(url)
+    return f"{path.rstrip('/')}/{name}{query}"
+
+
+def _split_query(text: str) -> tuple[str, str]:
+    """Split a URL before its `?`. In a plain path, `?` is an ordinary character."""
+    if not _SCHEME.match(text):
+        return text, ""
+    path, question_mark, query = text.partition("?")
+    return path, question_mark + query
 
 
 def _check_no_credentials(url: str, scheme: str) -> None:
     """Raise BadUsage if a URL has a password in it. The error does not repeat the password."""
     authority = url.partition("://")[2].partition("/")[0]
     user, at, _ = authority.rpartition("@")
-    if at and (":" in user or scheme not in ("sftp", "az", "abfs")):
+    has_password = ":" in user
+    allows_user = scheme in ("sftp", "az", "abfs")  # Azure has the container before the `@`
+    if at and (has_password or not allows_user):
         remedies = CREDENTIALS | {"sftp": "use an SSH key, or an agent", "abfs": CREDENTIALS["az"]}
         raise BadUsage(
             f"a destination must not contain credentials, but this {scheme}:// URL has some before the @",

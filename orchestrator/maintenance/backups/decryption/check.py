@@ -36,7 +36,10 @@ class ServerKeys:
 
 
 def stored_in_snapshot(path: Path, *, trailer: bool = True, prefix: str = "") -> tuple[StoredObjects, ...]:
-    """Read how the objects of a snapshot are encrypted. `prefix` is the API server's `--etcd-prefix`, if it has one."""
+    """Read how the objects of a snapshot are encrypted.
+
+    `trailer` is whether the file ends with a checksum. `prefix` is the API server's `--etcd-prefix`, if it has one.
+    """
     prefix = _normalize_prefix(prefix)
     live = entries(path, trailer=trailer, prefix=f"{prefix}/".encode())
     return facts.group_stored(((entry.key, entry.value) for entry in live), prefix)
@@ -69,14 +72,15 @@ def read_server_keys(
     A host is left out if it has no API server, or if a script starts it and it is not running.
     """
     salt = secrets.token_hex(16)
-    words = facts.visible_words(stored)
+    words = facts.visible_words(stored)  # the host masks all other words of the file, so that no secret leaves it
 
     def read(node: str) -> ServerKeys | None:
         path = encryption_config_path(manifests[node]) if node in manifests else _configuration_path(reader, node)
-        if path is None:
+        if path is None:  # the server's flags are unknown
             return None
-        if not path:
-            return ServerKeys("", "", tuple(facts.find_problems(EncryptionConfiguration(), "", stored)))
+        if not path:  # the server has no --encryption-provider-config
+            problems = facts.find_problems(EncryptionConfiguration(), path, stored)
+            return ServerKeys(path, digest="", problems=tuple(problems))
         parts = sections(reader.ask(node, facts.READ_CONFIGURATION, path, salt, *words))
         configuration = facts.parse_configuration(parts["configuration"][0].text) if "configuration" in parts else None
         return ServerKeys(path, parts.text("digest"), tuple(facts.find_problems(configuration, path, stored)))

@@ -1,4 +1,8 @@
-"""Compare how stored objects are encrypted with an API server's EncryptionConfiguration. Pure."""
+"""Compare how stored objects are encrypted with an API server's EncryptionConfiguration. Pure.
+
+A `Key` is a parsed etcd key, which identifies an object. A `NamedKey` is an encryption key. A `Cipher` is the provider,
+version and key name at the start of an encrypted value; None in its place means unencrypted (the `identity` provider).
+"""
 
 from __future__ import annotations
 
@@ -68,8 +72,8 @@ def group_stored(entries: Iterable[tuple[bytes, bytes]], prefix: str = DEFAULT_P
     samples: dict[tuple[str, Cipher | None], StoredObjects] = {}
     crds = set()
     for etcd_key, value in entries:
-        key = parse_key(ROOT.encode() + etcd_key.removeprefix(root))
-        is_unknown = key.kind == key.resource
+        key = parse_key(ROOT.encode() + etcd_key.removeprefix(root))  # as if it were below `/registry/`
+        is_unknown = key.kind == key.resource  # `parse_key` puts an unknown path into both fields
         if key.kind in _IGNORED_KINDS or is_unknown:
             continue
         if key.kind == "CustomResourceDefinition":
@@ -81,7 +85,8 @@ def group_stored(entries: Iterable[tuple[bytes, bytes]], prefix: str = DEFAULT_P
             samples[group] = StoredObjects(key, cipher, count=1, etcd_key=etcd_key, value=value if cipher else b"")
     stored = []
     for group, objects in samples.items():
-        if not objects.sample.custom or objects.resource in crds:
+        lacks_crd = objects.sample.custom and objects.resource not in crds
+        if not lacks_crd:
             stored.append(replace(objects, count=counts[group]))
     return tuple(sorted(stored, key=lambda objects: (objects.resource != "secrets", objects.resource)))
 
@@ -106,6 +111,10 @@ class _Kms(msgspec.Struct, frozen=True, rename="camel"):
     api_version: str = "v1"
 
 
+#: The cipher and the key of the `identity` provider.
+_UNENCRYPTED = (None, None)
+
+
 class _Provider(msgspec.Struct, frozen=True):
     identity: dict[str, object] | None = None
     aescbc: _Keys | None = None
@@ -116,8 +125,8 @@ class _Provider(msgspec.Struct, frozen=True):
     def ciphers(self) -> Iterator[tuple[Cipher | None, NamedKey | None]]:
         """Yield what this provider reads, with the key if it is in the file."""
         if self.identity is not None:
-            yield None, None
-        # As in `parse_cipher`, a name ends at its first colon. k3s names its keys after a timestamp.
+            yield _UNENCRYPTED
+        # A name that is parsed from a stored value ends at its first colon, so cut these too. k3s uses timestamps.
         for provider, configured in (("aescbc", self.aescbc), ("aesgcm", self.aesgcm), ("secretbox", self.secretbox)):
             for key in configured.keys if configured else ():
                 yield Cipher(provider, "v1", key.name.partition(":")[0]), key
@@ -144,7 +153,7 @@ class EncryptionConfiguration(msgspec.Struct, frozen=True):
             if entries:
                 providers = chain.from_iterable(entry.providers for entry in entries)
                 return tuple(chain.from_iterable(provider.ciphers() for provider in providers))
-        return ((None, None),)  # a resource without an entry is not encrypted
+        return (_UNENCRYPTED,)
 
     def unreadable(self, stored: Iterable[StoredObjects]) -> tuple[StoredObjects, ...]:
         """Return the objects for which there is no provider, or no key of the right name."""
@@ -163,7 +172,7 @@ def parse_configuration(text: str | bytes) -> EncryptionConfiguration | None:
             text = text.decode("utf-8-sig")
         if text.lstrip().startswith("{"):
             text = text.replace("\t", " ")  # JSON allows tabs, YAML does not
-        # Unlike the API server, PyYAML reads a name such as 2026-01-31 as a date.
+        # Unlike the API server, PyYAML reads a name such as 2026-01-31 as a date. `to_builtins` makes it text again.
         document = msgspec.to_builtins(next(yaml.safe_load_all(text), None))
         configuration = convert(document, EncryptionConfiguration)
     except (yaml.YAMLError, msgspec.ValidationError, ValueError, TypeError):

@@ -5,6 +5,7 @@
 . ./cluster/facts/frame.sh
 . ./maintenance/etcd/etcdctl.sh
 set -u
+# If etcd is external, connect as this host's API server does. The `etcdctl` function reads `etcdctl_timeout`.
 use_external_member
 etcdctl_timeout=60s from=$1/ end=${1}0
 heading keys
@@ -16,6 +17,7 @@ while :; do
     /^"More" : / { more = $3 }
     END { print more }')
   printf '%s\n' "$page" | sed '$d' | body
+  # Without `true` or `false`, etcdctl has failed.
   case $page in *false) heading end; exit 0 ;; *true) ;; *) exit 0 ;; esac
   # The next page starts at the last key of this one.
   last=$(printf '%s\n' "$page" | sed '$d' | sed -n '$s/^[^ ]* //p')

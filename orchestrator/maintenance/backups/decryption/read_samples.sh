@@ -2,6 +2,8 @@
 # Standard input has a line `RESOURCE NAME [NAMESPACE]` for each object. Only errors are printed, and the first object
 # that cannot be read stops the script. The server need not become ready: it does not if Secrets are unreadable.
 # The file on disk counts, not the one that the running server loaded, because the next server reads it.
+# From api_server.sh: `k` is kubectl for the temporary server, `server` is its PID, and `setting NAME` prints a flag of
+# the host's own API server.
 # Parameters: arguments...
 # Runs after: maintenance/etcd/with_member.sh
 # Runs after: maintenance/backups/drill/with_snapshot.sh
@@ -19,7 +21,7 @@ while read -r resource object namespace; do
   failures=0
   until k --request-timeout=20s get ${namespace:+"--namespace=$namespace"} -o name -- "$resource" "$object" \
     > /dev/null 2> errors < /dev/null; do
-    # The object was decrypted before it had to be converted, and one that expired has no value.
+    # These errors count as success: conversion comes after decryption, and an expired object has nothing to decrypt.
     ! grep -q -e 'conversion webhook' -e "(NotFound): .*\"$object\" not found" errors || break
     # A KMS plugin may need a moment after the server's start.
     ! grep -q '^Error from server (InternalError)' errors || failures=$((failures + 1))

@@ -9,6 +9,14 @@
 # webhooks. unshare(1), nsenter(1), proc(5).
 # Source: the flags of kube-apiserver 1.35 to 1.37. Without a watch cache, the server reads only what is requested. It
 # generates its own certificate. RBAC is off, because the only user may read everything.
+# From the included files:
+#   dir, server_memory  the working directory, and the server's memory limit in bytes
+#   programs            the user's directories with binaries; "" to use the host's own
+#   server_args         the command line of the host's API server, one argument per line
+#   services, pids_of   print the PIDs of a component: outside of pods, and in its static pod
+#   mount_of NAME       mounts the image of a static pod at `$mount`
+#   limited BYTES       prints a command prefix that limits memory and lowers the priority
+# The files `manifest` (of the host's API server) and `accounts.key` were uploaded to the working directory.
 . ./maintenance/backups/drill/copy.sh
 . ./at_exit.sh
 . ./cluster/facts/processes.sh

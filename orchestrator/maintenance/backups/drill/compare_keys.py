@@ -24,6 +24,6 @@ def compare_keys(host: Host, copy: VerifiedSnapshot, location: server.ServerLoca
 def expected_keys(expected: Snapshot) -> list[str]:
     """Return the arguments of count_keys.sh: the revision to hash, and the prefixes whose keys to count."""
     largest = sorted(expected.prefixes, key=lambda prefix: -expected.prefixes[prefix])
-    # Only prefixes with a slash count, because leases may expire. This leaves out `(other)`.
+    # Leave out `(other)`, which is a label for the remaining keys and not a real prefix.
     prefixes = [f"{name}/" for name in largest if name.startswith("/")]
     return [str(expected.revision), *prefixes[:_MAX_PREFIXES]]

@@ -1,4 +1,5 @@
 # `count_keys REVISION PREFIX…` reports the copy's status, its hash at a revision, and how many keys it has.
+# The copy is a temporary etcd, restored from a snapshot. `ask_copy` runs etcdctl against it.
 . ./maintenance/backups/drill/copy.sh
 count() { ask_copy get "$@" --count-only --write-out=fields 2> /dev/null | sed -n 's/^"Count" : //p'; }
 count_keys() {

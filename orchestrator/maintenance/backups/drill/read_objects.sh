@@ -1,5 +1,7 @@
 # List all objects through a temporary API server, which makes it decrypt and decode each one. Report how many there
 # are of each resource that standard input names in a line `kind NAME`. The arguments are those of `count_keys`.
+# From serve_api.sh: `k` is kubectl for that server, the file `input` is standard input, and `kinds` is the output of
+# `kubectl api-resources`. `STORED_AS` captures the group and the version in the error of a conversion webhook.
 # Parameters: arguments...
 # Runs after: maintenance/etcd/with_member.sh
 # Runs after: maintenance/backups/drill/with_snapshot.sh

@@ -1,4 +1,8 @@
-"""Compare a temporary etcd, and an API server on it, with the snapshot from which they started. Pure."""
+"""Compare a temporary etcd, and an API server on it, with the snapshot from which they started. Pure.
+
+A drill is such a test restore. `output` is what its script printed. "The member" is the etcd member that the snapshot
+came from: the snapshot's record stores that member's hash of the keys. `DrillResult.wrong` lists the problems.
+"""
 
 from __future__ import annotations
 
@@ -26,17 +30,16 @@ _SERVER_MANAGED = frozenset({"APIService", "Event", "FlowSchema", "IPAddress", "
 _NOT_SERVED = frozenset({OTHER, "MasterLease", "PeerServerLease", "RangeAllocation"})
 #: The hint for objects that are encrypted at rest.
 KEYS = "pass the keys with --encryption-config FILE; a KMS plugin must be running on that host"
-_UNKNOWN = "the member's hash is unknown"
 _WEBHOOK = "conversion webhook"
 #: Source: k8s.io/apiserver 1.36, `storage/etcd3/store.go`: the error if a value cannot be decrypted.
 _CANNOT_DECRYPT = "unable to transform key"
 _GIT_VERSION = re.compile(r'"gitVersion": *"([^"]+)"')
-_KEYS_STAGE = "keys"
+_ENCRYPTION_STAGE = "keys"
 #: The first word of a section `failed` -> the stage.
 _STAGES = {
     "restore": "restore",
     "start": "start",
-    _KEYS_STAGE: "reading the encryption keys",
+    _ENCRYPTION_STAGE: "reading the encryption keys",
     "server": "kube-apiserver",
 }
 
@@ -52,22 +55,25 @@ def compare(name: str, node: str, output: str, expected: Snapshot, record: Recor
     version = parse_etcd_version(parts.text("version"))
     status = parts.text("status")
     hashes = parts.text("hash")
-    hashed = etcd.parse_hashes(hashes)[0] if hashes else None
-    incomparable = _why_incomparable(hashed, expected.revision, version, record)
+    restored = etcd.parse_hashes(hashes)[0] if hashes else None  # the temporary etcd has one member
+    restored_hash = restored.hash if restored else 0
+    member_hash = record.hashed.value if record and record.hashed else None
+    why_incomparable = _why_incomparable(restored, expected.revision, version, record)
     revision = etcd.parse_status(status)[0].revision if status else 0
-    counts = {
+    counts = {  # a key prefix, or `all` -> the number of keys
         section.fields[0]: int(section.text) for section in parts.get("count", ()) if section.text.strip().isdigit()
     }
-    if failed := [section for section in parts.get("failed", ()) if section.fields[0] != _KEYS_STAGE]:
+    if failed := [section for section in parts.get("failed", ()) if section.fields[0] != _ENCRYPTION_STAGE]:
         problems = [describe_failure(failed[0])]
     elif "ended" not in parts:
         problems = ["the script did not finish"]
     else:
         problems = _differences(revision, counts, expected, version)
-        if record and record.hashed and not incomparable and hashed and hashed.hash != record.hashed.value:
+        hashes_differ = not why_incomparable and restored_hash != member_hash
+        if record and hashes_differ:
             problems.append(
-                f"at revision {expected.revision} the keys have the hash {hashed.hash:x}, "
-                f"but {record.hashed.value:x} on the member on {record.node}"
+                f"at revision {expected.revision} the keys have the hash {restored_hash:x}, "
+                f"but {member_hash:x} on the member on {record.node}"
             )
     return build(
         DrillResult,
@@ -79,10 +85,10 @@ def compare(name: str, node: str, output: str, expected: Snapshot, record: Recor
         restore_s=_seconds_between(parts, "began", "restored"),
         start_s=_seconds_between(parts, "restored", "started"),
         revision=revision,
-        hash=hashed.hash if hashed else 0,
+        hash=restored_hash,
         counts=counts,
-        member_hash=record.hashed.value if record and record.hashed else None,
-        incomparable=incomparable,
+        member_hash=member_hash,
+        incomparable=why_incomparable,
         api_server=None,
     )
 
@@ -92,16 +98,16 @@ def _seconds_between(parts: Sections, start: str, end: str) -> float:
     return max(0.0, float(parts.text(end) or 0.0) - float(parts.text(start) or 0.0))
 
 
-def _why_incomparable(hashed: etcd.MemberHash | None, revision: int, version: str, record: Record | None) -> str:
+def _why_incomparable(restored: etcd.MemberHash | None, revision: int, version: str, record: Record | None) -> str:
     """Say why the hash of the keys cannot be compared with the hash in the member. Return "" if it can."""
     # Source: etcd 3.6, `HashByRev`, and seen on 3.6.6: the hash covers all keys up to the revision, without what was
     # compacted. So both must have the same compact revision. Patch releases keep different tombstones (etcd #18274). A
     # restore changes the hash only if it raises the revision; the restore of a drill does not.
     if record is None or record.hashed is None:
-        return _UNKNOWN
-    if hashed is None or hashed.revision != revision:
+        return "the member's hash is unknown"
+    if restored is None or restored.revision != revision:
         return "etcd did not report a hash"
-    if hashed.compact_revision != record.hashed.compact_revision:
+    if restored.compact_revision != record.hashed.compact_revision:
         return f"the member had compacted up to {record.hashed.compact_revision} when its hash was read"
     if version != record.etcd:
         return f"the member's hash comes from etcd {record.etcd}"
@@ -116,9 +122,9 @@ def _differences(revision: int, counts: Mapping[str, int], expected: Snapshot, v
     for prefix, count in counts.items():
         if count != wanted[prefix]:
             problems.append(f"{prefix}: {count} keys, but {wanted[prefix]} in the snapshot")
-    storage = parse(expected.storage or "3.5.0")
+    storage = parse(expected.storage or "3.5.0")  # snapshots have no storage version before etcd 3.6
     binary = parse(version)
-    if storage and binary and binary.line < storage.line:
+    if storage and binary and binary.line < storage.line:  # compares MAJOR.MINOR
         problems.append(f"etcd {version} is older than the data format, {expected.storage}")
     if "all" not in counts:
         problems.append("the keys could not be counted")
@@ -139,7 +145,7 @@ def require_binaries(parts: Mapping[str, list[Section]], where: str) -> None:
 
 def check_decryption(parts: Mapping[str, list[Section]], where: str) -> None:
     """Raise BackupError if the encryption keys could not be read. This is not an error of the snapshot."""
-    if "failed" in parts and parts["failed"][0].fields[0] == _KEYS_STAGE:
+    if "failed" in parts and parts["failed"][0].fields[0] == _ENCRYPTION_STAGE:
         raise BackupError(f"on {where}: {describe_failure(parts['failed'][0])}", remedy=KEYS)
 
 
@@ -162,7 +168,6 @@ def _resource(kind: Kind) -> str:
 
 def add_api_server(result: DrillResult, output: str, kinds: Sequence[Kind]) -> DrillResult:
     """Compare the objects that the API server read with the kinds in the snapshot, and add them to the result."""
-    # The API server may have more objects than the snapshot, because it creates those that it needs.
     if result.wrong:
         return result
     parts = sections(output)
@@ -170,17 +175,19 @@ def add_api_server(result: DrillResult, output: str, kinds: Sequence[Kind]) -> D
         return replace(result, wrong=["the API server did not finish"], ok=False)
     expected = objects_by_resource(kinds)
     server_managed = {_resource(kind) for kind in kinds if kind.kind in _SERVER_MANAGED}
+    # The headings are `read RESOURCE COUNT`, and `unread RESOURCE` above an error message.
     counts = {section.fields[0]: int(section.fields[1]) for section in parts.get("read", ())}
     served = {_served_resource(line) for line in parts.text("served").splitlines()}
     failed = {section.fields[0]: " ".join(section.text.split())[-300:] for section in parts.get("unread", ())}
     # These resources cannot be read on a temporary server, but they are not damaged.
-    unread = {name: "their API is not served" for name in expected if name not in served}
-    unread |= {name: "their conversion webhook is needed" for name, error in failed.items() if _WEBHOOK in error}
-    problems = [f"{name} could not be read: {error}" for name, error in failed.items() if name not in unread]
+    skipped = {name: "their API is not served" for name in expected if name not in served}
+    skipped |= {name: "their conversion webhook is needed" for name, error in failed.items() if _WEBHOOK in error}
+    problems = [f"{name} could not be read: {error}" for name, error in failed.items() if name not in skipped]
+    # The API server may have more objects than the snapshot, because it creates those that it needs.
     for name, number in expected.items():
         if name in counts and name not in server_managed and counts[name] < number:
             problems.append(f"{name}: {counts[name]} objects, but {number} in the snapshot")
-    accounted_for = {*counts, *unread, *failed}
+    accounted_for = {*counts, *skipped, *failed}
     problems += [f"{name}: not read" for name in expected if name not in accounted_for]
     if not problems and not any(counts.values()):
         problems.append("the API server read no objects: the snapshot has none, or its --etcd-prefix is unknown")
@@ -191,7 +198,7 @@ def add_api_server(result: DrillResult, output: str, kinds: Sequence[Kind]) -> D
         read_s=_seconds_between(parts, "ready", "listed"),
         objects=sum(counts.values()),
         counts=counts,
-        unread={name: f"{why} ({expected[name]} in the snapshot)" for name, why in unread.items()},
+        unread={name: f"{why} ({expected[name]} in the snapshot)" for name, why in skipped.items()},
     )
     return replace(result, wrong=problems, ok=not problems, api_server=server)
 
@@ -204,7 +211,8 @@ def only_encrypted(result: DrillResult) -> bool:
 def _served_resource(line: str) -> str:
     """Parse a line of `kubectl api-resources`: name, short names if any, version, namespaced, kind."""
     name, *rest = line.split()
-    group, slash, _ = rest[-3].partition("/")
+    api_version = rest[-3]
+    group, slash, _ = api_version.partition("/")
     return f"{name}.{group}" if slash else name
 
 

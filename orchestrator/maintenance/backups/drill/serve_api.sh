@@ -1,5 +1,8 @@
 # `serve_api` starts the API server of `api_server.sh`, without webhooks and policies, and waits until it serves all
 # kinds. It saves standard input as the file `input`, and the output of `kubectl api-resources` as `kinds`.
+# The input has a line `prefix ETCD_PREFIX`, and a line `definition NAME` for each CRD.
+# From api_server.sh: `prepare_server` sets `server_binary`; `start_server` reads `disabled_plugins`, and sets `server`
+# to the PID; `k` is kubectl for that server.
 . ./maintenance/backups/drill/api_server.sh
 # Converting a custom resource from its stored version to the requested one may need a webhook. No webhook is reachable
 # here, so the request is repeated with the stored version, which the error contains.

@@ -37,6 +37,7 @@ class DrillSnapshot(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         path = reader.local_file(step.params.file)
         record = read_record(path)
+        # A drill that could not run leaves no result in the record, only the problem that `apply` saves.
         return self.Facts(drilled=bool(path and record and (record.drill or has_problem(path))))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -53,7 +54,7 @@ class DrillSnapshot(Converge):
             ok = result.ok
             remedy = f"check etcd's health: {suggest.orchestrator('etcd status')}"
             drill = Drill(at=self.clock.wall(), ok=ok, where=step.node, text=text)
-        except OrchestratorError as err:  # says nothing about the snapshot
+        except OrchestratorError as err:  # the drill could not run, so the record must not mark the snapshot as bad
             text = str(err)
             ok = False
             remedy = err.remedy

@@ -83,9 +83,9 @@ def run_on_temporary_server(
     script may contain Secrets.
     """
     here = location.here
-    api_server = input_lines is not None
-    files = _api_server_files(host, location) if api_server else {}
-    parent = str(default_directory() / STAGING) if here else STATE
+    starts_api_server = input_lines is not None
+    files = _api_server_files(host, location) if starts_api_server else {}
+    parent = str(default_directory() / STAGING) if here else STATE  # this program's directory on a node
     owner = "" if here else "root:root"
     directory = f"{parent}/served-{secrets.token_hex(6)}"
     etcd_memory_bytes = 4 * copy.snapshot.size_bytes + 512 * _MIB
@@ -94,7 +94,7 @@ def run_on_temporary_server(
         job,
         directory=directory,
         programs=":".join(map(str, location.binary_dirs)),
-        trailer="yes" if copy.trailer else "no",
+        trailer="yes" if copy.trailer else "no",  # whether the snapshot ends with a checksum
         memory=str(etcd_memory_bytes),
         server_memory=str(api_server_memory_bytes),
         arguments=arguments,
@@ -106,7 +106,7 @@ def run_on_temporary_server(
         host.send(copy.path, f"{directory}/snapshot.db", mode=0o600, owner=owner, timeout_s=SEND_S)
         for name, content in files.items():
             host.write(f"{directory}/{name}", content, mode=0o600, owner=owner, timeout_s=30.0)
-        result = host.run(argv, timeout_s=SERVE_S, stdin=stdin, sudo=not here, private=api_server)
+        result = host.run(argv, timeout_s=SERVE_S, stdin=stdin, sudo=not here, private=starts_api_server)
     finally:
         host.run(["rm", "-rf", "--", directory], timeout_s=60.0, sudo=not here, repeatable=True)
     return result.stdout.decode(errors="replace")
@@ -123,12 +123,12 @@ def _api_server_files(host: Host, location: ServerLocation) -> dict[str, bytes]:
                 f"cannot read {location.encryption}: {err.strerror}",
                 remedy="pass the API server's EncryptionConfiguration; the recovery set contains it",
             ) from err
-    if not location.binary_dirs:
+    if not location.binary_dirs:  # the host's own API server binary is used, so its settings apply too
         result = host.run(invocation(MANIFEST), timeout_s=30.0, sudo=not location.here, repeatable=True)
         text = check_result(host, result).text
         files["manifest"] = text.encode()
         files["keys-at"] = recovery_set.encryption_config_path(text).encode()
-        files["sockets"] = recovery_set.kms_socket_script(text).encode()
+        files["sockets"] = recovery_set.kms_socket_script(text).encode()  # for sed: container paths -> host paths
     return files
 
 

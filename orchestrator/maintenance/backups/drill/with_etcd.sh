@@ -7,6 +7,12 @@
 # Source: `etcdutl snapshot restore` checks the checksum of the snapshot.
 # Source: etcd 3.5 waits for its election timeout, one second by default, even as the only member.
 # Source: setpriv(1), `--pdeathsig`: the signal for a process whose parent exits. The setting survives execve(2).
+# From copy.sh:
+#   dir, memory    the directory with `snapshot.db`, and etcd's memory limit in bytes
+#   programs       the user's directories with binaries, separated by colons; "" to use the host's own
+#   trailer        yes if the snapshot ends with a checksum
+#   tied, limited  print a prefix that makes a command exit with this shell; `limited` also throttles it
+#   ask_copy       runs etcdctl against the temporary etcd
 . ./at_exit.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/layout.sh
@@ -30,6 +36,7 @@ fi
 if [ -n "$programs" ]; then
   restore_tool=$(echo "$programs" | tr : '\n' | while read -r at; do bundled_restore_tool "$at"; done | sed 1q)
 else
+  # Afterwards, `restore_tool` is set, and `root` is the root directory of this host's etcd.
   mount_member_image; find_member_restore_tool
   export ORCHESTRATOR_MEMBER_ROOT="$root"
 fi
