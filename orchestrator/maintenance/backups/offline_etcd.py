@@ -1,6 +1,7 @@
 """Read etcd's status over SSH when the API server is down.
 
-`cluster.topology` finds the hosts. This module adds the hosts from snapshot records.
+`cluster.topology` finds the hosts. This module adds the hosts from snapshot records: the JSON files that are stored
+next to snapshots. A host is "named" if the user has passed it to --via, and "foreign" if it has another cluster's CA.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from orchestrator.kube.model import Node
 from orchestrator.maintenance.backup_store.catalogue import all_copies
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.etcd import status as etcd_status
-from orchestrator.maintenance.etcd.hosts import Etcd
+from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
 from orchestrator.maintenance.snapshot_format.snapshot import Peer
 from orchestrator.transport.locate import destination_of
 
@@ -37,11 +38,11 @@ def read_status(app: Connection, repository: Repository, named: Sequence[str], s
     """Read etcd's status. Use only the hosts if the API server does not respond, or if `named` lists hosts."""
     if named:
         why = ApiError("not using the API server", remedy="omit --via")
-        return _read_from_hosts(topology.only_named(app, why, named), None, str(why), say)
+        return _read_from_hosts(topology.only_named(app, why, named), record=None, reason=str(why), say=say)
     try:
         return etcd_status.survey(app)
     except ApiError as err:
-        return read_status_offline(app, repository, say, err, "status")
+        return read_status_offline(app, repository, say, err, command="status")
 
 
 def read_status_offline(
@@ -87,8 +88,9 @@ def _read_from_hosts(cluster: Topology, record: Record | None, reason: str, say:
     cluster.connect()
 
     etcd = _query_hosts(cluster, names, record)
-    found_etcd = any(host.start_method or host.external for host in etcd.hosts.values())
-    if etcd.hosts and not found_etcd and len(names) < len(all_hosts):
+    found_etcd = any(_has_member(host) or host.external for host in etcd.hosts.values())
+    has_unqueried_hosts = len(names) < len(all_hosts)
+    if etcd.hosts and not found_etcd and has_unqueried_hosts:
         etcd = _query_hosts(cluster, all_hosts, record)  # etcd may run on a worker node
 
     known_cas = _known_cas(app, record)
@@ -98,9 +100,17 @@ def _read_from_hosts(cluster: Topology, record: Record | None, reason: str, say:
     without_workers = {
         name: host
         for name, host in etcd.hosts.items()
-        if host.start_method or host.etcd_servers or name in control_planes
+        if _has_member(host) or _has_api_server(host) or name in control_planes
     }
     return replace(etcd, hosts=without_workers or etcd.hosts)
+
+
+def _has_member(host: EtcdHost) -> bool:
+    return bool(host.start_method)
+
+
+def _has_api_server(host: EtcdHost) -> bool:
+    return bool(host.etcd_servers)
 
 
 def _knows_roles(cluster: Topology) -> bool:
@@ -115,7 +125,8 @@ def _query_hosts(cluster: Topology, names: Sequence[str], record: Record | None)
     """Query these hosts. One that has joined another cluster counts as unreachable, unless the user named it."""
     app = cluster.app
     hosts, unreached = etcd_status.read_hosts(app.reader, names, all_may_be_off=True)
-    if cluster.source != topology.NAMED:
+    only_named_hosts = cluster.source == topology.NAMED
+    if not only_named_hosts:
         hosts, unreached = etcd_status.add_service_hosts(cluster, hosts, unreached)
     known_cas = _known_cas(app, record)
     named = {host.name for host in cluster.named}
@@ -151,9 +162,10 @@ def ensure_address_known(
     known, its name is used. A host that belongs to a different cluster is refused.
     """
     try:
-        app.host(node)
+        app.host(node)  # raises if its address cannot be looked up
     except ApiNotFound:  # control plane hosts and etcd hosts may not be nodes
-        if node not in Topology(app, app.reader.nodes()).services(all_nodes=False).hosts:
+        service_hosts = Topology(app, app.reader.nodes()).services(all_nodes=False).hosts
+        if node not in service_hosts:
             raise
     except (ApiUnreachable, ApiUnauthorized) as err:
         cluster = topology.only_named(app, err, [node])
@@ -161,7 +173,7 @@ def ensure_address_known(
         if match := _find_address(app, node, usable_record):
             host, source = match
         elif chosen:
-            host = cluster.named[0]
+            (host,) = cluster.named
             source = "its name"
         else:
             err.remedy += "\nor pass --via HOST with a control plane node, or --here to use this machine"

@@ -1,4 +1,8 @@
-"""Plan a backup of etcd: take a snapshot, collect the recovery set, store both, delete old snapshots."""
+"""Plan a backup of etcd: take a snapshot, collect the recovery set, store both, delete old snapshots.
+
+The recovery set has the certificates, keys and manifests to rebuild a control plane node. Both files are "staged" on
+this machine until they are stored. A step's `mark` makes its ID unique if a node has several steps of that kind.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,8 @@ from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 KIND = "backup"
-#: Enough for a large database over a slow link.
+_UNDO_KIND = "release"
+#: The timeouts of the steps. Enough for a large database over a slow link.
 SNAPSHOT_S = 1800.0
 RECOVERY_S = 300.0
 DRILL_S = 3600.0
@@ -86,6 +91,7 @@ def backup(request: BackupRequest) -> Plan:
             )
         yield step(steps.UnstageFiles.Params(), FILE_S)
         yield step(TidyHost.Params(), FILE_S)
+        # An incomplete recovery set or a failed drill only fails the run here, so that the snapshot is still stored.
         if recovery:
             yield step(steps.CheckComplete.Params(file=recovery), FILE_S)
         if request.drill:
@@ -99,7 +105,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """Plan the cleanup of a backup's temporary files. Stored snapshots stay."""
     lock = next((s.params.lock for s in plan.steps_of(TakeSnapshot.Params)), "")
     build = PlanBuilder(of_run=run, without_api=bool(lock), lock=lock)
-    leftovers: list[Step[Any]] = [*plan.steps_of(steps.UnstageFiles.Params), *plan.steps_of(TidyHost.Params)]
-    if history.has_started and leftovers:
-        build.wave([build.step(step.node, step.params, step.timeout_s) for step in leftovers])
-    return build.plan("release", f"undo {run}")
+    cleanup_steps: list[Step[Any]] = [*plan.steps_of(steps.UnstageFiles.Params), *plan.steps_of(TidyHost.Params)]
+    if history.has_started and cleanup_steps:
+        build.wave([build.step(step.node, step.params, step.timeout_s) for step in cleanup_steps])
+    return build.plan(_UNDO_KIND, f"undo {run}")

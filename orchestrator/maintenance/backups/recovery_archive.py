@@ -1,4 +1,7 @@
-"""The tar archive of a recovery set. It contains the cluster's keys, so it is only opened in memory."""
+"""The tar archive of a recovery set: the files of one control plane node from which new machines can be rebuilt.
+
+It contains the cluster's keys, so it is only opened in memory.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,7 @@ class ArchivedFile:
 
 @dataclass(frozen=True, slots=True)
 class RecoverySet:
-    #: Absolute path on the host -> file. The others have the paths `CONFIGMAPS` and `tools/…`.
+    #: Absolute path on the host -> file. Files that the backup adds have relative paths: `CONFIGMAPS` and `tools/…`.
     files: Mapping[str, ArchivedFile]
     info: RecoverySetInfo
 
@@ -54,8 +57,8 @@ class RecoverySet:
 def with_configuration(archive: bytes, configuration: Callable[[], str]) -> bytes:
     """Add kubeadm's configuration to a set from a host without kubectl. It is fetched only if the set lacks it."""
     with _open(io.BytesIO(archive), "the collected archive") as tar:
-        complete = CONFIGMAPS in map(_path_in_set, tar.getnames())
-    if complete:
+        has_configuration = CONFIGMAPS in map(_path_in_set, tar.getnames())
+    if has_configuration:
         return archive
     text = configuration()
     if not text:
@@ -97,7 +100,7 @@ def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
     optional = recovery_set.optional_files(texts, files)
     missing = recovery_set.missing_files(texts, files)
     if required := [path for path in missing if path not in optional]:
-        # Source: `collect_recovery_set.sh`.
+        # The ConfigMaps come from the API, and the rest from the disk. Source: `collect_recovery_set.sh`.
         remedies = (
             [f"check that the API server responds, or install kubectl on {node}"] if CONFIGMAPS in required else []
         )
@@ -108,7 +111,7 @@ def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
             remedy=f"{'; '.join(remedies)}; or skip the set with --no-recovery-set",
         )
     by_hand = "`etcd restore --onto` cannot use its recovery set, so you would have to rebuild manually"
-    if missing:
+    if missing:  # only optional files
         return (f"{node} has no {', '.join(missing)}: {by_hand}; back up the missing files separately",)
     try:
         if why := recovery_set.why_not_rebuilt(texts):
@@ -169,7 +172,9 @@ def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMem
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
         for path, file in sorted(source.files.items()):
-            if not path.startswith("/") or path in SIGNED or _is_kubeconfig(path):
+            is_host_file = path.startswith("/")
+            is_recreated_by_kubeadm = path in SIGNED or _is_kubeconfig(path)
+            if not is_host_file or is_recreated_by_kubeadm:
                 continue
             target = path
             if path.startswith(MANIFESTS) or path in source.info.kubelet_files:

@@ -65,10 +65,11 @@ SIGNED = tuple(
     )
     for end in ("crt", "key")
 )
+_DEFAULT_KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
 #: The kubelet's files. A node's name and address may be in any of them. Source: "Configuring each kubelet in your
 #: cluster using kubeadm": user flags are in /etc/default with deb packages, in /etc/sysconfig with rpm packages.
 KUBELET = (
-    "/var/lib/kubelet/config.yaml",
+    _DEFAULT_KUBELET_CONFIG,
     "/var/lib/kubelet/instance-config.yaml",
     "/var/lib/kubelet/kubeadm-flags.env",
     "/etc/default/kubelet",
@@ -81,9 +82,9 @@ _REQUIRED_FILE_FLAG = re.compile(r"(-config|-config-file|-policy-file|-auth-file
 _SED_SPECIAL = re.compile(r"[\\.*\[\]^$#&]")
 #: A sed(1) group that matches what may follow a directory's path in YAML or JSON.
 _PATH_END = r"""\([]/"', }]\|$\)"""
-_NODE_NAME_FLAG = re.compile(r"(--(?:name|hostname-override|provider-id)[= ])([^\s\"]+)")
+_NODE_NAME_FLAG = re.compile(r"(?P<flag>--(?:name|hostname-override|provider-id)[= ])(?P<value>[^\s\"]+)")
 _TWO_ADDRESSES = re.compile(r"--node-ip[= ][^\s\"]+,")
-_INITIAL_CLUSTER_FLAG = re.compile(r"(--initial-cluster=)([^\s\"]+)")
+_INITIAL_CLUSTER_FLAG = re.compile(r"(?P<flag>--initial-cluster=)([^\s\"]+)")
 _RUNTIME_ENDPOINT = re.compile(r"container-?runtime-?endpoint[:=]\s*\"?([^\s\"]+)", re.IGNORECASE)
 _PROVIDER_ID_FLAG = re.compile(r"--provider-id[= ]([^\s\"]+)")
 _COMPONENTS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
@@ -112,7 +113,7 @@ class RecoverySetInfo:
     hostname_override: bool  # the kubelet gets the node's name by a flag, not from the host
     restore_tool: str  # the path in the set of the binary that restores snapshots; "" if it has none
     kubelet_files: tuple[str, ...] = KUBELET
-    kubelet_config: str = KUBELET[0]  # the file that the kubelet of the set's node reads
+    kubelet_config: str = _DEFAULT_KUBELET_CONFIG  # the file that the kubelet of the set's node reads
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,6 +140,7 @@ def why_not_rebuilt(texts: Mapping[str, str]) -> str:
     """Return how the set's node differs from those that a rebuild can create, as a phrase after its name, or ""."""
     pki = layout_of(texts).pki
     etcd = _manifests(texts).get("etcd")
+    # Both the host and kubeadm's configuration must use the default directory.
     if pki == PKI and CONFIGMAPS in texts:
         pki = _cluster_configuration(texts[CONFIGMAPS]).certificates_dir
     # Kubespray and minikube also bring their own kubelet unit, and names in /etc/hosts. A fresh machine has neither.
@@ -200,9 +202,8 @@ def missing_files(texts: Mapping[str, str], files: Collection[str]) -> tuple[str
     missing = [f"{MANIFESTS}/{name}.yaml" for name in _COMPONENTS if name not in manifests]
     missing += [path for path in (*_in_certificate_directory(SHARED, texts), CONFIGMAPS) if path not in files]
     if server := manifests.get("kube-apiserver"):
-        missing += [
-            p for flag, p in referenced_files(server.text) if _REQUIRED_FILE_FLAG.search(flag) and p not in files
-        ]
+        required = [path for flag, path in referenced_files(server.text) if _REQUIRED_FILE_FLAG.search(flag)]
+        missing += [path for path in required if path not in files]
     return tuple(missing)
 
 
@@ -236,8 +237,9 @@ def _escape_for_sed(path: str) -> str:
 
 
 def optional_files(texts: Mapping[str, str], files: Collection[str]) -> frozenset[str]:
-    """Return the required files that some clusters do not have on their hosts. Such clusters are rebuilt manually."""
-    optional = _CA_KEYS if f"{MANIFESTS}/etcd.yaml" in files else _CA_KEYS | _STACKED_ETCD_FILES
+    """Return the files that a backup may lack, as with an external CA or etcd. Such clusters are rebuilt manually."""
+    has_stacked_etcd = f"{MANIFESTS}/etcd.yaml" in files
+    optional = _CA_KEYS if has_stacked_etcd else _CA_KEYS | _STACKED_ETCD_FILES
     return frozenset(_in_certificate_directory(optional, texts))
 
 
@@ -247,10 +249,10 @@ def rebuild_warnings(info: RecoverySetInfo, texts: Mapping[str, str]) -> tuple[s
     warnings = []
     if not info.restore_tool:
         warnings.append(f"the recovery set of {node} contains no etcdutl: new machines will need their own")
-    if info.kubelet_config != KUBELET[0]:
+    if info.kubelet_config != _DEFAULT_KUBELET_CONFIG:
         warnings.append(kubelet_unit_warning(info))
-    elif KUBELET[0] not in texts:
-        warnings.append(f"{node} has no {KUBELET[0]}: new machines will need their own kubelet config")
+    elif _DEFAULT_KUBELET_CONFIG not in texts:
+        warnings.append(f"{node} has no {_DEFAULT_KUBELET_CONFIG}: new machines will need their own kubelet config")
     if any(_TWO_ADDRESSES.search(text) for text in texts.values()):
         warnings.append(f"{node} has two addresses: its set can rebuild only {node}; other nodes must join it")
     return tuple(warnings)
@@ -304,11 +306,11 @@ def file_for_node(path: str, text: str, info: RecoverySetInfo, node: NewMember, 
                 f"{path} of {info.node} sets two node addresses, and the second address of {node.name} is unknown",
                 remedy=f"rebuild only {info.node}, then run `kubeadm join --control-plane` on {node.name}",
             )
-        text = _NODE_NAME_FLAG.sub(lambda m: m[1] + _replace_whole(m[2], info.node, node.name), text)
+        text = _NODE_NAME_FLAG.sub(lambda m: m["flag"] + _replace_whole(m["value"], info.node, node.name), text)
         text = _replace_whole(text, info.address, node.address)
     if path.endswith("/etcd.yaml"):
         cluster = ",".join(f"{m.name}={m.peer}" for m in members)
-        text = _INITIAL_CLUSTER_FLAG.sub(lambda m: m[1] + cluster, text)
+        text = _INITIAL_CLUSTER_FLAG.sub(lambda m: m["flag"] + cluster, text)
     return text
 
 
@@ -321,7 +323,8 @@ def _replace_whole(text: str, old: str, new: str) -> str:
 def provider_id_for(info: RecoverySetInfo, node: str) -> str:
     """Return the provider id of another control plane node; "" if it cannot be derived from the node's name."""
     provider_id = _replace_whole(info.provider, info.node, node)
-    return provider_id if node == info.node or provider_id != info.provider else ""
+    contains_node_name = provider_id != info.provider
+    return provider_id if node == info.node or contains_node_name else ""
 
 
 def init_configuration(info: RecoverySetInfo, node: NewMember) -> str:

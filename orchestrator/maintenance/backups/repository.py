@@ -1,4 +1,8 @@
-"""Find snapshots at destinations, download and decrypt them, and verify them by reading every byte."""
+"""Find snapshots at destinations, download and decrypt them, and verify them by reading every byte.
+
+A destination is a directory or a bucket, and its catalogue lists the copies of snapshots in it. Each copy has a record:
+a JSON file with its checksums. It may also have a recovery set: the files for rebuilding a control plane node.
+"""
 
 from __future__ import annotations
 
@@ -61,6 +65,14 @@ class DestinationFailure(NamedTuple):
     error: OrchestratorError
 
 
+class FoundCopies(NamedTuple):
+    """Which destinations have a snapshot."""
+
+    copies: tuple[StoredSnapshot, ...]
+    urls_without_copy: tuple[str, ...]
+    unreadable: tuple[DestinationFailure, ...]
+
+
 def default_directory() -> Path:
     """Return the default destination for this user's snapshots."""
     return runs.snapshots()
@@ -79,7 +91,7 @@ class Repository:
         trailer: bool = True,
     ) -> None:
         self._app = app
-        self._node = node
+        self._node = node  # the node that the literal `node` in a destination `node:/DIR` stands for
         self.identities = tuple(identities)  # the key files that decrypt snapshots
         self.trailer = trailer  # False to read a copy of `member/snap/db`, which has no checksum at its end
         self.urls = tuple(dict.fromkeys(parse_destination(d).url for d in destinations)) or (str(default_directory()),)
@@ -103,7 +115,7 @@ class Repository:
         for url in self.urls:
             try:
                 content = catalogue.read(self.store(url))
-                snapshots = tuple(s for s in content.snapshots if cluster in ("", s.record.cluster))
+                snapshots = tuple(s for s in content.snapshots if not cluster or s.record.cluster == cluster)
                 contents.append(replace(content, snapshots=snapshots))
             except DESTINATION_ERRORS as err:
                 failed.append(DestinationFailure(url, err))
@@ -113,12 +125,12 @@ class Repository:
         """Find a snapshot by its name, a prefix of its name, or `last` for the newest complete one."""
         return self._choose(name, *self.catalogues())
 
-    def copies(self, name: str) -> tuple[tuple[StoredSnapshot, ...], tuple[str, ...], tuple[DestinationFailure, ...]]:
+    def copies(self, name: str) -> FoundCopies:
         """Find all copies of a snapshot, the destinations without one, and those that could not be read."""
         contents, failed = self.catalogues()
         copies = _copies_of(contents, self._choose(name, contents, failed).record)
         urls_with_copy = {s.url for s in copies}
-        return copies, tuple(c.url for c in contents if c.url not in urls_with_copy), failed
+        return FoundCopies(copies, tuple(c.url for c in contents if c.url not in urls_with_copy), failed)
 
     def _choose(self, name: str, contents: Sequence[Catalogue], failed: Sequence[DestinationFailure]) -> StoredSnapshot:
         if not name:
@@ -231,6 +243,7 @@ def open_verified(repository: Repository, name: str) -> Iterator[VerifiedSnapsho
     path = Path(name)
     with contextlib.ExitStack() as stack:
         if path.is_file():
+            # Only a file that has to be unpacked needs a directory to write to.
             packed = foreign_snapshots.is_packed(path)
             directory = stack.enter_context(temp_directory()) if packed else path.parent
             yield replace(_verify_file(repository, path, name, directory), location=str(path.absolute()))
@@ -245,11 +258,11 @@ def open_verified(repository: Repository, name: str) -> Iterator[VerifiedSnapsho
         else:
             try:
                 copy = repository.find(name)
-            except BadUsage:
+            except BadUsage:  # no single record has this name, but a file from another tool may
                 url = repository.find_file(name) if name else ""
                 if not url:
                     raise
-                file = name  # from another tool
+                file = name
             else:
                 yield stack.enter_context(_open_recorded(repository, copy))
                 return
@@ -263,12 +276,12 @@ def open_verified(repository: Repository, name: str) -> Iterator[VerifiedSnapsho
 
 def _fetch_record(store: Store, snapshot: Path) -> None:
     """Download the record of a downloaded snapshot, if it has one. The record of `x.db` does not apply to `x.db.1`."""
-    copy = snapshot.with_name(record_name(snapshot.name))
+    record_file = snapshot.with_name(record_name(snapshot.name))
     with contextlib.suppress(StoreError):  # files from other tools have no record
-        store.get(copy.name, copy, limit_bytes=RECORD_BYTES)
+        store.get(record_file.name, record_file, limit_bytes=RECORD_BYTES)
     record = read_record(snapshot)
     if record and snapshot.name.startswith(f"{record.data.file}."):
-        copy.unlink()
+        record_file.unlink()
 
 
 def _verify_file(repository: Repository, path: Path, where: str, directory: Path) -> VerifiedSnapshot:
@@ -277,6 +290,7 @@ def _verify_file(repository: Repository, path: Path, where: str, directory: Path
     plain = foreign_snapshots.unpack(path, directory, repository.identities)
     trailer = repository.trailer
     snapshot = examine(plain, trailer=trailer)
+    # A copy of `member/snap/db` has no trailer, so it cannot have the checksum of a snapshot.
     if record and trailer and record.sha256 != snapshot.sha256:
         raise SnapshotInvalid(
             f"{where} does not match the record of {record.name}",
@@ -334,9 +348,7 @@ class VerifiedCopies:
     first_intact: VerifiedSnapshot  # the first intact copy. Its file is deleted
     copies: tuple[Copy, ...] = ()  # the result for each destination that could be read; none for a file
     failures: tuple[OrchestratorError, ...] = ()  # why copies are damaged, and why destinations could not be read
-    unrecorded: tuple[
-        DestinationFailure, ...
-    ] = ()  # the destinations whose record could not be updated, with the errors
+    unrecorded: tuple[DestinationFailure, ...] = ()  # where the time of the verification could not be written
 
 
 def verify(repository: Repository, name: str) -> VerifiedCopies:
@@ -345,7 +357,8 @@ def verify(repository: Repository, name: str) -> VerifiedCopies:
     If no copy is intact, raise the first copy's error, with the other errors as notes.
     """
     try:
-        copies = None if "/" in name or Path(name).is_file() else repository.copies(name)
+        is_file = "/" in name or Path(name).is_file()
+        copies = None if is_file else repository.copies(name)
     except BadUsage:
         copies = None  # a file from another tool, or an error, which `open_verified` raises again
     if copies is None:
@@ -359,13 +372,13 @@ def verify(repository: Repository, name: str) -> VerifiedCopies:
     for copy in stored_copies:
         try:
             with _open_recorded(repository, copy) as verified:
-                recovery_set = _recovery_problem(repository, copy)
+                recovery_problem = _recovery_problem(repository, copy)
         except DESTINATION_ERRORS as err:
             checked.append(Copy(copy.url, wrong=str(err)))
             failures.append(err)
             continue
         intact.append(verified)
-        checked.append(Copy(copy.url, recovery_set=recovery_set))
+        checked.append(Copy(copy.url, recovery_set=recovery_problem))
         try:
             repository.rewrite_copy(copy, verified=repository.now())
         except DESTINATION_ERRORS as err:
@@ -431,6 +444,7 @@ def ensure_destination_known(app: Connection, node: str) -> None:
         app.host(node)
     except ApiError as err:
         cluster = topology.only_named(app, err, [node])
-        if isinstance(err, ApiNotFound) and node not in topology.known_hosts(app):
+        is_unknown_everywhere = isinstance(err, ApiNotFound) and node not in topology.known_hosts(app)
+        if is_unknown_everywhere:
             raise
         cluster.connect()

@@ -12,6 +12,7 @@ save_snapshot() (
   mkdir -p -m 700 -- "$dir"; rm -f -- "$file" "$file.part"
   free=$(df -P -B1 "$dir" | tail -n 1 | awk '{ print $4 }')
   [ "$free" -ge "$needed" ] || { echo "$dir has $free bytes free; the snapshot needs $needed" >&2; exit 5; }
+  # `started_by` is the command prefix of etcdctl. `tool NAME` prints the path of a binary.
   if [ -n "$cpu_quota" ]; then
     started_by="systemd-run --quiet --collect --wait --pipe --property=Nice=19 --property=UMask=0077
       --property=CPUQuota=$cpu_quota --property=CPUQuotaPeriodSec=10ms --property=RuntimeMaxSec=$etcdctl_timeout"
@@ -20,5 +21,6 @@ save_snapshot() (
     then started_by="$started_by --unit=$unit-$$"; else started_by="nice -n 19"; fi
   fi
   etcdctl snapshot save "$file" < /dev/null >&2 || { rc=$?; rm -f -- "$file" "$file.part"; exit "$rc"; }
+  # systemd-run reports success for a unit that SIGTERM has terminated.
   [ -s "$file" ] || { echo "etcdctl was terminated" >&2; rm -f -- "$file.part"; exit 6; }
 )

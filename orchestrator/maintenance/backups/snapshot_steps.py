@@ -1,4 +1,7 @@
-"""The step that takes a snapshot of etcd on a host, downloads it, verifies it and writes its record."""
+"""The step that takes a snapshot of etcd on a host, downloads it, verifies it and writes its record.
+
+The record is a JSON file next to the snapshot that describes it. Recipients are the public keys for its encryption.
+"""
 
 from __future__ import annotations
 
@@ -124,7 +127,7 @@ class TakeSnapshot(Converge):
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
-        self._verified: dict[Path, tuple[int, ...]] = {}
+        self._verified: dict[Path, tuple[int, ...]] = {}  # the `_file_version` at the time of the verification
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Check whether the snapshot is here, is intact, and has a record."""
@@ -132,7 +135,9 @@ class TakeSnapshot(Converge):
         path = reader.local_file(step.params.file)
         if path is None and (encrypted := encrypted_snapshot(reader, step.params.file)):
             return self.Facts(path=str(encrypted), intact=True)
-        recipients = check_recipients(self.tools.backup_recipients) if step.params.reason.startswith("pre-") else ()
+        # The snapshot of `etcd backup` is encrypted later, when it is stored.
+        precedes_change = step.params.reason.startswith("pre-")
+        recipients = check_recipients(self.tools.backup_recipients) if precedes_change else ()
         intact = (
             path is not None
             and read_record(path) is not None
@@ -159,16 +164,20 @@ class TakeSnapshot(Converge):
         host = writer.host(step.node)
         timeout_s = step.timeout_s or DOWNLOAD_S
         etcd = parse_host(step.node, writer.ask(step.node, ETCD_HOST))
-        if etcd.service and "etcdctl" not in etcd.tools:
+        is_systemd_service = etcd.service is not None
+        if is_systemd_service and "etcdctl" not in etcd.tools:
             raise Refused(f"{step.node} has no etcdctl", remedy=etcd.install_hint("etcdctl"))
         # Any member of an external etcd may answer, also the largest.
         statuses = read_external_members(writer, step.node).statuses if etcd.external else [etcd.status]
-        needed = int(_SPACE_FACTOR * max((status.db_size_bytes for status in statuses if status), default=0))
-        share = "" if step.params.reason == "pre-restore" else _CPU_QUOTA
-        argv = invocation(_SAVE, file=remote_path, timeout=f"{timeout_s:.0f}s", needed=str(needed), share=share)
+        needed_bytes = int(_SPACE_FACTOR * max((status.db_size_bytes for status in statuses if status), default=0))
+        cpu_quota = "" if step.params.reason == "pre-restore" else _CPU_QUOTA
+        argv = invocation(
+            _SAVE, file=remote_path, timeout=f"{timeout_s:.0f}s", needed=str(needed_bytes), share=cpu_quota
+        )
         remedy = f"check that etcd is running on {step.node} and that {STATE} has free space"
         run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy)
         at = self.clock.wall()
+        # The download is not compared with the host's file: `examine` verifies the snapshot's own checksum.
         local_path = writer.download(step.node, remote_path, step.params.file, timeout_s=DOWNLOAD_S, compared=False)
         try:
             snapshot = examine(local_path)
@@ -214,13 +223,18 @@ def _file_version(path: Path) -> tuple[int, ...]:
     return status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
 
+def _has_api_server(host: EtcdHost) -> bool:
+    return bool(host.etcd_servers)
+
+
 def _api_server_host(reader: ClusterReader, etcd: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:
     """Return the member's host if it has an API server, else the first control plane node that responds."""
-    if etcd.etcd_servers:
+    if _has_api_server(etcd):
         return etcd
     for name in control_planes:
         with contextlib.suppress(HostError):
-            if (host := parse_host(name, reader.ask(name, ETCD_HOST))).etcd_servers:
+            host = parse_host(name, reader.ask(name, ETCD_HOST))
+            if _has_api_server(host):
                 return host
     return etcd
 
@@ -251,9 +265,10 @@ def _build_record(
     except ApiError:  # during a restore the API is down
         # Source: kubeadm writes `clusterName` of its ClusterConfiguration into this manifest, as `--cluster-name`.
         manager = host.manifests.get("kube-controller-manager")
-        name = (manager.flag("cluster-name") if manager else "") or CLUSTER
-    facts = read_external_members(reader, step.node) if etcd.external else read_members(reader, (step.node,))
-    cluster_id = next((s.cluster for s in facts.statuses), 0)
+        name = (manager.flag("cluster-name") if manager else "") or CLUSTER  # kubeadm's default name
+    membership = read_external_members(reader, step.node) if etcd.external else read_members(reader, (step.node,))
+    cluster_id = next((s.cluster for s in membership.statuses), 0)
+    api_server_version = host.server or server.kubernetes
     return Record(
         name=records.snapshot_name(name, at, snapshot.revision),
         at=at,
@@ -263,9 +278,9 @@ def _build_record(
         cluster_id=f"{cluster_id:x}",
         ca_sha256=server.ca_sha256,
         node=step.node,
-        etcd=etcd.version or next((s.version for s in facts.statuses), ""),
+        etcd=etcd.version or next((s.version for s in membership.statuses), ""),
         storage=snapshot.storage,
-        kubernetes=str(host.server or server.kubernetes or ""),
+        kubernetes=str(api_server_version or ""),
         revision=snapshot.revision,
         compact_revision=snapshot.compact_revision,
         raft_index=snapshot.consistent_index,
@@ -277,7 +292,8 @@ def _build_record(
         sha256=snapshot.sha256,
         data=Part(file=step.params.file.rpartition("/")[2], size_bytes=snapshot.size_bytes, sha256=snapshot.sha256),
         members=tuple(
-            Peer(id=f"{m.id:x}", name=m.name, peer_urls=m.peer_urls, client_urls=m.client_urls) for m in facts.members
+            Peer(id=f"{m.id:x}", name=m.name, peer_urls=m.peer_urls, client_urls=m.client_urls)
+            for m in membership.members
         ),
         hosts=step.params.hosts,
         tool=__version__,
@@ -303,7 +319,7 @@ def recorded_hosts(
         return ()
     known = {}
     for host in saved_hosts(app).values():
-        if destination_of(host):
+        if destination_of(host):  # its provider ID contains an SSH destination, so it needs no address
             known[host.name] = RecordedHost(host.name, address="", provider=host.provider_id)
     for name, (address, provider_id) in app.machines.locations().items():
         known[name] = RecordedHost(name, address, provider_id)

@@ -1,4 +1,8 @@
-"""The steps of a backup after the snapshot: recovery set, destinations, retention, temporary files."""
+"""The steps of a backup after the snapshot: recovery set, destinations, retention, temporary files.
+
+The recovery set has the files for rebuilding a control plane node. A record is the JSON file that describes a snapshot.
+Files are "staged" on this machine until they are stored. A drill restores the snapshot into a temporary etcd.
+"""
 
 from __future__ import annotations
 
@@ -132,8 +136,10 @@ class CheckComplete(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the file is complete, or its problem was reported before. Needed before there is a file."""
-        if facts.why or not history.has_started:
-            return Needed(facts.why or "check that the backup is complete")
+        if facts.why:
+            return Needed(facts.why)
+        if not history.has_started:
+            return Needed("check that the backup is complete")
         before = known_problem(step, history)
         return Done(f"reported before: {before}" if before else "nothing is missing")
 
@@ -199,7 +205,7 @@ class StoreSnapshot(Converge):
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
-        self._packed: dict[str, tuple[Path, Part]] = {}
+        self._packed: dict[str, tuple[Path, Part]] = {}  # step ID -> the packed file, and its entry in the record
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         record = read_record(reader.local_file(step.params.file))
@@ -225,7 +231,7 @@ class StoreSnapshot(Converge):
             except OrchestratorError as err:
                 failed.append((url, err))
         if failed:
-            first_error = failed[0][1]
+            _, first_error = failed[0]
             for url, other in failed[1:]:
                 first_error.add_note(f"{url}: {other}")
             nowhere = "no destination has it; the snapshot is still on this machine"
@@ -237,7 +243,8 @@ class StoreSnapshot(Converge):
     ) -> None:
         destination = parse_destination(url)
         store = writer.store(destination.url, step.node, open_store)
-        if url in step.params.used and (gone := missing_directory(url)):
+        vanished_directories = step.params.used
+        if url in vanished_directories and (gone := missing_directory(url)):
             # Such as a directory on a share that is not mounted.
             make = f"mkdir {shlex.quote(str(gone))}"
             raise StoreError(
@@ -246,14 +253,18 @@ class StoreSnapshot(Converge):
             )
         changes: dict[str, Any] = {"pin": step.params.pin}
         if destination.file:
+            # A destination that ends in `.db` is one plain file that etcdutl can restore. So it is neither compressed
+            # nor encrypted, and has no recovery set.
             data = msgspec.structs.replace(record.data, file=destination.file)
         else:
             path, data = self._pack(step, path, record)
-            part = None
+            recovery_part = None
             if step.params.recovery and (staged := writer.local_file(step.params.recovery)):
-                part = msgspec.structs.replace(measure(staged), file=f"{record.name}{records.RECOVERY}.zst.age")
-                store.put(staged, part.file, part.sha256)
-            changes |= {"recovery": part, "recipients": step.params.recipients}
+                recovery_part = msgspec.structs.replace(
+                    measure(staged), file=f"{record.name}{records.RECOVERY}.zst.age"
+                )
+                store.put(staged, recovery_part.file, recovery_part.sha256)
+            changes |= {"recovery": recovery_part, "recipients": step.params.recipients}
         record = msgspec.structs.replace(record, data=data, **changes)
         store.put(path, data.file, data.sha256)
         name = destination.file.removesuffix(records.DATA) or record.name
@@ -322,8 +333,8 @@ class ApplyRetention(Converge):
         recovery_set = step.params.recovery
         if recovery_set and has_problem(reader.local_path(recovery_set)):
             return self.Facts(to_delete={}, why="the new recovery set is incomplete")
-        urls = (url for url in step.params.destinations if not parse_destination(url).file)
-        return self.Facts(to_delete={url: self._expired(reader, step, url, record) for url in urls})
+        directories = (url for url in step.params.destinations if not parse_destination(url).file)
+        return self.Facts(to_delete={url: self._expired(reader, step, url, record) for url in directories})
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.to_delete is None:
@@ -357,6 +368,7 @@ class ApplyRetention(Converge):
             unfinished=step.params.unfinished,
             good={copy.record.name for copy in of_this_cluster if copy.is_complete},
         )
+        # For a snapshot that is not kept, `rules` holds the reason.
         return {result.record.name: result.rules[0] for result in results if not result.keep}
 
 
@@ -408,7 +420,7 @@ class UnstageFiles(_StagedFilesStep):
         """List the files. Only `undo` deletes the saved problems, because `CheckComplete` reads them."""
         staged = staged_files(reader.local_path(STAGING), step.params.plan)
         return self.Facts(
-            files=sorted(path.name for path in staged if step.params.of_run or path.suffix != _PROBLEM_SUFFIX)
+            files=sorted(path.name for path in staged if step.params.is_undo or path.suffix != _PROBLEM_SUFFIX)
         )
 
     def decide(self, facts: _StagedFilesStep.Facts, step: Step[Params], history: History) -> Decision:

@@ -64,7 +64,10 @@ class _AddonImage:
     def version_below(self, expected: Version | None) -> Version | None:
         """Return the version if it is older than expected."""
         own = self.version
-        return own if own and expected and (own.line, own.patch) < (expected.line, expected.patch) else None
+        if not own or not expected:
+            return None
+        is_older = (own.line, own.patch) < (expected.line, expected.patch)  # `line` is (major, minor)
+        return own if is_older else None
 
 
 def outdated_addons(reader: ClusterReader, control_plane: Version) -> OutdatedAddons | None:
@@ -86,6 +89,7 @@ def outdated_addons(reader: ClusterReader, control_plane: Version) -> OutdatedAd
     if disables(configuration, "proxy"):
         old_proxy = None
     is_pinned = value_at(load_configuration(configuration), "dns", "imageTag")
+    # Without the configuration, a pinned CoreDNS cannot be ruled out.
     if not configuration or is_pinned or disables(configuration, "dns"):
         old_dns = None
     return OutdatedAddons(old_proxy, old_dns, control_plane) if old_proxy or old_dns else None

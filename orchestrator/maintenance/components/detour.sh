@@ -16,7 +16,9 @@ end_detour() {
   done 2> /dev/null
   true
 }
+# A hook is `TABLE/CHAIN`. Each gets a chain of ours, whose name ends with the first four letters of CHAIN.
 hook_suffix() { printf '%.4s' "${1#*/}"; }
+# `rule HOOK ARGUMENTS…` appends a TCP rule to our chain, and creates that first if needed. `detour` sets `$iptables`.
 rule() {
   hook=$1 own=$chain-$(hook_suffix "$1"); shift
   if "$iptables" -w -t "${hook%/*}" -N "$own" 2> /dev/null; then
@@ -30,6 +32,7 @@ detour() {
   rule filter/FORWARD -m conntrack --ctstate DNAT --ctreplsrc "$to" --ctreplsrcport "${3##*:}" -j ACCEPT &&
     rule nat/POSTROUTING -d "$to" --dport "${3##*:}" -m conntrack --ctstate DNAT -j MASQUERADE &&
     rule nat/PREROUTING -m addrtype --dst-type LOCAL --dport "$1" -j DNAT --to-destination "$3" || return
+  # The remaining rules are optional: their failure is ignored.
   [ -z "$2" ] || for from in nat/PREROUTING nat/OUTPUT; do
     rule "$from" -d "$2" --dport 443 -j DNAT --to-destination "$3"
   done

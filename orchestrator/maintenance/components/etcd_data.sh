@@ -1,8 +1,10 @@
-# Functions that move etcd's data. They use the variables that etcd_paths.sh lists.
+# Functions that move etcd's data. The caller sets `data` (etcd's data directory), `target` (a new directory for the
+# restored data, or "") and `units` (the components that are systemd services).
 # shellcheck disable=SC2154
 . ./maintenance/components/etcd_paths.sh
 . ./maintenance/components/kubelet.sh
 . ./maintenance/components/require_etcd_data.sh
+# `require_stopped NAME…` exits if one of these components runs, or if a process has locked etcd's database.
 require_stopped() {
   for each in "$@"; do ! alive "$each" || { echo "$each is still running" >&2; exit 6; }; done
   for each in "$data" "$target"; do
@@ -10,6 +12,7 @@ require_stopped() {
       { echo "a process has $each/member/snap/db open: see \`fuser $each/member/snap/db\`" >&2; exit 6; }
   done
 }
+# `entries DIRECTORY` lists its contents, without the hidden directories and the marker files that runs create there.
 entries() {
   find "$1" -mindepth 1 -maxdepth 1 ! -name '.restore*-*' ! -name '.before-*' ! -name '.back-*' ! -name '.raw-*' \
     ! -name moved ! -name ready
@@ -21,6 +24,7 @@ hand_over() {
   if [ -e "$2" ]; then
     chown -R --reference="$2" "$1"; chmod --reference="$2" "$1"; chcon -R --reference="$2" "$1" 2> /dev/null || true
   fi
+  # The rest is only for a service: return if etcd is a static pod.
   static_among etcd && return
   user=$(property "$(unit_of etcd)" User) group=$(property "$(unit_of etcd)" Group)
   number=$(id -u -- "${user:-root}" 2> /dev/null) || return 0

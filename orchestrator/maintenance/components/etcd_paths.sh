@@ -26,7 +26,7 @@ discarded_data_path() { next_to_restored_data restored; }
 # Empty files. The first has the time of the swap. The second exists while the old data is being deleted.
 swap_stamp_path() { mark_path swapped; }
 deletion_mark_path() { mark_path deleted; }
-# A host with services need not have /etc/kubernetes.
+# A host need not have /etc/kubernetes, unless etcd is a static pod, which `static_among` tests.
 mark_path() {
   if static_among etcd; then echo "/etc/kubernetes/etcd.yaml.$1-$plan"; else next_to_restored_data "restore-$1"; fi
 }

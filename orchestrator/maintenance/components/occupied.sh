@@ -4,6 +4,7 @@
 . ./cluster/facts/paths.sh
 . ./cluster/facts/sockets.sh
 occupied() {
+  # `$pods` is the kubelet's manifest directory.
   for file in "$pods"/*.yaml /etc/kubernetes/*.conf; do [ ! -e "$file" ] || echo "$file"; done
   [ ! -e /etc/kubernetes/pki ] || find /etc/kubernetes/pki -type f | sed 1q
   [ ! -e "$1/member" ] || echo "$1/member"

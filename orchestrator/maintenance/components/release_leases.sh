@@ -7,8 +7,10 @@
 . ./cluster/facts/own_api.sh
 . ./maintenance/components/static_pod_units.sh
 set -u
+# `alive` reads `units`: the components that are systemd services. The first three parameters are unused here.
 units=$4
 shift 4
+# `own_api` is kubectl for this host's API server.
 kube_system() { own_api --request-timeout=3s --namespace=kube-system "$@"; }
 for name in "$@"; do
   holder=$(kube_system get lease "$name" -o 'jsonpath={.spec.holderIdentity}') || continue

@@ -1,4 +1,5 @@
-# Start the components in `names`.
+# Start the components in `names`. A static pod's manifest moves from `$aside` back to `$pods`, the kubelet's directory.
+# `units` lists those that are systemd services, which `release` starts. `static_among` is true if any is a static pod.
 # A kubelet that has started the same static pod several times in ten minutes waits up to five minutes before the next
 # start. If its log says so, it is restarted, which clears that; containers keep running. Source: kubelet 1.37,
 # `doBackOff`, by the pod's UID, which is the hash of its manifest; seen after a dozen restores in a row.
@@ -15,12 +16,13 @@ for name in "$@"; do
   elif [ ! -f "$pods/$name.yaml" ]; then mv -- "$aside/$name.yaml" "$pods/$name.yaml"; fi
 done
 ! static_among "$@" || start_kubelet
+# An old snapshot may lack the ClusterRoleBinding that lets the API server reach kubelets: `kubelet_access` creates it.
 case " $* " in *" kube-controller-manager "*) kubelet_access ;; esac
 backs_off() {
   journalctl --quiet --unit=kubelet --since=-30s --output=cat 2> /dev/null |
     grep -q "back-off .* restarting failed container=$1 "
 }
-# There are four polls a second.
+# There are four polls a second: wait for three minutes, and look for a back-off every ten seconds.
 polls=0 max_polls=720 restarted_kubelet=no
 for name in "$@"; do
   until alive "$name"; do

@@ -1,4 +1,5 @@
-# etcd_paths.sh describes the arguments.
+# Report the state of the control plane components and of etcd's data. The arguments are the name of the run's plan,
+# etcd's data directory, a new directory for the restored data, and `NAME=UNIT` of the components that are services.
 . ./maintenance/components/static_pod_state.sh
 set -u
 # A control plane node may have no etcd member.

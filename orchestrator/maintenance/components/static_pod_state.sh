@@ -2,6 +2,20 @@
 # that systemd may start counts as a manifest, and one that is kept down as a manifest that was moved aside.
 # shellcheck disable=SC2154
 # A component counts as running while it has a process: an API server closes its port half a minute before it exits.
+# `$pods` is the kubelet's manifest directory, `$data` etcd's data directory, and `$target` a new one or "".
+# `heading` and `ask` print these sections:
+#   manifests, aside    the manifests that are in place, and those that the run has moved away
+#   free, held          a service that may run, and one that the run keeps down with a drop-in
+#   process             a component that is running
+#   halted              the host has static pods, but its kubelet is stopped
+#   before              the old data has been set aside: its path and size
+#   occupied            `$target` exists
+#   beside, staged      the directory for the restored data exists, and is complete
+#   raised              a copy of the old data with a higher revision is complete
+#   released            the old data has been put back
+#   forgotten           the deletion of the old data has begun
+#   member              the data directory contains a member
+#   pointed, elsewhere  etcd.yaml has the wanted data directory, or another one. A service counts as `pointed`
 . ./cluster/facts/frame.sh
 . ./cluster/facts/manifest_values.sh
 . ./cluster/facts/processes.sh
@@ -20,11 +34,13 @@ describe_static_pods() {
   ask aside sh -c 'cd "$1" && ls ./*.yaml' sh "$aside"
   kubelet=
   for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
+    # A static pod; the rest of the loop is for services.
     if static_among "$name"; then
       for pid in $(pids_of "$name"); do heading process "$name" "$pid"; done
       [ ! -f "$pods/$name.yaml" ] && [ ! -f "$aside/$name.yaml" ] || kubelet=needed
       continue
     fi
+    # The drop-in. It is renamed to `.gone` while the service is being started again.
     file=$(hold_of "$name")
     if alive "$name"; then heading process "$name"; fi
     if [ ! -e "$file" ] || ! at_rest "$name"; then heading free "$name"; fi

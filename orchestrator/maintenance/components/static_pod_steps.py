@@ -60,7 +60,7 @@ class ControlPlane:
 class HostParams(StepParams, frozen=True, kw_only=True):
     """The data directory on the host. Plan builders fill it in."""
 
-    LOCK = "both"
+    LOCK = "both"  # the API server stops, so the run's lock is on a node's disk as well as in the API
 
     data: str = ""
     target: str = ""  # a new directory for the restored data; "" if it replaces the old data
@@ -72,7 +72,7 @@ class StaticPodFacts(StepFacts, frozen=True, kw_only=True):
 
     manifests: list[str] = []  # the components that may run: a manifest is in place, or a unit is not kept down
     aside: list[str] = []  # those that the run has stopped, and can start again
-    kept_down: list[str] = []  # those among them that are services
+    kept_down: list[str] = []  # the services among them. Not named `held`: every undo reads that as packages
     processes: list[str] = []  # those that are running
     kubelet_stopped: bool = msgspec.field(name="halted", default=False)  # the run has stopped the kubelet
     has_staging_dir: bool = msgspec.field(name="beside", default=False)  # a directory for the restored data exists
@@ -147,7 +147,10 @@ def query_args(params: HostParams) -> tuple[str, ...]:
 def needed_unless_running(
     facts: StaticPodFacts, step: Step[Any], why: str, *names: str, stopped: str = ""
 ) -> Needed | Blocked:
-    """Return Blocked if one of these static pods runs on the host. `stopped` is the id of the step that stops it."""
+    """Return Blocked if one of these static pods runs on the host. Otherwise return `Needed(why)`.
+
+    `stopped` is the ID of the step that stops the pod. While that is still to come, a preview shows this one as needed.
+    """
     running = [name for name in names if name in facts.processes]
     if not running:
         return Needed(why)
@@ -156,15 +159,15 @@ def needed_unless_running(
 
 
 def parse_static_pods(output: Sections) -> StaticPodFacts:
-    """Return the facts in an answer to `RESTORE`."""
-    before = output["before"][0] if "before" in output else None
-    size = before.text.strip() if before else ""
+    """Return the facts in an answer to `RESTORE`. A section's first field is a component's name, or the data's path."""
+    old_data = output["before"][0] if "before" in output else None
+    size = old_data.text.strip() if old_data else ""
     startable_units = [section.fields[0] for section in output.get("free", ())]
     held_units = [section.fields[0] for section in output.get("held", ())]
     return StaticPodFacts(
         manifests=manifest_names(output.text("manifests")) + startable_units,
         aside=manifest_names(output.text("aside")) + held_units,
-        kept_down=held_units,  # not named `held`, a fact of packages that every undo reads
+        kept_down=held_units,
         processes=sorted({section.fields[0] for section in output.get("process", ())}),
         kubelet_stopped="halted" in output,
         has_staging_dir="beside" in output,
@@ -172,7 +175,7 @@ def parse_static_pods(output: Sections) -> StaticPodFacts:
         has_bumped_copy="raised" in output,
         old_data_saved="before" in output,
         old_data_bytes=int(size) if size.isdigit() else 0,
-        old_data_path=before.fields[0] if before else "",
+        old_data_path=old_data.fields[0] if old_data else "",
         has_member_dir="member" in output,
         target_exists="occupied" in output,
         old_data_put_back="released" in output,
@@ -192,7 +195,7 @@ class StopStaticPods(HostStep):
 
     name = "restore.stop"
     label = "stop"
-    label_has_mark = True
+    label_has_mark = True  # the end of the step's ID completes the label
     shell = script(__file__, "stop_static_pods.sh")
     #: A restore discards what requests in flight write, and no member is left to take over from etcd's leader. This
     #: is enough for the kubelet to notice the missing manifest, and for etcd to commit, which it does every 100 ms.
@@ -207,7 +210,8 @@ class StopStaticPods(HostStep):
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         """Done when there is neither a manifest nor a process."""
-        if step.params.back and not facts.old_data_saved:
+        stops_to_put_data_back = step.params.back
+        if stops_to_put_data_back and not facts.old_data_saved:
             return Done("the old data is in place, so nothing has to stop")
         remaining = [name for name in step.params.names if name in facts.manifests or name in facts.processes]
         return Needed(f"stop {', '.join(remaining)}") if remaining else Done(f"stopped: {', '.join(step.params.names)}")
@@ -222,9 +226,9 @@ class StartStaticPods(HostStep):
 
     name = "restore.start"
     label = "start"
-    label_has_mark = True
+    label_has_mark = True  # the end of the step's ID completes the label
     shell = script(__file__, "start_static_pods.sh")
-    releases_leases = True
+    releases_leases = True  # first release this host's leader Leases, so that nobody waits for them to expire
 
     class Params(HostParams, frozen=True):
         """Names of static pods."""
@@ -236,11 +240,7 @@ class StartStaticPods(HostStep):
         if not history.has_started:  # a preview: nothing is stopped yet
             return Needed(f"start {', '.join(step.params.names)}")
         known = _with_manifest(step, facts)
-        waiting = [
-            name
-            for name in known
-            if name not in facts.manifests or name not in facts.processes or name in facts.kept_down
-        ]
+        waiting = [name for name in known if not _is_started(name, facts)]
         if not known:
             return Blocked(
                 f"{step.node} has no manifest for {', '.join(step.params.names)}",
@@ -259,6 +259,10 @@ class StartStaticPods(HostStep):
             run.guard()
             self.run_script(writer, step, RELEASE_LEASES, names=stopped_leaders)
         super().apply(writer, step, facts, run)
+
+
+def _is_started(name: str, facts: StaticPodFacts) -> bool:
+    return name in facts.manifests and name in facts.processes and name not in facts.kept_down
 
 
 def _with_manifest(step: Step[StartStaticPods.Params], facts: StaticPodFacts) -> list[str]:

@@ -10,6 +10,7 @@
 . ./cluster/facts/services_unit.sh
 unit_of() { for pair in $units; do case $pair in "$1="*) echo "${pair#*=}" ;; esac; done; }
 drop_ins() { echo "/etc/systemd/system/$(unit_of "$1").d"; }
+# `hold_of NAME` prints the path of the drop-in. `property UNIT KEY` prints a property of a systemd unit.
 hold_of() { echo "$(drop_ins "$1")/orchestrator-hold-$plan.conf"; }
 at_rest() { case $(property "$(unit_of "$1")" ActiveState) in inactive | failed) ;; *) false ;; esac; }
 alive() {

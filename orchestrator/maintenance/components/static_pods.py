@@ -24,7 +24,7 @@ class StaticPodVersions(StepFacts, frozen=True, kw_only=True):
     manifests: dict[str, str] = {}  # component -> the version in its manifest
     components: dict[str, str] = {}  # component -> the version of its process
     job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the command
-    rc: int = -1
+    rc: int = -1  # its exit code; -1 until it has exited
 
     @property
     def succeeded(self) -> bool:
@@ -76,7 +76,8 @@ def find_misplaced_data(
 def describe_static_pods(reader: ClusterReader, node: str) -> str:
     """Describe what is running on a control plane node, for an error."""
     try:
-        versions = static_pod_versions(host_facts(reader, node), JobStatus("absent"))
+        no_job = JobStatus("absent")
+        versions = static_pod_versions(host_facts(reader, node), no_job)
     except HostError as err:
         return f"cannot determine what is running on {node}: {err}"
     manifests = versions.manifests
@@ -100,7 +101,8 @@ def recovery_commands(step: Step[Any], run: str, *, control_plane: bool) -> str:
         return hints[0]
     is_only_control_plane = control_plane and len(step.params.control_planes) == 1
     rollback = suggest.orchestrator("upgrade rollback", step.node)
-    if not getattr(step.params, "rollback", False):
+    is_rollback = getattr(step.params, "rollback", False)  # not all kinds of steps have this field
+    if not is_rollback:
         hints += _retry_hints(step, run)
         if control_plane:
             without_api = " (works even while the API server is down)" if is_only_control_plane else ""
@@ -119,6 +121,8 @@ def recovery_commands(step: Step[Any], run: str, *, control_plane: bool) -> str:
 def _retry_hints(step: Step[Any], run: str) -> list[str]:
     """Return how to start the upgrade again with different options."""
     version = str(target_version(step)).removeprefix("v")
+    # In a trial upgrade, the control plane emulates the previous minor version. This is that version when a trial
+    # starts, "" when it finishes, and None in a plain upgrade.
     emulated = getattr(step.params, "emulated", None)
     if emulated is None:
         again = suggest.orchestrator("upgrade apply --to", version)

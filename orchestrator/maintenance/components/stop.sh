@@ -48,7 +48,9 @@ force_stop() (
 await_stop() (
   left=$2 limit=$((4 * ${3:-$grace_s})) port=${4:-} waited=0 closed=0
   while left=$(still_up "$1" "$left") && [ -n "$left" ]; do
+    # Give up 90 s after the kill.
     [ "$waited" -lt $((limit + 360)) ] || { echo "${left}did not stop" >&2; exit 6; }
+    # `closed` is the time since the API server closed its port. `programs` prints the process IDs of a binary.
     if [ -n "$port" ] && ! process_listens "$port" $(programs kube-apiserver); then closed=$((closed + 1)); fi
     [ "$closed" -le 8 ] || listens "$port" || close_sockets "( sport = :$port )"
     if [ "$waited" -ge "$limit" ] || [ "$closed" -gt 16 ]; then force_stop "$1" "$left"; fi

@@ -1,4 +1,6 @@
 # Stop the components in `names`, and kill those that have not exited after `kill_after_s`.
+# A static pod's manifest moves from `$pods`, the kubelet's directory, to `$aside`. `units` lists the components that
+# are systemd services, which `hold` stops and keeps down. `static_among` is true if any of its names is a static pod.
 # `by_kubelet` is `yes` if the kubelet stops static pods, and `no` if this script has to.
 # If etcd is a static pod here, the kubelet is started again when etcd has stopped, too, which is the next step.
 # Parameters: plan data target units by_kubelet kill_after_s names...
@@ -26,4 +28,5 @@ done
 [ "$by_kubelet" = yes ] || terminate pod "$stopping_pods"
 await_stop pod "$stopping_pods" "$kill_after_s"
 await_stop unit "$stopping_units" "$kill_after_s"
+# `stop_kubelet` sets an EXIT trap that starts the kubelet again. Cancel it if etcd's static pod has yet to stop.
 case " $* " in *" etcd "*) ;; *) [ ! -f "$pods/etcd.yaml" ] || trap - EXIT ;; esac

@@ -37,9 +37,11 @@ _EXPORTER = "kube-state-metrics"
 #: Labels of objects that belong to no node.
 _OBJECTS = ("job_name", "cronjob", "deployment", "statefulset", "daemonset", "persistentvolumeclaim")
 #: The labels that say what an alert is about, best first.
-_SUBJECTS = (*_OBJECTS, "node", "pod", "instance", "namespace")
-_LABEL = r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
-_SERVICE = re.compile(rf"(?P<namespace>{_LABEL})/(?P<service>(?:https?:)?{_LABEL}:{_LABEL})(?P<prefix>/[\w./-]*)?")
+_DESCRIBING_LABELS = (*_OBJECTS, "node", "pod", "instance", "namespace")
+_DNS_LABEL = r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
+_SERVICE = re.compile(
+    rf"(?P<namespace>{_DNS_LABEL})/(?P<service>(?:https?:)?{_DNS_LABEL}:{_DNS_LABEL})(?P<prefix>/[\w./-]*)?"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +76,7 @@ def proxied_service(address: str) -> ProxiedService | None:
 
 
 def evaluate(check: HealthCheck, listed: WebAnswer, status: WebAnswer) -> CheckResult:
-    """Return the firing alerts that the check's matchers select."""
+    """Return the firing alerts that the check's matchers select. The answers are those to `ALERTS` and `STATUS`."""
     try:
         alerts = decoder(list[_Alert]).decode(listed.body)
         started = decoder(_Status).decode(status.body).uptime
@@ -83,6 +85,7 @@ def evaluate(check: HealthCheck, listed: WebAnswer, status: WebAnswer) -> CheckR
     matchers = [parse_matcher(text) for text in check.matchers or DEFAULT_MATCHERS]
     firing = (alert for alert in alerts if alert.status.state != "suppressed")
     selected = [alert for alert in firing if _is_selected(alert, matchers)]
+    # A subject identifies a problem throughout a run. Runs of older releases lack `by_subject`, and use fingerprints.
     subjects = {alert.fingerprint: _subject(alert) if check.by_subject else alert.fingerprint for alert in selected}
     problems = {subjects[alert.fingerprint]: f"{_describe(alert)} is firing" for alert in selected}
     just_started = status.at - started.timestamp() < REFILL_S
@@ -95,9 +98,13 @@ def evaluate(check: HealthCheck, listed: WebAnswer, status: WebAnswer) -> CheckR
 
 def _is_selected(alert: _Alert, matchers: Sequence[Matcher]) -> bool:
     name = alert.labels.get("alertname", "")
-    if name in _UNAVOIDABLE and not any(name in matcher.pattern.pattern for matcher in matchers):
+    if name in _UNAVOIDABLE and not _is_mentioned(name, matchers):
         return False
     return all(matcher.holds(alert.labels) for matcher in matchers)
+
+
+def _is_mentioned(alert_name: str, matchers: Sequence[Matcher]) -> bool:
+    return any(alert_name in matcher.pattern.pattern for matcher in matchers)
 
 
 def _stable_labels(alert: _Alert) -> dict[str, str]:
@@ -124,5 +131,5 @@ def _subject(alert: _Alert) -> str:
 def _describe(alert: _Alert) -> str:
     name = alert.labels.get("alertname", "an alert")
     labels = _stable_labels(alert)
-    subject = next((labels[label] for label in _SUBJECTS if label in labels), "")
+    subject = next((labels[label] for label in _DESCRIBING_LABELS if label in labels), "")
     return f"{name} ({subject})" if subject else name

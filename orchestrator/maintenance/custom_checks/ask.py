@@ -1,4 +1,8 @@
-"""Run health checks. A check that cannot be run has an error, and never passes."""
+"""Run health checks. A check that cannot be run has an error, and never passes.
+
+A check reads Kubernetes `objects`, queries an `alertmanager`, or runs a `command`. An `optional` check is skipped if
+the cluster lacks its resource type.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ from orchestrator.kube.discovery import ResourceType
 from orchestrator.kube.model import WebAnswer
 from orchestrator.kube.openapi import KindSchema, OpenApiDocument
 from orchestrator.maintenance.custom_checks import alerts, objects, references
-from orchestrator.maintenance.custom_checks.model import BUILT_IN, CheckResult, HealthCheck
+from orchestrator.maintenance.custom_checks.model import BUILT_IN, NO_SUBJECT, CheckResult, HealthCheck
 from orchestrator.text import printable_line
 
 #: As for grep and test, this exit code means "no". Any other one means that the command could not find out.
@@ -36,7 +40,7 @@ _KUBECTL_ERROR = re.compile(
 def first_results(
     source: CheckSource, checks: Iterable[HealthCheck], wall: Callable[[], float] = time.time
 ) -> list[CheckResult]:
-    """Run the checks that apply to this cluster. Their results carry the checks with `path` filled in.
+    """Run the checks that apply to this cluster. Their results carry the checks with their API `path` filled in.
 
     A check that refers to something that does not exist gets an error. It could never pass, or never fail.
     """
@@ -51,7 +55,7 @@ def first_results(
         kind, _ = objects.kind_and_name(check)
         try:
             # Most clusters have none of the built-in checks' groups, which is much cheaper to find out.
-            if check.optional and "." in kind and not any(kind.endswith(f".{group}") for group in groups()):
+            if check.optional and _is_group_missing(kind, groups):
                 continue
             if check.optional and not any(each.is_called(kind) for each in types()):
                 if check.source != BUILT_IN and (meant := references.misspelled_type(kind, types())):
@@ -66,7 +70,13 @@ def first_results(
         else:
             namespace = check.namespace if resource.namespaced else ""
             runnable.append(msgspec.structs.replace(check, path=resource.path(namespace)))
-    return [*run_all(runnable, _FirstRound(source, types, wall()).ask).values(), *failed]
+    results = run_all(runnable, _FirstRound(source, types, wall()).ask)
+    return [*results.values(), *failed]
+
+
+def _is_group_missing(kind: str, served_groups: Callable[[], Iterable[str]]) -> bool:
+    """Return whether `kind` has the form `TYPE.GROUP`, with an API group that the cluster does not serve."""
+    return "." in kind and not any(kind.endswith(f".{group}") for group in served_groups())
 
 
 class _FirstRound:
@@ -80,21 +90,24 @@ class _FirstRound:
         self._documents_lock = threading.Lock()
 
     def ask(self, check: HealthCheck) -> CheckResult:
-        result = _run_check(self._source, self._now, check, None if check.source == BUILT_IN else self._find_mistake)
-        why = result.problems.get("", "")  # the problem of a command has no subject
+        find_mistake = None if check.source == BUILT_IN else self._find_mistake
+        result = _run_check(self._source, self._now, check, find_mistake)
+        why = result.problems.get(NO_SUBJECT, "")
         if check.command and _KUBECTL_ERROR.search(why):
             return CheckResult(check, error=why)
         return result
 
     def _find_mistake(self, check: HealthCheck, manifests: references.Manifests) -> str:
-        resource = objects.find_type(objects.kind_and_name(check)[0], self._types())
+        kind, _ = objects.kind_and_name(check)
+        resource = objects.find_type(kind, self._types())
         if why := references.unknown_condition(check, resource, manifests):
             return why
         for field in references.unseen_fields(check, manifests):
             if why := self._schema(resource).why_impossible(field.path, field.value):
                 return why
         passes_without_objects = not manifests and wait_for.DELETE in map(str.lower, check.wait_for)
-        if passes_without_objects and resource.namespaced and check.namespace and not check.optional:
+        namespace_must_exist = resource.namespaced and check.namespace and not check.optional
+        if passes_without_objects and namespace_must_exist:  # with a misspelled namespace, it would always pass
             with suppress(OrchestratorError):  # the check itself needs no permission for namespaces
                 if not self._source.manifests("/api/v1/namespaces", name=check.namespace):
                     return f"there is no namespace `{check.namespace}`; if that is expected, add `optional: true`"
@@ -151,4 +164,4 @@ def _run_command(source: CheckSource, check: HealthCheck) -> CheckResult:
     output = (result.stderr.strip() or result.stdout.strip()).decode(errors="replace")
     last_line = printable_line(output.rpartition("\n")[2])[:_MAX_CHARACTERS]
     why = f"the command exited with code {result.rc}" + (f": {last_line}" if last_line else "")
-    return CheckResult(check, {"": why}) if result.rc == UNHEALTHY else CheckResult(check, error=why)
+    return CheckResult(check, problems={NO_SUBJECT: why}) if result.rc == UNHEALTHY else CheckResult(check, error=why)

@@ -23,6 +23,7 @@ from orchestrator.yaml_file import BOOLEANS, Mistake, near
 
 #: A check has exactly one of these keys.
 KINDS = ("objects", "alertmanager", "command")
+_ANY_KIND = ""
 #: A longer list is surely a mistake.
 MAX_CHECKS = 100
 MAX_ITEMS = 500
@@ -48,11 +49,8 @@ def _check_condition(text: str) -> None:
     if re.search(f"=\\s*[{matchers.TYPOGRAPHIC_QUOTES}]", text):
         raise ValueError(f"`{text}` has typographic quotes: remove them")
     if isinstance(condition, wait_for.StatusCondition):
-        if (
-            not condition.name
-            or not condition.status
-            or re.search(r"""[!<>=,|&'"]""", condition.name + condition.status)
-        ):
+        has_operator_or_quote = re.search(r"""[!<>=,|&'"]""", condition.name + condition.status)
+        if not condition.name or not condition.status or has_operator_or_quote:
             raise ValueError(f"`{text}` must be one condition, such as `condition=Ready` or `condition=Ready=False`")
     elif condition.path.text.endswith(("!", "<", ">")):
         raise ValueError(f"`{text}` can only compare with `=`")
@@ -82,9 +80,9 @@ class CheckKey(NamedTuple):
 
     field: str  # in `HealthCheck`
     type: str  # `text`, `list`, `boolean` or `duration`
-    kind: str  # the kind of check that has this key; "" for all
+    kind: str  # the kind of check that has this key, or `_ANY_KIND`
     about: str
-    check: Callable[[str], object] = str  # raises ValueError or BadUsage for an invalid value
+    check: Callable[[str], object] = str  # raises ValueError or BadUsage for an invalid value; `str` accepts all
     normalize: Callable[[str], str] = str  # runs before `check`
 
 
@@ -92,7 +90,7 @@ KEYS: Mapping[str, CheckKey] = {
     "name": CheckKey(
         field="name",
         type="text",
-        kind="",
+        kind=_ANY_KIND,
         about="A name for messages.",
         check=_check_name,
         normalize=lambda text: unicodedata.normalize("NFC", text),
@@ -168,10 +166,12 @@ KEYS: Mapping[str, CheckKey] = {
         field="command", type="text", kind="command", about="A shell command: it exits with 0 if healthy, and 1 if not."
     ),
     "stable-for": CheckKey(
-        field="stable_for_s", type="duration", kind="", about="How long it must pass after a node is back."
+        field="stable_for_s", type="duration", kind=_ANY_KIND, about="How long it must pass after a node is back."
     ),
-    "storage": CheckKey(field="storage", type="boolean", kind="", about="Refuse to start if it already fails."),
-    "enabled": CheckKey(field="enabled", type="boolean", kind="", about="With false, turn off the check of this name."),
+    "storage": CheckKey(field="storage", type="boolean", kind=_ANY_KIND, about="Refuse to start if it already fails."),
+    "enabled": CheckKey(
+        field="enabled", type="boolean", kind=_ANY_KIND, about="With false, turn off the check of this name."
+    ),
 }
 
 
@@ -229,18 +229,21 @@ class CheckReader:
         for name, value in given.items():
             if name not in KEYS:
                 self._report(value, f"a check has no key `{name}`{near(name, KEYS)}")
-            elif len(kinds) == 1 and KEYS[name].kind not in ("", *kinds):
+            elif len(kinds) == 1 and KEYS[name].kind not in (_ANY_KIND, *kinds):
                 self._report(value, f"`{name}` only applies to a check with `{KEYS[name].kind}`")
             else:
                 fields[KEYS[name].field] = self.value(name, KEYS[name], value)
         if "name" not in given:
             self._report(node, "this check has no `name`")
-        if len(kinds) != 1 and fields.get("enabled") is not False:
+        turns_check_off = fields.get("enabled") is False  # that only needs the name
+        if len(kinds) != 1 and not turns_check_off:
             self._report(node, f"a check must have exactly one of {', '.join(KINDS)}")
-        if kinds == ["objects"] and not ("for" in given and given["for"].value):
+        has_conditions = "for" in given and bool(given["for"].value)
+        if kinds == ["objects"] and not has_conditions:
             self._report(node, "`for` is missing, such as `for: condition=Ready`")
         if not fields.get("name"):
             return None
+        # Not a user's key: new runs recognize an alert by what it is about, and older journals by its fingerprint.
         fields["by_subject"] = "alertmanager" in given
         directory = str(self.path.absolute().parent) if "command" in given else ""
         check = HealthCheck(**fields, source=f"{self.path}:{node.start_mark.line + 1}", directory=directory)

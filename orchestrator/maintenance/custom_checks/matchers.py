@@ -75,7 +75,8 @@ def contradicted_label(matchers: Sequence[Matcher]) -> str:
         related = [each for each in matchers if each.label == label]
         if matcher.negated:
             required_patterns = [other.pattern.pattern for other in related if not other.negated]
-            if matcher.pattern.pattern in (".*", *required_patterns):
+            excludes_everything = matcher.pattern.pattern == ".*"
+            if excludes_everything or matcher.pattern.pattern in required_patterns:
                 return label
         elif matcher.values and not any(_all_hold(related, {label: value}) for value in matcher.values):
             return label

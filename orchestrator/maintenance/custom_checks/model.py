@@ -11,6 +11,8 @@ from orchestrator.text import names
 
 #: How many problems of one check a message lists.
 MAX_PROBLEMS = 3
+#: The key in `CheckResult.problems` of a problem that is about no particular object or alert.
+NO_SUBJECT = ""
 #: The `source` of the checks that need no configuration.
 BUILT_IN = "built in"
 
@@ -21,17 +23,17 @@ class HealthCheck(msgspec.Struct, frozen=True, omit_defaults=True):
     name: str
     source: str = ""  # `FILE:LINE`
     enabled: bool = True
-    storage: bool = False
-    stable_for_s: float | None = None
+    storage: bool = False  # a run refuses to start if the check already fails
+    stable_for_s: float | None = None  # how long it must pass after a node is back
 
-    objects: str = ""
+    objects: str = ""  # `TYPE` or `TYPE/NAME`
     namespace: str = ""
     selector: str = ""
-    wait_for: tuple[str, ...] = ()
-    unless: tuple[str, ...] = ()
-    reasons: str = ""
-    updated: str = ""
-    optional: bool = False
+    wait_for: tuple[str, ...] = ()  # conditions, as for `kubectl wait --for`
+    unless: tuple[str, ...] = ()  # objects that meet all of these conditions are ignored
+    reasons: str = ""  # a JSONPath to the reasons why an object fails
+    updated: str = ""  # a JSONPath to the time of an object's last status
+    optional: bool = False  # it passes if the cluster has no such type or objects
     path: str = ""  # where the API server lists the objects; set when the plan is made
 
     alertmanager: str = ""
@@ -59,7 +61,7 @@ class CheckResult:
     unsettled: Mapping[str, str] = field(default_factory=dict)  # like `problems`, for objects in a normal transition
     numbers: Mapping[str, float] = field(default_factory=dict)  # how bad the problems are, such as the OSDs down
     fingerprints: Mapping[str, str] = field(default_factory=dict)  # an alert's fingerprint -> its subject
-    has_watchdog: bool = False
+    has_watchdog: bool = False  # Alertmanager lists Watchdog, the alert that always fires
 
     @property
     def failure(self) -> str:

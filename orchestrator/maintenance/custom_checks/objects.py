@@ -1,4 +1,8 @@
-"""Evaluate a health check against Kubernetes objects. Pure."""
+"""Evaluate a health check against Kubernetes objects. Pure.
+
+Problems are keyed by their subject: an object's `NAMESPACE/NAME`, followed by the reason if there is one. A problem is
+"unsettled" if it comes from a normal transition, such as a Longhorn volume that is being attached.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ from typing import Any
 from orchestrator.kube import jsonpath, wait_for
 from orchestrator.kube.discovery import ResourceType
 from orchestrator.maintenance.custom_checks import storage
-from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
+from orchestrator.maintenance.custom_checks.model import NO_SUBJECT, CheckResult, HealthCheck
 
 
 def kind_and_name(check: HealthCheck) -> tuple[str, str]:
@@ -40,13 +44,19 @@ def evaluate(check: HealthCheck, manifests: Sequence[Mapping[str, Any]], now: fl
         )
     if not manifests and not check.optional:
         missing = f"no object matches {check.objects}"
-        return CheckResult(check, {"": missing}) if wait_for.CREATE in wanted else CheckResult(check, error=missing)
+        return (
+            CheckResult(check, {NO_SUBJECT: missing})
+            if wait_for.CREATE in wanted
+            else CheckResult(check, error=missing)
+        )
     kind, _ = kind_and_name(check)
     ceph_clusters = manifests if kind == storage.CEPH else ()
+    status_time_path = check.updated  # a JSONPath, or ""
     for ceph in ceph_clusters:
-        if check.updated and now is not None and (why := storage.why_stale(ceph, now)):
+        if status_time_path and now is not None and (why := storage.why_stale(ceph, now)):
             return CheckResult(check, error=f"{_namespaced_name(ceph)}: {why}")
-    changing = (manifest for manifest in manifests if kind == storage.LONGHORN and storage.is_in_transition(manifest))
+    longhorn_volumes = manifests if kind == storage.LONGHORN else ()
+    changing = filter(storage.is_in_transition, longhorn_volumes)
     try:
         unsettled = dict(_problems(check, changing))
         problems = {subject: text for subject, text in _problems(check, manifests) if subject not in unsettled}
@@ -54,9 +64,12 @@ def evaluate(check: HealthCheck, manifests: Sequence[Mapping[str, Any]], now: fl
         return CheckResult(check, error=str(err))
     versions = {}
     for manifest in manifests:
-        for version in _values(check.updated, manifest):
+        for version in _values_at_path(status_time_path, manifest):
             versions[_namespaced_name(manifest)] = version
-    numbers, worse = _compare_numbers(check, ceph_clusters if problems else ())
+    if not problems:
+        return CheckResult(check, versions=versions, unsettled=unsettled)
+    # A run tolerates the problems that Ceph had before it began, but only while they do not get worse.
+    numbers, worse = _compare_numbers(check, ceph_clusters)
     return CheckResult(check, problems | worse, versions=versions, unsettled=unsettled, numbers=numbers)
 
 
@@ -78,22 +91,27 @@ def _compare_numbers(
 
 def _problems(check: HealthCheck, manifests: Iterable[Mapping[str, Any]]) -> Iterator[tuple[str, str]]:
     required = wait_for.requirements(check.wait_for)
-    exempting = [wait_for.parse(text) for text in check.unless]
+    unless = [wait_for.parse(text) for text in check.unless]
     for manifest in manifests:
-        if exempting and not any(condition.problem(manifest) for condition in exempting):
+        is_exempt = bool(unless) and all(_holds(condition, manifest) for condition in unless)
+        if is_exempt:
             continue
         problem = next(filter(None, (condition.problem(manifest) for condition in required)), "")
         if not problem:
             continue
         key = _namespaced_name(manifest)
-        reasons = _values(check.reasons, manifest)
+        reasons = _values_at_path(check.reasons, manifest)
         if not reasons:
             yield key, f"{key}: {problem}"
         for reason in reasons:
             yield f"{key} {reason}", f"{key}: {reason}"
 
 
-def _values(path: str, manifest: Mapping[str, Any]) -> list[str]:
+def _holds(condition: wait_for.Requirement, manifest: Mapping[str, Any]) -> bool:
+    return not condition.problem(manifest)
+
+
+def _values_at_path(path: str, manifest: Mapping[str, Any]) -> list[str]:
     """Return what an optional JSONPath selects. Of a map, return the keys."""
     selected = jsonpath.parse(path).find(manifest) if path else []
     items: list[Any] = []

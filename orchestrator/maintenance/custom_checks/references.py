@@ -19,24 +19,25 @@ _WORKLOAD_CONDITIONS = {
     "statefulsets.apps": ("Progressing",),  # with the feature gate StatefulSetRecreateStrategy
     "daemonsets.apps": (),
 }
+_ANY_VALUE = None
 _CONDITION_TYPES = jsonpath.parse(".status.conditions[*].type")
 
 
 def unseen_fields(check: HealthCheck, manifests: Manifests) -> Iterator[wait_for.FieldValue]:
     """Yield the fields and values that no object has. Only the schema can tell whether one could."""
-    optional = (wait_for.FieldValue(jsonpath.parse(text), None) for text in (check.reasons, check.updated) if text)
-    for requirement in (*wait_for.requirements((*check.wait_for, *check.unless)), *optional):
-        field = (
-            requirement if isinstance(requirement, wait_for.FieldValue) else wait_for.FieldValue(_CONDITION_TYPES, None)
-        )
+    other_paths = (check.reasons, check.updated)  # JSONPaths, or ""
+    other_fields = (wait_for.FieldValue(jsonpath.parse(text), _ANY_VALUE) for text in other_paths if text)
+    any_condition = wait_for.FieldValue(_CONDITION_TYPES, _ANY_VALUE)
+    for requirement in (*wait_for.requirements((*check.wait_for, *check.unless)), *other_fields):
+        field = requirement if isinstance(requirement, wait_for.FieldValue) else any_condition
         values = (value for manifest in manifests for value in field.path.find(manifest))
-        if not any(field.value in (None, wait_for.plain(value)) for value in values):
+        if not any(field.value in (_ANY_VALUE, wait_for.plain(value)) for value in values):
             yield field
 
 
 def unknown_condition(check: HealthCheck, resource: ResourceType, manifests: Manifests) -> str:
     """Describe a condition that this kind never has, or that is misspelled; "" if there is none."""
-    defined = _WORKLOAD_CONDITIONS.get(resource.full_name)
+    defined = _WORKLOAD_CONDITIONS.get(resource.full_name)  # None if the kind may have any condition
     seen = (str(name) for manifest in manifests for name in _CONDITION_TYPES.find(manifest))
     known = {name.casefold(): name for name in (*seen, *(defined or ()))}
     for requirement in wait_for.requirements((*check.wait_for, *check.unless)):
@@ -60,6 +61,8 @@ def _misspelled(name: str, known: Iterable[str]) -> str:
     for other in difflib.get_close_matches(name, list(known), cutoff=0.8):
         changes = [line for line in difflib.ndiff(name, other) if line[0] in "+-"]
         signs = sorted(line[0] for line in changes)
-        if signs in (["+"], ["-"], ["+", "-"]) and not any(line[-1].isdigit() for line in changes):
+        is_single_edit = signs in (["+"], ["-"], ["+", "-"])
+        changes_digit = any(line[-1].isdigit() for line in changes)
+        if is_single_edit and not changes_digit:
             return other
     return ""

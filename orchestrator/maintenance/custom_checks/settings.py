@@ -19,6 +19,7 @@ BUILTIN = Path(__file__).with_name("builtin.yaml")
 #: A playbook passes its settings to its commands in this variable, as JSON. It is not meant for users.
 FROM_PLAYBOOK = "ORCHESTRATOR_PLAYBOOK_SETTINGS"
 CHECKS = "health-checks"
+#: These are parsed like the keys of a check, but belong to no `kind` of check. `field` is in `RollSettings`.
 _SCALARS = {
     "health-timeout": CheckKey(
         field="timeout_s", type="duration", kind="", about="How long to wait for the health checks; 0 means no limit."

@@ -22,8 +22,8 @@ class _WaitState:
 
     checked_at: float = -math.inf
     problems: list[str] = field(default_factory=list)
-    old: OldProblems = field(default_factory=OldProblems)
-    first_versions: dict[str, Mapping[str, str]] = field(default_factory=dict)
+    old: OldProblems = field(default_factory=OldProblems)  # those from before the run
+    first_versions: dict[str, Mapping[str, str]] = field(default_factory=dict)  # object -> its first status time
     passing_since: dict[str, float] = field(default_factory=dict)
 
 
@@ -37,10 +37,12 @@ class CheckWatch:
     def problems(self, source: CheckSource, step: str, checks: Sequence[HealthCheck], *, disrupted: bool) -> list[str]:
         """Return why the checks do not pass.
 
-        After a node was `disrupted`, a good result may simply be out of date. Then `updated` and `stable-for` apply.
+        After a node was `disrupted`, a good result may simply be out of date. Then a check only passes once its
+        objects have a newer status than at the start of the wait, and it has passed for `stable_for_s`.
         """
         wait = self._waits.setdefault(step, _WaitState())
-        if not wait.problems or self._clock.now() - wait.checked_at >= PAUSE_S:
+        has_just_failed = bool(wait.problems) and self._clock.now() - wait.checked_at < PAUSE_S
+        if not has_just_failed:
             results = ask_all(source, checks)
             wait.checked_at = self._clock.now()
             wait.old = old_problems(results)

@@ -1,4 +1,7 @@
-"""Count how many pods may be evicted now, for each PDB and for each workload without one. Pure."""
+"""Count how many pods may be evicted now, for each PDB and for each workload without one. Pure.
+
+An account keeps that count. The eviction queue uses both kinds through the same methods. "Application" means workload.
+"""
 
 from __future__ import annotations
 
@@ -113,7 +116,7 @@ class ApplicationAccount:
     @property
     def needs_replacements(self) -> bool:
         """Whether some pods have to wait for replacements."""
-        return self.others is not None and len(self.ready.difference(self.evicted)) < self.needed
+        return self.others is not None and self._ready_elsewhere() < self.needed
 
     @property
     def unready(self) -> tuple[Pod, ...]:
@@ -135,7 +138,10 @@ class ApplicationAccount:
             return True
         if self.others is None:
             return False
-        return len(self.ready_on_node) + len(self.ready.difference(self.evicted)) > self.needed
+        return len(self.ready_on_node) + self._ready_elsewhere() > self.needed
+
+    def _ready_elsewhere(self) -> int:
+        return len(self.ready.difference(self.evicted))
 
     def set_pods(self, pods: Iterable[Pod], now: float) -> None:
         """Record all `pods` of the namespace."""
@@ -147,8 +153,9 @@ class ApplicationAccount:
                 on_node += 1
             self.pod_changed(pod, now, gone=False)
         # A pod that fits on no node will never be ready, so it is not a reason to keep one more.
-        others = sum(pod.waiting_reason != "Unschedulable" for pod in self.others.values())
-        self.needed = 1 if self.ready else (on_node + others) // 2
+        schedulable_others = sum(pod.waiting_reason != "Unschedulable" for pod in self.others.values())
+        half_of_replicas = (on_node + schedulable_others) // 2
+        self.needed = 1 if self.ready else half_of_replicas  # one ready pod elsewhere lets all of this node's leave
         self.ends_at = min(self.latest_at, now + self.wait_limit_s)
 
     def pod_changed(self, pod: Pod, now: float, *, gone: bool) -> None:
@@ -191,7 +198,7 @@ def application_accounts(
     """Return an account for each workload that waits for replacements and that no PDB covers."""
     applications: dict[ApplicationKey, list[Pod]] = defaultdict(list)
     for pod in pods:
-        if pod.uid in replacing.pods and (identity := replicated(pod)):
+        if pod.uid in replacing.pods and (identity := replicated(pod)):  # None if no other pod can replace it
             applications[identity].append(pod)
     accounts = {}
     for identity, on_node in applications.items():

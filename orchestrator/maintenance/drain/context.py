@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from orchestrator.maintenance.drain.shared_state import SharedState
     from orchestrator.maintenance.drain_rules.params import DrainParams
 
-#: Pods wait for replacements and connections for at least this share of the drain's timeout, and at most for the next.
+#: Pods wait for replacements and connections for a share of the drain's timeout that is between these two.
 MIN_WAITING_SHARE = 1 / 3
 MAX_WAITING_SHARE = 1 / 2
 #: The time to send the last evictions.

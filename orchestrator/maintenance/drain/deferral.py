@@ -1,4 +1,8 @@
-"""Evict the pods whose workloads will be down only after the moves, because the new pods may need them to start."""
+"""Evict the pods whose workloads will be down only after the moves, because the new pods may need them to start.
+
+A move starts a pod's replacement before its eviction. A pod `has_room` if another node can run it. A pod that
+`moves_alone` is the only backend of an admission webhook, so it gets a phase of the drain to itself.
+"""
 
 from __future__ import annotations
 

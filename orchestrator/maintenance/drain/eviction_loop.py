@@ -2,6 +2,10 @@
 
 `EvictionQueue` decides which pods are next, and only this loop changes it. The other parts read it, and report
 `drain.events`. Requests run in threads, and the loop handles their results one by one.
+
+A move takes a pod out of its ReplicaSet by changing a label, so that its replacement starts before the eviction. If the
+replacement fails, the pod is "kept" on the node. A "disconnected" pod has left its Services, also by a label change.
+The requester evicts through EvictionRequest objects instead of the eviction API.
 """
 
 from __future__ import annotations
@@ -71,7 +75,7 @@ class NodeDrain:
         run = self._drain.run
         run.guard()
         if not self._queue.is_evicting:
-            run.waiting()
+            run.waiting()  # no eviction is in flight, so the run may stop here
         now = run.clock.now()
         if now >= self._deadline():
             raise self._reporter.report_timeout()
@@ -85,7 +89,7 @@ class NodeDrain:
             self._watches.watch_node_pods()
         self._reporter.report_if_due(now)
         self._handle_result(self._drain.workers.take(self._idle_s(now)))
-        while (result := self._drain.workers.take(0)) is not None:
+        while (result := self._drain.workers.take(timeout_s=0)) is not None:
             self._handle_result(result)
         for key, why in self._queue.expire_overdue(run.clock.wall()).items():
             self._drain.warn_without(f"waiting for {key} to be deleted", why)
@@ -96,6 +100,7 @@ class NodeDrain:
         if deadline is None:
             return math.inf
         if self._queue.only_terminating:
+            # Add the time for which the drain itself has delayed evictions.
             held_back_s = self._queue.held_until - self._drain.started_at
             return deadline + held_back_s
         return deadline
@@ -129,12 +134,16 @@ class NodeDrain:
             if self._disconnector.expects(pod):
                 drain.run.guard()
                 self._disconnector.prepare(pod, self._request_timeout_s())
-            elif drain.strategy(pod).abrupt and self._queue.waited_for_replacement(pod):
+            elif self._must_wait_for_kube_proxy(pod):
                 self._evict_after_pause(pod, min(RESYNC_S, drain.waits_end_at - now))
             else:
                 self._evict(pod)
         for workload in self._queue.pop_unreplaced():
             self._reporter.warn_unreplaced(workload)
+
+    def _must_wait_for_kube_proxy(self, pod: Pod) -> bool:
+        may_exit_immediately = self._drain.strategy(pod).abrupt
+        return may_exit_immediately and self._queue.waited_for_replacement(pod)
 
     def _evict_disconnected(self, now: float) -> None:
         for pod in self._disconnector.due(now):
@@ -182,7 +191,7 @@ class NodeDrain:
         elif isinstance(result, events.Event):
             self._handle_event(result)
         elif result is not None:
-            result()
+            result()  # a worker's callback, which has to run in this thread
 
     def _handle_event(self, event: events.Event) -> None:
         now = self._drain.run.clock.now()
@@ -215,7 +224,7 @@ class NodeDrain:
 
     def _task_failed(self, task: TaskFailed) -> None:
         if task.name not in _OPTIONAL_TASKS:
-            self._queue.request_failed(task.name)
+            self._queue.request_failed(task.name)  # a task about a pod is named after the pod's key
             raise task.error
         self._drain.warn_without(task.name, describe_error(task.error))
 
@@ -287,6 +296,7 @@ def _replacement_waits(drain: DrainContext) -> Replacing:
     """Return which pods may wait for replacements on other nodes, and for how long."""
     wait_limit_s = drain.params.replacement_timeout_s
     if not wait_limit_s or drain.params.disable_eviction:
-        return Replacing()
+        return Replacing(pods=())
+    # A pod can be replaced if another node can run the new pod, and admission control will not reject it (`futile`).
     replaceable = {pod.uid for pod in drain.pods if drain.strategy(pod).has_room and not drain.strategy(pod).futile}
     return Replacing(replaceable, wait_limit_s, drain.waits_end_at, drain.shared.evicted)

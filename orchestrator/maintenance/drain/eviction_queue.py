@@ -6,6 +6,10 @@ The queue follows the numbers of each PDB, so the API server rarely refuses an e
 next pod is evicted as soon as its PDB allows it. A workload without a PDB has similar numbers
 (`accounts.ApplicationAccount`). They come from a list of the pods in its namespace (`namespaces_to_read`), and then
 from a watch if pods have to wait for replacements.
+
+An "account" holds these numbers for one PDB or one workload ("application"). A pod's "gates" are the accounts that have
+to allow its eviction. A "probe" is an eviction that is tried although an account allows none. A "move" takes a pod out
+of its ReplicaSet by changing a label, so that its replacement starts before the eviction.
 """
 
 from __future__ import annotations
@@ -35,7 +39,7 @@ from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, origi
 if TYPE_CHECKING:
     from orchestrator.kube.model import Budget, Pod, PodChange
 
-#: The first pause after a temporary failure, in seconds. The pause doubles up to the second value.
+#: The first pause after a temporary failure, in seconds. The pause doubles up to `RETRY_MAX_S`.
 RETRY_FIRST_S = 0.5
 #: kubectl always pauses for this long.
 RETRY_MAX_S = 5.0
@@ -78,7 +82,7 @@ class _Item:
     tries: int = 0
     why: str = ""
     remedy: str = ""
-    overlapping_since: float | None = None
+    overlapping_since: float | None = None  # since when it is refused because several PDBs cover it
     budgets_at_eviction: tuple[Budget, ...] = ()  # its PDBs as they were when its eviction began
 
     def update_account(self) -> None:
@@ -100,9 +104,15 @@ class Waiting:
     pods: tuple[str, ...]
     since: float  # when the first pod began to wait
     unready: tuple[Pod, ...] = ()  # unready replacements, if the pods do not wait for a PDB
-    application: str = ""  # the key of the workload whose replacements they wait for, or ""
+    application: str = ""  # the key of the workload whose replacements they wait for; `State.MOVING` for moves; or ""
     remedy: str = ""  # what would unblock them, or ""
     until: float = math.inf  # when they are evicted even without a replacement
+
+
+class _Retry(NamedTuple):
+    at: float
+    sequence: int  # breaks ties, because items cannot be compared
+    item: _Item
 
 
 class Denial(NamedTuple):
@@ -172,7 +182,7 @@ class EvictionQueue:
         self._count = dict.fromkeys(State, 0)
         self._queues: dict[tuple[str, ...], deque[_Item]] = {}  # by `_Item.gates`
         self._has_waited: set[tuple[str, ...]] = set()  # the queues that have had to wait for a replacement
-        self._delayed: list[tuple[float, int, _Item]] = []  # a heap of retries: time, sequence number, item
+        self._delayed: list[_Retry] = []  # a heap, the earliest first
         self._sequence = itertools.count()
         self._finalizing: dict[str, _Item] = {}  # terminated pods with finalizers, by UID
 
@@ -259,8 +269,8 @@ class EvictionQueue:
 
     def next_evictions(self, now: float) -> Iterator[Pod]:
         """Yield the pods to evict now. The caller reports each result with `answered`."""
-        while self._delayed and self._delayed[0][0] <= now:
-            self._enqueue(heapq.heappop(self._delayed)[2])
+        while self._delayed and self._delayed[0].at <= now:
+            self._enqueue(heapq.heappop(self._delayed).item)
         for gates, queue in tuple(self._queues.items()):
             while queue and self._count[State.EVICTING] < self._limit:
                 if queue[0].state is not State.WAITING:
@@ -285,7 +295,7 @@ class EvictionQueue:
         """Yield the namespaces whose pods have to be read now. The caller reports them with `namespace_read`."""
         for namespace, at in self._read_namespace_at.items():
             if at <= now:
-                self._read_namespace_at[namespace] = math.inf
+                self._read_namespace_at[namespace] = math.inf  # not again, unless this read fails
                 yield namespace
 
     def namespace_read(self, namespace: str, pods: Iterable[Pod] | None, now: float) -> None:
@@ -304,7 +314,7 @@ class EvictionQueue:
         times = [at for at in self._read_namespace_at.values() if at < math.inf]
         if self._count[State.EVICTING] < self._limit:
             if self._delayed:
-                times.append(self._delayed[0][0])
+                times.append(self._delayed[0].at)
             for gates, queue in self._queues.items():
                 if queue:
                     probes = (self._account(key).probe_at for key in gates)
@@ -381,6 +391,7 @@ class EvictionQueue:
         """Record a change of a PDB."""
         account = self._budgets.get(budget.key)
         if account is None or account.budget.selector != budget.selector:
+            # The PDB may cover different pods now, so all are sorted into queues again.
             self._budgets[budget.key] = BudgetAccount(budget)
             queued = [item for queue in self._queues.values() for item in queue]
             self._queues = {}
@@ -455,7 +466,7 @@ class EvictionQueue:
         return waiting
 
     def _reason(self, item: _Item, texts: dict[str, str]) -> tuple[str, str]:
-        """Return what a pod waits for, and the key of the account. `texts` caches the text of each account."""
+        """Return what a pod waits for, and a key: its account's, its state in a move, or "". `texts` caches by key."""
         if item.state is State.MOVING:
             if State.MOVING not in texts:
                 moving = {deployment_of(pod) for pod in self.pods_in(State.MOVING)}
@@ -492,6 +503,7 @@ class EvictionQueue:
         return (self._budgets[key] for key in keys if key in self._budgets)
 
     def _enqueue(self, item: _Item) -> None:
+        # Match PDBs against the labels that the pod had before its move.
         pod = replace(item.pod, labels=original_labels(item.pod)) if item.pod.move else item.pod
         item.counted_by = tuple(key for key, account in self._budgets.items() if account.budget.covers(pod))
         if item.application:
@@ -507,7 +519,8 @@ class EvictionQueue:
             self._enqueue(item)
 
     def _track_finalizers(self, item: _Item) -> None:
-        if item.pod.kept_s(0.0) is not None:
+        only_finalizers_remain = item.pod.kept_s(now=0.0) is not None  # for how long does not matter here
+        if only_finalizers_remain:
             self._finalizing[item.pod.uid] = item
 
     def _set_state(self, item: _Item, state: State, now: float | None = None) -> None:
@@ -556,7 +569,8 @@ class EvictionQueue:
             self._uncount(item)
         for account in self._budgets_of(item.counted_by):
             account.granted_at = now
-        if item.application or item.pod.uid in self._held_back:
+        is_paced_by_drain = item.application is not None or item.pod.uid in self._held_back
+        if is_paced_by_drain:
             self.held_until = now
         self._set_state(item, State.TERMINATING, now)
 
@@ -569,7 +583,8 @@ class EvictionQueue:
         else:
             account.has_refused = True
             account.probe_at = now + (answer.retry_after_s or PROBE_S)
-        if answer.retry_after_s is None and key in self._gates(item):
+        can_wait_for_pdb_update = answer.retry_after_s is None and key in self._gates(item)
+        if can_wait_for_pdb_update:
             self._set_state(item, State.WAITING)
             self._enqueue(item)
         else:
@@ -599,4 +614,4 @@ class EvictionQueue:
         self._set_state(item, State.WAITING)
         if retry_after_s is None:
             retry_after_s = min(RETRY_MAX_S, RETRY_FIRST_S * 2 ** (item.tries - 1))
-        heapq.heappush(self._delayed, (now + retry_after_s, next(self._sequence), item))
+        heapq.heappush(self._delayed, _Retry(now + retry_after_s, next(self._sequence), item))

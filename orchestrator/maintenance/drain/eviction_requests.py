@@ -1,4 +1,8 @@
-"""Evict pods through EvictionRequests, so that their responders can act first: `--eviction-requests`."""
+"""Evict pods through EvictionRequests, so that their responders can act first: `--eviction-requests`.
+
+A responder is a controller that a pod lists to handle its eviction. Requests to the API run in workers, which return an
+event, or a callback that the drain's loop runs in its own thread.
+"""
 
 from __future__ import annotations
 
@@ -68,7 +72,7 @@ class Requester:
         self._enabled = True
         self._fallbacks: set[str] = set()  # UIDs of the pods that are evicted without a request
         self._handled_at: dict[str, float] = {}  # UID -> when its request was last seen being handled
-        self._read_at = -math.inf
+        self._next_read_at = -math.inf
 
     def disable(self) -> None:
         """Create no further requests."""
@@ -105,9 +109,9 @@ class Requester:
 
     def poll(self, now: float) -> None:
         """Read the requests again, if pods wait for them."""
-        if now < self._read_at or not self._queue.pods_in(State.REQUESTED):
+        if now < self._next_read_at or not self._queue.pods_in(State.REQUESTED):
             return
-        self._read_at = math.inf
+        self._next_read_at = math.inf  # until this read has finished
 
         def read() -> Callable[[], None]:
             requests = self._drain.writer.eviction_requests(self._drain.node) or ()
@@ -122,7 +126,7 @@ class Requester:
     def _update(self, requests: Iterable[EvictionRequest]) -> None:
         now = self._drain.run.clock.now()
         by_pod = {request.pod_uid: request for request in requests}
-        self._read_at = now + READ_S
+        self._next_read_at = now + READ_S
         for pod in self._queue.pods_in(State.REQUESTED):
             request = by_pod.get(pod.uid)
             if request is None:  # somebody has deleted it, or it is newer than this list
@@ -153,5 +157,9 @@ class Requester:
 
 def _is_being_handled(request: EvictionRequest, wall: float) -> bool:
     """Return whether a responder works on the request, or the controller will pass it on to the next one."""
-    absent = not request.responder or (request.responder == EVICTOR and not request.says)
-    return not absent and wall - request.heard_at < HEARTBEAT_TIMEOUT_S
+    if not request.responder:
+        return False
+    has_reported = bool(request.says)
+    if request.responder == EVICTOR and not has_reported:  # a running evictor reports immediately
+        return False
+    return wall - request.heard_at < HEARTBEAT_TIMEOUT_S

@@ -1,4 +1,8 @@
-"""What the plan of a drain says about the pods of a node, taken from the forecast."""
+"""What the plan of a drain says about the pods of a node, taken from the forecast.
+
+A pod "moves first" if its replacement starts before its eviction, and an "obstacle" is why it cannot. `handlings` maps
+the key of each pod to its eviction strategy.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,8 @@ def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Seque
     handlings = {pod.key: surveyed.get(pod.key, EVICTION) for pod in pods}
     requires_moves = any(strategy.required for strategy in handlings.values())
     if requires_moves and "deployments" in survey.facts.unread:
-        reader.deployments("")  # repeat the failed read to raise its error: `--move-first always` needs Deployments
+        # Repeat the failed read of all namespaces to raise its error: `--move-first always` needs Deployments.
+        reader.deployments(namespace="")
 
     unschedulable = [pod for pod in pods if _needs_another_node(pod) and not handlings[pod.key].has_room]
     unavailable = {}
@@ -87,7 +92,8 @@ def _downtime(survey: DrainSurvey, node: str, handlings: Mapping[str, EvictionSt
     reasons = {}
     for workload, impact in _impacts_on(survey, node):
         obstacle = handlings.get(impact.name, EVICTION).obstacle
-        if obstacle and impact.verdict is Verdict.DOWN and not impact.pending:
+        is_schedulable = not impact.pending
+        if obstacle and impact.verdict is Verdict.DOWN and is_schedulable:
             reasons[workload] = obstacle.why
     return reasons
 

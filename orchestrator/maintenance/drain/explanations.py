@@ -1,4 +1,8 @@
-"""Find out why pods wait during a drain, and what would unblock them."""
+"""Find out why pods wait during a drain, and what would unblock them.
+
+A `Waiting` is a group of pods that wait for the same thing. Its `budget` is the key of a PDB, and its `application`
+that of a workload; either may be "". A PDB is "closed" while it allows no eviction.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +25,7 @@ EXPLAIN_AFTER_S = 2.0
 EXPLAIN_EVERY_S = 10.0
 #: Pods that still run this long after their grace period are explained.
 LATE_S = 5.0
+#: The message for such pods. It also identifies their group, in place of a workload's key.
 LATE = "still terminating after the grace period"
 
 
@@ -51,7 +56,7 @@ class Explanations:
         self._queue = queue
         self._clock = drain.run.clock
         self._pods = {pod.key: pod for pod in drain.pods}
-        #: The keys of the pods whose PDB is closed on purpose.
+        #: The keys of the pods whose PDB is closed on purpose, and opens during the drain.
         self._on_demand = {pod.key for pod in drain.pods if drain.strategy(pod).opens_on_demand}
         self._investigated_at: dict[str, float] = {}
         self.found: dict[str, Explanation] = {}  # by PDB or workload
@@ -63,7 +68,7 @@ class Explanations:
         late_s = 0.0 if progress.leaving_until is None else clock.wall() - progress.leaving_until
         if late_s < LATE_S:
             return progress
-        waits = Waiting(LATE, "", progress.leaving, clock.now() - late_s, application=LATE)
+        waits = Waiting(why=LATE, budget="", pods=progress.leaving, since=clock.now() - late_s, application=LATE)
         return replace(progress, waiting=(*progress.waiting, waits))
 
     def investigate(self, waiting: Waiting, now: float) -> None:
@@ -94,7 +99,8 @@ class Explanations:
         unschedulable = any(pod.waiting_reason == "Unschedulable" for pod in unready)
         no_node = _why_no_node(reader, self._drain.node) if unschedulable else None
         causes = find_causes(reader, unready, waiting_pods)
-        return Explanation(unready if budget else (), no_node, causes, missing=bool(causes) and not unready)
+        unready_of_pdb = unready if budget else ()  # those of a workload are in `waiting.unready`, and more recent
+        return Explanation(unready_of_pdb, no_node, causes, missing=bool(causes) and not unready)
 
     def of(self, waiting: Waiting) -> Explanation:
         """Return what has been found out so far."""
@@ -105,7 +111,8 @@ class Explanations:
 
         It does if a controller cannot create pods, and if the PDB let some of them go during this drain.
         """
-        return self.of(waiting).missing or self._queue.granted_at(waiting.budget) > -math.inf
+        has_allowed_eviction = self._queue.granted_at(waiting.budget) > -math.inf
+        return self.of(waiting).missing or has_allowed_eviction
 
     def why(self, waiting: Waiting) -> str:
         """Describe what pods wait for, with the unready pods of their PDB or workload."""
@@ -151,7 +158,7 @@ def describe_unready(pods: tuple[Pod, ...], wall: float) -> str:
     """Describe which pods are not ready, for how long and why; "" if all are ready."""
     unready = [pod for pod in pods if not pod.ready and not pod.finished]
     parts = []
-    for pod in unready[:NAMES]:
+    for pod in unready[:NAMES]:  # as many as a message lists
         since = "" if pod.ready_since is None else f" for {elapsed(wall - pod.ready_since)}"
         why = "terminating" if pod.deleting_since is not None else pod.waiting_reason
         where = f" on {pod.node}" if pod.node else ""

@@ -45,6 +45,7 @@ class AwaitInterrupted(Wait):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         before = recorded(history, step.params.drain, Drain.Facts) or Drain.Facts()
+        # No other node can run a stranded workload, so it only returns after the uncordon.
         stranded = before.stranded if step.params.cordoned else []
         for name, expected in before.interrupted.items():
             ready = facts.ready.get(name, 0)

@@ -81,7 +81,7 @@ class AwaitJobs(Wait):
         if not facts.unschedulable:
             remedy = f"resume the run, or cordon the node yourself: {suggest.orchestrator('cordon', step.node)}"
             why = f"{step.node} is not cordoned, so new Jobs could start on it"
-            return Blocked(why, remedy, step.params.cordon, then=what)
+            return Blocked(why, remedy, until=step.params.cordon, then=what)
         return Needed(what, again=True)
 
     def watch(self, reader: KubeReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -96,7 +96,8 @@ class AwaitJobs(Wait):
         problem_after_polling(run, check, (run.deadline or 0.0) - run.clock.now())
         if jobs:
             late = f"{count(len(jobs), 'Job')} on {step.node} did not finish within {elapsed(step.timeout_s or 0)}"
-            at_risk = accept_flag(AT_RISK, ",".join(job.partition(" ")[0] for job in jobs))
+            job_names = [description.partition(" ")[0] for description in jobs]
+            at_risk = accept_flag(AT_RISK, ",".join(job_names))
             raise GoalNotReached(
                 "\n".join([f"{late}; no pod was evicted", *(f"  {job}" for job in jobs)]),
                 remedy="resume to wait that long again; the node stays cordoned\n"

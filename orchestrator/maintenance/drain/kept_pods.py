@@ -1,4 +1,7 @@
-"""The pods that a drain leaves on its node because a move has failed, and the error that reports them."""
+"""The pods that a drain leaves on its node because a move has failed, and the error that reports them.
+
+A move starts a pod's replacement before its eviction.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +54,8 @@ class KeptPods:
         pods = [key for move in self.failed.values() for key in move.pods]
         head = f"{count(len(pods), 'working pod')} on {node} not evicted, to avoid an outage"
         flags = [accept_flag(AT_RISK, ",".join(self.failed))]
-        if any(handlings[key].required for key in pods):
+        has_move_first_always = any(handlings[key].required for key in pods)
+        if has_move_first_always:
             flags.append("--move-first auto")
         return GoalNotReached(
             "\n".join([head, *lines]),

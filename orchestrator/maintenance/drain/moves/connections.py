@@ -34,7 +34,10 @@ RETRY_TIMEOUT_S = 10.0
 
 
 def quiet_s(strategy: EvictionStrategy, rounds: int = 1) -> float:
-    """Return how long a pod serves after it has left its Services. The pause is shorter with several rounds."""
+    """Return how long a pod serves after it has left its Services.
+
+    If `maxSurge` makes a Deployment's pods leave in several `rounds`, each round gets a shorter pause.
+    """
     if strategy.headless:
         return max(MIN_QUIET_S, DNS_S / rounds)
     return QUIET_S if rounds == 1 else MIN_QUIET_S
@@ -43,13 +46,15 @@ def quiet_s(strategy: EvictionStrategy, rounds: int = 1) -> float:
 def leave(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[str, str], others: Iterable[Pod]) -> bool:
     """Change the `labels` by which Services select `pod`. Return False if the pod is gone.
 
-    One of the `others` is annotated, which makes their PDB count its pods again.
+    The pod also loses its pod-template-hash. `record` is stored on it, with the original labels. One of the `others`,
+    the ready pods of its Deployment, is annotated, which makes their PDB count its pods again.
     """
     changes = {HASH_LABEL: None, **dict.fromkeys(labels, DISCONNECTED_VALUE)}
-    if writer.relabel(pod, changes, replace(record, labels={**record.labels, **labels})) is None:
+    original_labels = {**record.labels, **labels}
+    if writer.relabel(pod, changes, replace(record, labels=original_labels)) is None:
         return False
     for other in others:
-        if writer.note_replacement(other, pod):
+        if writer.note_replacement(other, pod):  # False if `other` is gone
             break
     return True
 

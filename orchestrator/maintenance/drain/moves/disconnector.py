@@ -1,4 +1,8 @@
-"""Take the pods of one node out of their Services, as a part of the loop in `drain.eviction_loop`."""
+"""Take the pods of one node out of their Services, as a part of the loop in `drain.eviction_loop`.
+
+A pod is "disconnected" by changing the labels that its Services select. Requests run in workers, which return an event,
+or a callback that the loop runs in its own thread.
+"""
 
 from __future__ import annotations
 
@@ -84,7 +88,7 @@ class Disconnector:
         labels counts for no PDB and may escape a webhook, so a dry run of the eviction has to succeed first.
         """
         drain = self._drain
-        others = self._moves.ready(pod)
+        ready_siblings = self._moves.ready(pod)
         record = record_of_move(pod, self._moves.serving(pod), drain.run.run, self._clock.wall())
         labels = self._labels_to_change(pod)
         has_budget = bool(self._evictions.budgets_covering(pod))
@@ -93,16 +97,17 @@ class Disconnector:
             self.has_relabeled = True
 
         def disconnect() -> TaskResult:
-            if drain.strategy(pod).moves_first and others:
-                connections.await_connected(drain.writer, others, self._clock, drain.waits_end_at)
+            if drain.strategy(pod).moves_first and ready_siblings:
+                connections.await_connected(drain.writer, ready_siblings, self._clock, drain.waits_end_at)
             if not labels:
                 return partial(self._evict_unchanged, pod)
             if may_be_refused and not drain.params.disable_eviction:
                 answer = drain.writer.would_evict(pod, grace_s=None, timeout_s=timeout_s)
                 if not isinstance(answer, Evicted):
                     return Answered(pod, answer)
+            to_annotate = ready_siblings if has_budget else ()  # a change to one of them makes the PDB count again
             try:
-                exists = connections.leave(drain.writer, pod, record, labels, others if has_budget else ())
+                exists = connections.leave(drain.writer, pod, record, labels, to_annotate)
             except ApiError as err:
                 if not is_refusal(err):
                     raise
@@ -113,7 +118,8 @@ class Disconnector:
 
     def _labels_to_change(self, pod: Pod) -> Mapping[str, str]:
         may_leave = self._clock.now() < self._drain.waits_end_at and workload_of(pod) not in self._refused
-        if may_leave or lost_service_labels(pod):
+        has_already_left = bool(lost_service_labels(pod))  # as after a killed run
+        if may_leave or has_already_left:
             return self._drain.strategy(pod).service_labels
         return {}
 
@@ -176,8 +182,10 @@ class Disconnector:
     def _due_at(self, entry: _DisconnectedPod) -> float:
         if entry.is_evicting:
             return math.inf
-        unconfirmed = entry.left_at + connections.RETRY_TIMEOUT_S + entry.pause_s
-        return min(self._drain.waits_end_at, unconfirmed if entry.evict_at is None else entry.evict_at)
+        evict_at = entry.evict_at
+        if evict_at is None:  # do not wait forever for the EndpointSlices
+            evict_at = entry.left_at + connections.RETRY_TIMEOUT_S + entry.pause_s
+        return min(self._drain.waits_end_at, evict_at)
 
     def _unconfirmed_namespaces(self) -> set[str]:
         """Return the namespaces with pods that an EndpointSlice may still list."""
@@ -186,7 +194,7 @@ class Disconnector:
 
     def _read_endpoints(self, namespace: str) -> None:
         """Read the EndpointSlices once for all pods of the namespace."""
-        self._read_at[namespace] = math.inf
+        self._read_at[namespace] = math.inf  # until this read has finished
 
         def read() -> Callable[[], None]:
             try:

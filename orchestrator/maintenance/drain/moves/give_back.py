@@ -1,4 +1,8 @@
-"""Clean up unfinished moves, so that no pod is left without a controller."""
+"""Clean up unfinished moves, so that no pod is left without a controller.
+
+A move takes a pod out of its ReplicaSet by changing a label, so that its replacement starts before the eviction.
+`pod.move` is the record of that on the pod, with the original labels.
+"""
 
 from __future__ import annotations
 
@@ -40,8 +44,9 @@ def give_back(writer: KubeWriter, node: str, handlings: Mapping[str, EvictionStr
     pods = moving_pods(writer, node)
     movable = [(pod, strategy) for pod in pods if (strategy := handlings.get(pod.key)) and strategy.deployment]
     others = pods_in_namespaces(writer, {pod.namespace for pod, _ in movable})
+    # This queue starts nothing and waits for nothing. It only finds the pods with a ready replacement, however new.
     moves = MoveQueue(movable, others, max_starting=0, wait_limit_s=0.0, ends_at=0.0, now=0.0, turns={})
-    replaced = {pod.uid for pod in moves.replaced(math.inf)}
+    replaced = {pod.uid for pod in moves.replaced(now=math.inf)}
     evicted = set()
     for pod in pods:
         run.guard()
@@ -49,16 +54,17 @@ def give_back(writer: KubeWriter, node: str, handlings: Mapping[str, EvictionStr
         if may_go and _evict(writer, pod, handlings[pod.key], moves.ready(pod), run):
             evicted.add(pod.key)
         elif pod.move:
-            writer.relabel(pod, pod.move.labels, None)
+            writer.relabel(pod, pod.move.labels, record=None)
     return evicted
 
 
 def _evict(writer: KubeWriter, pod: Pod, strategy: EvictionStrategy, others: Sequence[Pod], run: StepContext) -> bool:
     """Evict a pod whose replacement serves, as a drain does. Return whether it is terminating or gone."""
     labels = strategy.service_labels
-    record = record_of_move(pod, 0, run.run, run.clock.wall())
+    record = record_of_move(pod, serving=0, run=run.run, now=run.clock.wall())  # the values in `pod.move` win
     if labels:
-        if not connections.leave(writer, pod, record, labels, others):
+        exists = connections.leave(writer, pod, record, labels, others)
+        if not exists:
             return True
         connections.await_disconnected(writer, pod, run.clock)
     # The pause also lets the disruption controller update the PDB before the next eviction.

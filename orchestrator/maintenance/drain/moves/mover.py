@@ -1,4 +1,11 @@
-"""Carry out the moves of one node, as a part of the loop in `drain.eviction_loop`."""
+"""Carry out the moves of one node, as a part of the loop in `drain.eviction_loop`.
+
+A move removes a pod's pod-template-hash label, so that its ReplicaSet starts a replacement while the pod still serves.
+`pod.move` is the record of that on the pod. The pod is then `Released` for eviction, or `Kept` on the node if the
+replacement fails. With `--move-first always`, the move is `required`: the pod is never evicted without it.
+
+Requests run in workers, which return a callback that the loop runs in its own thread.
+"""
 
 from __future__ import annotations
 
@@ -56,6 +63,7 @@ class Mover:
         self._notify = notify
         self._uids = {pod.uid for pod in pods}
         #: By UID, for the pods that have left their ReplicaSets, including those of an interrupted run.
+        #: `record_of_move` takes `serving`, `run` and the time from `pod.move`, so these arguments are placeholders.
         self._records = {pod.uid: record_of_move(pod, serving=0, run="", now=0.0) for pod in pods if pod.move}
         self._read_at: dict[WorkloadKey, float] = {}  # when to read each Deployment again
         self._warned: set[str] = set()  # namespaces
@@ -64,7 +72,8 @@ class Mover:
         self._moves = _create_queue(drain)
         self.disconnector = Disconnector(drain, evictions, self._moves, notify)
         for pod in pods:
-            if pod.move and not lost_service_labels(pod):
+            is_moving_and_serving = pod.move is not None and not lost_service_labels(pod)
+            if is_moving_and_serving:
                 self._report_moving(pod)
 
     @property
@@ -123,13 +132,13 @@ class Mover:
     def pod_changed(self, change: PodChange, now: float) -> None:
         """Record a change of any pod. A pod that does not serve any more has nothing to wait for."""
         pod = change.pod
-        if self._moves.pod_changed(change, now):
+        has_stopped_serving = self._moves.pod_changed(change, now)
+        if has_stopped_serving:
             self._report_moved(pod)
             self.disconnector.skip(pod)
             self._notify(Released(pod))
-            if pod.deleting_since is not None and self.disconnector.is_disconnected(
-                pod
-            ):  # by somebody else, or by a request
+            is_deleted = pod.deleting_since is not None  # by somebody else, or through an EvictionRequest
+            if is_deleted and self.disconnector.is_disconnected(pod):
                 self._relabel(pod, partial(self.disconnector.restore, pod))
 
     def starting_replacements(self) -> tuple[Pod, ...]:
@@ -184,13 +193,14 @@ class Mover:
 
     def _read_deployments(self, now: float) -> None:
         """Read the Deployments of the moving pods again, with one request for each namespace."""
+        # Deployment -> its ReplicaSet if that has not created the replacement, else None.
         deployments: dict[WorkloadKey, str | None] = {workload_key(pod): None for pod in self._awaiting_eviction()}
         deployments.update(self._moves.replacing())
         due: dict[str, dict[str, str | None]] = defaultdict(dict)
         for (namespace, name), replica_set in deployments.items():
             read_at = self._read_at.setdefault((namespace, name), now + READ_S)
             if read_at <= now:
-                self._read_at[namespace, name] = math.inf
+                self._read_at[namespace, name] = math.inf  # until this read has finished
                 due[namespace][name] = replica_set
         for namespace, replica_sets in due.items():
             self._drain.workers.submit("read", partial(self._read_namespace, namespace, replica_sets))
@@ -234,6 +244,7 @@ class Mover:
         name = f"{overdue.deployment.namespace}/{overdue.deployment.name}"
         dependencies = self._stranded_dependencies(overdue)
         keep = overdue.keep and not dependencies
+        is_only_out_of_time = not overdue.new and overdue.delay is Delay.STARTING  # no new pod is unready or missing
         if dependencies:
             why = f"it is crashing, and may need what is down until the uncordon: {names(dependencies)}"
             self._drain.warn_without(f"a Ready new pod of Deployment {name}", why)
@@ -242,7 +253,7 @@ class Mover:
             working = [pod.key for pod in overdue.pods if self._drain.strategy(pod).moves_first]
             self._drain.kept.failed[name] = FailedMove(working, why)
             self._drain.warn_without(f"evicting {name}", why)
-        elif overdue.new or overdue.delay is not Delay.STARTING:  # otherwise the replacement is ready, and time is up
+        elif not is_only_out_of_time:
             why = (
                 describe_unready(overdue.new, self._drain.run.clock.wall())
                 or overdue.message
@@ -265,15 +276,16 @@ class Mover:
         They only return after the drain, so it has to finish. Return none if it cannot finish anyway.
         """
         pod = overdue.pods[0]
-        if (
-            overdue.delay is not Delay.CRASHES
-            or self._drain.strategy(pod).required
-            or self._drain.shared.has_failed_move
-        ):
+        if overdue.delay is not Delay.CRASHES:
+            return []
+        cannot_finish = self._drain.strategy(pod).required or self._drain.shared.has_failed_move
+        if cannot_finish:
             return []
         stranded = stranded_workloads(self._drain.writer, self._drain.run.history())
         neighbors = [name for name in stranded if name.startswith(f"{pod.namespace}/")]
-        if not neighbors or self._drain.params.disable_eviction:
+        if not neighbors:
+            return []
+        if self._drain.params.disable_eviction:  # no PDB can block the drain
             return neighbors
         budgets = self._drain.writer.budgets()
         is_blocked = any(each.covers(pod) and each.healthy - len(overdue.pods) < each.needed for each in budgets)
@@ -295,7 +307,7 @@ class Mover:
         self._report_moved(pod)
 
         def give_back() -> Callable[[], None]:
-            if record and self._drain.writer.relabel(pod, record.labels, None):
+            if record and self._drain.writer.relabel(pod, record.labels, record=None):
                 self._drain.run.clock.sleep(SETTLED_S)
             return lambda: self._evict_as_usual([pod])
 
