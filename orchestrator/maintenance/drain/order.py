@@ -22,12 +22,16 @@ def groups(pods: Iterable[Pod], evict_last: Sequence[str]) -> tuple[tuple[Pod, .
     for pod in pods:
         labels = original_labels(pod)
         matching = (index for index, selector in enumerate(selectors, start=1) if selector.holds(labels))
-        found[max(matching, default=0)].append(pod)
+        group = max(matching, default=0)  # group 0 is for the pods without a match
+        found[group].append(pod)
     return tuple(map(tuple, found))
 
 
 def webhooks_first(pods: Sequence[Pod], handlings: Mapping[str, EvictionStrategy]) -> list[tuple[Pod, ...]]:
-    """Split the pods into phases: one for each webhook backend that has to move alone, then one for all others."""
+    """Split the pods into phases: one for each webhook backend that has to move alone, then one for all others.
+
+    `handlings` has the strategies by pod key. `EVICTION` is the default strategy, a plain eviction.
+    """
     # Source: hashicorp/vault-k8s#141: two injectors overwrite each other's CA, and pods then start without secrets.
     backends = {workload_key_of(pod) for pod in pods if handlings.get(pod.key, EVICTION).moves_alone}
     phases = [_pods_of(workload, pods) for workload in sorted(backends)]

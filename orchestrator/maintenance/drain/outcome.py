@@ -42,7 +42,7 @@ class _WorkloadPods:
     """The pods of a workload: the ready ones before the drain, and all that are not terminating now."""
 
     name: str
-    evicted: Pod
+    evicted: Pod  # any one of its evicted pods
     before: Sequence[Pod]
     after: Sequence[Pod]
 
@@ -54,11 +54,11 @@ class _WorkloadPods:
     def stuck(self) -> list[Pod]:
         """The pods that have no node or cannot start."""
         unready = (pod for pod in self.after if not pod.ready)
-        return [pod for pod in unready if delay_of_pod(pod) in FAILURES or (not pod.node and pod.waiting_reason)]
+        return [pod for pod in unready if _is_stuck(pod)]
 
     @property
     def undecided(self) -> bool:
-        """Whether it has no ready pod, and it is too early to tell whether one will start."""
+        """Whether none of its pods has a node, although one may still be created or scheduled."""
         is_scheduled = any(pod.node for pod in self.after)
         return not is_scheduled and not self.are_all_stuck
 
@@ -69,6 +69,7 @@ class _WorkloadPods:
     @property
     def is_down(self) -> bool:
         """Whether it had a ready pod, and now has none that is ready or starting."""
+        # A workload that is still undecided has already had SCHEDULING_TIMEOUT_S to schedule a pod.
         return bool(self.before) and (self.undecided or self.are_all_stuck)
 
 
@@ -76,8 +77,9 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
     """Report each workload of the `evicted` pods that is down, or has fewer ready pods or zones than `before`."""
     gone = {workload_key_of(pod): pod for pod in evicted if _expects_replacement(pod)}
     neighbors = in_namespaces(before.pods, (key.namespace for key in gone))
+    ready_before = _by_workload(filter(serves, neighbors), gone)
     try:
-        workloads = _read_workloads(reader, gone, _by_workload(filter(serves, neighbors), gone), run)
+        workloads = _read_workloads(reader, gone, ready_before, run)
     except ApiError:  # this report must not change the result of the drain
         return
     zones = {node.name: node.labels[ZONE] for node in before.nodes if ZONE in node.labels}
@@ -96,7 +98,14 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
         run.emit("drain.starting", workloads=starting)
 
 
+def _is_stuck(pod: Pod) -> bool:
+    cannot_start = delay_of_pod(pod) in FAILURES  # such as a crash loop or a missing image
+    is_unschedulable = not pod.node and bool(pod.waiting_reason)
+    return cannot_start or is_unschedulable
+
+
 def _expects_replacement(pod: Pod) -> bool:
+    # A pod that is pinned with `spec.nodeName` cannot run on another node.
     is_node_storage = pod.pinned and serves_volumes(pod)
     return not pod.finished and not is_node_storage and workload_key_of(pod).kind not in _NOT_REPLACED
 
@@ -106,15 +115,15 @@ def _read_workloads(
 ) -> list[_WorkloadPods]:
     """Read the workloads. Those without any pod on a node get a moment to create and schedule one."""
     found: dict[ApplicationKey, _WorkloadPods] = {}
-    unread = set(gone)
+    to_read = set(gone)
     deadline = run.clock.now() + SCHEDULING_TIMEOUT_S
-    while unread:
-        pods = pods_in_namespaces(reader, {key.namespace for key in unread})
-        after = _by_workload((pod for pod in pods if pod.deleting_since is None and not pod.finished), unread)
-        for key in unread:
+    while to_read:
+        pods = pods_in_namespaces(reader, {key.namespace for key in to_read})
+        after = _by_workload((pod for pod in pods if pod.deleting_since is None and not pod.finished), to_read)
+        for key in to_read:
             found[key] = _WorkloadPods(f"{key.namespace}/{key.name}", gone[key], before[key], after[key])
-        unread = {key for key in unread if found[key].undecided}
-        if not unread or run.clock.now() >= deadline or run.stopping():
+        to_read = {key for key in to_read if found[key].undecided}
+        if not to_read or run.clock.now() >= deadline or run.stopping():
             break
         run.clock.sleep(PAUSE_S)
     return [found[key] for key in sorted(found) if found[key].after or not _is_scaled_to_zero(reader, key)]
@@ -130,6 +139,7 @@ def _is_scaled_to_zero(reader: KubeReader, workload: ApplicationKey) -> bool:
 
 
 def _by_workload(pods: Iterable[Pod], wanted: Iterable[ApplicationKey]) -> _ByWorkload:
+    """Group the pods in the namespaces of the `wanted` workloads. A workload without pods maps to an empty list."""
     namespaces = {key.namespace for key in wanted}
     found = defaultdict(list)
     for pod in pods:

@@ -1,4 +1,7 @@
-"""Plans for cordon, uncordon and drain, and for undoing them."""
+"""Plans for cordon, uncordon and drain, and for undoing them.
+
+To *move* a pod is to detach it from its ReplicaSet, so that its replacement starts before the eviction.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ from typing import Any
 import msgspec
 
 from orchestrator.engine.plan import History, Plan, PlanBuilder, Step, StepParams, recorded
-from orchestrator.maintenance.api_address import plan as handover
+from orchestrator.maintenance.api_address import plan as api_address_handover
 from orchestrator.maintenance.drain.interrupt_steps import AwaitInterrupted
 from orchestrator.maintenance.drain.job_steps import AwaitJobs
 from orchestrator.maintenance.drain.moves.steps import EndMoves
@@ -45,7 +48,7 @@ def uncordon(
 ) -> Plan:
     """Uncordon all nodes together. Then clean up the moves that a killed drain left on the `moving` nodes.
 
-    `excluded` is as for `rejoin_balancers`.
+    `excluded` maps each node that has to rejoin its load balancers to the run that removed it.
     """
     names = tuple(nodes)
     params = Uncordon.Params(owner=owner, force_owner=force_owner)
@@ -94,20 +97,23 @@ def drain(
 
 def empty_node(build: PlanBuilder, node: str, flags: DrainParams, timeout_s: float | None) -> list[Step[Any]]:
     """Drain a node that an earlier step cordons. If `flags` ask for that, let its Jobs finish first."""
-    cordon = build.latest(node, Cordon.Params)
+    cordon_step_id = build.latest(node, Cordon.Params)
     steps: list[Step[Any]] = []
     if flags.wait_for_jobs_s:
-        jobs = AwaitJobs.Params(cordon=cordon, pod_selector=flags.pod_selector)
+        jobs = AwaitJobs.Params(cordon=cordon_step_id, pod_selector=flags.pod_selector)
         steps.append(build.step(node, jobs, flags.wait_for_jobs_s))
-    return [*steps, build.step(node, msgspec.structs.replace(flags, cordon=cordon), timeout_s)]
+    return [*steps, build.step(node, msgspec.structs.replace(flags, cordon=cordon_step_id), timeout_s)]
 
 
 def await_interrupted(build: PlanBuilder, node: str, flags: DrainParams, *, cordoned: bool) -> list[Step[Any]]:
-    """Wait for the workloads of `--interrupt`, if the plan has drained the node. `cordoned`: it is not back yet."""
-    drained = build.latest(node, DrainParams)
-    if not (flags.interrupt and drained):
+    """Wait for the workloads of `--interrupt`, if the plan has drained the node.
+
+    `cordoned` says whether the node is still cordoned during the wait.
+    """
+    drain_step_id = build.latest(node, DrainParams)
+    if not flags.interrupt or not drain_step_id:
         return []
-    params = AwaitInterrupted.Params(workloads=flags.interrupt, drain=drained, cordoned=cordoned)
+    params = AwaitInterrupted.Params(workloads=flags.interrupt, drain=drain_step_id, cordoned=cordoned)
     return [build.step(node, params, INTERRUPTED_TIMEOUT_S)]
 
 
@@ -125,7 +131,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """Undo what `run` did: end the moves that its drains began, and restore the scheduling that its cordons found."""
     build = PlanBuilder(of_run=run)
     end_drains(build, plan, history)
-    handover.undo(build, plan, history)
+    api_address_handover.undo(build, plan, history)
     lanes = []
     for step in plan.steps_of(Cordon.Params):
         if step.id in history:
@@ -142,9 +148,10 @@ def end_drains(build: PlanBuilder, plan: Plan, history: History) -> None:
     with_moves = []
     for drain_step in plan.steps_of(DrainParams):
         facts = recorded(history, drain_step.id, Drain.Facts)
-        if facts is None:
+        if facts is None:  # the run did not reach this drain
             continue
-        if facts.requests is not None:
+        uses_eviction_requests = facts.requests is not None
+        if uses_eviction_requests:
             with_requests.append(drain_step.node)
         if facts.moves or facts.relabels:
             with_moves.append(drain_step.node)

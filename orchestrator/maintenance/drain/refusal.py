@@ -42,7 +42,8 @@ def refusal(
     hints = list(remedies)
     if EMPTY_DIR in common:
         hints.append(f"to list each emptyDir: {suggest.orchestrator('forecast', node, '-v')}")
-    if set(flags) - {DAEMON_SET.flag}:
+    destructive_flags = set(flags) - {DAEMON_SET.flag}
+    if destructive_flags:
         hints.append(f"to keep the pods and only stop new ones: {suggest.orchestrator('cordon', node)}")
     hints += [f"{flag} {_EFFECTS[flag]}" for flag in flags]
     return Blocked("\n".join(lines), "\n".join(hints), with_flags=flags)

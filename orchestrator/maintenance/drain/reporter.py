@@ -13,7 +13,8 @@ from orchestrator.maintenance.drain.eviction_queue import Denial, Progress, Queu
 from orchestrator.maintenance.drain.explanations import Explanation, Explanations, describe_unready
 from orchestrator.maintenance.drain.waits import PASSING, WAITING_FOR
 from orchestrator.output.text import count
-from orchestrator.text import NAMES, elapsed
+from orchestrator.text import NAMES as MAX_NAMES
+from orchestrator.text import elapsed
 
 #: The shortest time between two reports of progress, and the longest while nothing changes.
 REPORT_S = 1.0
@@ -47,13 +48,13 @@ class Reporter:
     def emit(self, progress: Progress) -> None:
         """Report this progress now."""
         clock = self._drain.run.clock
-        until = progress.leaving_until
+        until = progress.leaving_until  # when the last grace period of the terminating pods ends
         self._drain.run.emit(
             "drain.progress",
             total=progress.total,
             left=progress.left,
             leaving=len(progress.leaving),
-            leaving_pods=list(progress.leaving[:NAMES]),
+            leaving_pods=list(progress.leaving[:MAX_NAMES]),
             grace_left_s=None if until is None else max(0, math.ceil(until - clock.wall())),
             waiting=[self._wait_fields(waiting) for waiting in progress.waiting],
         )
@@ -64,16 +65,16 @@ class Reporter:
         fields: dict[str, object] = {
             "why": why,
             "budget": waiting.budget,
-            "pods": list(waiting.pods[:NAMES]),
+            "pods": list(waiting.pods[:MAX_NAMES]),
             "count": len(waiting.pods),
             "for_s": round(self._drain.run.clock.now() - waiting.since),
             "causes": [{"of": cause.of, "says": cause.says} for cause in self._explanations.of(waiting).causes],
         }
         if why.startswith(WAITING_FOR):
             fields["waiting_for"] = why.removeprefix(WAITING_FOR)
-        if waiting.why in PASSING:
+        if waiting.why in PASSING:  # a transient reason, which is not worth a line in a log
             fields["passing"] = True
-        if waiting.until < math.inf:
+        if waiting.until < math.inf:  # then the pods are evicted even without a replacement
             fields["limit_s"] = round(waiting.until - waiting.since)
         return fields
 

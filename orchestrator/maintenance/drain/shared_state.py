@@ -1,4 +1,7 @@
-"""What the drains of several nodes know about each other."""
+"""What the drains of several nodes know about each other.
+
+To *move* a pod is to detach it from its ReplicaSet, so that its replacement starts before the eviction.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ class SharedState:
         self.turns: dict[tuple[str, str], object] = {}
         self.lock = threading.Lock()
         self.moving: set[str] = set()  # the nodes whose drains have yet to finish their moves
-        self.kept: dict[str, KeptPods] = {}  # by node
+        self.kept: dict[str, KeptPods] = {}  # node -> the pods that stay on it because a move has failed
         self._started_steps: set[str] = set()  # IDs of steps: an upgrade may drain a node several times
         self._expected_until: dict[str, float] = {}  # node -> until when its drain may be about to start
 

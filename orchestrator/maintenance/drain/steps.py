@@ -1,4 +1,9 @@
-"""The step that drains a node: decide about each pod, then evict. `drain.eviction_loop` has the loop."""
+"""The step that drains a node: decide about each pod, then evict. `drain.eviction_loop` has the loop.
+
+To *move* a pod is to start its replacement before the eviction. The *survey* forecasts the drain. Its `handlings` map
+each pod's key to an `EvictionStrategy`; the default, `EVICTION`, is a plain eviction. `Drain.Facts` inherits a summary
+of the forecast from `Expectations`.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +79,7 @@ def _dry_run_eviction(
     answer = would_remove(pod, grace_s=params.grace_period_s, timeout_s=timeout_s)
     if isinstance(answer, BudgetExhausted):
         handlings = survey_node(dry_run, pod.node, params, now).handlings_on(pod.node)
-        if handlings.get(pod.key, EVICTION).moves_first:  # its replacement will open the PDB
+        if handlings.get(pod.key, EVICTION).moves_first:  # its replacement will make the PDB allow the eviction
             return Evicted()
     return answer
 
@@ -126,7 +131,7 @@ class Drain(Converge):
         requests, requests_error = _count_requests(reader, step)
         expected = expectations(reader, read_survey(), step.node, to_evict) if to_evict else Expectations()
 
-        unavailable = dict(expected.unavailable)
+        unavailable = dict(expected.unavailable)  # what the drain has to do without -> why
         if to_evict and node.lost:
             unavailable = {"its kubelet": "pods cannot terminate until it is back", **unavailable}
         if to_evict and requests_error is not None:
@@ -141,6 +146,7 @@ class Drain(Converge):
         reasons = [reason for verdict in blockers for reason in verdict.reasons]
         refused = {verdict.pod.key: _reason_texts(verdict) for verdict in blockers if not verdict.waits}
         refused |= interruption.refusals(reader, interrupted, classified.budgets)
+        _, *last_groups = groups(to_evict, step.params.evict_last)
         return self.Facts(
             **msgspec.structs.asdict(expected),
             unschedulable=node.unschedulable,
@@ -156,7 +162,7 @@ class Drain(Converge):
             responders=sorted({name for pod in to_evict for name in pod.responders}),
             jobs=list(classified.jobs),
             has_storage_pods=any(map(serves_volumes, to_evict)),
-            last=[len(group) for group in groups(to_evict, step.params.evict_last)[1:]],
+            last=[len(group) for group in last_groups],
             interrupted=interruption.ready_pods(reader, _workload_names(interrupted)),
             stranded=_workload_names(stranded),
         )
@@ -164,14 +170,15 @@ class Drain(Converge):
     def decide(self, facts: Facts, step: Step[DrainParams], history: History) -> Decision:
         """Return Blocked if a pod must not be evicted, or if the node is schedulable."""
         refused = dict(facts.refused)
-        if step.params.cordon not in history:
+        has_reached_cordon_step = step.params.cordon in history
+        if not has_reached_cordon_step:
             # Problems that somebody can fix at any time only block the start: a run that has started waits.
             refused |= facts.waits
             for key in facts.jobs:  # they finish before the drain, so they need no flag, and no PDB blocks them
                 refused.pop(key, None)
         if refused:
             return refusal(step.node, refused, flags=facts.flags, remedies=facts.remedies)
-        if facts.unmovable:
+        if facts.unmovable:  # `--move-first always` requires a move that is impossible
             flag = "--move-first-of NAMESPACE/NAME=auto" if step.params.move_first_of else "--move-first auto"
             remedy = f"to evict these pods without replacing them first, use {flag}"
             return refusal(step.node, facts.unmovable, remedies=[remedy])
@@ -191,9 +198,10 @@ class Drain(Converge):
     def apply(self, writer: KubeWriter, step: Step[DrainParams], facts: Facts, run: StepContext) -> None:
         for what, why in facts.unavailable.items():
             run.emit("drain.degraded", level="warning", what=what, why=why)
-        reports = step.params.node_conditions
-        conditions = self._conditions.around_drain(writer, step.node, run) if reports else nullcontext()
+        sets_conditions = step.params.node_conditions
+        conditions = self._conditions.around_drain(writer, step.node, run) if sets_conditions else nullcontext()
         with self._shared.draining(step.node, step.id), conditions:
+            # First the ordinary pods, then those of `--interrupt`, and last the pods that serve their volumes.
             if step.params.interrupt or facts.has_storage_pods:
                 self._evict_groups(writer, step, run, facts, skip_storage_pods=True)
             if step.params.interrupt:
@@ -212,7 +220,8 @@ class Drain(Converge):
         skip_storage_pods: bool = False,
     ) -> None:
         """Evict the pods in the order of `--evict-last`, except those of `--interrupt`."""
-        for index, selector in enumerate((None, *step.params.evict_last)):
+        selectors = (None, *step.params.evict_last)  # the first group has the pods that no selector matches
+        for index, selector in enumerate(selectors):
             classified = classify_pods(writer, step.node, step.params, run.clock.wall())
             remaining = [each.pod for each in classified.verdicts if each.outcome is PodAction.EVICT or each.waits]
             remaining = _without_returned(remaining, run.first_facts(facts))
@@ -260,6 +269,7 @@ class Drain(Converge):
         """Move or evict `pods`, wait until they are gone, and report what that has done to their workloads."""
         surveyed = survey_node(writer, step.node, step.params, run.clock.wall())
         handlings = surveyed.handlings_on(step.node)
+        # Warn once about each permission or admission policy that prevents moves.
         obstacles = (handlings.get(pod.key, EVICTION).obstacle for pod in pods)
         refusals = {obstacle.why for obstacle in obstacles if obstacle and obstacle.refused}
         for why in sorted(refusals - self._warned):
@@ -296,6 +306,8 @@ class Drain(Converge):
                     shared=self._shared,
                 )
                 NodeDrain(drain, classified).run()
+        # `failed`: the Deployments whose replacements fail. `spared`: the pods that no other node can run, which are
+        # kept too after a failed move on any node.
         kept = self._shared.kept[step.node]
         if kept.failed or (kept.spared and self._shared.has_failed_move):
             raise kept.error(step.node, handlings, stranded_workloads(writer, run.history()))

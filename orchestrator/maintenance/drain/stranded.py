@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 def stranded_workloads(reader: KubeReader, history: History) -> list[str]:
     """Return the workloads for which a drain of the run had no other node, and that have no Ready pod now."""
     records = tuple(history.values())  # other lanes add to it
+    # Only the facts of drain steps have this field.
     drains = (read_facts(facts, Expectations) for facts in records if "without_room" in facts)
     workloads = sorted({name for drain in drains for name in drain.without_room})
     return [name for name, ready in ready_pods(reader, workloads).items() if not ready]

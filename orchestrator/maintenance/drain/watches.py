@@ -35,7 +35,8 @@ class Watches:
         if self._watches_cluster:
             return
         self._watches_cluster = True
-        name = "watch.replacements" if self._watches_node else "watch.pods"  # only a second watch may fail
+        # The loop tolerates a failure of `watch.replacements`, so the only watch of pods must not have that name.
+        name = "watch.replacements" if self._watches_node else "watch.pods"
         self._drain.workers.follow(name, self._drain.writer.watch_pods(_ALL_NODES, self._listed))
 
     def watch_budgets(self) -> None:

@@ -2,6 +2,8 @@
 
 Source: Kubernetes, "Well-Known Labels": service controllers and MetalLB follow the label. Since 1.19 they ignore a
 cordon (kubernetes#90823). No API reports when a balancer has noticed, so these steps wait for a fixed time.
+
+The label is `EXCLUDE_FROM_BALANCERS`. A node's `exclusion` records who set it, by the name in `params.plan`, and when.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ def why_still_needed(node: str, nodes: Iterable[Node], balancers: Iterable[LoadB
     if not others:
         return "it is the last node that serves"
     for balancer in balancers:
-        if not balancer.local:
+        if not balancer.local:  # without `externalTrafficPolicy: Local`, any other node can serve
             continue
         if balancer.nodes is None and not drained:
             return f"it may be the last node that serves {balancer.service}, whose endpoints cannot be read"
@@ -48,7 +50,7 @@ class LeaveBalancers(Converge):
         """The delay. `plan` marks the label as this run's."""
 
         delay_s: float
-        drained: bool = False
+        drained: bool = False  # this is the step after the drain
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         labeled: bool = False
@@ -83,7 +85,7 @@ class LeaveBalancers(Converge):
             return Needed("set the label, unless it is the last node that serves", again=True)
         if facts.since_s is None:
             return Done("already excluded, not by this run")
-        if _left_s(facts, step) > 0:
+        if _remaining_delay_s(facts, step) > 0:
             return Needed(_waiting(step), again=True)
         return Done("excluded")
 
@@ -95,7 +97,7 @@ class LeaveBalancers(Converge):
                 exclusion = BalancerExclusion(step.params.plan, self.clock.wall())
                 writer.exclude_from_balancers(writer.node(step.node), exclusion)
                 facts = self.Facts(labeled=True, since_s=0.0, local=facts.local)
-        _pause(run, _left_s(facts, step), _waiting(step))
+        _pause(run, _remaining_delay_s(facts, step), _waiting(step))
 
 
 class RejoinBalancers(Converge):
@@ -122,6 +124,7 @@ class RejoinBalancers(Converge):
         return self.Facts(excluded=excluded, at=self.clock.wall())
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+        # The preview of rolling maintenance runs before `LeaveBalancers` has set the label.
         is_preview_of_roll = step.params.delay_s > 0 and not history.has_started
         if facts.excluded or is_preview_of_roll:
             return Needed("remove the label that the run set")
@@ -135,7 +138,7 @@ class RejoinBalancers(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if facts.excluded:
             run.guard()
-            writer.exclude_from_balancers(writer.node(step.node), None)
+            writer.exclude_from_balancers(writer.node(step.node), None)  # None removes the label
         _pause(run, step.params.delay_s, _waiting(step))
 
 
@@ -143,8 +146,9 @@ def _own_exclusion(node: Node, step: Step[Any]) -> BalancerExclusion | None:
     return node.exclusion if node.exclusion and node.exclusion.run == step.params.plan else None
 
 
-def _left_s(facts: LeaveBalancers.Facts, step: Step[LeaveBalancers.Params]) -> float:
-    if facts.since_s is None or not (step.params.drained or facts.local):
+def _remaining_delay_s(facts: LeaveBalancers.Facts, step: Step[LeaveBalancers.Params]) -> float:
+    waits_in_this_step = step.params.drained or facts.local
+    if facts.since_s is None or not waits_in_this_step:
         return 0.0
     return step.params.delay_s - facts.since_s
 
@@ -154,5 +158,6 @@ def _waiting(step: Step[Any]) -> str:
 
 
 def _pause(run: StepContext, seconds: float, why: str) -> None:
+    """Sleep, and show `why` as the run's progress meanwhile."""
     end = run.clock.now() + seconds
     problem_after_polling(run, lambda: why if run.clock.now() < end else "", seconds)

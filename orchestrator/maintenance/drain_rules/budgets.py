@@ -97,6 +97,10 @@ def permanent_blocker(pod: Pod, budgets: Iterable[Budget], now: float) -> Closed
         why = f"matched by {len(covering)} PDBs ({names}), so the API server refuses to evict it"
         return ClosedBudget(why, ONE_BUDGET)
     for budget in covering:
-        if budget.failed and (blocker := why_closed(budget)) and (pod.ready or not budget.always_allow_unhealthy):
-            return ClosedBudget(f"blocked by PDB {budget.name}: {blocker.why}", f"PDB {budget.key}: {blocker.remedy}")
+        protects_pod = pod.ready or not budget.always_allow_unhealthy
+        sync_failure = why_closed(budget) if budget.failed else None
+        if sync_failure and protects_pod:
+            return ClosedBudget(
+                f"blocked by PDB {budget.name}: {sync_failure.why}", f"PDB {budget.key}: {sync_failure.remedy}"
+            )
     return None

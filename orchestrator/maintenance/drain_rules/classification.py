@@ -50,12 +50,12 @@ def classify_pods(reader: KubeReader, node: str, params: DrainParams, now: float
 
     def classify(pod: Pod, budgets: tuple[Budget, ...]) -> PodVerdict:
         if is_interrupted(pod, params.interrupt):
-            budgets = ()
+            budgets = ()  # `--interrupt` deletes the pod, which bypasses its PDBs
         return classify_pod(pod, rules, missing=missing, budgets=budgets, now=now)
 
     verdicts = tuple(classify(pod, budgets=()) for pod in pods.pods)
     if all(verdict.outcome is PodAction.LEAVE for verdict in verdicts):  # no need to read the PDBs
-        return ClassifiedPods(pods, verdicts, ())
+        return ClassifiedPods(pods, verdicts, budgets=())
     budgets = reader.budgets()
     verdicts = tuple(classify(pod, budgets) for pod in pods.pods)
     jobs = tuple(pod.key for pod in pods.pods if params.wait_for_jobs_s and runs_job(pod))

@@ -51,7 +51,7 @@ class DrainConditions:
 
     def outdated(self, node: Node) -> bool:
         """Return whether the conditions still report a drain, whoever set them, and can be cleared."""
-        current = [condition for kind, condition in node.conditions.items() if kind in UNCORDONED]
+        current = [condition for kind, condition in node.conditions.items() if kind in (IN_PROGRESS, DRAINED)]
         return self._settable(node.name) and any(c.status == "True" or c.reason == FAILED_REASON for c in current)
 
     def set(self, writer: KubeWriter, node: str, conditions: Mapping[str, NodeCondition], run: StepContext) -> None:

@@ -1,4 +1,7 @@
-"""Steps that cordon and uncordon a node, or restore the state in which a run found it."""
+"""Steps that cordon and uncordon a node, or restore the state in which a run found it.
+
+In a step class, `quick` means that a run of only such steps prints no duration.
+"""
 
 from __future__ import annotations
 
@@ -156,7 +159,8 @@ class RestoreScheduling(_UncordonStep):
         if step.params.found_unschedulable:
             uncordon = suggest.orchestrator("uncordon", step.node)
             return Done(f"it was already {describe_cordon(facts)} before that run; to uncordon it: {uncordon}")
-        if facts.run != step.params.of_run:
+        undone_run = step.params.of_run
+        if facts.run != undone_run:
             return Done(f"left as it is: {describe_cordon(facts)}, not by that run")
         return Needed("cordoned by that run")
 
@@ -177,10 +181,12 @@ class RestoreCordonState(_UncordonStep):
         """Leave a cordon that is older than the run, or that somebody took over since."""
         before = recorded(history, step.params.cordon, CordonFacts)
         if before is None and not facts.unschedulable:
+            # While the step in `until` is still to be done, the preview shows `then` instead of blocking.
             return Blocked("not cordoned yet", "resume the run", until=step.params.cordon, then=_SCHEDULABLE)
         if not facts.unschedulable:
             return Done("not cordoned")
-        if before is None or before.unschedulable:
+        cordon_predates_run = before is None or before.unschedulable
+        if cordon_predates_run:
             return Done("stays cordoned, as it was before this run")
         if facts.owner not in (None, step.params.owner):
             return Done(f"left as it is: it is now {describe_cordon(facts)}")
@@ -190,6 +196,7 @@ class RestoreCordonState(_UncordonStep):
 def uncordoned_meanwhile(step: Step[Any], history: History, *, schedulable: bool) -> Blocked | None:
     """Block disruptive work on a node that the run has cordoned, if somebody has put it back into service since."""
     lane, _, _ = step.id.rpartition("/")
-    if schedulable and f"{lane}/{Cordon.name}" in history:
+    cordon_step_id = f"{lane}/{Cordon.name}"
+    if schedulable and cordon_step_id in history:
         return Blocked(f"{step.node} is no longer cordoned", "resume the run to cordon and drain the node again")
     return None

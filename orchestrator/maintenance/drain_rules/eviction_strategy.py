@@ -10,7 +10,7 @@ from orchestrator.kube.model import Deployment
 
 @dataclass(frozen=True, slots=True)
 class Obstacle:
-    """Why a pod does not move first."""
+    """Why a pod's replacement does not start before the eviction."""
 
     why: str
     risk: bool = False  # the move is possible, but not known to be safe; `--move-first always` accepts that
@@ -45,4 +45,5 @@ class EvictionStrategy:
         return self.moves_first or bool(self.service_labels)
 
 
+#: The default: a plain eviction.
 EVICTION = EvictionStrategy()

@@ -78,7 +78,9 @@ class PodVerdict:
 def daemon_sets(pods: Iterable[Pod]) -> tuple[tuple[str, str], ...]:
     """Return the namespace and the name of each DaemonSet that controls one of the pods, sorted."""
     # Source: kubectl 1.34 and later also check the owner's API group: only `apps/v1` counts. Finished pods are ignored.
-    return tuple(sorted({(p.namespace, p.controller.name) for p in pods if p.controller and _of_daemon_set(p)}))
+    return tuple(
+        sorted({(p.namespace, p.controller.name) for p in pods if p.controller and _is_active_daemon_set_pod(p)})
+    )
 
 
 def classify_pod(
@@ -96,7 +98,7 @@ def classify_pod(
         return PodVerdict(pod, PodAction.LEAVE, (Reason(describe_finalizers(pod)),))
     refusals: list[Reason] = []
     notes: list[Reason] = []
-    if _of_daemon_set(pod) and pod.controller:
+    if _is_active_daemon_set_pod(pod) and pod.controller:
         lookup_error = missing[pod.namespace, pod.controller.name]
         if not lookup_error:
             return _daemon_set_verdict(pod, rules)
@@ -107,7 +109,8 @@ def classify_pod(
             refusals.append(Reason(orphaned, "--force"))
     if pod.mirror and not refusals:
         return PodVerdict(pod, PodAction.LEAVE, (MIRROR,))
-    if not pod.finished and PROBE_LABEL not in pod.labels:
+    is_disposable = pod.finished or PROBE_LABEL in pod.labels  # probe pods are this tool's own
+    if not is_disposable:
         notes += _losses(pod)
         refusals += _refusals(pod, rules, budgets, now)
     if refusals:
@@ -140,7 +143,8 @@ def _refusals(pod: Pod, rules: Rules, budgets: Iterable[Budget], now: float) -> 
 
 
 def _is_unmanaged(pod: Pod) -> bool:
-    return pod.controller is None and pod.move is None
+    is_detached_by_drain = pod.move is not None  # then its ReplicaSet creates a replacement
+    return pod.controller is None and not is_detached_by_drain
 
 
 def is_stuck_on_finalizers(pod: Pod, now: float) -> bool:
@@ -155,7 +159,7 @@ def describe_finalizers(pod: Pod) -> str:
     return f"it has terminated, and only its owner can remove {which} {', '.join(pod.finalizers)}"
 
 
-def _of_daemon_set(pod: Pod) -> bool:
+def _is_active_daemon_set_pod(pod: Pod) -> bool:
     return of_daemon_set(pod) and not pod.finished
 
 

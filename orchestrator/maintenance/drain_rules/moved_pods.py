@@ -6,6 +6,8 @@ A pod moves in these steps. Its Deployment does not change.
 2. The replacement becomes ready on another node. Both pods serve.
 3. The old pod is evicted.
 
+From step 1 on, `pod.move` records the pod's ReplicaSet, and the original values of the labels that were changed.
+
 Source: Kubernetes documentation, "ReplicaSet", "Isolating Pods from a ReplicaSet".
 """
 

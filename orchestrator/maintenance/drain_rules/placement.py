@@ -52,11 +52,11 @@ def cordon_of(node: Node) -> NodeCordon | None:
         return None
     tainted_at = next((t.since for t in node.taints if t.key == _UNSCHEDULABLE_TAINT), None)
     manager = node.cordoned_by
-    name = manager.name if manager else ""
+    manager_name = manager.name if manager else ""
     if record := node.cordon:
-        return NodeCordon(record.owner, record.reason, record.run, name, record.at or tainted_at)
+        return NodeCordon(record.owner, record.reason, record.run, manager_name, record.at or tainted_at)
     changed_at = manager.at if manager else None
-    return NodeCordon(owner="", reason="", run="", manager=name, since=tainted_at or changed_at)
+    return NodeCordon(owner="", reason="", run="", manager=manager_name, since=tainted_at or changed_at)
 
 
 def obstacles(node: Node) -> tuple[str, ...]:

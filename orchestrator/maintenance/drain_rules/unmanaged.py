@@ -1,4 +1,7 @@
-"""Find pods that no controller would replace, and predict what happens to each. Pure."""
+"""Find pods that no controller would replace, and predict what happens to each. Pure.
+
+`pod.move` is set if a drain has detached the pod from its ReplicaSet, so that a replacement starts first.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +19,9 @@ from orchestrator.maintenance.drain_rules.moved_pods import reattach_command
 class UnmanagedKind(StrEnum):
     """Why no controller would replace a pod."""
 
-    NAKED = "naked"
-    ORPHAN = "orphan"
-    CUSTOM = "custom"
+    NAKED = "naked"  # it has no controller
+    ORPHAN = "orphan"  # its controller no longer exists
+    CUSTOM = "custom"  # its controller is of a kind that may not recreate it
     STATIC = "static"
 
 
@@ -97,8 +100,9 @@ def _kind(pod: Pod, owners: Owners) -> UnmanagedKind | None:
         return UnmanagedKind.NAKED
     if owners.missing(pod.controller):
         return UnmanagedKind.ORPHAN
-    known = (pod.controller.kind, pod.controller.api_version.rpartition("/")[0]) in LISTED
-    return None if known or has_trait(pod, Trait.RECREATED) else UnmanagedKind.CUSTOM
+    group, _, _ = pod.controller.api_version.rpartition("/")
+    is_known_workload_kind = (pod.controller.kind, group) in LISTED
+    return None if is_known_workload_kind or has_trait(pod, Trait.RECREATED) else UnmanagedKind.CUSTOM
 
 
 def _why(kind: UnmanagedKind, pod: Pod) -> str:
@@ -117,6 +121,7 @@ def _why(kind: UnmanagedKind, pod: Pod) -> str:
 def _after_drain(pod: Pod, kind: UnmanagedKind, rules: Rules, budgets: Sequence[Budget], now: float) -> Consequence:
     """Predict the effect of a drain by `rules`."""
     owner = pod.controller
+    # `classify_pod` looks up only DaemonSets in `missing`, and a DaemonSet's pod only gets here as an orphan.
     missing = {(pod.namespace, owner.name): "not found"} if owner else {}
     verdict = classify_pod(pod, rules, missing=missing, budgets=budgets, now=now)
     if verdict.outcome is PodAction.LEAVE:
@@ -124,7 +129,10 @@ def _after_drain(pod: Pod, kind: UnmanagedKind, rules: Rules, budgets: Sequence[
     if verdict.outcome is PodAction.REFUSE:
         reasons = "; ".join(map(_describe_refusal, verdict.reasons))
         flags = tuple(dict.fromkeys(reason.flag for reason in verdict.reasons))
-        return Consequence(PodOutcome.REFUSED, f"blocks the drain: {reasons}", flags=flags if all(flags) else ())
+        each_reason_has_flag = all(flags)
+        return Consequence(
+            PodOutcome.REFUSED, f"blocks the drain: {reasons}", flags=flags if each_reason_has_flag else ()
+        )
     if pod.move:
         return Consequence(PodOutcome.DELETED, "deleted, because its ReplicaSet has a new pod")
     if kind is UnmanagedKind.CUSTOM:

@@ -31,7 +31,8 @@ def parse_size(text: str) -> WaveSize:
         raise BadUsage(
             f'invalid --max-unavailable "{text}"', remedy="use a number such as 3, or a percentage such as 10%"
         )
-    return WaveSize(int(found[1] or found[2]), percent=bool(found[2]))
+    number, percentage = found.groups()
+    return WaveSize(int(number or percentage), percent=bool(percentage))
 
 
 @dataclass(slots=True)
@@ -73,6 +74,7 @@ def _workloads_at_risk(drained: set[str], max_nodes: int, pods: Iterable[Pod]) -
             nodes_by_workload[workload].add(pod.node)
     at_risk: dict[str, dict[ApplicationKey, int]] = {node: {} for node in drained}
     for workload, nodes in nodes_by_workload.items():
+        # No grouping can help a workload that runs on a single node.
         if 1 < len(nodes) <= max_nodes and nodes.issubset(drained):
             for node in nodes:
                 at_risk[node][workload] = len(nodes)

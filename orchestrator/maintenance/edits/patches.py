@@ -5,6 +5,9 @@ Source: kubeadm's documentation, "Customizing with patches", and kubeadm 1.34, `
 
 Pods get JSON patches (RFC 6902). A strategic merge patch could only replace the whole list of flags, which would also
 freeze kubeadm's own flags at the old version.
+
+An `Edit` has a `target` (the component), a `path` of keys in which `[NAME]` is an item of a list, and a `value`, which
+is None if the setting was removed. The value of a flag is a list, because flags can be repeated.
 """
 
 from __future__ import annotations
@@ -85,7 +88,8 @@ def _json_patch(edits: Iterable[Edit], planned: Document) -> list[Operation]:
             continue
         operations = list(_set_flag(edit, document) if edit.flag else _set_field(edit, document))
         document = apply_json_patch(document, operations)
-        patch += [each for each in operations if each["op"] != "test" or each not in patch]
+        earlier_tests = [each for each in patch if each["op"] == "test"]
+        patch += [each for each in operations if each not in earlier_tests]
     return patch
 
 
@@ -99,8 +103,9 @@ def _set_flag(edit: Edit, pod: Document) -> Iterator[Operation]:
     container = pod["spec"]["containers"][index]
     pointer = f"/spec/containers/{index}"
     # Many flags accumulate their values if they are repeated, so kubeadm's own value has to go.
-    # So does its successor: etcd 3.6 exits if it gets both. Source: etcd 3.6, `embed/config.go`, `Validate`.
-    successors = tuple(new for new, old in ETCD_3_5_FLAGS.items() if old == f"{edit.flag}=")
+    # So does the etcd 3.6 name of an etcd 3.5 flag: etcd 3.6 exits if it gets both.
+    # Source: etcd 3.6, `embed/config.go`, `Validate`.
+    successors = tuple(in_3_6 for in_3_6, in_3_5 in ETCD_3_5_FLAGS.items() if in_3_5 == f"{edit.flag}=")
     old = []  # the JSON pointer and the text of each argument to remove
     for key in ("command", "args"):
         for position, arg in enumerate(container.get(key) or ()):
@@ -165,9 +170,10 @@ def patched_kubelet(configuration: Document, files: PatchFiles) -> Document:
     # No list of a KubeletConfiguration has a merge key, so a strategic merge patch is a plain one (RFC 7386).
     for name in sorted(files):
         if match := _KUBELET_FILE.fullmatch(posixpath.basename(name)):
+            patch_type = match[1]
             try:
                 for patch in filter(None, yaml.safe_load_all(files[name])):
-                    apply = apply_json_patch if match[1] == "json" else _apply_merge_patch
+                    apply = apply_json_patch if patch_type == "json" else _apply_merge_patch
                     configuration = apply(configuration, patch)
             except (yaml.YAMLError, LookupError, TypeError, ValueError, AttributeError):
                 raise ValueError(f"cannot apply the patch {name}") from None  # the cause may quote a secret

@@ -1,4 +1,8 @@
-"""Ask a host what it has, and ask its kubeadm what it would write instead."""
+"""Ask a host what it has, and ask its kubeadm what it would write instead.
+
+A *target* is a component whose settings kubeadm writes: a static pod, the kubelet or an addon.
+`patches.DIRECTORY` is where this tool saves the patches of an upgrade: the user's own, and generated ones.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +69,8 @@ def read_files(reader: ClusterReader, node: str, directory: str = "") -> NodeFil
     directory = directory.rstrip("/")
     paths = dict.fromkeys((*_MANIFESTS.values(), KUBELET_CONFIG, patches.DIRECTORY, directory or patches.DIRECTORY))
     parts = sections(reader.ask(node, READ_FILES, *paths))
-    if directory and directory != patches.DIRECTORY and _is_missing(parts, directory):
+    is_users_directory = directory not in ("", patches.DIRECTORY)
+    if is_users_directory and _is_missing(parts, directory):
         raise FactUnreadable(
             f"{node} has no directory {directory}",
             remedy=f"kubeadm reads --patches on every node, so create it on {node}, even if it stays empty",
@@ -137,6 +142,7 @@ class Kubeadm:
 
         Without `extras`, the flags, volumes and variables of the ClusterConfiguration are left out.
         """
+        # render.sh has no phase for the kubelet. `patches.patched_kubelet` computes its configuration instead.
         targets = [target for target in targets if target != KUBELET]
         if not targets:
             return {}
@@ -155,8 +161,9 @@ class Kubeadm:
 
     def has_extras(self, targets: Iterable[str]) -> bool:
         """Return whether the ClusterConfiguration may add something to one of these targets."""
-        is_plain = self._init_configuration(extras=False) == self._init_configuration(extras=True)
-        return not is_plain and not set(targets) <= {KUBELET, *ADDONS}
+        configures_extras = self._init_configuration(extras=False) != self._init_configuration(extras=True)
+        static_pods = set(targets) - {KUBELET, *ADDONS}
+        return configures_extras and bool(static_pods)
 
     def _init_configuration(self, *, extras: bool) -> str:
         cluster = load_configuration(self.configuration) or {}

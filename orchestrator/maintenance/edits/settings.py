@@ -43,6 +43,7 @@ _SYSTEMD_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
 #: kubeadm keeps the number of replicas, and passes on the proxies of its environment. Source: kubeadm 1.34,
 #: `phases/addons` and `GetProxyEnvVars`.
 _PROXY_VARIABLE = re.compile(r"\[\w+_proxy]", re.IGNORECASE)
+#: Left by `kubectl rollout restart`, and by this tool's trial of an upgrade with an emulated version.
 _NOT_SETTINGS = {"kubectl.kubernetes.io/restartedAt", f"--{emulation.FLAG}", f"[{emulation.SINCE}]"}
 #: kubeadm leaves these fields out if they are false. Source: Kubernetes' API, core/v1: booleans that are not pointers.
 _FALSE_BY_DEFAULT = {"readOnly", "hostNetwork", "hostPID", "hostIPC", "stdin", "stdinOnce", "tty"}
@@ -52,6 +53,8 @@ _UNORDERED_FLAGS = {"--feature-gates", "--runtime-config", "--enable-admission-p
 _TAG_AND_DIGEST = re.compile(r"(:[^:/@]+)?(@.*)?$")
 _SECRET_FLAG = re.compile(r"(password|secret|token)$")
 _MAX_VALUE_LENGTH = 200
+#: As a target, this selects no component's special rules.
+_ANY_TARGET = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +126,7 @@ def component_index(target: str, pod: Document) -> int:
 
 def component_container(pod: Document) -> dict[str, Any]:
     """Return a static pod's own container. Changing it changes the pod."""
-    container: dict[str, Any] = pod["spec"]["containers"][component_index("", pod)]
+    container: dict[str, Any] = pod["spec"]["containers"][component_index(_ANY_TARGET, pod)]
     return container
 
 
@@ -137,11 +140,10 @@ def command_and_args(container: Document) -> list[str]:
 def _settings(target: str, document: Document) -> Document:
     """Return the parts of a document that an upgrade replaces. The flags of a static pod become keys."""
     if target == KUBELET:
-        ignored = _IGNORED_KUBELET_KEYS | (
-            {"resolvConf"} if document.get("resolvConf") == _SYSTEMD_RESOLV_CONF else set()
-        )
+        uses_systemd_resolved = document.get("resolvConf") == _SYSTEMD_RESOLV_CONF
+        ignored = {*_IGNORED_KUBELET_KEYS, "resolvConf"} if uses_systemd_resolved else _IGNORED_KUBELET_KEYS
         return {key: value for key, value in document.items() if key not in ignored}
-    if target not in STATIC:
+    if target not in STATIC:  # an addon
         return {"spec": {key: value for key, value in document["spec"].items() if key != "replicas"}}
     containers = list(document["spec"]["containers"])
     index = component_index(target, document)
@@ -154,8 +156,9 @@ def _settings(target: str, document: Document) -> Document:
     flags: dict[str, list[str]] = {}
     for name, value in parse_flags(args):
         flags.setdefault(f"--{name}", []).append(value)
+    binary_name = args[0].rpartition("/")[2] if args else ""
     return {
-        COMMAND[0]: args[0].rpartition("/")[2] if args else "",
+        "command": binary_name,
         **flags,
         "metadata": document.get("metadata"),
         "spec": {**document["spec"], "containers": containers},
@@ -166,7 +169,7 @@ def _differences(target: str, path: SettingPath, current: Any, planned: Any) -> 
     """Yield the smallest settings that differ, with both values. An added item of a list is one setting."""
     if _is_ignored(target, path, current) or _comparable(target, path, current) == _comparable(target, path, planned):
         return
-    is_removed = current is None and not isinstance(planned, list)
+    is_removed = current is None and not isinstance(planned, list)  # a removed list is compared item by item
     is_new_item = planned is None and path[-1].startswith("[")
     current_parts = _parts(target, current)
     planned_parts = _parts(target, planned)
@@ -183,9 +186,8 @@ def _is_ignored(target: str, path: SettingPath, value: Any) -> bool:
     key = path[-1]
     if key in _NOT_SETTINGS or _PROXY_VARIABLE.fullmatch(key):
         return True
-    if target == "etcd" and (
-        _IGNORED_ETCD_FLAGS.fullmatch(key) or (isinstance(value, dict) and value.get("name") == _ETCD_DATA)
-    ):
+    is_data_volume = isinstance(value, dict) and value.get("name") == _ETCD_DATA
+    if target == "etcd" and (_IGNORED_ETCD_FLAGS.fullmatch(key) or is_data_volume):
         return True
     # A kubelet setting or a volume that only kubeadm has is gained, not lost. kubeadm mounts the directories with CA
     # certificates that exist at the time. Source: kubeadm 1.34, `getHostPathVolumesForTheControlPlane`.
@@ -203,6 +205,7 @@ def _parts(target: str, value: Any) -> Mapping[str, Any] | None:
     """Return the entries of a mapping, or the items of a list by their keys; None for a value without parts."""
     if value is None or isinstance(value, dict):
         return value or {}
+    # The kubelet gets a merge patch, which can only replace a list as a whole.
     if isinstance(value, list) and target != KUBELET and all(isinstance(item, dict) for item in value):
         return {item_key(item): item for item in value}
     return None
@@ -211,7 +214,7 @@ def _parts(target: str, value: Any) -> Mapping[str, Any] | None:
 def _value_at(settings: Document, path: SettingPath) -> Any:
     value: Any = settings
     for key in path:
-        value = (_parts("", value) or {}).get(key)
+        value = (_parts(_ANY_TARGET, value) or {}).get(key)
     return value
 
 
@@ -228,17 +231,21 @@ def _normalized(target: str, path: SettingPath, value: Any) -> Any:
     if isinstance(value, list) and key in _UNORDERED_FLAGS:
         return sorted(item.strip() for listed in value for item in listed.split(","))
     if isinstance(value, list) and any(isinstance(item, dict) for item in value):
-        return sorted(_comparable(target, (*path, ""), item) for item in value)
+        item_path = (*path, "")  # the item's own key does not affect how it is normalized
+        return sorted(_comparable(target, item_path, item) for item in value)
     return _normalized_scalar(target, path, value)
 
 
 def _normalized_scalar(target: str, path: SettingPath, value: Any) -> Any:
     is_label = len(path) > 1 and path[-2] in _LABELS
-    if value == [] or (value == "" and not is_label) or (value is False and path[-1] in _FALSE_BY_DEFAULT):
+    is_empty = value == [] or (value == "" and not is_label)
+    is_default_false = value is False and path[-1] in _FALSE_BY_DEFAULT
+    if is_empty or is_default_false:
         return None
     if target == KUBELET and isinstance(value, str) and (seconds := parse_duration(value)) is not None:
         return seconds or None  # kubeadm writes `0s` for durations that are not set
-    if path[-3:-1] in (("resources", "limits"), ("resources", "requests")):
+    is_resource_quantity = path[-3:-1] in (("resources", "limits"), ("resources", "requests"))
+    if is_resource_quantity:
         amount = quantity(str(value))
         return value if math.isnan(amount) else round(amount, 6)
     return value

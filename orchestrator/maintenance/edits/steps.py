@@ -25,16 +25,16 @@ SAVE_PATCHES = script(__file__, "save_patches.sh")
 class KeptEdit(msgspec.Struct, frozen=True):
     """An edit as a plan stores it. Its value may be a secret, so it stays on the host."""
 
-    target: str
-    path: tuple[str, ...]
-    digest: str
+    target: str  # the component: a static pod, the kubelet or an addon
+    path: tuple[str, ...]  # the keys that lead to the setting
+    digest: str  # a hash of the value
 
     @classmethod
     def of(cls, edit: Edit) -> KeptEdit:
         return cls(edit.target, edit.path, edit.digest)
 
     def __str__(self) -> str:
-        return f"{self.target} {Edit(self.target, self.path, None).name}"
+        return f"{self.target} {Edit(self.target, self.path, value=None).name}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,22 +114,25 @@ def _needed_patches(reader: ClusterReader, step: Step[WritePatches.Params]) -> _
     files = queries.read_files(reader, step.node, params.directory)
     documents = survey.read_documents(reader, step.node, files, (edit.target for edit in params.edits))
     if changed := list(_missing(params.edits, documents)):
-        return _Patches({}, changed=changed)
+        return _Patches(files={}, changed=changed)
     edits = [setting_in(edit.target, edit.path, documents[edit.target]) for edit in params.edits]
-    flags = []
+    etcd_edits = []
     for flag in params.etcd_flags:
         name, _, value = flag.partition("=")
-        flags.append(Edit("etcd", path=(name,), value=[value]))
+        etcd_edits.append(Edit("etcd", path=(name,), value=[value]))
     dropped: list[Edit] = []
-    if not flags and all(edit.target == KUBELET for edit in edits):
-        needed = patches.patch_files(edits, {}, files.patches)
+    if not etcd_edits and all(edit.target == KUBELET for edit in edits):
+        # The kubelet gets a merge patch, which does not depend on what kubeadm would write.
+        needed = patches.patch_files(edits, planned={}, user_patches=files.patches)
     else:
         kubeadm = survey.kubeadm_of(reader, step.node, str(target_version(step)), files)
-        planned = kubeadm.render(dict.fromkeys(edit.target for edit in (*edits, *flags)), files.patches)
-        edits += [flag for flag in flags if not _is_set_by_variable(flag.flag, edits, planned["etcd"])]
+        planned = kubeadm.render(dict.fromkeys(edit.target for edit in (*edits, *etcd_edits)), files.patches)
+        # etcd exits if it gets both a flag and the equivalent environment variable.
+        edits += [edit for edit in etcd_edits if not _is_set_by_variable(edit.flag, edits, planned["etcd"])]
         needed = patches.patch_files(edits, planned, files.patches)
         _, dropped = survey.render_with_patches(kubeadm, edits, needed)
-    return _Patches(needed, saved=needed == files.saved, dropped=[str(KeptEdit.of(edit)) for edit in dropped])
+    is_on_node = needed == files.saved
+    return _Patches(needed, saved=is_on_node, dropped=[str(KeptEdit.of(edit)) for edit in dropped])
 
 
 def _is_set_by_variable(flag: str, kept: Iterable[Edit], planned: Document) -> bool:

@@ -1,4 +1,8 @@
-"""Find the manual edits of a node or of the addons, and check that patches can repeat them."""
+"""Find the manual edits of a node or of the addons, and check that patches can repeat them.
+
+A *target* is a static pod, the kubelet or an addon. Its `planned` document is what kubeadm would write with the user's
+configuration and patches, and its `default` document is what it would write without them.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +78,7 @@ def compare_kubelet(files: NodeFiles, cluster_configuration: str) -> FoundEdits:
     except ValueError as err:
         return FoundEdits(problem=str(err))
     edits = tuple(find_edits(KUBELET, files.kubelet, planned, default))
-    with_edits = patches.patched_kubelet(planned, patches.patch_files(edits, {}, {}))
+    with_edits = patches.patched_kubelet(planned, patches.patch_files(edits, planned={}, user_patches={}))
     return FoundEdits(edits, planned={KUBELET: planned}, with_edits={KUBELET: with_edits})
 
 
@@ -86,6 +90,7 @@ def compare_addons(
     edits = []
     rejected = {}
     for name, addon in current.items():
+        # A dry run of `kubectl replace` adds the API server's defaults, which the live addon has too.
         stored, error = queries.dry_run(kubeadm.reader, kubeadm.node, planned[name], "replace")
         if stored is None:
             rejected[name] = error
@@ -94,7 +99,8 @@ def compare_addons(
         if default[name] != planned[name]:
             stored_default, _ = queries.dry_run(kubeadm.reader, kubeadm.node, default[name], "replace")
         differences = find_edits(name, addon, stored, stored_default or stored)
-        # The addon of another version also differs wherever kubeadm has changed, which shows in the field's manager.
+        # An addon of another version also differs where kubeadm's template has changed. So in that case, only fields
+        # with another manager than kubeadm count as edits.
         is_same_version = not any(edit.name == "image" for edit in differences)
         edits += [edit for edit in differences if is_same_version or _is_set_by_hand(edit, addon)]
     return _with_patches_tried(kubeadm, FoundEdits(tuple(edits), planned=planned), user_patches), rejected
@@ -105,7 +111,8 @@ def render_with_patches(
 ) -> tuple[dict[str, Document], list[Edit]]:
     """Have kubeadm apply patches. Return its documents, and the edits that they lack. It knows best what it drops."""
     rendered = kubeadm.render(dict.fromkeys(edit.target for edit in edits), files)
-    return rendered, [edit for edit in edits if edit.target != KUBELET and not edit.holds_in(rendered[edit.target])]
+    checkable = [edit for edit in edits if edit.target != KUBELET]  # `render` leaves out the kubelet
+    return rendered, [edit for edit in checkable if not edit.holds_in(rendered[edit.target])]
 
 
 def read_documents(reader: ClusterReader, node: str, files: NodeFiles, targets: Iterable[str]) -> dict[str, Document]:
@@ -120,7 +127,7 @@ def _render_both(
     """Return what kubeadm would write with the user's configuration and patches, and without them."""
     planned = kubeadm.render(targets, user_patches)
     if user_patches or kubeadm.has_extras(targets):
-        return planned, kubeadm.render(targets, {}, extras=False)
+        return planned, kubeadm.render(targets, files={}, extras=False)
     return planned, planned
 
 

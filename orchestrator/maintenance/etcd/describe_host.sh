@@ -3,6 +3,15 @@
 # component has exactly one such manifest, describe the host as if that manifest were in place.
 # Source: proc(5); etcd also reads flags from variables such as ETCD_NAME. kubeadm exposes
 # etcd's metrics as plain HTTP on loopback.
+# From the libraries:
+#   $pid, $service, $home   etcd's process, systemd unit, and the directory of that unit's binary; empty without one
+#   $settings, $arguments   etcd's --config-file and its command line
+#   $pods, $pki             the directories of static pod manifests and of certificates
+#   flag NAME, server NAME  print a flag of etcd, or of the API server
+#   static NAME             succeeds if the component is a static pod
+#   services NAME           prints the PIDs of a component that runs outside of pods
+#   holds UNIT              prints the drop-ins with which a run keeps the unit stopped
+#   ask NAME COMMAND…       prints a command's output as a section; `heading` and `body` do so in two parts
 # Runs after: maintenance/etcd/with_member.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/paths.sh
@@ -24,6 +33,7 @@ if [ "${1:-}" = moved ] && is_kubeadm_node; then
     server_manifest=$(manifest_of kube-apiserver)
     servers=$(value_in_manifest_of kube-apiserver --etcd-servers)
   fi
+  # etcd belongs on this host if its certificate is here, and the API server connects to it on loopback.
   if [ ! -f "$etcd_manifest" ] && [ -z "$service" ] && [ -f "$pki/etcd/server.crt" ] &&
     echo "$servers" | loopback | grep -q -F //127.0.0.1; then
     report_absent etcd
@@ -74,7 +84,8 @@ metrics() {
   done
 }
 
-# ---- etcd as a systemd service. `EtcdService` in hosts.py explains these sections.
+# ---- etcd as a systemd service. The sections: `lacks` is a missing certificate or key, `needs` lists its configuration
+# files, `wrapped` means that a script passes --initial-cluster, and `forced` that it has --force-new-cluster.
 if [ -n "$service" ]; then
   unit etcd "$service"
   for name in cert-file key-file trusted-ca-file peer-cert-file peer-key-file peer-trusted-ca-file; do

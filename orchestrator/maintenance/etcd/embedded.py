@@ -102,7 +102,7 @@ def _combine_reports(reports: Mapping[str, Sections]) -> EtcdFacts:
         members=tuple(sorted(members, key=lambda member: (member.name, member.id))),
         statuses=tuple(msgspec.structs.replace(status, leader=leader_id) for status in statuses),
         health=problems,
-        stacked=bool(reports),
+        stacked=bool(reports),  # only hosts with an embedded etcd report anything
     )
 
 

@@ -1,6 +1,8 @@
 # `etcdctl …` runs the client for this host's member, with the timeout `etcdctl_timeout` and the command prefix
 # `started_by`.
 # It runs in a subshell, because the calling scripts have their own variables.
+# From member.sh: `pid`, `root` and `service` are etcd's process, its root directory and its systemd unit, or empty.
+# `flag NAME` prints a flag of etcd, `server NAME` one of the API server, and `tool NAME` the path of a binary.
 . ./maintenance/etcd/member.sh
 started_by='' remote='' endpoint=''
 # Source: etcdctl exits if a flag is also set in the environment, for example by /etc/environment. With `--cluster` it

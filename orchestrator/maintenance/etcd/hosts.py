@@ -147,6 +147,11 @@ class EtcdHost:
         return f"etcd is configured to listen on {', '.join(missing)}, but {self.node} has only {names(routable, 3)}"
 
     @property
+    def has_etcd(self) -> bool:
+        """Whether the host has a member, running or stopped."""
+        return bool(self.start_method)
+
+    @property
     def runs(self) -> bool:
         return self.start_method not in ("", "stopped")
 
@@ -207,12 +212,13 @@ class EtcdHost:
 
     def is_foreign(self, known_cas: Collection[str]) -> bool:
         """Whether the host belongs to a different cluster, judging by its CA. False if either side's is unknown."""
-        return bool(known_cas) and self.ca_sha256 not in ("", *known_cas)
+        are_both_known = bool(known_cas and self.ca_sha256)
+        return are_both_known and self.ca_sha256 not in known_cas
 
     @property
     def external(self) -> bool:
         """Whether the API server uses an etcd on other machines."""
-        return bool(self.etcd_servers) and not _LOOPBACK_URL.search(self.etcd_servers) and not self.start_method
+        return bool(self.etcd_servers) and not _LOOPBACK_URL.search(self.etcd_servers) and not self.has_etcd
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,6 +254,7 @@ class Etcd:
                 expired.append(name)
         if expired:
             yield f"etcd's certificates on {', '.join(expired)} have expired: {self.hosts[expired[0]].renewal}"
+        # A single member is reached on loopback, so its advertised address does not matter.
         has_several_members = len(self.facts.members or self.hosts) > 1
         for name, host in self.hosts.items():
             if host.certificate_mismatch and has_several_members:
@@ -266,7 +273,8 @@ class Etcd:
         for name, host in self.running:
             yield f"{name}: etcd is running, but: {host.problem or 'it lists no members'}"
         for name, host in self.hosts.items():
-            if not self.external and not host.start_method and not host.external:
+            should_have_etcd = not self.external and not host.external
+            if should_have_etcd and not host.has_etcd:
                 yield f"{name}: no etcd process or manifest found"
 
     @property
@@ -275,7 +283,7 @@ class Etcd:
 
 
 def parse_host(node: str, output: str) -> EtcdHost:
-    """Parse the output of `ETCD_HOST`."""
+    """Parse the output of describe_host.sh. The member counts as stopped unless there is a section `process`."""
     parts = sections(output)
     text = parts.text
     manifests = parse_manifests(parts.get("manifest", ()))
@@ -285,6 +293,7 @@ def parse_host(node: str, output: str) -> EtcdHost:
     flag_lines = text("process") or text("configured")
     flags = dict(line.split("=", 1) for line in flag_lines.splitlines() if "=" in line)
     tools = {section.fields[0]: section.fields[1] for section in parts.get("tool", ())}
+    server_binary_version = text("release").rpartition(" ")[2]  # the last word of `kube-apiserver --version`
     host = EtcdHost(
         node=node,
         start_method="stopped" if manifest or "etcd" in units else "",
@@ -298,7 +307,7 @@ def parse_host(node: str, output: str) -> EtcdHost:
         service=_parse_service(units["etcd"], parts) if "etcd" in units else None,
         manifest=manifest,
         etcd_servers=text("servers"),
-        kubernetes=server.version if server else parse(text("release").rpartition(" ")[2]),
+        kubernetes=server.version if server else parse(server_binary_version),
         ca_sha256=text("authority").partition(" ")[0],
         data_directory=_parse_data_directory(parts["data"][0], text("entries")) if "data" in parts else None,
         problem="not running",
@@ -478,14 +487,15 @@ def _parse_data_directory(section: Section, entries: str) -> DataDirectory | Non
     lines = section.text.splitlines()
     if len(lines) < 4:
         return None
-    uid, gid, mode = lines[0].split()[:3]
-    _, size, _, free, _, mount = lines[2].split(None, 5)
+    stat_line, is_mount_point, df_line, used_bytes = lines[:4]
+    uid, gid, mode = stat_line.split()[:3]
+    _, size, _, free, _, mount = df_line.split(None, 5)
     return DataDirectory(
         path=" ".join(section.fields),
         owner=f"{uid}:{gid}",
         mode=mode,
-        mount=lines[1] == "yes",
+        mount=is_mount_point == "yes",
         disk=Disk(mount, int(size), int(free)),
-        size_bytes=int(lines[3]),
+        size_bytes=int(used_bytes),
         entries=tuple(entries.splitlines()),
     )

@@ -1,4 +1,5 @@
 # Print the keys and revisions of this host's etcd member, without values. `etcdctl_timeout` is etcdctl's timeout.
+# `pid` is the etcd process that with_member.sh has found; empty if none runs.
 # Runs after: maintenance/etcd/with_member.sh
 . ./cluster/facts/frame.sh
 . ./maintenance/etcd/etcdctl.sh

@@ -1,6 +1,7 @@
 # Report all members, as this host's member sees them. The section `stacked` means that etcd should run on this host.
 # Source: seen on kubeadm's etcd 3.6 and 3.7, whose images have no shell. etcdctl exits with 1 if only some members
 # respond. The quota comes from the flags, because etcd 3.5 does not report it.
+# From member.sh: `pid` and `service` are etcd's process and systemd unit, or empty. `flag NAME` prints a flag of etcd.
 # Runs after: maintenance/etcd/with_member.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/manifest_values.sh

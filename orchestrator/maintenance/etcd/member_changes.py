@@ -40,15 +40,15 @@ class MemberListFacts(StepFacts, frozen=True, kw_only=True):
 
 
 def read_member_list(reader: ClusterReader, step: Step[Any]) -> MemberListFacts:
-    """Ask the other members, one after another."""
+    """Ask the other members, one after another. The step's parameters are `MemberParams`."""
     params = step.params
-    speaker, etcd = ask_members(reader, params.others)
+    responding_node, etcd = ask_members(reader, params.others)
     node_members = members_of_node(etcd.members, params.member, params.peers)
     new = next((member for member in node_members if f"{member.id:x}" not in params.old), None)
     status = etcd.status_by_id.get(new.id) if new else None
     max_raft_index = max((each.raft_index for each in etcd.statuses), default=0)
     return MemberListFacts(
-        responding_node=speaker,
+        responding_node=responding_node,
         old=[f"{member.id:x}" for member in etcd.members if f"{member.id:x}" in params.old],
         new=f"{new.id:x}" if new else "",
         votes=bool(new and not new.learner),
@@ -68,10 +68,10 @@ class MemberListStep(Converge):
 class MemberParams(static_pods.HostParams, frozen=True, kw_only=True):
     """The member that is replaced. The plan builder fills it in."""
 
-    LOCK = "api"
+    LOCK = "api"  # the run keeps its lock in the Kubernetes API, not on a host's disk
 
-    member: str = ""
-    peers: tuple[str, ...] = ()
+    member: str = ""  # its name
+    peers: tuple[str, ...] = ()  # its peer URLs
     others: tuple[str, ...] = ()  # the nodes of all other members that respond
     old: tuple[str, ...] = ()  # the hex IDs of the members that are listed for this node
 
@@ -90,7 +90,7 @@ def without_quorum(facts: MemberListFacts) -> Blocked | None:
 def change_members(
     writer: ClusterWriter, step: Step[Any], facts: MemberListFacts, run: StepContext, *args: str
 ) -> None:
-    """Run `etcdctl member` on another member's host. A change that etcd accepts only later is tried again."""
+    """Run `etcdctl member` on another member's host. After a temporary error, return so that the step can retry."""
     run.guard()
     host = writer.host(facts.responding_node)
     result = host.run(invocation(ETCDCTL, timeout="20s", arguments=["member", *args]), timeout_s=60.0)

@@ -1,6 +1,8 @@
 # The binaries of this host's etcd member, running or not. After `mount_member_image`, `tool` also looks into the image
 # of a static pod that is down. `find_member_restore_tool` then sets `restore_tool`. The caller must run
 # `unmount_images` at the end.
+# From member.sh: `root` is the root directory of a running etcd, `service` its systemd unit, and `home` the directory
+# of that unit's binary. Each is empty if there is none. `mount_of` sets `mount` to the image's mount point.
 . ./maintenance/etcd/member.sh
 . ./maintenance/etcd/restore_tool.sh
 mount_member_image() {

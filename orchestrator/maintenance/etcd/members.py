@@ -27,6 +27,8 @@ T = TypeVar("T")
 #: How many Raft entries a healthy follower may lag behind. A busy cluster writes a few hundred per second, and the
 #: members are queried one after another.
 RAFT_LAG = 1000
+#: The leader's ID in the status of a member that has no leader.
+NO_LEADER = 0
 #: Source: etcd's documentation, `--quota-backend-bytes`: the default is 2 GB.
 QUOTA_BYTES = 2 * 2**30
 #: The alarms: the quota is reached; a member's data differs from the others'. Every member reports every alarm
@@ -196,13 +198,14 @@ def parse_alarms(stdout: str) -> tuple[str, ...]:
 
 def parse_etcd(output: str) -> EtcdFacts:
     """Parse the output of list_members.sh or list_external_members.sh."""
-    texts = {name: same[0].text for name, same in sections(output).items()}
+    texts = {name: occurrences[0].text for name, occurrences in sections(output).items()}
     stacked = "stacked" in texts
     if not texts.get("members"):
         return EtcdFacts(stacked=stacked)
     members = parse_members(texts["members"])
     statuses = parse_status(texts["status"]) if texts.get("status") else ()
     health = dict(parse_health(texts["health"])) if texts.get("health") else {}
+    # etcdctl reports a failed TLS handshake as a timeout. The cause is only in its log.
     for url, why in health.items():
         if why:
             health[url] = _tls_error(url, texts.get("tls", "")) or why
@@ -219,7 +222,8 @@ def parse_etcd(output: str) -> EtcdFacts:
 
 def is_stray(status: MemberStatus, cluster: int) -> bool:
     """Whether a response comes from another cluster than the one with this ID. False if either ID is unknown."""
-    return bool(cluster) and status.cluster not in (0, cluster)
+    are_both_known = bool(cluster and status.cluster)
+    return are_both_known and status.cluster != cluster
 
 
 def main_cluster(statuses: Iterable[MemberStatus]) -> int:
@@ -233,8 +237,9 @@ def main_cluster(statuses: Iterable[MemberStatus]) -> int:
 
 def _tls_error(url: str, log: str) -> str:
     """Return why etcdctl rejected the certificate of an endpoint; "" if its log has no such error."""
-    target = f'/{url.rpartition("//")[2]}"'
-    matches = (_X509.search(line) for line in log.splitlines() if target in line)
+    _, _, host_and_port = url.rpartition("//")
+    quoted_url_end = f'/{host_and_port}"'
+    matches = (_X509.search(line) for line in log.splitlines() if quoted_url_end in line)
     return next((match[0] for match in matches if match), "")
 
 
@@ -280,7 +285,7 @@ def _disagreements(statuses: tuple[MemberStatus, ...]) -> list[str]:
         return []
     problems = []
     leaders = {s.leader for s in statuses}
-    if 0 in leaders:
+    if NO_LEADER in leaders:
         problems.append("there is no leader")
     elif len(leaders) > 1:
         problems.append(f"members report different leaders: {', '.join(f'{leader:x}' for leader in sorted(leaders))}")

@@ -10,7 +10,14 @@ from orchestrator.cluster.facts.emulation import dump_as_kubeadm
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus, quorum, serves_reads_despite
+from orchestrator.maintenance.etcd.members import (
+    NO_LEADER,
+    EtcdFacts,
+    Member,
+    MemberStatus,
+    quorum,
+    serves_reads_despite,
+)
 
 #: A flag that makes etcd start a new cluster with its data. Some people leave it in the manifest after a disaster.
 FORCED = "force-new-cluster"
@@ -25,7 +32,7 @@ def members_of_node(members: Iterable[Member], name: str, peers: Iterable[str]) 
 
 
 def unhealthy_members(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ...]:
-    """Return why etcd would refuse a new member after some are removed."""
+    """Return why etcd would refuse a new member after those with the hex IDs in `removed` are gone."""
     # Source: etcd, `mayAddMember` with its strict check, which is the default. Up to 3.5.29 and 3.6.10 etcd adds a
     # member only while every voter has been connected for five seconds. Since 3.5.30, 3.6.11 and 3.7.0 a quorum is
     # enough, in which the new member counts as a voter that is down.
@@ -35,10 +42,12 @@ def unhealthy_members(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ..
     voters = [m for m in remaining if not m.learner]
     healthy = len(remaining) - len(problems)
     quorum_is_enough = all(_quorum_is_enough(s) for s in answered.values())
-    if quorum_is_enough and len(voters) == len(remaining) and healthy >= quorum(len(voters) + 1):
+    has_learners = len(voters) < len(remaining)
+    keeps_quorum_with_new_member = healthy >= quorum(len(voters) + 1)
+    if quorum_is_enough and keeps_quorum_with_new_member and not has_learners:
         problems = []
     leaders = {answered[m.id].leader for m in remaining if m.id in answered}
-    if 0 in leaders or len(leaders) > 1:
+    if NO_LEADER in leaders or len(leaders) > 1:
         problems.append("the other members do not agree on a leader")
     if not voters:
         problems.append("there is no other voting member")
@@ -48,7 +57,7 @@ def unhealthy_members(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ..
 def _quorum_is_enough(status: MemberStatus) -> bool:
     """Whether this version of etcd adds members as long as a quorum is connected, even if some voters are not."""
     version = parse(status.version)
-    first_patch = {(3, 5): 30, (3, 6): 11}
+    first_patch = {(3, 5): 30, (3, 6): 11}  # by `version.line`, which is (major, minor)
     return version is not None and version.line >= (3, 5) and version.patch >= first_patch.get(version.line, 0)
 
 
@@ -99,6 +108,7 @@ def _problem(member: Member, facts: EtcdFacts) -> str:
         return f"member {name} has never started"
     if member.learner:
         return f"member {name} is a learner: another membership change is in progress"
+    # A stray has no status either, but it does respond: as a different cluster. `problem_of` reports that.
     if member.id not in facts.status_by_id and member not in facts.strays:
         return f"member {name} does not respond"
     why = facts.problem_of(member)
@@ -134,7 +144,7 @@ def manifest_for_join(manifest: str, cluster: str) -> str:
     if has_wanted_flags(manifest):
         return manifest
     if _STATE_VARIABLE in Manifest("etcd", manifest).variables:
-        return _with_rewritten_yaml(manifest, wanted)
+        return _with_rewritten_yaml(manifest, wanted)  # this removes the variable, which would conflict with the flag
     # Editing the lines keeps the operator's comments, but only works with one flag on each line.
     edited = _with_edited_lines(manifest, cluster)
     return edited if has_wanted_flags(edited) else _with_rewritten_yaml(manifest, wanted)

@@ -38,10 +38,11 @@ def read_members(reader: ClusterReader, control_planes: Iterable[str]) -> EtcdFa
         try:
             output = reader.ask(name, ETCD)
         except HostError:
+            # Once a host has listed a member, the others are only a cross-check, and may be unreachable.
             if not single_member_lists:
                 raise
             continue
-        if "embedded" in sections(output):
+        if "embedded" in sections(output):  # k3s or RKE2
             return read_embedded(reader, control_planes)
         facts = parse_etcd(output)
         if facts.members:
@@ -52,6 +53,7 @@ def read_members(reader: ClusterReader, control_planes: Iterable[str]) -> EtcdFa
                 return facts
             single_member_lists.append(facts)  # a stray lists only itself, so the other hosts may know better
         stacked |= facts.stacked
+    # A stray has started from nothing, so the member with the most writes counts as the real one.
     return max(single_member_lists, key=_revision, default=EtcdFacts(stacked=stacked))
 
 
@@ -127,13 +129,14 @@ def why_not_restart(reader: ClusterReader, node: str, control_planes: Sequence[s
         peers = tuple(manifest.flag("initial-advertise-peer-urls").split(","))
     elif "embedded" in sections(reader.ask(node, ETCD)):
         return why_not_stop(read_embedded(reader, control_planes), node)
-    elif (host := parse_host(node, reader.ask(node, ETCD_HOST))).start_method:
+    elif (host := parse_host(node, reader.ask(node, ETCD_HOST))).has_etcd:
         name = host.name
         peers = host.peer_urls
     else:
         return ""
+    other_nodes = [each for each in control_planes if each != node]
     try:
-        responding_node, facts = ask_members(reader, (*(n for n in control_planes if n != node), node))
+        responding_node, facts = ask_members(reader, (*other_nodes, node))
     except (FactUnreadable, HostError) as err:
         return f"no etcd member responds; {err}"
     if not responding_node:

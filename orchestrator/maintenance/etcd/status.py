@@ -1,4 +1,8 @@
-"""Read etcd's members and their hosts."""
+"""Read etcd's members and their hosts.
+
+`unreached` maps the name of each unreachable host to its error. A *stray* is a member that serves a different etcd
+cluster, usually because it lost its data. A host is `managed` if its etcd is a static pod or a systemd service.
+"""
 
 from __future__ import annotations
 
@@ -35,12 +39,14 @@ def survey(app: Connection) -> Etcd:
     refuse_embedded(nodes)
     app.machines.add_nodes(nodes)
     control_planes = [n.name for n in nodes if n.control_plane]
-    hosts, unreached = add_service_hosts(Topology(app, nodes), *read_hosts(reader, control_planes))
+    topology = Topology(app, nodes)
+    hosts, unreached = read_hosts(reader, control_planes)
+    hosts, unreached = add_service_hosts(topology, hosts, unreached)
     if not hosts:
         raise no_control_plane(unreached)
-    if not any(host.start_method for host in hosts.values()):
+    if not any(host.has_etcd for host in hosts.values()):
         workers, unreached_workers = read_hosts(reader, [n.name for n in nodes if n.name not in (*hosts, *unreached)])
-        hosts |= {name: host for name, host in workers.items() if host.start_method}
+        hosts |= {name: host for name, host in workers.items() if host.has_etcd}
         unreached |= unreached_workers
     return with_members(reader, cluster_name(reader.kubeadm_configuration()), app.clock.wall(), hosts, unreached)
 
@@ -82,7 +88,9 @@ def add_service_hosts(
     cluster: Topology, hosts: dict[str, EtcdHost], unreached: dict[str, str]
 ) -> tuple[dict[str, EtcdHost], dict[str, str]]:
     """Add API server and etcd hosts that have no role label, unless `hosts` run kubeadm's stacked etcd."""
-    if any(host.stacked for host in hosts.values()) or (unreached and not hosts):
+    if any(host.stacked for host in hosts.values()):
+        return hosts, unreached
+    if unreached and not hosts:  # the control plane nodes are known, but none of them responds
         return hosts, unreached
     if not hosts and managed_cluster(cluster.nodes):  # the addresses of its API servers are the provider's
         return hosts, unreached
@@ -92,10 +100,12 @@ def add_service_hosts(
     new_hosts, failed = read_hosts(cluster.app.reader, unread, all_may_be_off=True)
     # While the API is down, a host may be known by its member's name as well.
     known_addresses = {host.addresses for host in hosts.values() if host.addresses}
+    # Discovery may list an unreachable host by its SSH destination instead of its name.
     name_by_destination = {destination_of(host): host.name for host in cluster.other_hosts}
     not_discovered = {name_by_destination.get(name, name): why for name, (why, _) in services.unreached.items()}
     hosts = hosts | {name: host for name, host in new_hosts.items() if host.addresses not in known_addresses}
-    return hosts, {name: why for name, why in (not_discovered | failed | unreached).items() if name not in hosts}
+    errors = not_discovered | failed | unreached
+    return hosts, {name: why for name, why in errors.items() if name not in hosts}
 
 
 def read_hosts(
@@ -105,8 +115,10 @@ def read_hosts(
     outcomes = attempt_all(names, lambda name: parse_host(name, reader.ask(name, ETCD_HOST)))
     hosts = {outcome.item: outcome.value for outcome in outcomes if outcome.value is not None}
     errors = {outcome.item: outcome.error for outcome in outcomes if outcome.error is not None}
+    tolerates_unreachable = bool(hosts) or all_may_be_off
     for error in errors.values():
-        if not (hosts or all_may_be_off) or not isinstance(error, HostError):
+        is_tolerated = tolerates_unreachable and isinstance(error, HostError)
+        if not is_tolerated:
             raise error
     return hosts, {name: str(error) for name, error in errors.items()}
 
@@ -170,7 +182,7 @@ def with_members(
 
 def _external_etcd_clients(hosts: Mapping[str, EtcdHost]) -> list[str]:
     """Return the hosts whose API server uses an external etcd; none if any API server has etcd on its own host."""
-    if any(host.etcd_servers and host.start_method for host in hosts.values()):
+    if any(host.etcd_servers and host.has_etcd for host in hosts.values()):
         return []
     return [name for name, host in hosts.items() if host.external]
 

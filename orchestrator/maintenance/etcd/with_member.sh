@@ -3,6 +3,9 @@
 # The member is the static pod's process. If there is no such process and no manifest, it is the service that this
 # host's API server lists in `--etcd-servers`; without an API server, the service on etcd's default port is preferred.
 # An application may also run an etcd here, and Kubespray runs a second one for events.
+#
+# `flag NAME` prints a flag of the current candidate, and `server NAME` one of the API server. `pids_of` prints the PIDs
+# of a static pod, and `services` those outside of pods. `wanted`, set at the end, has the URLs of `--etcd-servers`.
 . ./cluster/facts/manifest_values.sh
 . ./maintenance/etcd/member.sh
 . ./cluster/facts/component_units.sh

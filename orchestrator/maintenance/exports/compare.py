@@ -27,6 +27,7 @@ class ObjectKey:
     @property
     def text(self) -> str:
         """The object as shown in messages."""
+        # Groups without a dot, such as `apps`, are built in, so the kind alone is clear.
         kind = f"{self.kind}.{self.group}" if "." in self.group else self.kind
         return f"{kind} {self.namespace}{'/' if self.namespace else ''}{self.name}"
 
@@ -76,14 +77,15 @@ def compare(before: Iterable[Mapping[str, Any]], after: Iterable[Mapping[str, An
     for manifest in after:
         key = key_of(manifest)
         new_keys.add(key)
-        changed.pop(key, None)
+        changed.pop(key, None)  # forget an earlier duplicate
         text = old.get(key)
         if text is None:
             continue
         former = json.loads(text)
         if LEFT_OUT in former or LEFT_OUT in manifest:
             former, current = _comparable_outlines(former, manifest)
-            if "encrypted" not in current:
+            both_have_fingerprints = "encrypted" in current  # an encrypted export records one for each Secret
+            if not both_have_fingerprints:
                 not_compared += 1
         else:
             current = manifest

@@ -29,6 +29,8 @@ ARCHIVE = ".tar.zst"
 _FACT = re.compile(r"^# (finished|lastApplied|managedFields|ownerReferences|reclaimPolicy): (.*)$", re.MULTILINE)
 #: Facts that are too long to put before the object.
 _TRAILING_FACTS = ("managedFields", "lastApplied")
+#: The export's own directory, as a relative path.
+_TOP_DIRECTORY = ""
 _LEADING_FIELDS = ("apiVersion", "kind", "metadata")
 _LEADING_METADATA = ("name", "namespace", "labels", "annotations")
 
@@ -72,7 +74,7 @@ class ExportWriter:
         self._is_archive = target.name.endswith(ARCHIVE)
         self._private = private
         self._written: set[str] = set()
-        self._directories: dict[str, bool] = {}  # those that exist -> whether they did before this export
+        self._existed_before: dict[str, bool] = {}  # has an entry for each directory that is known to exist now
         self._lock = threading.Lock()
         self._closed = False
         self._temporary: tempfile.TemporaryDirectory[str] | None = None
@@ -123,8 +125,9 @@ class ExportWriter:
             )
 
     def former_content(self, path: str) -> bytes | None:
-        """Return a file of the former export, or None."""
-        if self._make_directory(path):
+        """Return a file of the former export, or None. Also create the file's directory if it is missing."""
+        directory_existed = self._make_directory(path)
+        if directory_existed:
             with suppress(OSError), open(f"{self._directory}/{path}", "rb") as file:  # noqa: PTH123  faster than Path
                 return file.read()
         return None
@@ -165,25 +168,25 @@ class ExportWriter:
 
     def _start(self) -> None:
         """Create the directory. Until the end, the index says that the export is not complete."""
-        if "" in self._directories:  # the top directory: already started
+        if _TOP_DIRECTORY in self._existed_before:  # already started
             return
         if self._is_archive:
             self._temporary = tempfile.TemporaryDirectory(dir=self._target.parent, prefix=f".{self._target.name}.")
             self._directory = Path(self._temporary.name)
         else:
             self._directory.mkdir(mode=0o700 if self._private else 0o777, parents=True, exist_ok=True)
-        self._directories[""] = True
+        self._existed_before[_TOP_DIRECTORY] = True
         self._write(INDEX, _index_file({**self.former, "complete": False}))
 
     def _make_directory(self, path: str) -> bool:
         """Create the directory of a file. Return whether it existed before this export."""
         directory = path.rpartition("/")[0]
-        existed = self._directories.get(directory)
+        existed = self._existed_before.get(directory)
         if existed is None:
             full_path = self._directory / directory
             existed = full_path.is_dir()
             full_path.mkdir(mode=0o700 if self._private else 0o777, parents=True, exist_ok=True)
-            self._directories[directory] = existed
+            self._existed_before[directory] = existed
         return existed
 
     def _write(self, path: str, content: bytes) -> None:

@@ -3,6 +3,10 @@
 `drain.moves.mover` reports events and the time to the queue, and sends the requests. A pod that only leaves its
 Services also leaves its ReplicaSet, so it takes its turn here too. A Deployment never has more pods than its `maxSurge`
 allows.
+
+To *move* a pod is to detach it from its ReplicaSet, wait for the replacement, and only then evict it. `pod.move` is
+the record on a detached pod. In a pod's strategy, `required` stands for `--move-first always`: the pod is never evicted
+before its replacement serves. `FAILURES` are the delays that an eviction would not fix, such as a crash loop.
 """
 
 from __future__ import annotations
@@ -25,6 +29,8 @@ if TYPE_CHECKING:
 
 #: From the moment at which a new pod is listed in an EndpointSlice until every kube-proxy sends it connections.
 PROPAGATION_S = 1.0
+#: A pod that has been ready since this time counts immediately.
+_LONG_AGO = -math.inf
 
 WorkloadKey = tuple[str, str]  # the namespace and the name of a Deployment
 
@@ -58,7 +64,7 @@ class _Workload:
     pods: dict[str, Pod] = field(default_factory=dict)  # the pods of its ReplicaSets, by UID
     ready_at: dict[str, float] = field(default_factory=dict)  # UID -> when one of these was first seen ready
     unready_before: frozenset[str] = frozenset()  # these are not replacements
-    serving: int = 0  # how many pods served when the moves began
+    serving_before: int = 0  # how many pods served when the moves began
     progress_at: float = -math.inf  # when a move last began, or a replacement became ready
     refusal: Refusal | None = None  # why its ReplicaSet cannot create pods
     delay: Delay = Delay.STARTING
@@ -71,7 +77,8 @@ class _Workload:
     @property
     def surge(self) -> int:
         """How many pods may be out of their ReplicaSets. Pods beyond `replicas` belong to a rollout, and count."""
-        return max(1, self.deployment.max_surge - max(0, self.deployment.pods - self.deployment.replicas))
+        rollout_pods = max(0, self.deployment.pods - self.deployment.replicas)
+        return max(1, self.deployment.max_surge - rollout_pods)
 
     @property
     def settle_s(self) -> float:
@@ -94,7 +101,8 @@ class _Workload:
     def replaced_count(self, now: float) -> int:
         """Return how many moving pods have a replacement that gets connections from every node."""
         settled = sum(now - at >= self.settle_s for at in self.ready_at.values())
-        return settled + self.awaiting_replacement - self.serving
+        serving_now = settled + self.awaiting_replacement  # detached pods still serve
+        return serving_now - self.serving_before
 
     def record_pod(self, pod: Pod, now: float, *, gone: bool = False) -> None:
         """Record the state of one of its pods."""
@@ -113,7 +121,8 @@ class _Workload:
 
     def diagnose(self, now: float) -> None:
         """Find out why the replacements are late, and since when."""
-        delay = Delay.STARTING if self.replaced_count(math.inf) > 0 else delay_of(self.starting, self.refusal)
+        has_ready_replacement = self.replaced_count(now=math.inf) > 0  # even one that has not settled yet
+        delay = Delay.STARTING if has_ready_replacement else delay_of(self.starting, self.refusal)
         if delay is not self.delay:
             self.delay = delay
             self.delayed_since = now
@@ -147,11 +156,11 @@ class MoveQueue:
         others: Iterable[Pod],  # all pods of their namespaces
         *,
         max_starting: int,  # how many pods may start concurrently, of all Deployments together
-        wait_limit_s: float,  # how long a Deployment waits for its next replacement at most
+        wait_limit_s: float,  # how long a Deployment waits for its next replacement at most; 0 for no limit
         ends_at: float,  # when all stop waiting, to leave time for the evictions
-        fails_at: float = math.inf,  # the same for pods that would be kept, and so need no such time
+        fails_at: float = math.inf,  # the deadline for pods that are kept instead, because their replacements fail
         now: float,
-        turns: MutableMapping[WorkloadKey, object],  # shared by concurrent drains: which one works on a Deployment
+        turns: MutableMapping[WorkloadKey, object],  # shared by concurrent drains: the queue that has the turn
     ) -> None:
         self._max_starting = max_starting
         self._wait_limit_s = wait_limit_s
@@ -170,10 +179,10 @@ class MoveQueue:
             members[workload_key(pod)].append(pod)
         for key, workload in self._workloads.items():
             for pod in members[key]:
-                workload.record_pod(pod, -math.inf)
+                workload.record_pod(pod, _LONG_AGO)
             # An earlier run has recorded how many pods served.
             records = [move.pod.move for move in workload.moves.values() if move.pod.move]
-            workload.serving = max((record.serving for record in records), default=0)
+            workload.serving_before = max((record.serving for record in records), default=0)
             workload.progress_at = workload.delayed_since = now
             workload.diagnose(now)
 
@@ -212,10 +221,10 @@ class MoveQueue:
         """Return those that fit into `maxSurge`. None do while the drain of another node works on the Deployment."""
         in_progress = workload.moves_in(*_IN_PROGRESS)
         due = waiting[: max(0, workload.surge - len(in_progress))]
-        if not due or self._turns.setdefault(workload.key, self) is not self:
+        if not due or not self._claim_turn(workload):
             return []
-        if not in_progress:
-            workload.serving = len(workload.ready_at)
+        if not in_progress:  # a new round begins, so record its baseline
+            workload.serving_before = len(workload.ready_at)
             workload.unready_before = frozenset(uid for uid, pod in workload.pods.items() if not pod.ready)
         return due
 
@@ -224,7 +233,7 @@ class MoveQueue:
         for workload in self._workloads.values():
             if now >= self._gives_up_at(workload):
                 strategy = workload.moves_in(MoveState.REPLACING)[0].strategy
-                keep = strategy.required or (workload.delay in FAILURES and not strategy.despite)
+                keep = strategy.required or _is_unaccepted_failure(workload.delay, strategy)
                 pods = self._end(workload, MoveState.WAITING, MoveState.REPLACING)
                 yield Overdue(workload.deployment, pods, workload.delay, workload.starting, workload.refusal, keep)
 
@@ -244,7 +253,8 @@ class MoveQueue:
         for workload in self._workloads.values():
             if workload.moves_in(MoveState.REPLACING):
                 times += [at + workload.settle_s for at in workload.ready_at.values()]
-                times.append(max(self._gives_up_at(workload), math.nextafter(now, math.inf)))
+                immediately = math.nextafter(now, math.inf)  # so that a missed deadline passes the filter below
+                times.append(max(self._gives_up_at(workload), immediately))
             if workload.moves_in(MoveState.WAITING):
                 times.append(self._ends_at)
         return min((at for at in times if now < at < math.inf), default=None)
@@ -255,12 +265,14 @@ class MoveQueue:
         if not replacing:
             return math.inf
         strategy = replacing[0].strategy
-        may_stop_first = workload.deployment.max_unavailable >= workload.serving
-        by_cause = workload.delayed_since + wait_limit_s(workload.delay, strategy, may_stop_first=may_stop_first)
+        # If a rollout may stop all old pods first, the new pod may be waiting for the old one's leader lease.
+        may_stop_first = workload.deployment.max_unavailable >= workload.serving_before
+        delay_deadline = workload.delayed_since + wait_limit_s(workload.delay, strategy, may_stop_first=may_stop_first)
         if strategy.required:
-            return by_cause if workload.delay in FAILURES else math.inf
-        latest = self._fails_at if workload.delay in FAILURES and not strategy.despite else self._ends_at
-        return min(by_cause, workload.progress_at + (self._wait_limit_s or math.inf), latest)
+            return delay_deadline if workload.delay in FAILURES else math.inf
+        progress_deadline = workload.progress_at + (self._wait_limit_s or math.inf)
+        drain_deadline = self._fails_at if _is_unaccepted_failure(workload.delay, strategy) else self._ends_at
+        return min(delay_deadline, progress_deadline, drain_deadline)
 
     # ---- what has happened -------------------------------------------------------------------------------------------
 
@@ -281,7 +293,7 @@ class MoveQueue:
         """
         workload = self._by_uid[pod.uid]
         workload.moves[pod.uid].state = MoveState.DONE
-        self._yield_turn(workload)
+        self._release_turn_if_idle(workload)
         for other in self._workloads.values():
             if other.delay is Delay.QUOTA and other.deployment.namespace == pod.namespace:
                 other.delayed_since = now  # the quota will have room again
@@ -290,7 +302,7 @@ class MoveQueue:
         """Record that a change of this pod is refused. Return the pods of its Deployment that have not begun."""
         workload = self._by_uid[refused.uid]
         workload.moves[refused.uid].state = MoveState.DONE
-        workload.record_pod(refused, -math.inf)
+        workload.record_pod(refused, _LONG_AGO)
         return self._end(workload, MoveState.WAITING)
 
     def pod_changed(self, change: PodChange, now: float) -> bool:
@@ -318,7 +330,7 @@ class MoveQueue:
             return self._end(workload, MoveState.WAITING, MoveState.REPLACING)
         workload.deployment = deployment
         workload.refusal = refusal
-        workload.serving = min(workload.serving, deployment.replicas)
+        workload.serving_before = min(workload.serving_before, deployment.replicas)
         workload.diagnose(now)
         return ()
 
@@ -331,10 +343,14 @@ class MoveQueue:
         ended = workload.moves_in(*states)
         for move in ended:
             move.state = MoveState.DONE
-        self._yield_turn(workload)
+        self._release_turn_if_idle(workload)
         return tuple(move.pod for move in ended)
 
-    def _yield_turn(self, workload: _Workload) -> None:
+    def _claim_turn(self, workload: _Workload) -> bool:
+        """Reserve the Deployment for this queue. Return False if another queue has it."""
+        return self._turns.setdefault(workload.key, self) is self
+
+    def _release_turn_if_idle(self, workload: _Workload) -> None:
         if not workload.moves_in(*_IN_PROGRESS) and self._turns.get(workload.key) is self:
             del self._turns[workload.key]
 
@@ -349,7 +365,7 @@ class MoveQueue:
 
     def serving(self, pod: Pod) -> int:
         """Return how many pods of the Deployment served when its moves began."""
-        return self._by_uid[pod.uid].serving
+        return self._by_uid[pod.uid].serving_before
 
     def rounds(self, pod: Pod) -> int:
         """Return in how many rounds `maxSurge` lets the Deployment's pods leave the node."""
@@ -368,6 +384,11 @@ class MoveQueue:
             if workload.moves_in(MoveState.REPLACING):
                 pods += workload.starting
         return tuple(pods)
+
+
+def _is_unaccepted_failure(delay: Delay, strategy: EvictionStrategy) -> bool:
+    """Return whether the replacement fails, and the user has not accepted an eviction despite that."""
+    return delay in FAILURES and not strategy.despite
 
 
 def _startup_s(move: tuple[Pod, EvictionStrategy]) -> float:

@@ -1,4 +1,7 @@
-"""The undo step that cleans up the unfinished moves of a drain."""
+"""The undo step that cleans up the unfinished moves of a drain.
+
+To *move* a pod is to detach it from its ReplicaSet, so that its replacement starts before the eviction.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ if TYPE_CHECKING:
     from orchestrator.engine.actions import StepContext
     from orchestrator.kube.protocols import KubeReader, KubeWriter
 
-#: A drain in which no further pod starts to move.
+#: Only for looking up the pods' eviction strategies. Without `move_first`, no further pod starts to move.
 _FLAGS = DrainParams(
     force=False,
     ignore_daemonsets=True,
@@ -53,7 +56,7 @@ class EndMoves(Converge):
 
     def apply(self, writer: KubeWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         try:
-            handlings = survey_node(writer, step.node, _FLAGS, run.clock.wall()).handlings_on(step.node)
+            strategies = survey_node(writer, step.node, _FLAGS, run.clock.wall()).handlings_on(step.node)
         except (ApiError, FactUnreadable):  # all pods go back to their ReplicaSets
-            handlings = {}
-        give_back(writer, step.node, handlings, run)
+            strategies = {}
+        give_back(writer, step.node, strategies, run)
