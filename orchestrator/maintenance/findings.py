@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from orchestrator.accepting import FLAG
+from orchestrator.accepting import FLAG as ACCEPT_FLAG
 from orchestrator.errors import Refused
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import UpgradeFinding
@@ -123,7 +123,8 @@ def _detail_lines(finding: Finding, *, verbose: bool) -> list[str]:
 
 def accept_flags(unaccepted: Sequence[Finding]) -> tuple[str, ...]:
     """Return the flags that would let the run start; () if a finding cannot be accepted."""
-    if any(finding.severity is not Severity.ERROR and not finding.flags for finding in unaccepted):
+    can_override_all = all(finding.severity is Severity.ERROR or finding.flags for finding in unaccepted)
+    if not can_override_all:
         return ()
     flags: list[str] = []
     for finding in unaccepted:
@@ -133,12 +134,12 @@ def accept_flags(unaccepted: Sequence[Finding]) -> tuple[str, ...]:
 
 def _accept_flag(finding: Finding) -> str:
     # Not `accept_flag`, which would drop the dashes from kubeadm's names, such as `Port-6443`.
-    return f"{FLAG} {finding.check}"
+    return f"{ACCEPT_FLAG} {finding.check}"
 
 
 def refusal(unaccepted: Sequence[Finding], what: str = "the upgrade") -> tuple[str, str]:
     """Return the message and the hint for an upgrade, or another run, that preflight checks block."""
-    message = f"preflight checks block {what}; nothing was changed\n{findings_text(unaccepted, ())}"
+    message = f"preflight checks block {what}; nothing was changed\n{findings_text(unaccepted, accepted=())}"
     return message, "fix the problems above, then run the command again"
 
 

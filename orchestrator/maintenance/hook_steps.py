@@ -79,6 +79,7 @@ def hooks_overlap(plan: Plan) -> bool:
 
 
 def _when(step: Step[Any]) -> str:
+    """Return `before` or `after`, which `_steps` appends to the step's ID."""
     return step.id.rpartition(":")[2]
 
 
@@ -91,7 +92,7 @@ class RunHook(RunOnce):
     class Params(StepParams, frozen=True):
         """A command that the user gave."""
 
-        PREPARES = True
+        PREPARES = True  # it prepares the node for maintenance, which a later step of the lane has to revert
 
         argv: tuple[str, ...]
         run_timeout_s: float

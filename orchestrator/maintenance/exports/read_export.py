@@ -1,4 +1,7 @@
-"""Read the objects of an export, or of other manifests."""
+"""Read the objects of an export, or of other manifests.
+
+An export is a directory or an archive that `resources export` wrote: manifests, and an index file that describes them.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ class ExportedObject(NamedTuple):
 
     path: str
     manifest: dict[str, Any]
-    facts: dict[str, Any]  # see `orchestrator.kube.manifests`
+    facts: dict[str, Any]  # what the export noted about the object, in comments of the file
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +61,7 @@ class Export:
             yield from _files(self.source, lambda path: path != INDEX and wanted(path))
         else:
             name = self.source.name
-            path = name if name.endswith(MANIFEST_SUFFIXES) else f"{name}.yaml"
+            path = name if name.endswith(MANIFEST_SUFFIXES) else f"{name}.yaml"  # or `objects_of` would skip it
             yield path, self.content
 
     def name_of(self, path: str) -> str:
@@ -87,6 +90,7 @@ class Export:
         text = as_text(name, content)
         manifests = list(list_items(parse_documents(name, text)))
         facts = _parse_facts(name, text)
+        # A directory may also contain other tools' files. A file that the user named has to be a manifest.
         if not self.is_single_file and manifests and not any(map(is_meant_for_clusters, manifests)):
             self.others.add(path)
             return
@@ -107,6 +111,7 @@ def read_export(source: Path) -> Export:
                 return Export(source, {}, content=read_file(source))
         except OSError as err:
             raise _unreadable(source, err) from err
+    # There is at most one index.
     for _, content in _files(source, lambda path: path == INDEX):
         return Export(source, parse_index(content, source / INDEX))
     return Export(source, {})

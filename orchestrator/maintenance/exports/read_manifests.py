@@ -31,6 +31,9 @@ _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?"
 _INFINITY_OR_NAN = re.compile(r"[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)")
 _NON_SPACE = re.compile(r"\S")
 _TAG = "tag:yaml.org,2002:"
+#: The tag that `_Composer` gives to unquoted scalars.
+_UNTAGGED = ""
+_NULL_OR_MERGE_KEY = ("", "~", "null", "<<")
 #: Marks a node that is still being converted, to detect cycles.
 _IN_PROGRESS = object()
 #: An object with a quoted key, possibly in an array.
@@ -72,21 +75,22 @@ def _is_truncated(error: json.JSONDecodeError) -> bool:
 
 
 def _yaml_documents(text: str, text_fields: Collection[str], *, split_appended: bool) -> list[Any]:
-    if len(text) > _SHORT_TEXT or "&" in text:
+    may_have_anchors = "&" in text
+    if len(text) > _SHORT_TEXT or may_have_anchors:
         _check_limits(text)
     documents = []
     for root in yaml.compose_all(text, Loader=_Composer):
         if text_fields:
-            _keep_text(root, text_fields, set())
+            _keep_text(root, text_fields, seen=set())
         nodes = _split_at_repeated_keys(root) if split_appended else [root]
-        documents += [_convert(node, {}) for node in nodes]
+        documents += [_convert(node, cache={}) for node in nodes]
     return [document for document in documents if document is not None]
 
 
 def _check_limits(text: str) -> None:
     """Refuse deep nesting, which crashes the recursive composer of libyaml, and aliases that multiply the data."""
     open_collections: list[tuple[str | None, int]] = []  # the anchor of each, and the number of values before it
-    sizes: dict[str | None, int] = {}
+    sizes: dict[str | None, int] = {}  # anchor -> the number of values that an alias of it adds
     values = aliased = 0
     for event in yaml.parse(text, Loader=_Composer):
         if isinstance(event, yaml.CollectionStartEvent):
@@ -115,13 +119,13 @@ def _keep_text(node: yaml.Node, fields: Collection[str], seen: set[int]) -> None
         return
     for key, value in node.value:
         if isinstance(key, yaml.ScalarNode) and key.value in fields:
-            for part in _parts(value):
-                if not part.tag and part.value not in ("", "~", "null", "<<"):
+            for part in _children_or_scalar(value):
+                if not part.tag and part.value not in _NULL_OR_MERGE_KEY:
                     part.tag = f"{_TAG}str"
         _keep_text(value, fields, seen)
 
 
-def _parts(node: yaml.Node) -> list[yaml.Node]:
+def _children_or_scalar(node: yaml.Node) -> list[yaml.Node]:
     if isinstance(node, yaml.MappingNode):
         return [part for pair in node.value for part in pair]
     return list(node.value) if isinstance(node, yaml.SequenceNode) else [node]
@@ -156,7 +160,7 @@ class _Composer(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[
     def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:
         if kind is yaml.ScalarNode:
             is_unquoted = implicit[0]
-            return "" if is_unquoted else f"{_TAG}str"
+            return _UNTAGGED if is_unquoted else f"{_TAG}str"
         return str(super().resolve(kind, value, implicit))
 
 
@@ -174,7 +178,7 @@ def _convert(node: yaml.Node, cache: dict[int, Any]) -> Any:
     else:
         value = {}
         for key, item in node.value:
-            if key.value == "<<" and key.tag in ("", f"{_TAG}merge"):
+            if key.value == "<<" and key.tag in (_UNTAGGED, f"{_TAG}merge"):
                 value |= _merged_mappings(item, cache)
             else:
                 value[_key(key)] = _convert(item, cache)
@@ -198,7 +202,7 @@ def _scalar(node: yaml.ScalarNode) -> Any:
     kind = node.tag.removeprefix(_TAG)
     if kind == "binary":
         return base64.b64decode(text).decode()
-    if kind not in ("", "int", "float", "bool", "null"):
+    if kind not in (_UNTAGGED, "int", "float", "bool", "null"):
         return text
     if text in _KEYWORDS:
         return _KEYWORDS[text]

@@ -15,7 +15,7 @@ from orchestrator.maintenance.exports.layout import ObjectPath, path_of
 def open_new_export(target: Path) -> ExportWriter:
     """Check that Secrets can be written there, and that no other export would be replaced."""
     writer = ExportWriter(target, private=True)
-    if writer.former:
+    if writer.former:  # the index of an earlier export
         raise BadUsage(f"{target} already contains an export", remedy="use a new directory")
     return writer
 
@@ -35,6 +35,7 @@ def write_objects(
     with all fields. `unread` is why some objects are missing, or "".
     """
     kinds = {}
+    # Leave out what a controller or the API server recreates.
     written = [stored for stored in objects if raw or not created_again(stored)]
     for stored in written:
         api_version = stored["apiVersion"]
@@ -42,11 +43,10 @@ def write_objects(
         metadata = stored["metadata"]
         resource = resources[api_version, kind]
         object_namespace = metadata.get("namespace", "")
-        cleaned = applicable(stored)
+        cleaned = applicable(stored)  # without the fields that only the server writes
         content = as_file(stored, {}) if raw else as_file(cleaned.manifest, cleaned.facts)
-        writer.add(
-            path_of(ObjectPath(object_namespace, resource, api_version.rpartition("/")[0], metadata["name"])), content
-        )
+        group = api_version.rpartition("/")[0]
+        writer.add(path_of(ObjectPath(object_namespace, resource, group, metadata["name"])), content)
         kinds[resource, api_version] = {
             "apiVersion": api_version, "kind": kind, "resource": resource, "namespaced": bool(object_namespace),
         }  # fmt: skip
@@ -59,5 +59,5 @@ def write_objects(
         "unread": {"objects": unread} if unread else {},
         "encrypted": {},
     }
-    writer.finish(index, keeps=lambda _: False)
+    writer.finish(index, keeps=lambda _: False)  # a new export has no earlier files to keep
     return len(written)

@@ -18,7 +18,7 @@ from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.fleet.model import Fleet, FleetCluster, FleetStage, JobSettings
 from orchestrator.maintenance.in_cluster import pod
-from orchestrator.maintenance.playbooks.file import NAME
+from orchestrator.maintenance.playbooks.file import NAME as VARIABLE_NAME
 from orchestrator.yaml_file import (
     BOOLEANS,
     MAX_MISTAKES,
@@ -69,9 +69,10 @@ class _FleetReader:
             return Fleet({})
         name_nodes = {self._text(key): key for key, _ in listed.value}
         clusters = {self._text(key): self._cluster(key, value) for key, value in listed.value}
-        seen: dict[tuple[str, Path | None], str] = {}
+        first_with_context: dict[tuple[str, Path | None], str] = {}
         for name, cluster in clusters.items():
-            if (first := seen.setdefault((cluster.context, cluster.kubeconfig), name)) != name:
+            first = first_with_context.setdefault((cluster.context, cluster.kubeconfig), name)
+            if first != name:
                 self._report(name_nodes[name], f"`{name}` has the same context as `{first}`")
         stages = self._stages(keys["stages"], name_nodes) if "stages" in keys else ()
         return Fleet(clusters, stages, self._jobs(keys.get("jobs")))
@@ -84,7 +85,7 @@ class _FleetReader:
             self._report(key, f"`{name}` is not a valid name for a cluster: {rule}")
         variables = self._mapping(keys.get("vars"), "`vars`")
         for variable, value in variables.items():
-            if not NAME.fullmatch(variable):
+            if not VARIABLE_NAME.fullmatch(variable):
                 self._report(value, f"`{variable}` is not a valid variable name: use letters, digits and _")
         self._check_lost_keys(keys, variables)
         window_text = self._text(keys.get("window"))
@@ -94,7 +95,7 @@ class _FleetReader:
                 window.check(window_text)
         except BadUsage as err:
             self._report(keys["window"], str(err))
-        if secret and not pod.NAME.fullmatch(secret):  # not repeated here: it may be a secret
+        if secret and not pod.NAME.fullmatch(secret):  # never quote the value: it may be a credential
             self._report(keys["secret"], "`secret` must be the name of a Secret")
         return FleetCluster(
             name=name,
@@ -112,9 +113,10 @@ class _FleetReader:
         for name, node in keys.items():
             if name in CLUSTER_KEYS and name != "vars" and is_blank(node):
                 self._report(node, f"`{name}` has no value: set one, or remove the line")
-        # A variable `config` is only suspect if it would work as the key.
+        # A key that is indented too far becomes a variable. Suspect `config` and `kubeconfig` only if they name a file.
         files = [name for name in ("config", "kubeconfig") if _is_file(self._locate(self._text(variables.get(name))))]
-        self._mistakes += misplaced_variables(keys.get("vars"), {"window", "context", *files} - keys.keys())
+        unset_keys = {"window", "context", *files} - keys.keys()
+        self._mistakes += misplaced_variables(keys.get("vars"), unset_keys)
 
     def _stages(self, node: yaml.Node, clusters: Mapping[str, yaml.Node]) -> tuple[FleetStage, ...]:
         if not isinstance(node, yaml.SequenceNode) or not node.value:
@@ -173,7 +175,7 @@ class _FleetReader:
 
     def _env_secrets(self, node: yaml.Node | None) -> tuple[str, ...]:
         names = tuple(map(self._text, _as_list(node)))
-        if not all(map(pod.NAME.fullmatch, names)):  # not repeated here: it may be a secret
+        if not all(map(pod.NAME.fullmatch, names)):  # never quote the value: it may be a credential
             self._report(node, "`env-secrets` must list the names of Secrets")
         return names
 
@@ -190,6 +192,7 @@ class _FleetReader:
         return self._directory / os.path.expanduser(text)  # noqa: PTH111  Path raises for an unknown user
 
     def _text(self, node: yaml.Node | None) -> str:
+        """Return the text of a scalar; "" if it is missing or null. Anything else is reported as a mistake."""
         if isinstance(node, yaml.ScalarNode) and "\0" not in node.value:
             return "" if node.tag.endswith(":null") else str(node.value).strip()
         if node is not None:
@@ -197,6 +200,7 @@ class _FleetReader:
         return ""
 
     def _mapping(self, node: yaml.Node | None, what: str, known: Sequence[str] = ()) -> dict[str, yaml.Node]:
+        """Return the values by key, and report keys that are not `known`. Without `known`, any key is valid."""
         if node is None or node.tag.endswith(":null"):
             return {}
         if not isinstance(node, yaml.MappingNode):
@@ -204,7 +208,8 @@ class _FleetReader:
             return {}
         for key, _ in node.value:
             if known and (name := self._text(key)) not in known:
-                self._report(key, f"unknown key `{name}`{near(name, known) or ': use ' + ', '.join(known)}")
+                hint = near(name, known) or ": use " + ", ".join(known)
+                self._report(key, f"unknown key `{name}`{hint}")
         return {self._text(key): value for key, value in node.value}
 
     def _report(self, node: yaml.Node | None, why: str) -> None:

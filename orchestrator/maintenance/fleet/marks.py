@@ -17,9 +17,9 @@ _PREFIX = "rollout."
 class RolloutMark(msgspec.Struct, frozen=True, kw_only=True):
     """A rollout in one cluster. It contains no values of variables. Never rename a field."""
 
-    key: str
+    key: str  # identifies the rollout across calls
     request: str  # like the key, but the same in every checkout
-    identity: str
+    identity: str  # of the cluster: the UID of its namespace kube-system
     at: float
     rollout_state: str
     state: str  # of this cluster

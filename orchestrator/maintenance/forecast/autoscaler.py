@@ -30,5 +30,6 @@ def _is_from_karpenter(node: Node) -> bool:
 
 def may_add_node(unfit: scheduler.Unfit) -> bool:
     """Return whether a new node could run the pod. It cannot if the pod needs another node's disk."""
+    # A node is closed if it is cordoned, tainted or not Ready.
     reasons_on_open_nodes = set(unfit.reasons) - set(scheduler.CLOSED_NODES)
     return reasons_on_open_nodes != {scheduler.VOLUME}

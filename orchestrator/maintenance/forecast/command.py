@@ -25,12 +25,14 @@ def _read_and_forecast(app: Connection, plan: Plan) -> NodeForecast:
     now = app.clock.wall()
     removes_nodes = any(stage.removed for stage in stages_of(plan))
     verdicts = (v for step in steps for v in classify_pods(app.reader, step.node, step.params, now).verdicts)
-    if not steps or not (removes_nodes or any(verdict.outcome is not PodAction.LEAVE for verdict in verdicts)):
-        return NodeForecast((), ())
+    if not steps:
+        return NodeForecast(nodes=(), applications=())
+    if not removes_nodes and all(verdict.outcome is PodAction.LEAVE for verdict in verdicts):
+        return NodeForecast(nodes=(), applications=())
     try:
         return survey_plan(app.reader, plan, now).forecast
     except ApiForbidden as err:
-        return NodeForecast((), (), (f"cannot forecast the impact on workloads: {err}",))
+        return NodeForecast(nodes=(), applications=(), notes=(f"cannot forecast the impact on workloads: {err}",))
 
 
 def precheck(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
@@ -45,6 +47,7 @@ def displaced_workloads(app: Connection, plan: Plan) -> tuple[str, ...]:
     if not any(stage.removed for stage in stages_of(plan)):
         return ()
     applications = _read_and_forecast(app, plan).applications
+    # A lower rank is a worse verdict.
     return tuple(each.name for each in applications if each.impact.verdict.rank < Verdict.MOVES.rank)
 
 
@@ -66,7 +69,7 @@ def _report(app: Connection, forecast: NodeForecast) -> None:
         if not each.impact.is_harmless or each.impact.is_degraded or each.has_side_effects
         if not each.stops and each.is_evictable
     ]
-    noticed.sort(key=lambda each: not each.data_paths)
+    noticed.sort(key=lambda each: not each.data_paths)  # those that lose data come first
     for each in noticed[:SHOWN]:
         impact = each.impact
         app.sink.emit(

@@ -1,4 +1,9 @@
-"""Forecast what the drains of a command do to each workload. Pure."""
+"""Forecast what the drains of a command do to each workload. Pure.
+
+A `PodVerdict` is what kubectl's rules say about a pod. A `Verdict` is the forecast, and an impact's `stops` is the
+verdict that the user must accept before the command starts. `flags.despite` lists the accepted verdicts and workloads.
+A pod "moves first" if its replacement starts before its eviction. `pod.move` is set once a run has begun such a move.
+"""
 
 from __future__ import annotations
 
@@ -84,13 +89,14 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
                 PodImpact(pod.key, pod.node, Verdict.WAITS, why, _stuck_hint(pod.node))
             )
     # A new node has the labels of the old one, and so seems to have its disks.
-    _lose_volumes(Lookup(facts) if any(stage.replaced for stage in stages) else lookup, removed, by_workload)
+    without_new_nodes = Lookup(facts) if any(stage.replaced for stage in stages) else lookup
+    _add_lost_volumes(without_new_nodes, removed, by_workload)
     applications = (_application(identity, each, flags.despite) for identity, each in by_workload.items())
-    result = NodeForecast.of(nodes, applications, [*unread_notes(facts), *_unmatched(facts, flags)])
+    result = NodeForecast.of(nodes, applications, [*unread_notes(facts), *_unmatched_interrupts(facts, flags)])
     return replace(result, handlings=handlings(lookup, rules, simulations))
 
 
-def _unmatched(facts: ClusterFacts, flags: DrainParams) -> list[str]:
+def _unmatched_interrupts(facts: ClusterFacts, flags: DrainParams) -> list[str]:
     """Point out values of `--interrupt` that are probably misspelled."""
     known = grouped(facts.pods, workload_name) if flags.interrupt else {}
     return [f"--interrupt {name} matches no workload" for name in flags.interrupt if name not in known]
@@ -109,10 +115,10 @@ def unread_notes(facts: ClusterFacts) -> list[str]:
 
 def _classify(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
     """Apply kubectl's rules. Whether DaemonSets may be ignored is left to the drain."""
-    missing: Mapping[tuple[str, str], str] = defaultdict(str)
+    daemon_set_errors: Mapping[tuple[str, str], str] = defaultdict(str)  # none: assume that every DaemonSet exists
     rules = replace(flags.rules(), ignore_daemonsets=True)
     budgets = () if is_interrupted(pod, flags.interrupt) else lookup.budgets_of(pod)
-    return classify_pod(pod, rules, missing=missing, budgets=budgets, now=lookup.facts.now)
+    return classify_pod(pod, rules, missing=daemon_set_errors, budgets=budgets, now=lookup.facts.now)
 
 
 def _overdue(lookup: Lookup, nodes: set[str], flags: DrainParams) -> Iterator[Pod]:
@@ -137,7 +143,7 @@ def _removal(lookup: Lookup, pod: Pod, flags: DrainParams, rules: MoveRules) -> 
         return Removal.INTERRUPTED
     if pod.controller is None and not pod.move:
         return Removal.DELETED
-    # Saved files lack the managedFields that `pinned` comes from.
+    # Its template sets spec.nodeName. Check the workload too: saved files lack the managedFields that `pinned` needs.
     if pod.pinned or (workload and workload.node):
         return Removal.RETURNS
     return _way_to_move(pod, flags, rules)
@@ -149,7 +155,8 @@ def _way_to_move(pod: Pod, flags: DrainParams, rules: MoveRules) -> Removal:
     may_move = mode is not MoveFirst.NEVER and not rules.obstacle(pod)
     if may_move and mode is MoveFirst.ALWAYS:
         return Removal.MOVES_OR_STAYS
-    if pod.responders and flags.eviction_requests and not flags.disable_eviction and not pod.move:
+    uses_eviction_requests = flags.eviction_requests and not flags.disable_eviction
+    if pod.responders and uses_eviction_requests and not pod.move:
         return Removal.ASKED
     return Removal.MOVES_FIRST if may_move else Removal.EVICTED
 
@@ -161,22 +168,25 @@ def _by_application(
     for departure in simulation:
         departures[workload_key_of(departure.pod)].append(departure)
     return {
-        identity: [_refused(impact, verdicts[impact.name]) for impact in impacts.of(identity, workload_departures)]
+        identity: [
+            _with_refusals(impact, verdicts[impact.name]) for impact in impacts.of(identity, workload_departures)
+        ]
         for identity, workload_departures in departures.items()
     }
 
 
-def _refused(impact: PodImpact, verdict: PodVerdict) -> PodImpact:
+def _with_refusals(impact: PodImpact, verdict: PodVerdict) -> PodImpact:
     """Add why the drain refuses the pod by kubectl's rules. `--accept` does not override these."""
     if verdict.outcome is not PodAction.REFUSE:
         return impact
     impact = replace(impact, refusals=verdict.reasons)
+    # A reason with a remedy has to be fixed, so there is no verdict to accept.
     if blocker := next((reason for reason in verdict.reasons if reason.remedy), None):
         return replace(impact, verdict=Verdict.NEVER, why=blocker.text, remedy=blocker.remedy, stops=None)
     return impact
 
 
-def _lose_volumes(lookup: Lookup, removed: set[str], by_workload: _ByApplication) -> None:
+def _add_lost_volumes(lookup: Lookup, removed: set[str], by_workload: _ByApplication) -> None:
     """Mark the workloads and PVCs whose data is on the disks of nodes that are removed."""
     if not removed:
         return
@@ -189,7 +199,8 @@ def _lose_volumes(lookup: Lookup, removed: set[str], by_workload: _ByApplication
             continue
         user = users.get(volume.name)
         # Without node affinity, a directory is on the node of the pod that uses it.
-        user_node = user.node if user and volume.directory and volume.node_terms is None and not volume.shared else ""
+        is_unpinned_directory = volume.directory and volume.node_terms is None and not volume.shared
+        user_node = user.node if user and is_unpinned_directory else ""
         node = lookup.disk_of(volume) or user_node
         if node not in removed:
             continue
@@ -199,6 +210,7 @@ def _lose_volumes(lookup: Lookup, removed: set[str], by_workload: _ByApplication
         why = f"the data of {what} is on a local disk of {node}, which is being removed"
         remedy = "copy the data to a volume on another node first"
         impact = PodImpact(user.key if user else volume.claim, node, Verdict.LOST, why, remedy, stops=Verdict.LOST)
+        # The data loss replaces the pod's other impacts, except those that say why the drain refuses it.
         by_workload[identity] = [
             impact,
             *(each for each in by_workload[identity] if each.name != impact.name or each.refusals),
@@ -213,6 +225,7 @@ def _application(identity: ApplicationKey, impacts: Iterable[PodImpact], despite
     all_impacts = [impact for pod_impacts in by_pod.values() for impact in pod_impacts]
     named = f"{identity.namespace}/{identity.name}" in despite
     accepted = named or all(impact.stops in despite for impact in all_impacts if impact.stops)
+    # Take the refusals from the last impact: `_add_lost_volumes` puts its own first, and that has none.
     worst_impacts = (
         replace(worst(pod_impacts), refusals=pod_impacts[-1].refusals) for _, pod_impacts in sorted(by_pod.items())
     )

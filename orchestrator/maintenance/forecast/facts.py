@@ -42,10 +42,12 @@ class ClusterFacts:
     now: float = 0.0
     policies: tuple[PolicySelector, ...] = ()
     policy_engines: tuple[str, ...] = ()  # what else identifies pods by their labels
-    #: The workloads whose dry run was refused: of the label change, and of a new pod.
+    #: Refused dry runs of the label change that makes a pod's replacement start before its eviction.
     refused_moves: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
+    #: Refused dry runs of creating a new pod.
     refused_pods: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
-    last_replicas: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # node -> Longhorn's volumes
+    #: The Longhorn volumes whose last healthy replica is on a node.
+    last_replicas: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # by node
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +70,7 @@ class Verdict(StrEnum):
     """What happens to a workload, the worst first."""
 
     LOST = "lost"
-    NEVER = "never"
+    NEVER = "never"  # the pod cannot be evicted, or its new pod cannot start
     UNKNOWN = "unknown"
     WAITS = "waits"
     DOWN = "down meanwhile"
@@ -135,7 +137,8 @@ class PodImpact:
     def is_harmless(self) -> bool:
         """Whether the verdict deserves no warning. The pod may still lose data."""
         is_expected_wait = self.verdict is Verdict.WAITS and self.routine
-        return self.verdict.rank >= Verdict.MOVES.rank or self.is_degraded or is_expected_wait
+        moves_or_stays = self.verdict.rank >= Verdict.MOVES.rank
+        return moves_or_stays or self.is_degraded or is_expected_wait
 
     @property
     def label(self) -> str:
@@ -148,9 +151,15 @@ F = TypeVar("F", bound=PodImpact)
 
 def worst(impacts: Iterable[F]) -> F:
     """Return the most important impact: the first that stops a command, else the first with the worst verdict."""
-    return min(
-        impacts, key=lambda f: (f.stops is None, f.is_harmless, f.verdict.rank, not f.pending, f.gap_s == 0, -f.rounds)
-    )
+    return min(impacts, key=_worst_first)
+
+
+def _worst_first(impact: PodImpact) -> tuple[bool, bool, int, bool, bool, int]:
+    """Return a sort key. False sorts first, so each boolean is true for the milder case."""
+    lets_command_start = impact.stops is None
+    finds_node = not impact.pending
+    is_never_missing = impact.gap_s == 0
+    return lets_command_start, impact.is_harmless, impact.verdict.rank, finds_node, is_never_missing, -impact.rounds
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,7 +222,7 @@ class ApplicationForecast:
 
     @property
     def label(self) -> str:
-        """Its word on screens."""
+        """Its word on screens. Losing emptyDir data outweighs any verdict that does not block the command."""
         return Verdict.LOST.shown if self.data_paths and not self.impact.stops else self.impact.label
 
     @property

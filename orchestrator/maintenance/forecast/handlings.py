@@ -1,4 +1,9 @@
-"""Turn the simulations of a forecast into instructions for the drain. Pure."""
+"""Turn the simulations of a forecast into instructions for the drain. Pure.
+
+A departure is what became of one pod in one simulation. It is `alone` if no Ready pod of its workload stays on another
+node, `together` counts the Ready ones that leave in the same stage, and `unfit` is why no node can run its new pod.
+A pod "moves first" if its replacement starts before its eviction.
+"""
 
 from __future__ import annotations
 
@@ -44,6 +49,7 @@ def handlings(
 
 
 def _goes_down(departure: Departure, handling: EvictionStrategy) -> bool:
+    """Return whether the eviction leaves the pod's workload without a Ready pod."""
     is_protected = handling.relabels or (departure.budget is not None and departure.budget.needed > 0)
     if is_protected or not departure.pod.ready or departure.pod.completes or departure.removal is Removal.ASKED:
         return False
@@ -57,7 +63,7 @@ def obstacle_of(rules: MoveRules, departure: Departure) -> Obstacle | None:
         return None
     if mode is MoveFirst.NEVER or not (departure.needs_move or mode is MoveFirst.ALWAYS):
         return None
-    if departure.no_surge:
+    if departure.no_surge:  # no node can run the new pod while the old one runs
         return _NO_NODE if departure.unfit else _NO_SURGE
     return rules.obstacle(departure.pod)
 
@@ -71,26 +77,27 @@ def _handling(
     pod = departures[0].pod
     removal = departures[0].removal
     has_room = any(each.unfit is None or awaits_node(each) for each in departures)
-    futile = rules.accepts_refusal(pod)
+    refusal_accepted = rules.accepts_refusal(pod)
     moves_first = any(each.tries_move and (not each.no_surge or awaits_node(each)) for each in departures)
     mode = rules.mode(pod)
     required = mode is MoveFirst.ALWAYS
     obstacle = None if moves_first else obstacle_of(rules, departures[0])
     abrupt = rules.exits_in_service(pod)
+    # These pods keep their labels, so the drain needs no details about their Services.
     if mode is MoveFirst.NEVER or removal in (Removal.ASKED, Removal.RETURNS, Removal.INTERRUPTED):
-        return EvictionStrategy(has_room, futile, required=required, obstacle=obstacle, abrupt=abrupt)
+        return EvictionStrategy(has_room, refusal_accepted, required=required, obstacle=obstacle, abrupt=abrupt)
     services = lookup.services_of(pod)
-    (labels, _) = rules.service_labels(pod)
+    labels, _ = rules.service_labels(pod)
     # Leaving the Services helps only if other pods take the connections.
     others_serve = moves_first or not any(each.alone for each in departures)
-    safe = bool(labels) and rules.may_leave_services(pod, labels, replaced=moves_first)
+    may_relabel = bool(labels) and rules.may_leave_services(pod, labels, replaced=moves_first)
     return EvictionStrategy(
         has_room,
-        futile,
+        refusal_accepted,
         moves_first,
         required,
         obstacle,
-        service_labels=labels if others_serve and safe else {},
+        service_labels=labels if others_serve and may_relabel else {},
         in_service=bool(services),
         abrupt=abrupt,
         headless=any(service.headless for service in services),

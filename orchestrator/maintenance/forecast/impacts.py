@@ -1,4 +1,12 @@
-"""Give each pod of a simulation its verdict, with a reason and a hint, and find what all simulations agree on. Pure."""
+"""Give each pod of a simulation its verdict, with a reason and a hint, and find what all simulations agree on. Pure.
+
+A departure is what became of one pod in one simulation. It is `alone` if no Ready pod of its workload stays on another
+node, `together` counts the Ready ones that leave in the same stage, and `unfit` is why no node can run its new pod.
+
+An impact's `stops` is the verdict that the user must accept before the command starts, `gap_s` is how long the pod is
+missing, and `routine` means that its owner expects this. `Verdict.NEVER` is shown as "blocked". A PDB is "closed" if it
+allows no eviction. A pod "moves first" if its replacement starts before its eviction.
+"""
 
 from __future__ import annotations
 
@@ -32,10 +40,10 @@ from orchestrator.text import names, shorten
 #: A Job waits at least this long before it replaces a pod. Source: `pkg/controller/job`, `DefaultJobPodFailureBackOff`.
 _JOB_BACKOFF_S = 10.0
 #: Rules that keep a second pod of a workload off a node.
-_ONE_EACH = frozenset({scheduler.ANTI_AFFINITY, scheduler.PORT, scheduler.VOLUME, scheduler.SPREAD})
+_ONE_POD_PER_NODE = frozenset({scheduler.ANTI_AFFINITY, scheduler.PORT, scheduler.VOLUME, scheduler.SPREAD})
 #: The least informative reasons come last.
 _REASON_ORDER = {why: position for position, why in enumerate((scheduler.SELECTOR, *scheduler.CLOSED_NODES), start=1)}
-_ROOM = "uncordon or add a node, or lower the pod's resource requests"
+_MAKE_ROOM_HINT = "uncordon or add a node, or lower the pod's resource requests"
 _REMEDIES = {
     scheduler.SELECTOR: "label another node to match its nodeSelector or node affinity",
     scheduler.VOLUME: "add a node that can mount its volume",
@@ -47,17 +55,18 @@ _REMEDIES = {
 _MOVES_FIRST = "its replacement starts first"
 _REQUESTS_FAIL = "a few requests may fail: it has no preStop hook, and"
 _LET_FINISH = "to let it finish first, use --wait-for-jobs 2h"
-_REPLACE = "run these pods under a controller, or relax the PDB so that all of them can be evicted"
+_ADD_CONTROLLER_HINT = "run these pods under a controller, or relax the PDB so that all of them can be evicted"
 _MAY_MOVE_TWICE = "its new pods may be scheduled on nodes that are drained later"
 _DEPENDS = "its pods may not fit, depending on the eviction order and on which nodes the scheduler picks"
-_SHORT = "there is not enough room for all pods, and this workload's may be the ones that stay Pending"
+_NO_ROOM_FOR_ALL = "there is not enough room for all pods, and this workload's may be the ones that stay Pending"
 
 
 def no_node(unfit: Unfit) -> tuple[str, str]:
     """Return why a pod cannot be scheduled, and a hint."""
     reasons = sorted(unfit.reasons, key=lambda why: (_REASON_ORDER.get(why, 0), -unfit.reasons[why], why))
     listed = ", ".join(f"{why} ({count(unfit.reasons[why], 'node')})" for why in reasons)
-    return f"its new pod cannot be scheduled: {listed}", _REMEDIES.get(next(iter(reasons), ""), _ROOM)
+    main_reason = next(iter(reasons), "")
+    return f"its new pod cannot be scheduled: {listed}", _REMEDIES.get(main_reason, _MAKE_ROOM_HINT)
 
 
 def why_unpredictable(lookup: Lookup, pod: Pod, unfit: Unfit | None) -> str:
@@ -70,14 +79,14 @@ def why_unpredictable(lookup: Lookup, pod: Pod, unfit: Unfit | None) -> str:
         "it claims devices, and the forecast cannot tell which nodes have them": rules.devices and not unfit,
         "its volumes could not be read, and may bind it to a node": pod.claims and "volumes" in unread and not unfit,
         "its affinity rules depend on namespace labels, which could not be read": any(
-            _needs_labels(lookup, selector) for selector in selectors
+            _needs_unread_labels(lookup, selector) for selector in selectors
         ),
         "it fits only if the scheduler preempts lower-priority pods": unfit and unfit.preempts,
     }
     return next((why for why, applies in reasons.items() if applies), "")
 
 
-def _needs_labels(lookup: Lookup, selector: Selector | None) -> bool:
+def _needs_unread_labels(lookup: Lookup, selector: Selector | None) -> bool:
     """Return whether a selector of namespaces asks for labels that could not be read."""
     keys = selector.keys if selector else set()
     return "namespaces" in lookup.facts.unread and bool(keys - {NAMESPACE_NAME})
@@ -88,6 +97,7 @@ def job_fails(lookup: Lookup, pod: Pod, pods: int, *, disrupted: bool) -> str:
     workload = lookup.workload(pod)
     if workload is None or workload.job is None:
         return ""
+    # The action of its podFailurePolicy. `Count` uses up one retry for each pod.
     action = workload.job.on_disruption if disrupted else "Count"
     if action in ("FailJob", "FailIndex"):
         return f"podFailurePolicy: {action}"
@@ -158,15 +168,17 @@ class ImpactRules:
             for each in departures
         ]
 
-    def _impact(self, identity: ApplicationKey, departure: Departure, pods: int, start_s: float | None) -> PodImpact:
+    def _impact(
+        self, identity: ApplicationKey, departure: Departure, pod_count: int, start_s: float | None
+    ) -> PodImpact:
         pod = departure.pod
         unfit = departure.unfit
-        impact = PodImpact(pod.key, departure.node, Verdict.MOVES, "")
+        impact = PodImpact(pod.key, departure.node, Verdict.MOVES, why="")
         if unfit:
             impact = replace(impact, pending=True, lacks=unfit.lacks, blocking_taints=unfit.blocking_taints)
         if not departure.left:
             return self._blocked(impact, departure)
-        if (identity.kind == "Job" or runs_job(pod)) and (job := self._job(impact, departure, pods)):
+        if (identity.kind == "Job" or runs_job(pod)) and (job := self._job(impact, departure, pod_count)):
             return job
         pinned = departure.removal is Removal.RETURNS
         if pinned or may_return(pod):
@@ -216,8 +228,8 @@ class ImpactRules:
         """Add the data that the new pod will not have."""
         pod = departure.pod
         notes = [f"the data in its ephemeral volume {name} is deleted" for name in pod.ephemeral_volumes]
-        returns = impact.pending and departure.node not in self._removed
-        paths = [] if returns else self._lookup.host_paths(pod)
+        returns_to_node = impact.pending and departure.node not in self._removed
+        paths = [] if returns_to_node else self._lookup.host_paths(pod)
         notes += [f"the data in {path} stays on {departure.node}" for path in paths]
         if not notes:
             return impact
@@ -237,7 +249,7 @@ class ImpactRules:
 
     # ---- pods that leave ---------------------------------------------------------------------------------------------
 
-    def _job(self, impact: PodImpact, departure: Departure, pods: int) -> PodImpact | None:
+    def _job(self, impact: PodImpact, departure: Departure, pod_count: int) -> PodImpact | None:
         """Return the impact on a pod that runs to completion, unless it starts again as other pods do."""
         age = ago(self._lookup.facts.now - departure.pod.created)
         kind = workload_key_of(departure.pod).kind
@@ -249,22 +261,23 @@ class ImpactRules:
             return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=_LET_FINISH)
         if "workloads" in self._lookup.facts.unread:
             return replace(impact, verdict=Verdict.UNKNOWN, why="its Job could not be read, and may not allow a retry")
-        if rule := job_fails(self._lookup, departure.pod, pods, disrupted=not self._flags.disable_eviction):
+        if rule := job_fails(self._lookup, departure.pod, pod_count, disrupted=not self._flags.disable_eviction):
             why = f"the Job has run for {age}, and fails if this pod is evicted ({rule})"
             return replace(impact, verdict=Verdict.LOST, why=why, remedy=_LET_FINISH, stops=Verdict.LOST)
         return None
 
     def _causes_outage(self, departure: Departure) -> bool:
         """Return whether the pod's workload has no ready pod for a while."""
-        stranded = departure.unfit is not None and not self._autoscaled(departure.unfit)
+        stranded = departure.unfit is not None and not self._may_get_new_node(departure.unfit)
         awaits_node = departure.tries_move and departure.unfit is not None and not stranded
         if not departure.alone or not departure.pod.ready or departure.moved_first or awaits_node:
             return False
         if departure.budget:
             return departure.budget.needed == 0
         is_deleted = self._flags.disable_eviction or departure.removal is Removal.INTERRUPTED
-        in_halves = self._flags.replacement_timeout_s > 0 and not is_deleted
-        return departure.together == 1 or stranded or not (in_halves and replicated(departure.pod))
+        # Without a PDB, the drain keeps a workload's last Ready pods until the others have replacements.
+        keeps_last_pods = self._flags.replacement_timeout_s > 0 and not is_deleted
+        return departure.together == 1 or stranded or not (keeps_last_pods and replicated(departure.pod))
 
     def _scheduled(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
         pod = departure.pod
@@ -276,7 +289,7 @@ class ImpactRules:
             return self._moved(impact, pod)
         if workload_key_of(pod).kind == "Job":
             age = ago(self._lookup.facts.now - pod.created)
-            gap_s = start_s and start_s + _JOB_BACKOFF_S
+            gap_s = None if start_s is None else start_s + _JOB_BACKOFF_S
             return replace(impact, why=f"the Job restarts on another node after running for {age}", gap_s=gap_s)
         if not pod.ready:
             return replace(impact, why="no impact: it is already not Ready", gap_s=0.0)
@@ -300,24 +313,26 @@ class ImpactRules:
         lookup = self._lookup
         why, remedy = no_node(unfit)
         is_last = departure.alone and not self._has_peers(pod)
-        others = "" if is_last or not pod.ready else "; its other pods keep serving"
-        down = replace(impact, verdict=Verdict.DOWN, others_serve=bool(others))
+        others_serve = pod.ready and not is_last
+        others = "; its other pods keep serving" if others_serve else ""
+        down = replace(impact, verdict=Verdict.DOWN, others_serve=others_serve)
         if any(lookup.disk_of(volume) == node for volume in lookup.volumes_of(pod)):
             return replace(down, why=f"its volume is on {node}{others}")
         if lookup.operator(pod) and not any(n != node and lookup.selects(pod, n) for n in lookup.nodes):
             return replace(down, why=f"{lookup.operator(pod)} keeps it on {node}{others}")
-        if self._autoscaled(unfit):
+        if self._may_get_new_node(unfit):
             waits = replace(
                 impact, verdict=Verdict.WAITS, why=f"the drain waits for the autoscaler to add a node; {why}"
             )
             evicted = replace(down, why=f"until the autoscaler adds a node, {why}{others}")
-            holds_back = departure.alone and pod.ready and not self._causes_outage(departure)
-            return waits if departure.tries_move or holds_back else evicted
+            drain_keeps_pod = departure.alone and pod.ready and not self._causes_outage(departure)
+            return waits if departure.tries_move or drain_keeps_pod else evicted
         # A workload with one pod on each node, or in each zone, is designed to lose one for a while.
         obstacles = {*unfit.reasons} - {*scheduler.CLOSED_NODES, scheduler.SELECTOR}
-        expected = self._only_worker == node or (others and obstacles and obstacles <= _ONE_EACH)
-        expected = expected or departure.removal is Removal.INTERRUPTED
-        if departure.replaced or (expected and node not in self._removed):
+        tolerates_loss = others_serve and bool(obstacles) and obstacles <= _ONE_POD_PER_NODE
+        is_expected = self._only_worker == node or tolerates_loss or departure.removal is Removal.INTERRUPTED
+        finds_node_later = departure.replaced
+        if finds_node_later or (is_expected and node not in self._removed):
             return replace(down, why=f"until {node} is back, {why}{others}", remedy=remedy)
         if not pod.ready and node not in self._removed:
             return replace(down, why=f"it is already not Ready, and {why}", remedy=remedy)
@@ -337,7 +352,7 @@ class ImpactRules:
         )
         return any(peer.ready and lookup.operator(peer) == operator for peer in peers)
 
-    def _autoscaled(self, unfit: Unfit) -> bool:
+    def _may_get_new_node(self, unfit: Unfit) -> bool:
         """Return whether an autoscaler may add a node for the pod."""
         return self._has_autoscaler and may_add_node(unfit)
 
@@ -358,14 +373,17 @@ class ImpactRules:
         if not webhooks:
             return impact
         remedy = "run its pods on several nodes, and give it a PDB"
+        # A webhook that has to admit its own backend's new pod is a deadlock.
         admitting = [w for w in webhooks if w.pods.holds(pod.labels)]
-        unsure = [w for w in admitting if _needs_labels(lookup, w.namespaces)]
-        own = [w for w in admitting if w not in unsure and w.namespaces.holds(lookup.namespace(pod.namespace))]
-        if certain := [webhook for webhook in own if not webhook.conditional]:
+        unsure = [w for w in admitting if _needs_unread_labels(lookup, w.namespaces)]
+        matching = [w for w in admitting if w not in unsure and w.namespaces.holds(lookup.namespace(pod.namespace))]
+        if certain := [webhook for webhook in matching if not webhook.conditional]:
             why = f"it is the only backend of webhook {certain[0].name}, which has to admit its new pod"
             return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
-        if (own or unsure) and not impact.stops:
-            why = f"it is the only backend of webhook {(own or unsure)[0].name}, which may have to admit its new pod"
+        if (matching or unsure) and not impact.stops:
+            why = (
+                f"it is the only backend of webhook {(matching or unsure)[0].name}, which may have to admit its new pod"
+            )
             return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=remedy)
         return replace(impact, why=f"{impact.why}; webhook {webhooks[0].name} rejects new pods during that time")
 
@@ -375,22 +393,22 @@ class ImpactRules:
         pod = departure.pod
         budget = departure.budget
         unfit = departure.unfit
-        if budget and (opened := self._opened(replace(impact, verdict=Verdict.WAITS), pod, budget)):
-            return opened
+        if budget and (on_purpose := self._blocked_on_purpose(replace(impact, verdict=Verdict.WAITS), pod, budget)):
+            return on_purpose
         if unfit is None:
             assert budget is not None  # noqa: S101  nothing else keeps a pod
-            return self._closed(impact, departure, budget)
+            return self._blocked_by_pdb(impact, departure, budget)
         why, remedy = no_node(unfit)
         if unknown := why_unpredictable(self._lookup, pod, unfit):
             return replace(impact, verdict=Verdict.UNKNOWN, why=unknown)
-        if self._autoscaled(unfit):
+        if self._may_get_new_node(unfit):
             return replace(
                 impact, verdict=Verdict.WAITS, why=f"the drain waits for the autoscaler to add a node; {why}"
             )
         why = f"{_describe_pdb(budget) if budget else '--move-first always'} blocks the eviction, and {why}"
         return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
 
-    def _opened(self, waits: PodImpact, pod: Pod, budget: Budget) -> PodImpact | None:
+    def _blocked_on_purpose(self, waits: PodImpact, pod: Pod, budget: Budget) -> PodImpact | None:
         """Return the impact on a pod whose PDB blocks on purpose until an operator or a Job is done; else None."""
         pdb = _describe_pdb(budget)
         if serves_volumes(pod) and (volumes := self._lookup.facts.last_replicas.get(pod.node)):
@@ -407,7 +425,7 @@ class ImpactRules:
             return replace(waits, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
         return None
 
-    def _closed(self, impact: PodImpact, departure: Departure, budget: Budget) -> PodImpact:
+    def _blocked_by_pdb(self, impact: PodImpact, departure: Departure, budget: Budget) -> PodImpact:
         """Return the impact on a pod whose PDB has no pod to spare."""
         pod = departure.pod
         waits = replace(impact, verdict=Verdict.WAITS)
@@ -437,9 +455,12 @@ class ImpactRules:
             )
         if missing:
             return replace(waits, why=f"{pdb} blocks until its {count(missing, 'missing pod')} can be created")
+        # The PDB allows evictions now, but the simulation has used them up.
         if budget.allowed > 0:
             return replace(
-                never, why=f"{pdb} blocks the last evictions, because evicted pods are not replaced", remedy=_REPLACE
+                never,
+                why=f"{pdb} blocks the last evictions, because evicted pods are not replaced",
+                remedy=_ADD_CONTROLLER_HINT,
             )
         return replace(waits, why=f"{pdb} blocks until its status is up to date")
 
@@ -469,7 +490,7 @@ def agree(simulations: Sequence[Mapping[ApplicationKey, list[PodImpact]]]) -> di
         if identity in unsure and not all(map(_any_stops, outcomes)):
             stops = decisive.stops if lacks_room else None
             why_unsure = _DEPENDS if any(map(_any_pending, outcomes)) else _MAY_MOVE_TWICE
-            why = _SHORT if stops else why_unsure
+            why = _NO_ROOM_FOR_ALL if stops else why_unsure
             agreed[identity] = [
                 replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=decisive.remedy, gap_s=None, stops=stops)
                 for impact in agreed[identity]

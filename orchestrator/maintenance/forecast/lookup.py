@@ -1,4 +1,7 @@
-"""Answer questions about the facts of a cluster without reading all its objects each time. Pure."""
+"""Answer questions about the facts of a cluster without reading all its objects each time. Pure.
+
+A "domain" is one value of a topology key, such as a zone. A "term" is one rule of an affinity or anti-affinity.
+"""
 
 from __future__ import annotations
 
@@ -33,8 +36,12 @@ K = TypeVar("K")
 
 #: The label that the API server gives each namespace.
 NAMESPACE_NAME = "kubernetes.io/metadata.name"
+#: Stands for all namespaces.
+_ANY_NAMESPACE = ""
 #: A pod that became ready later than this after its creation was restarted, or failed its probe in the meantime.
 _LONGEST_START_S = 1800.0
+#: The kind and API group of Kubernetes' own controllers of pods.
+_BUILT_IN_CONTROLLERS = frozenset({*LISTED, ("CronJob", "batch")})
 #: Checking this many pods is cheaper than indexing the whole cluster by a label.
 _FEW_PODS = 100
 
@@ -48,6 +55,11 @@ def _is_active(pod: Pod) -> bool:
     return not pod.finished and pod.deleting_since is None
 
 
+def _is_built_in(kind: str, api_version: str) -> bool:
+    group = api_version.rpartition("/")[0]
+    return (kind, group) in _BUILT_IN_CONTROLLERS
+
+
 def _application_if_active(pod: Pod) -> ApplicationKey | None:
     return workload_key_of(pod) if _is_active(pod) else None
 
@@ -57,13 +69,15 @@ def _priority_if_active(pod: Pod) -> int | None:
 
 
 def _repelled_namespace(pod: Pod) -> str | None:
-    """Return the namespace that the pod's anti-affinity is about: its own, "" for others too, or None without any."""
+    """Return the namespace that the pod's anti-affinity is about; None if it has none, or is not active."""
     terms = pod.scheduling.anti_affinity
     if not terms or not _is_active(pod):
         return None
-    return "" if any(term.namespaces or term.namespace_selector is not None for term in terms) else pod.namespace
+    lists_namespaces = any(term.namespaces or term.namespace_selector is not None for term in terms)
+    return _ANY_NAMESPACE if lists_namespaces else pod.namespace
 
 
+# `grouped` keeps an index for each key function, so these two must return the same function for the same label.
 @cache
 def _node_label(key: str) -> Callable[[Node], str | None]:
     return lambda node: node.name if key == NODE_NAME else node.labels.get(key)
@@ -71,7 +85,7 @@ def _node_label(key: str) -> Callable[[Node], str | None]:
 
 @cache
 def _pod_label(key: str, *, namespaced: bool) -> Callable[[Pod], tuple[str, str] | None]:
-    return lambda pod: (pod.namespace if namespaced else "", pod.labels[key]) if key in pod.labels else None
+    return lambda pod: (pod.namespace if namespaced else _ANY_NAMESPACE, pod.labels[key]) if key in pod.labels else None
 
 
 def _required_labels(selector: Selector) -> Iterator[tuple[str, Sequence[str]]]:
@@ -90,7 +104,11 @@ def _total_length(lists: Iterable[Sized]) -> int:
 
 def _namespaces(term: PodTerm, owner: Pod) -> Iterable[str]:
     """Return the namespaces in which a term of the pod `owner` may select pods; "" means all."""
-    return ("",) if term.namespace_selector is not None else dict.fromkeys(term.namespaces or (owner.namespace,))
+    return (
+        (_ANY_NAMESPACE,)
+        if term.namespace_selector is not None
+        else dict.fromkeys(term.namespaces or (owner.namespace,))
+    )
 
 
 class BySelector(Generic[T]):
@@ -115,8 +133,12 @@ class BySelector(Generic[T]):
 
     def matching(self, namespace: str, labels: Mapping[str, str]) -> list[T]:
         """Return those that select a pod with these labels."""
-        anchors = (("", ""), *labels.items())
-        lists = (self._buckets.get((where, key, value), ()) for where in (namespace, "") for key, value in anchors)
+        bucket_labels = (("", ""), *labels.items())  # the first finds the selectors that require no label
+        lists = (
+            self._buckets.get((where, key, value), ())
+            for where in (namespace, _ANY_NAMESPACE)
+            for key, value in bucket_labels
+        )
         return [item for bucket in lists for selector, item in bucket if selector.holds(labels)]
 
 
@@ -162,7 +184,7 @@ class Tally:
     def __init__(self, domain_of: Callable[[str], str | None], nodes: Iterable[str]) -> None:
         """Count one for each of the `nodes`. `domain_of` returns None for a node that does not count."""
         self._domain_of = domain_of
-        self.counts = Counter(domain for domain in map(domain_of, nodes) if domain is not None)  # none is 0
+        self.counts = Counter(domain for domain in map(domain_of, nodes) if domain is not None)  # has no zeros
         self._histogram = Counter(self.counts.values())  # how many domains have each number
 
     def copy(self, domain_of: Callable[[str], str | None]) -> Tally:
@@ -184,7 +206,7 @@ class Tally:
     @property
     def min_count(self) -> int:
         """The smallest of `counts`."""
-        return min(level for level, domains in self._histogram.items() if level and domains)
+        return min(count for count, domains in self._histogram.items() if count and domains)
 
 
 class Lookup:
@@ -202,6 +224,7 @@ class Lookup:
         self.pods_on: Lazy[str, list[Pod]] = Lazy(lambda node: [*filter(_is_active, pods_by_node.get(node, ()))])
         self.cordoned = frozenset(node.name for node in having(facts.nodes, _IS_CORDONED))
         self.domains: dict[object, Tally] = {}  # for `Scheduler`: the nodes in each domain before anything changes
+        # Key function -> the objects, grouped by its result.
         self._nodes_by: Lazy[Any, Mapping[Any, Collection[Node]]] = Lazy(lambda key: grouped(facts.nodes, key))
         self._pods_by: Lazy[Any, Mapping[Any, Collection[Pod]]] = Lazy(lambda key: grouped(facts.pods, key))
         self._volumes = grouped(facts.volumes, _CLAIM)
@@ -339,8 +362,12 @@ class Lookup:
         return self._repelling[namespace]
 
     def repelling(self, pod: Pod) -> list[PodGroup]:
-        """Return the pods that do not share a domain with `pod`, by their rules or its own."""
-        terms = (each for where in (pod.namespace, "") for each in self._anti_affinity_terms(where).selecting(pod))
+        """Return the pods that must not share a domain with `pod`, by their rules or its own."""
+        terms = (
+            each
+            for where in (pod.namespace, _ANY_NAMESPACE)
+            for each in self._anti_affinity_terms(where).selecting(pod)
+        )
         theirs = (group for term, group in terms if self.in_term(term, group.pods[0], pod))
         own = (self.group(term.topology_key, (term,), pod) for term in pod.scheduling.anti_affinity)
         return [group for group in (*theirs, *own) if group.pods]
@@ -359,7 +386,7 @@ class Lookup:
 
     def policies_about(self, key: str, namespace: str) -> list[PolicySelector]:
         """Return the selectors of NetworkPolicies that use this label, and can select pods of the namespace."""
-        return [*self._policies.get((key, namespace), ()), *self._policies.get((key, ""), ())]
+        return [*self._policies.get((key, namespace), ()), *self._policies.get((key, _ANY_NAMESPACE), ())]
 
     @cached_property
     def _policies(self) -> Mapping[tuple[str, str], list[PolicySelector]]:
@@ -399,11 +426,7 @@ class Lookup:
         """Return the object by which an operator manages the pod, as `Kind name`; "" if none does."""
         workload = self.workload(pod)
         owner = workload.controller if workload else pod.controller
-        is_built_in = owner is None or (owner.kind, owner.api_version.rpartition("/")[0]) in {
-            *LISTED,
-            ("CronJob", "batch"),
-        }
-        return "" if is_built_in or owner is None else f"{owner.kind} {owner.name}"
+        return "" if owner is None or _is_built_in(owner.kind, owner.api_version) else f"{owner.kind} {owner.name}"
 
     def start_s(self, identity: ApplicationKey) -> float | None:
         """Return how long the quickest pod of a workload took to become ready; None if unknown."""

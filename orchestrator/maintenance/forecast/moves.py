@@ -2,6 +2,9 @@
 
 A move starts a pod's replacement before the eviction, by removing the label that ties the pod to its ReplicaSet.
 A move must do nothing that the workload's own rollout would not do. Anything in doubt is evicted as kubectl would.
+
+`pod.move` is set once a run has begun to move the pod. An `Obstacle` with `risk` is ignored by `--move-first always`.
+One with `refused` is caused by a permission or an admission policy.
 """
 
 from __future__ import annotations
@@ -42,7 +45,7 @@ class MoveRules:
         self._lookup = lookup
         self._facts = lookup.facts
         self._flags = flags
-        self._exceptions = parse_exceptions(flags.move_first_of)
+        self._mode_by_deployment = parse_exceptions(flags.move_first_of)
         self._obstacles: dict[str, Obstacle | None] = {}  # by the key of the pod
 
     def mode(self, pod: Pod) -> MoveFirst:
@@ -51,9 +54,10 @@ class MoveRules:
         name = deployment_of(pod)
         if not name or not serves(pod):
             return MoveFirst.NEVER
-        mode = self._exceptions.get(f"{pod.namespace}/{name}") or MoveFirst(flags.move_first or MoveFirst.NEVER)
+        mode = self._mode_by_deployment.get(f"{pod.namespace}/{name}") or MoveFirst(flags.move_first or MoveFirst.NEVER)
+        auto_without_waiting = mode is MoveFirst.AUTO and not flags.replacement_timeout_s
         # With a selector for pods, the drain would lose sight of a pod whose labels change.
-        if flags.pod_selector or (mode is MoveFirst.AUTO and not flags.replacement_timeout_s):
+        if flags.pod_selector or auto_without_waiting:
             mode = MoveFirst.NEVER
         return MoveFirst.AUTO if pod.move and mode is MoveFirst.NEVER else mode
 
@@ -155,7 +159,7 @@ class MoveRules:
         # The scheduler counts the old pod, and so avoids its zone. Nothing moves the new pod back afterwards. The old
         # pod's own node is cordoned, so a rule about nodes is not affected.
         # Source: https://github.com/kubernetes/kubernetes/issues/122909
-        for term in pod.scheduling.apart:
+        for term in pod.scheduling.apart:  # topology spread and preferred anti-affinity
             if term.topology_key == HOSTNAME or term.selector is None or not term.selector.holds(labels):
                 continue
             if len(self._lookup.group(term.topology_key, (term,), pod).pods) > 1:
@@ -173,13 +177,14 @@ class MoveRules:
 
     def despite(self, pod: Pod) -> bool:
         """Return whether the user accepts that the pod's workload does not come back."""
-        return not {"never", f"{pod.namespace}/{workload_key_of(pod).name}"}.isdisjoint(self._flags.despite)
+        accepted = self._flags.despite  # verdicts and workloads, from `--accept ApplicationsAtRisk=`
+        return "never" in accepted or f"{pod.namespace}/{workload_key_of(pod).name}" in accepted
 
     # ---- the labels of Services --------------------------------------------------------------------------------------
 
     def exits_in_service(self, pod: Pod) -> bool:
         """Return whether the pod is in a Service without a preStop hook. False if the flags ask for plain evictions."""
-        plain = self._flags.move_first in ("", MoveFirst.NEVER)
+        plain = self._flags.move_first in ("", MoveFirst.NEVER)  # runs of earlier versions have ""
         return not plain and not pod.pre_stop and bool(self._lookup.services_of(pod))
 
     def why_requests_fail(self, pod: Pod, *, replaced: bool, alone: bool) -> str:
@@ -200,11 +205,11 @@ class MoveRules:
         Both are empty if the pod does not need to leave its Services: it has none, or a preStop hook.
         """
         if changed := lost_service_labels(pod):
-            return changed, ""  # by a run that was killed
+            return changed, ""  # a run that was killed has already changed these
         services = self._lookup.services_of(pod)
         if pod.pre_stop or not services:
             return {}, ""
-        # Source: KEP-1669: such a node drops connections unless it has a pod, even a terminating one.
+        # Source: KEP-1669: with this policy, a node drops connections unless it has a pod, even a terminating one.
         if any(service.local for service in services):
             return {}, "its Service's traffic policy is Local"
         if {"policies", "policy_engines"} & self._facts.unread:
@@ -214,6 +219,7 @@ class MoveRules:
         return self._fewest_labels(pod, [service.selector for service in services])
 
     def _fewest_labels(self, pod: Pod, selectors: list[Mapping[str, str]]) -> tuple[dict[str, str], str]:
+        """Keep choosing the label that the most selectors use and no policy depends on, until no selector is left."""
         current = original_labels(pod)
         chosen = {}
         while selectors:
@@ -221,12 +227,12 @@ class MoveRules:
             policies = {
                 key: self._policy_noticing(pod, key, current | {key: DISCONNECTED_VALUE}) for key in sorted(uses)
             }
-            free = [key for key, policy in policies.items() if not policy]
-            if not policies:
+            changeable = [key for key, policy in policies.items() if not policy]
+            if not uses:
                 return {}, f"a Service selects it by {HASH_LABEL}"
-            if not free:
+            if not changeable:
                 return {}, f"{next(iter(policies.values()))} depends on its labels"
-            key = max(free, key=uses.__getitem__)
+            key = max(changeable, key=uses.__getitem__)
             chosen[key] = current[key]
             selectors = [selector for selector in selectors if key not in selector]
         return chosen, ""

@@ -44,6 +44,7 @@ def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False)
     unreplaced = {pod.key: loss.without_new_pod(pod) for pod in pods}
     removals = {key: Removal.EVICTED for key, impact in unreplaced.items() if impact is None}
     simulations: list[dict[ApplicationKey, list[PodImpact]]] = []
+    # To the scheduler, the loss is like a drain that ignores PDBs.
     for simulation in simulate(lookup, [NodeStage(drained=tuple(nodes))], removals, budgets=False):
         simulations.append(defaultdict(list))
         for departure in simulation:
@@ -61,7 +62,7 @@ def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False)
 
 def _notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
     control_planes = [node for node in facts.nodes if node.control_plane]
-    members = [node for node in facts.nodes if rancher.ETCD_ROLE in node.roles]
+    members = [node for node in facts.nodes if rancher.ETCD_ROLE in node.roles]  # k3s and RKE2 label them
 
     def survivors(nodes: Sequence[Node]) -> int:
         return sum(1 for node in nodes if node.ready and node.name not in lost)
@@ -86,25 +87,28 @@ class _Loss:
         self._lost = lost
         self._fenced = fenced
 
-    def _given_up_s(self, pod: Pod) -> float | None:
+    def _deleted_after_s(self, pod: Pod) -> float | None:
         """Return when Kubernetes deletes the pod; None if it never does."""
         # Source: `pkg/controller/tainteviction`: the first toleration that matches the taint counts.
         taint, noticed_s = (OUT_OF_SERVICE, 0.0) if self._fenced else (_UNREACHABLE, NOTICED_S)
         toleration = next((each for each in pod.tolerations if each.covers(taint)), None)
-        if pod.mirror or (toleration and toleration.seconds is None):
+        tolerates_forever = toleration is not None and toleration.seconds is None
+        if pod.mirror or tolerates_forever:
             return None
-        return noticed_s + max(0, (toleration.seconds if toleration else 0) or 0)
+        tolerated_s = (toleration.seconds if toleration else 0) or 0
+        return noticed_s + max(0, tolerated_s)
 
     def _impact(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> PodImpact:
         others_serve = self._serves_elsewhere(pod)
         impact = PodImpact(
-            pod.key, pod.node, verdict, why, remedy, given_up_s=self._given_up_s(pod), others_serve=others_serve
+            pod.key, pod.node, verdict, why, remedy, given_up_s=self._deleted_after_s(pod), others_serve=others_serve
         )
-        if impact.given_up_s is None:
+        if impact.given_up_s is None:  # the pod is never deleted, so it keeps its data and template
             return impact
         return with_side_effects(self._lookup, impact, pod, alone=not others_serve)
 
     def _returning(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> PodImpact:
+        """Return the impact on a pod that runs on the lost node again once that is back."""
         return replace(self._impact(pod, verdict, why, remedy), returns=True)
 
     def _serves_elsewhere(self, pod: Pod) -> bool:
@@ -118,13 +122,13 @@ class _Loss:
         if pod.mirror or identity.kind == "DaemonSet":
             what = "static pod" if pod.mirror else "DaemonSet pod"
             return self._returning(pod, Verdict.STAYS, f"{what}: restarts when the node is back")
-        if self._given_up_s(pod) is None or (workload and workload.node):
+        if self._deleted_after_s(pod) is None or (workload and workload.node):
             why = "it is bound to the node, and restarts when the node is back"
             return self._returning(pod, Verdict.DOWN, why)
         if identity.kind == "Pod":
             return self._impact(pod, Verdict.LOST, "it has no controller, so nothing would recreate it")
-        together = sum(other.node in self._lost for other in lookup.members(identity))
-        if rule := job_fails(lookup, pod, together, disrupted=True):
+        lost_pods = sum(other.node in self._lost for other in lookup.members(identity))
+        if rule := job_fails(lookup, pod, lost_pods, disrupted=True):
             return self._impact(pod, Verdict.LOST, f"the Job fails without this pod ({rule})")
         if any(lookup.disk_of(volume) == pod.node for volume in lookup.volumes_of(pod)):
             return self._returning(
@@ -162,7 +166,7 @@ class _Loss:
             return self._impact(pod, Verdict.UNKNOWN, why)
         if departure.unfit:
             return replace(self._returning(pod, Verdict.NEVER, *no_node(departure.unfit)), pending=True)
-        gap_s = (self._given_up_s(pod) or 0.0) + (self._lookup.start_s(workload_key_of(pod)) or 0.0)
+        gap_s = (self._deleted_after_s(pod) or 0.0) + (self._lookup.start_s(workload_key_of(pod)) or 0.0)
         rounded_s = round(gap_s / 60) * 60 if gap_s > 120 else gap_s
         when = "immediately" if self._fenced else f"after about {ago(rounded_s)}"
         known_gap_s = None if pod.manual_step else gap_s

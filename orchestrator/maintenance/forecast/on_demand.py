@@ -28,13 +28,14 @@ def opening_condition(lookup: Lookup, pod: Pod, budget: Budget) -> str:
     # is deleted when the first is down.
     if operator := operator_of(lookup, pod, budget):
         has_own_disk = not all(volume.shared for volume in lookup.volumes_of(pod))
-        if budget.expected <= 1 and not others and has_own_disk and not has_trait(pod, Trait.RESTARTED_BY_OPERATOR):
+        is_only_instance = budget.expected <= 1 and not others
+        if is_only_instance and has_own_disk and not has_trait(pod, Trait.RESTARTED_BY_OPERATOR):
             return ""
         return f"the operator of {operator} allows the eviction"
     # Pods of one template differ only in labels that somebody sets while they run, such as that of the primary.
     # Source: Zalando's postgres-operator, `pkg/controller/node.go`: the cordon moves the label `spilo-role`.
-    spared = [p.name for p in others if p.controller == pod.controller and p.ready and not budget.covers(p)]
-    return f"another pod takes over its role: {names(spared, 2)}" if spared else ""
+    uncovered_siblings = [p.name for p in others if p.controller == pod.controller and p.ready and not budget.covers(p)]
+    return f"another pod takes over its role: {names(uncovered_siblings, 2)}" if uncovered_siblings else ""
 
 
 def opens_on_demand(lookup: Lookup, budget: Budget) -> bool:

@@ -1,4 +1,8 @@
-"""A forecast as text and as a document."""
+"""A forecast as text and as a document.
+
+A workload `stops` a command until the user accepts its verdict. Its `refusals` are the reasons why kubectl's rules
+refuse its pods, each with the `flag` that overrides it.
+"""
 
 from __future__ import annotations
 
@@ -38,13 +42,14 @@ _MAX_ROWS = 8
 def _why(application: ApplicationForecast, *, brief: bool = False) -> str:
     """Return the reason for the verdict, and any further reasons why a drain refuses the workload's pods."""
     impact = application.impact
+    # A pod that needs `--force` has no controller, which the verdict LOST already says.
     details = [
         reason.text
         for reason in application.refusals
         if reason.flag and not (reason.flag == "--force" and impact.verdict is Verdict.LOST)
     ]
     if EMPTY_DIR.text in details and (application.data_paths or impact.scratch_paths):
-        details.remove(EMPTY_DIR.text)
+        details.remove(EMPTY_DIR.text)  # the paths are more specific
     if impact.scratch_paths and not brief:
         details.append(f"scratch space in emptyDir: {', '.join(impact.scratch_paths)}")
     return "; ".join([application.why, *details])
@@ -56,10 +61,12 @@ def _is_fine(each: ApplicationForecast) -> bool:
 
 def _summary_of_fine(fine: Sequence[ApplicationForecast], width: int | None) -> list[str]:
     lines = _wrap(
-        f"No downtime or data loss is expected for {count(len(fine), 'other workload')}; -v lists them.", 2, width
+        f"No downtime or data loss is expected for {count(len(fine), 'other workload')}; -v lists them.",
+        indent=2,
+        width=width,
     )
     if dropping := [each.name for each in fine if each.drops_requests]:
-        lines += _wrap(f"A few requests may fail for {names(dropping, 2)}.", 2, width)
+        lines += _wrap(f"A few requests may fail for {names(dropping, 2)}.", indent=2, width=width)
     return lines
 
 
@@ -108,8 +115,9 @@ def text(
 ) -> str:
     """Return a summary, a line for each workload, and what to do. With a `width` of None, no line is wrapped.
 
-    `command` would carry out what was forecast.
+    With `pods`, each pod gets a line too. `command` would carry out what was forecast.
     """
+    # Data loss comes first, and harmless impacts last.
     ordered = sorted(
         forecast.applications, key=lambda each: (each.label != Verdict.LOST.shown, each.impact.is_harmless)
     )
@@ -120,13 +128,21 @@ def text(
     summary = ", ".join(f"{number} {_COUNTED.get(label, label)}" for label, number in counts.items())
     verb, noun = _EVENTS[event]
     parts = [
-        _wrap(f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}", 2, width),
+        _wrap(
+            f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}",
+            indent=2,
+            width=width,
+        ),
         _table([*_rows(listed, pods=pods, brief=brief)], width) if listed else [],
         _summary_of_fine(fine, width) if fine else [],
         _timeline(forecast, width) if event == "lost" else [],
-        [line for remedy in _remedies(forecast.applications) for line in _wrap(f"hint: {remedy}", 2, width)],
-        [line for note in forecast.notes for line in _wrap(f"note: {note}", 2, width)],
-        _conclusion(forecast, noun, command) if counts and event != "lost" else [],
+        [
+            line
+            for remedy in _remedies(forecast.applications)
+            for line in _wrap(f"hint: {remedy}", indent=2, width=width)
+        ],
+        [line for note in forecast.notes for line in _wrap(f"note: {note}", indent=2, width=width)],
+        _conclusion(forecast, noun, command) if forecast.applications and event != "lost" else [],
     ]
     return "\n\n".join("\n".join(lines) for lines in parts if lines)
 
@@ -134,13 +150,13 @@ def text(
 def _table(rows: Sequence[tuple[str, str, str, str]], width: int | None) -> list[str]:
     """Return the rows as a table. If long names leave too little room, each reason goes below its name."""
     header = "IMPACT", "WORKLOAD", "PODS", "REASON"
-    used_width = sum(max(len(row[column]) for row in (header, *rows)) + 2 for column in range(3))
-    if width is None or used_width + _MIN_REASON_WIDTH <= width:
+    width_before_reason = sum(max(len(row[column]) for row in (header, *rows)) + 2 for column in range(3))
+    if width is None or width_before_reason + _MIN_REASON_WIDTH <= width:
         return columns(header, rows, width, wide=width is None)
     lines = []
     for verdict, name, pods, why in rows:
         lines.append(f"{verdict}: {name.strip()}" + (f", {count(int(pods), 'pod')}" if pods else ""))
-        lines += _wrap(f"    {why}", 4, width)
+        lines += _wrap(f"    {why}", indent=4, width=width)
     return lines
 
 
@@ -152,8 +168,11 @@ def _wrap(text: str, indent: int, width: int | None) -> list[str]:
 def _rows(listed: Sequence[ApplicationForecast], *, pods: bool, brief: bool) -> Iterator[tuple[str, str, str, str]]:
     for each in listed:
         yield each.label, each.name, str(len(each.impacts)), _why(each, brief=brief)
-        for impact in each.impacts if pods else ():
-            yield f"  {impact.label}", f"  {impact.name.partition('/')[2]}", "", f"on {impact.node}: {impact.why}"
+        if not pods:
+            continue
+        for impact in each.impacts:
+            pod_name = impact.name.partition("/")[2]
+            yield f"  {impact.label}", f"  {pod_name}", "", f"on {impact.node}: {impact.why}"
 
 
 def _conclusion(forecast: NodeForecast, noun: str, command: Suggestion | None) -> list[str]:
@@ -162,7 +181,8 @@ def _conclusion(forecast: NodeForecast, noun: str, command: Suggestion | None) -
         conclusion = f"The {noun} would not be refused."
         return [conclusion, f"Next: {command}"] if command else [conclusion]
     kubectl_flags = sorted({reason.flag for each in forecast.applications for reason in each.refusals})
-    if "" in kubectl_flags:
+    has_refusal_without_flag = "" in kubectl_flags
+    if has_refusal_without_flag:
         return [f"The {noun} would be refused, and no flag overrides that."]
     flags = [*kubectl_flags, *_accept_flags([each for each in forecast.applications if each.stops])]
     if command:
@@ -173,7 +193,7 @@ def _conclusion(forecast: NodeForecast, noun: str, command: Suggestion | None) -
 
 def _timeline(forecast: NodeForecast, width: int | None) -> list[str]:
     """Return what happens when, if nobody intervenes."""
-    evicted: dict[float, dict[str, None]] = defaultdict(dict)
+    evicted: dict[float, dict[str, None]] = defaultdict(dict)  # seconds after the loss -> ordered set of workloads
     for each in forecast.applications:
         for impact in each.impacts:
             if impact.given_up_s is not None:

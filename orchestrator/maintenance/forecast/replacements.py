@@ -1,6 +1,7 @@
 """Decide whether pods come back with their data if a command replaces them without draining their nodes. Pure.
 
-The facts are those of a drain's verdicts: `Lookup` for the data, and `Refusal` for admission.
+`facts.unread` lists the fields of `facts` that could not be read. `facts.refused_pods` has the failed dry runs of new
+pods. Such a refusal `outlasts_old_pod` if it still applies after the old pod is gone.
 """
 
 from __future__ import annotations

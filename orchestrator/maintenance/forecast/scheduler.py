@@ -3,6 +3,8 @@
 The filters say where a pod may run. Which of these nodes the real scheduler takes depends on scores and on chance, so
 the caller chooses. A new pod is like the pod that it replaces, and has its key.
 
+A "domain" is one value of a topology key, such as a zone. A `Tally` counts pods or nodes in each domain.
+
 Source: kube-scheduler 1.36, `pkg/scheduler/framework/plugins`: nodeunschedulable, nodeaffinity, volumebinding,
 volumezone, tainttoleration, nodeports, noderesources, podtopologyspread and interpodaffinity.
 """
@@ -39,9 +41,13 @@ PODS = "pods"
 
 #: This many suitable nodes are enough to choose from. The real scheduler stops early in large clusters, too.
 _MAX_FEASIBLE_NODES = 8
+#: Factors for `_add_requests`: a pod frees its resources, or occupies them.
+_RELEASE = 1
+_RESERVE = -1
 #: The part of a request by which sums of floats may be off.
 _ROUNDING = 1e-9
 
+#: Node name -> why the node cannot run the pod; "" if it can.
 _Filter = Callable[[str], str]
 
 
@@ -73,7 +79,7 @@ class Scheduler:
         self._moved: dict[str, str] = {}  # key of a pod -> its node now; "" for none
         self._pods: dict[str, dict[str, Pod]] = {}  # of the nodes that were looked at
         self._free: dict[str, dict[str, float]] = {}
-        self._unfit: dict[object, Unfit] = {}  # of pods that no other pod has a rule about
+        self._unfit: dict[object, Unfit] = {}  # cached failures of `find`
         self._domains: dict[object, Tally] = {}  # of nodes, for topology spread
         self._tallies: dict[tuple[PodGroup, object], Tally] = {}  # of pods
         self._counted_in: dict[str, list[Tally]] = defaultdict(list)  # key of a pod -> the tallies that have it
@@ -111,12 +117,12 @@ class Scheduler:
         """Take the pod off its node, and put it on another one; "" for none."""
         tallies = self._counted_in.get(pod.key, ())
         if old := self.node_of(pod):
-            _add_requests(self._free_on(old), pod, 1)
+            _add_requests(self._free_on(old), pod, _RELEASE)
             del self._pods_on(old)[pod.key]
             for tally in tallies:
                 tally.add(old, -1)
         if to:
-            _add_requests(self._free_on(to), pod, -1)
+            _add_requests(self._free_on(to), pod, _RESERVE)
             self._pods_on(to)[pod.key] = pod
             for tally in tallies:
                 tally.add(to, 1)
@@ -178,9 +184,10 @@ class Scheduler:
                 break
         if feasible:
             return feasible
-        others = len(self._lookup.nodes) - len(self._absent) - len(refused)
-        reasons = Counter(refused.values()) + Counter({narrowed_by: others})
+        ruled_out = len(self._lookup.nodes) - len(self._absent) - len(refused)
+        reasons = Counter(refused.values()) + Counter({narrowed_by: ruled_out})
         self._unfit[cache_key] = Unfit(reasons, self._preempts(pod, refused))
+        # Do not keep a result that depends on where other pods are.
         return self._unfit.pop(cache_key) if inter_pod_filters else self._unfit[cache_key]
 
     def _selection(self, pod: Pod) -> tuple[object, ...]:
@@ -215,6 +222,7 @@ class Scheduler:
         return _insufficient_resource(pod, self._free_on(node))
 
     def _mounts(self, pod: Pod, node: str) -> bool:
+        """Return whether the node can mount the pod's volumes. Their `places` are their zone and region labels."""
         labels = self._lookup.labels[node]
         return all(
             self._lookup.matches(volume.node_terms, node)
@@ -231,7 +239,7 @@ class Scheduler:
             free = dict(self._free_on(node))
             for other in self._pods_on(node).values():
                 if other.scheduling.priority < priority:
-                    _add_requests(free, other, 1)
+                    _add_requests(free, other, _RELEASE)
             if not _insufficient_resource(pod, free):
                 return True
         return False
@@ -245,7 +253,7 @@ class Scheduler:
         if node not in self._free:
             self._free[node] = dict(self._lookup.nodes[node].allocatable)
             for pod in self._lookup.pods_on[node]:
-                _add_requests(self._free[node], pod, -1)
+                _add_requests(self._free[node], pod, _RESERVE)
         return self._free[node]
 
     # ---- filters that look at other pods -----------------------------------------------------------------------------
@@ -257,21 +265,21 @@ class Scheduler:
             filters.append(self._affinity(pod))
         return [*filters, *(self._spread(pod, constraint) for constraint in pod.scheduling.spread)]
 
-    def _tally(self, group: PodGroup, rule: object = None, counts: Callable[[str], bool] = bool) -> Tally:
-        """Return the number of the group's pods in each domain. A `rule` may count only some nodes."""
+    def _tally(self, group: PodGroup, rule: object = None, is_counted: Callable[[str], bool] = lambda _: True) -> Tally:
+        """Return the number of the group's pods in each domain. `rule` is the cache key for `is_counted`."""
         if (group, rule) not in self._tallies:
-            tally = self._count(group.topology_key, counts, filter(None, map(self.node_of, group.pods)))
+            tally = self._count(group.topology_key, is_counted, filter(None, map(self.node_of, group.pods)))
             self._tallies[group, rule] = tally
             for pod in group.pods:
                 self._counted_in[pod.key].append(tally)
         return self._tallies[group, rule]
 
-    def _count(self, key: str, counts: Callable[[str], bool], nodes: Iterable[str]) -> Tally:
-        return Tally(self._domain_of(key, counts), nodes)
+    def _count(self, key: str, is_counted: Callable[[str], bool], nodes: Iterable[str]) -> Tally:
+        return Tally(self._domain_of(key, is_counted), nodes)
 
-    def _domain_of(self, key: str, counts: Callable[[str], bool]) -> Callable[[str], str | None]:
+    def _domain_of(self, key: str, is_counted: Callable[[str], bool]) -> Callable[[str], str | None]:
         nodes = self._lookup.nodes
-        return lambda node: nodes[node].labels.get(key) if counts(node) else None
+        return lambda node: nodes[node].labels.get(key) if is_counted(node) else None
 
     def _count_nodes(self, pod: Pod, constraint: Spread) -> Tally:
         """Return the number of nodes in each domain. Simulations share one count, and recount what they changed."""
@@ -283,6 +291,7 @@ class Scheduler:
             # `before` refers to the lookup. A reference cycle would keep this state of the cluster in memory.
             lookup.domains[rule] = Tally(before, lookup.nodes).copy(lambda _: None)
         tally = lookup.domains[rule].copy(before)
+        # Subtract the changed nodes as they counted at first, then add them as they count now.
         changed = self._absent | (self._cordoned ^ lookup.cordoned)
         for node in changed:
             tally.add(node, -1)
@@ -301,11 +310,11 @@ class Scheduler:
         lookup = self._lookup
         # Only pods that match all terms count. If there are none, a pod that matches its own terms may go anywhere.
         near = {term.topology_key: self._tally(lookup.group(term.topology_key, terms, pod)).counts for term in terms}
-        first = not any(near.values()) and all(lookup.in_term(term, pod, pod) for term in terms)
+        is_first_pod = not any(near.values()) and all(lookup.in_term(term, pod, pod) for term in terms)
 
         def refusal(node: str) -> str:
             labels = lookup.labels[node]
-            return "" if all(key in labels and (first or labels[key] in near[key]) for key in near) else AFFINITY
+            return "" if all(key in labels and (is_first_pod or labels[key] in near[key]) for key in near) else AFFINITY
 
         return refusal
 
@@ -316,12 +325,14 @@ class Scheduler:
         if selector is not None:
             pod_labels = {name: pod.labels[name] for name in constraint.label_keys if name in pod.labels}
             selector = Selector({**selector.labels, **pod_labels}, selector.expressions)
-        others = self._lookup.group(key, (PodTerm(key, selector if selector != Selector() else None),), pod)
+        # An empty selector counts no pods here, like a missing one.
+        counting_selector = selector if selector != Selector() else None
+        others = self._lookup.group(key, (PodTerm(key, counting_selector),), pod)
         rule = _spread_cache_key(pod, constraint)
-        counts = _counted_by(self._lookup, self._cordoned, pod, constraint)
+        is_counted = _counted_by(self._lookup, self._cordoned, pod, constraint)
         if rule not in self._domains:
             self._domains[rule] = self._count_nodes(pod, constraint)
-        pods = self._tally(others, rule, counts)
+        pods = self._tally(others, rule, is_counted)
         domains = len(self._domains[rule].counts)
         all_domains_have_pods = len(pods.counts) == domains
         min_pods = pods.min_count if all_domains_have_pods and domains >= constraint.min_domains else 0
@@ -343,10 +354,10 @@ def _why_excluded(pod: Pod, node: Node, cordoned: Container[str]) -> str:
 def _counted_by(lookup: Lookup, cordoned: Container[str], pod: Pod, constraint: Spread) -> Callable[[str], bool]:
     """Return a test for whether a node counts for the constraint. By default a cordoned or tainted one does."""
     keys = {each.topology_key for each in pod.scheduling.spread}
-    selects = constraint.honors_affinity and (pod.node_selector or pod.scheduling.node_terms is not None)
+    restricts_nodes = constraint.honors_affinity and (pod.node_selector or pod.scheduling.node_terms is not None)
     return lambda node: (
         keys <= lookup.nodes[node].labels.keys()
-        and (not selects or lookup.selects(pod, node))
+        and (not restricts_nodes or lookup.selects(pod, node))
         and not (constraint.honors_taints and _why_excluded(pod, lookup.nodes[node], cordoned))
     )
 

@@ -2,6 +2,9 @@
 
 The order of the pods and the choice among nodes that fit are not known beforehand. So there are several simulations,
 each with a different order and choice. Whatever differs between them cannot be predicted.
+
+A pod "moves first" if its replacement starts before its eviction. `pod.move` is set once a run has begun such a move.
+A PDB is "closed" if it allows no eviction.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from orchestrator.maintenance.forecast.scheduler import PODS, Scheduler, Unfit
 _EVICTIONS = 2000
 _MIN_SIMULATIONS = 2
 _MAX_SIMULATIONS = 24
+_NO_NODE = ""
 #: The suffix in the name of a node that replaces another.
 _NEW = " (new)"
 
@@ -53,12 +57,12 @@ class Departure:
     alone: bool  # no ready pod of its workload stays on another node
     together: int  # the number of ready pods of its workload that leave in this stage
     needs_move: bool = False  # its workload has no ready pod on a node that stays in service, or its PDB is closed
-    left: bool = False
+    left: bool = False  # it has left its node
     no_surge: bool = False  # no node can run its new pod while the old one runs
     moved_first: bool = False
     unfit: Unfit | None = None  # why no node could run its new pod, or that of a pod for which its PDB waits
     replaced: bool = False  # its new pod has a node, at the latest at the end of the command
-    rounds: int = 0
+    rounds: int = 0  # how many rounds of evictions its PDB requires
 
     @property
     def tries_move(self) -> bool:
@@ -139,7 +143,7 @@ class _Simulation:
         self._stages = stages
         self._removals = removals
         self._number = number
-        self._budgets = budgets
+        self._respects_pdbs = budgets
         self._scheduler = Scheduler(lookup, (name + _NEW for stage in stages for name in stage.replaced))
         self._missing: Counter[str] = Counter()  # PDB -> ready pods that have left, and have no new ones
         self._pending: list[Departure] = []
@@ -163,6 +167,7 @@ class _Simulation:
         return departures
 
     def _drain(self, nodes: Sequence[str]) -> list[Departure]:
+        """Evict and place pods until nothing changes any more."""
         waiting = departures = self._departures(nodes)
         changed = True
         while changed:
@@ -175,6 +180,7 @@ class _Simulation:
         for departure in departures:
             if departure.replaced:
                 departure.unfit = None
+        # A pod that its PDB keeps is waiting for another pod's replacement, so report why that one has no node.
         unfit = {each.budget.key: each.unfit for each in self._pending if each.budget and each.pod.ready}
         for departure in waiting:
             departure.unfit = unfit.get(departure.budget.key, departure.unfit) if departure.budget else departure.unfit
@@ -191,19 +197,19 @@ class _Simulation:
             return pod.ready and pod.key not in leaving and bool(scheduler.node_of(pod))
 
         alone = {identity for identity in ready if not any(map(serves_elsewhere, lookup.members(identity)))}
-        exposed = {identity for identity in ready if not any(map(self._stays_ready, lookup.members(identity)))}
+        only_on_cordoned = {identity for identity in ready if not any(map(self._stays_ready, lookup.members(identity)))}
         departures = []
         for pod, node in leaving.values():
             # Source: `pkg/registry/core/pod/storage/eviction.go`: PDBs do not keep pods that are pending.
             is_protected = (
-                self._budgets and pod.phase != "Pending" and self._removals[pod.key] is not Removal.INTERRUPTED
+                self._respects_pdbs and pod.phase != "Pending" and self._removals[pod.key] is not Removal.INTERRUPTED
             )
             budgets = lookup.budgets_of(pod) if is_protected else []
             identity = workload_key_of(pod)
             budget = next(iter(budgets), None)
             removal = self._removals[pod.key]
             closed = budget is not None and self._spare(budget) <= 0
-            needs_move = identity in exposed or closed or pod.move is not None
+            needs_move = identity in only_on_cordoned or closed or pod.move is not None
             departures.append(
                 Departure(
                     pod, node, removal, budget, alone=identity in alone, together=ready[identity], needs_move=needs_move
@@ -227,6 +233,7 @@ class _Simulation:
         pod = departure.pod
         budget = departure.budget
         removal = departure.removal
+        # A move adds a Ready pod first, so the PDB only has to be satisfied, and needs no pod to spare.
         if departure.tries_move and (budget is None or self._spare(budget) >= 0):
             departure.left = departure.moved_first = self._move_first(departure)
             departure.no_surge = not departure.left
@@ -237,10 +244,13 @@ class _Simulation:
         departure.left = True
         if removal is Removal.RETURNS:
             return True
-        self._scheduler.move(pod, "")
+        self._scheduler.move(pod, to=_NO_NODE)
         self._count_missing(departure, 1)
         # In half of the simulations, each new pod is placed before the next pod is evicted.
-        if removal not in (Removal.DELETED, Removal.FINISHES) and (self._number % 2 or not self._replace(departure)):
+        places_immediately = self._number % 2 == 0
+        gets_new_pod = removal not in (Removal.DELETED, Removal.FINISHES)
+        is_placed = gets_new_pod and places_immediately and self._replace(departure)
+        if gets_new_pod and not is_placed:
             self._pending.append(departure)
         return True
 
@@ -250,7 +260,7 @@ class _Simulation:
         Topology spread counts the old pods of all moves that are in progress: as many as `maxSurge` allows.
         """
         if departure.pod.move:  # its new pod exists already
-            self._scheduler.move(departure.pod, "")
+            self._scheduler.move(departure.pod, to=_NO_NODE)
             departure.replaced = True
             return True
         pod = departure.pod
@@ -270,9 +280,9 @@ class _Simulation:
             remove_old_pod()
 
     def _spare(self, budget: Budget) -> int:
-        """Return how many ready pods the PDB has beyond those that it needs."""
-        counted = budget.observed and budget.expected and not budget.failed
-        return budget.healthy - budget.needed - self._missing[budget.key] if counted else -1
+        """Return how many ready pods the PDB has beyond those that it needs; -1 if its status is unusable."""
+        has_valid_status = budget.observed and budget.expected and not budget.failed
+        return budget.healthy - budget.needed - self._missing[budget.key] if has_valid_status else -1
 
     def _allows(self, budget: Budget, pod: Pod) -> bool:
         # Source: `pkg/registry/core/pod/storage/eviction.go`: a pod that is not ready may go while enough others are.

@@ -1,4 +1,7 @@
-"""Read what a forecast needs, and make it. The forecast, the plan and the drain all use this result."""
+"""Read what a forecast needs, and make it. The forecast, the plan and the drain all use this result.
+
+A pod "moves first" if its replacement starts before its eviction. `pod.move` is set once a run has begun such a move.
+"""
 
 from __future__ import annotations
 
@@ -50,6 +53,7 @@ from orchestrator.maintenance.forecast.replacements import ReplacementForecast
 
 #: At most this many workloads get dry runs, the smallest first. The others get theirs when their node is drained.
 MAX_CHECKED = 200
+_ALL_NAMESPACES = ""
 #: The number of concurrent reads. Each needs a connection of its own.
 _AT_ONCE = 4
 
@@ -101,15 +105,17 @@ def survey(source: FactSource, stages: Sequence[NodeStage], flags: DrainParams, 
         ApiForbidden: The user may not list pods or PDBs.
     """
     recent = source.recent_reads()
-    flags = msgspec.structs.replace(flags, cordon="")
+    flags = msgspec.structs.replace(flags, cordon="")  # a step ID, which must not be part of the cache key
 
     def make() -> DrainSurvey:
         drained = {node for stage in stages for node in stage.drained}
         removed = any(stage.removed for stage in stages)
         current = source.as_of_now()
         facts = _read(current, recent, now, drained=drained, removed=removed)
-        asked = any(pod.responders for pod in on_nodes(facts.pods, drained))
-        requests = flags.eviction_requests and not flags.disable_eviction and asked and _serves_requests(source)
+        has_responders = any(pod.responders for pod in on_nodes(facts.pods, drained))
+        requests = (
+            flags.eviction_requests and not flags.disable_eviction and has_responders and _serves_requests(source)
+        )
         effective = msgspec.structs.replace(flags, eviction_requests=requests)
         facts = _with_move_checks(current, recent, facts, drained, effective)
         known = {node.name for node in facts.nodes}  # without those that join
@@ -121,7 +127,7 @@ def survey(source: FactSource, stages: Sequence[NodeStage], flags: DrainParams, 
 def _serves_requests(source: FactSource) -> bool:
     """Return whether the drain can use EvictionRequests."""
     try:
-        return source.eviction_requests("") is not None
+        return source.eviction_requests("") is not None  # any node name will do: None means that the API is missing
     except ApiForbidden:
         return False
 
@@ -136,7 +142,7 @@ def survey_plan(source: FactSource, plan: Plan, now: float) -> DrainSurvey:
 
     def make() -> DrainSurvey:
         if (first := next(plan.steps_of(DrainParams), None)) is None:
-            return DrainSurvey(read_facts(source, now, drained=()), NodeForecast((), ()))
+            return DrainSurvey(read_facts(source, now, drained=()), NodeForecast(nodes=(), applications=()))
         return survey(source, stages_of(plan), first.params, now)
 
     # A preview asks once for each node. The entry holds on to the plan, so that no other one gets its ID.
@@ -153,9 +159,13 @@ def survey_replacements(
     costs one dry run of a new pod. Nothing is changed.
     """
     recent = RecentReads()  # workloads that were read before the pods could lack a new controller
-    facts = ClusterFacts((), tuple(pod for pod in pods if not pod.mirror), now=now)
+    facts = ClusterFacts(nodes=(), pods=tuple(pod for pod in pods if not pod.mirror), now=now)
     facts = _read_fields(
-        facts, recent, nodes=source.nodes, workloads=source.workloads, deployments=lambda: source.deployments("")
+        facts,
+        recent,
+        nodes=source.nodes,
+        workloads=source.workloads,
+        deployments=lambda: source.deployments(_ALL_NAMESPACES),
     )
     if any(pod.claims for pod in facts.pods):
         facts = _read_fields(facts, recent, volumes=source.volumes)
@@ -185,6 +195,7 @@ def _read(
     try:
         facts = ClusterFacts(recent.get(NODES, source.nodes), pods, budgets, now=now)
     except ApiForbidden:  # `resume` does not need this permission
+        # Use placeholders of which only the names are known.
         names = sorted({*drained, *(pod.node for pod in pods if pod.node)})
         nodes = tuple(Node(name, "", "", unschedulable=False, ready=True) for name in names)
         facts = ClusterFacts(nodes, pods, budgets, now=now, unread=frozenset({"nodes"}))
@@ -193,8 +204,8 @@ def _read(
         facts,
         recent,
         workloads=source.workloads,
-        deployments=lambda: source.deployments(""),
-        services=lambda: source.services(""),
+        deployments=lambda: source.deployments(_ALL_NAMESPACES),
+        services=lambda: source.services(_ALL_NAMESPACES),
         webhooks=source.webhooks,
         namespaces=source.namespaces,
         autoscaled=source.autoscaled,
@@ -208,12 +219,16 @@ def _read(
 
 
 def _read_fields(facts: ClusterFacts, recent: RecentReads, **readers: Callable[[], Any]) -> ClusterFacts:
-    """Add the fields that these functions read, or note that they are forbidden. Discovery may also be unavailable."""
+    """Add the fields that these functions read, or note that they are forbidden.
+
+    `policy_engines` may fail in any way, because it needs API discovery, which can be unavailable.
+    """
 
     def read() -> dict[str, Any]:
         outcomes = attempt_all(readers, lambda field: readers[field](), at_once=_AT_ONCE)
         for outcome in outcomes:
-            if outcome.error and not isinstance(outcome.error, ApiForbidden) and outcome.item != "policy_engines":
+            may_stay_unread = isinstance(outcome.error, ApiForbidden) or outcome.item == "policy_engines"
+            if outcome.error and not may_stay_unread:
                 raise outcome.error
         return {outcome.item: outcome.value for outcome in outcomes if not outcome.error}
 
@@ -230,11 +245,11 @@ def _with_move_checks(
     movable = [pod for pod in pods if rules.mode(pod) is not MoveFirst.NEVER and not rules.obstacle(pod)]
     if movable:
         facts = _read_fields(facts, recent, policies=source.policies)
-    if any(not pod.pre_stop for pod in movable):
+    if any(not pod.pre_stop for pod in movable):  # only these have their Service labels changed
         facts = _read_fields(facts, recent, policy_engines=source.policy_engines)
 
     def check_relabel(pod: Pod) -> Refusal | None:
-        return source.check_relabel(pod, {HASH_LABEL: None}, record_of_move(pod, 0, "", facts.now))
+        return source.check_relabel(pod, {HASH_LABEL: None}, record_of_move(pod, serving=0, run="", now=facts.now))
 
     refused_pods = _refusals(pods, partial(_check_new_pod, source))
     return replace(facts, refused_moves=_refusals(movable, check_relabel), refused_pods=refused_pods)

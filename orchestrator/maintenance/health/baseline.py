@@ -46,7 +46,7 @@ class Baseline(StepFacts, frozen=True, kw_only=True):
         return replace(
             self,
             owners={owner: ready for owner, ready in self.owners.items() if self.workloads[owner] not in excused},
-            unready=[*self.unready, *excused],
+            unready=[*self.unready, *excused],  # health checks ignore the DaemonSets in this list
             budgets={
                 key: ready for key, ready in (self.budgets or {}).items() if excused.isdisjoint(self.covered[key])
             },
@@ -109,7 +109,9 @@ def _lacks_pods(workload: Workload) -> bool:
 def missing_pods(before: Mapping[str, int], now: Mapping[str, PodShortage]) -> Iterator[str]:
     """Yield the workloads with fewer Ready pods than before, except those that were deleted or scaled down."""
     for key, had in before.items():
-        ready, wanted, why = now.get(key, (had, had, ""))
+        if key not in now:
+            continue
+        ready, wanted, why = now[key]
         if ready < min(had, wanted):
             yield f"{key} has {ready} of {had} pods Ready" + (f" ({why})" if why else "")
 

@@ -66,10 +66,11 @@ class NoteBaseline(RunOnce):
         owner_of = {p.key: f"{p.controller.kind} {p.namespace}/{p.controller.name}" for p in pods if p.controller}
         namespaces = sorted({pod.namespace for pod in pods})
         listed = [each for namespace in namespaces for each in workloads_in.get(namespace, ())]
-        nearby = (each for namespace in namespaces for each in budgets_in.get(namespace, ()))
+        budgets_in_namespaces = (each for namespace in namespaces for each in budgets_in.get(namespace, ()))
+        # Controller -> its workload. They differ for a ReplicaSet, which counts as its Deployment.
         keys = {f"{each.kind} {each.namespace}/{each.name}": workload_key(each) for each in listed}
         workloads = {owner: keys.get(owner, owner) for owner in owner_of.values()}
-        budgets = [budget for budget in nearby if any(budget.covers(pod) for pod in pods)]
+        budgets = [budget for budget in budgets_in_namespaces if any(budget.covers(pod) for pod in pods)]
         kubelet, reachable_pods = self._read_reached(reader, step)
         return Baseline(
             owners={key: each.ready for key, each in compare.replicated_workloads(listed).items() if key in workloads},
@@ -95,7 +96,7 @@ class NoteBaseline(RunOnce):
             kubelet = read_kubelet(reader, step.node)
             with self._mutex:
                 known = self._reached[step.node] = kubelet, pods
-                if kubelet.result is None:
+                if kubelet.result is None:  # the check is not permitted
                     self._first_without_access = self._first_without_access or step.id
         return known
 

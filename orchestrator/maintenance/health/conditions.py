@@ -37,6 +37,8 @@ from orchestrator.text import elapsed
 
 T = TypeVar("T")
 
+#: A `lasts_s` that does not keep asking.
+_ASK_ONCE_S = 0.0
 #: The condition that stands for the checks in `Scope.custom`.
 CUSTOM = "custom"
 
@@ -125,7 +127,8 @@ def _node_problems(leases: LeaseAge, reader: ClusterReader, scope: Scope) -> lis
 
 
 def _lost_members(absent: Mapping[str, str], baseline: Baseline, _node: str, _waited_s: float) -> list[str]:
-    return [problem for name, problem in absent.items() if name not in baseline.members]
+    already_absent = baseline.members
+    return [problem for name, problem in absent.items() if name not in already_absent]
 
 
 def _newly_unready_daemons(
@@ -155,7 +158,7 @@ def _component_problems(reader: ClusterReader, scope: Scope) -> list[str]:
     problems = []
     if "kube-apiserver" not in host.manifests:
         units = parse_units(reader.ask(scope.node, UNITS))
-        if units.replace_static_pods:
+        if units.replace_static_pods:  # the control plane runs as systemd units
             return units.problems(scope.node, scope.version)
     for name in CONTROL_PLANE:
         manifest = host.manifests.get(name)
@@ -167,21 +170,23 @@ def _component_problems(reader: ClusterReader, scope: Scope) -> list[str]:
             )
     if "etcd" in host.manifests and "etcd" not in host.components:
         problems.append(f"etcd on {scope.node} is not running")
-    outdated = () if problems else outdated_static_pods(reader, scope.node, mirrors_may_lag=scope.mirrors_may_lag)
-    return problems + [
-        f"{name} on {scope.node}: the pod or mirror pod does not match its manifest yet" for name in outdated
-    ]
+    if problems:
+        return problems
+    outdated = outdated_static_pods(reader, scope.node, mirrors_may_lag=scope.mirrors_may_lag)
+    return [f"{name} on {scope.node}: the pod or mirror pod does not match its manifest yet" for name in outdated]
 
 
 def _api_problems(reader: ClusterReader, scope: Scope) -> list[str]:
-    answers = run_all(scope.control_planes, partial(api_server_problems, reader, 0.0))
+    answers = run_all(scope.control_planes, partial(api_server_problems, reader, _ASK_ONCE_S))
     return [text for problems in answers.values() for text in problems]
 
 
 def api_server_problems(reader: ClusterReader, lasts_s: float, name: str) -> list[str]:
     """Have a control plane node query its own API server for `lasts_s`. An etcd-only host has none."""
     answer = reader.ask(name, queries.API, f"{lasts_s:g}")
-    problem = "" if "none" in sections(answer) else parse_api(answer)[0]
+    if "none" in sections(answer):
+        return []
+    problem, _version = parse_api(answer)
     return [f"API server on {name}: {problem}"] if problem else []
 
 

@@ -19,6 +19,7 @@ def etcd_problems(
     """Query every etcd member. Return the problems, except for members that `find_absent_members` returns."""
     facts = read_members(reader, control_planes)
     if not facts.members:
+        # Only a stacked etcd has members on the control plane nodes.
         return ["no etcd member responds"] if facts.stacked else []
     return [
         *find_problems(without_absent(facts)),
@@ -48,7 +49,7 @@ def _check_versions(
         if manifest and version and not _versions_match(manifest.version, parse(version)):
             yield f"etcd on {host.node} is running {version}, but its manifest has {manifest.version}"
     servers = [server for host in hosts if (server := host.manifests.get("kube-apiserver"))]
-    # In a trial, a node has the new API server but still the old etcd.
+    # In a trial (the new binaries emulate the old version), a node has the new API server but still the old etcd.
     if mixed and wanted and all(server.version == wanted for server in servers) and not running_trial(servers):
         versions = ", ".join(sorted(running.values()))
         yield f"all control plane nodes are at {wanted}, but the etcd members run {versions}"

@@ -36,10 +36,11 @@ class LeaseAge:
             return max(0.0, lease.age_s)
         now = self._clock.now()
         with self._mutex:
-            renewed, changed = self._seen.get(name, (lease.at, -math.inf))
-            changed = now if lease.at != renewed else changed
-            self._seen[name] = (lease.at, changed)
-        return 0.0 if now - changed <= fresh_s else abs(lease.age_s)
+            last_renewal, changed_at = self._seen.get(name, (lease.at, -math.inf))  # at first, no change was seen
+            if lease.at != last_renewal:
+                changed_at = now
+            self._seen[name] = (lease.at, changed_at)
+        return 0.0 if now - changed_at <= fresh_s else abs(lease.age_s)
 
 
 def node_problem(leases: LeaseAge, reader: ClusterReader, name: str, version: str = "") -> str:

@@ -66,7 +66,7 @@ def read_kubelet(reader: ClusterReader, node: str) -> KubeletReach:
     except ApiError as err:
         if err.retryable:  # count it as a failure, so that the check is repeated
             return KubeletReach(str(err), reaches_peer=True)
-        return KubeletReach()  # no permission, or a proxy in front of the API server does not know the path
+        return KubeletReach(result=None)  # no permission, or a proxy in front of the API server does not know the path
     return KubeletReach(result, reaches_peer=reaches_peer)
 
 
@@ -119,7 +119,7 @@ class PodConnections:
         by_peer = _endpoints_by_peer(reader, node, source_host)
         targets = {source_host: on_node, node: _merge(by_peer.values())}
         results = run_all(targets, lambda host: self._connect(reader, host, targets[host]))
-        if source_host in self._unreachable_hosts:
+        if source_host in self._unreachable_hosts:  # `_connect` has just found that out
             return self.read(reader, node, control_planes)  # with the next control plane node
 
         inbound = results[source_host]

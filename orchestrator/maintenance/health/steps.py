@@ -49,6 +49,7 @@ PAUSE_S = 1.0
 EXCUSE_AFTER_S = 120.0
 #: How many problems a message lists.
 MAX_PROBLEMS = 5
+#: The comparisons that are skipped for a worker that the user has accepted as unhealthy.
 _NODE_CONDITIONS = ("daemons", "kubelet", "pods")
 
 
@@ -80,6 +81,7 @@ class HealthGate(Wait):
         revisions: dict[str, str] = {}  # of all workloads; only read once the check has had to wait
         well_s: float = 0.0  # for how long nothing was wrong
         waited_s: float = 0.0
+        #: The problems that custom checks had before the run.
         old_problems: OldProblems = msgspec.field(default_factory=OldProblems)
 
     def __init__(self, tools: Tools | None = None) -> None:
@@ -113,13 +115,17 @@ class HealthGate(Wait):
         )
         chosen = {name: self._conditions[name] for name in wanted}
         checks = {name: partial(each.problems, reader, scope) for name, each in chosen.items() if each.problems}
-        answers = run_all(checks, lambda name: _problems(checks[name]))
-        problems = [*_crashes(reader, step, answers), *(text for texts in answers.values() for text in texts)]
+        problems_by_check = run_all(checks, lambda name: _problems(checks[name]))
+        problems = [
+            *_crashes(reader, step, problems_by_check),
+            *(text for texts in problems_by_check.values() for text in texts),
+        ]
         observed = {}
         current_revisions = {}
         excuse_after_s = min(EXCUSE_AFTER_S, (step.timeout_s or math.inf) / 2)
         try:
-            if params.noted and self.clock.now() - self._waiting_since.get(step.id, math.inf) >= excuse_after_s:
+            if params.noted and self._has_waited(step, excuse_after_s):
+                # With these, `decide` excuses the workloads that their owners have changed during the run.
                 current_revisions = revisions(reader.workloads())
             for name, condition in chosen.items():
                 if condition.comparison:
@@ -185,7 +191,9 @@ class HealthGate(Wait):
         problems = ["nothing was checked yet"]
         with self._mutex:
             self._waiting_since.setdefault(step.id, self.clock.now())
-        while lasts_s and (run.deadline is None or self.clock.now() < run.deadline):
+        if not lasts_s:
+            return  # the runner repeats `probe` and `decide`
+        while run.deadline is None or self.clock.now() < run.deadline:
             run.guard()
             problems = wrong or self._interruptions(reader, step)
             if not problems:
@@ -195,20 +203,25 @@ class HealthGate(Wait):
             run.emit("gate.waiting", why="; ".join(problems[:MAX_PROBLEMS]))
             self.clock.sleep(PAUSE_S)
             wrong = self.probe(reader, step).wrong
-        if lasts_s:
-            why = "; ".join(problems[:MAX_PROBLEMS])
-            raise GoalNotReached(
-                f"{step.node}: not healthy after {elapsed(step.timeout_s or 0)}: {why}\n"
-                + describe_static_pods(reader, step.node),
-                remedy=recovery_commands(step, run.run, control_plane=True),
-            )
+        why = "; ".join(problems[:MAX_PROBLEMS])
+        raise GoalNotReached(
+            f"{step.node}: not healthy after {elapsed(step.timeout_s or 0)}: {why}\n"
+            + describe_static_pods(reader, step.node),
+            remedy=recovery_commands(step, run.run, control_plane=True),
+        )
+
+    def _has_waited(self, step: Step[Params], duration_s: float) -> bool:
+        now = self.clock.now()
+        since = self._waiting_since.get(step.id)
+        return since is not None and now - since >= duration_s
 
     def _would_evict_pods(self, reader: ClusterReader, step: Step[Params]) -> bool:
         """Return whether the drain would move a pod. While that is unknown, assume that it would."""
         try:
             pods = classify_pods(reader, step.node, convert(step.params.drain, DrainParams), self.clock.wall())
         except OrchestratorError as err:
-            return bool(problems_if_temporary(err))
+            problems_if_temporary(err)  # raises the error unless it is temporary
+            return True
         # A finished pod is deleted immediately, without its kubelet: kubeadm's own health check often leaves one.
         # Source: Kubernetes 1.36, `pkg/registry/core/pod/strategy.go`, `CheckGracefulDelete`.
         return any(not verdict.pod.finished for verdict in pods.having(PodAction.EVICT))
@@ -241,11 +254,16 @@ def _problems(check: Callable[[], list[str]]) -> list[str]:
         return problems_if_temporary(err)
 
 
-def _crashes(reader: ClusterReader, step: Step[HealthGate.Params], answers: Mapping[str, list[str]]) -> list[str]:
+def _crashes(
+    reader: ClusterReader, step: Step[HealthGate.Params], problems_by_check: Mapping[str, list[str]]
+) -> list[str]:
     """Quote the static pods that have exited, on the hosts that the failed checks are about."""
-    hosts = step.params.control_planes
-    if not answers.get("leaders"):
-        hosts = (step.node,) if answers.get("components") or answers.get("etcd") else ()
+    if problems_by_check.get("leaders"):
+        hosts = step.params.control_planes
+    elif problems_by_check.get("components") or problems_by_check.get("etcd"):
+        hosts = (step.node,)
+    else:
+        hosts = ()
     read = attempt_all(hosts, lambda host: pod_logs.crashes(sections(reader.ask(host, pod_logs.CRASHES))))
-    quoted = "\n".join(answers.get("api", ()))
-    return [f"{each.item}: {crash}" for each in read for crash in each.value or () if crash not in quoted]
+    already_quoted = "\n".join(problems_by_check.get("api", ()))
+    return [f"{each.item}: {crash}" for each in read for crash in each.value or () if crash not in already_quoted]

@@ -1,4 +1,8 @@
-"""Keep a run from starting further work while an operator holds it."""
+"""Keep a run from starting further work while an operator holds it.
+
+Each kind of run has a `Holding`. `NEVER` ignores holds. `BY_NAME` pauses if it is the run that was held.
+`WITH_CLUSTER` also pauses if it starts while the cluster is held.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +23,7 @@ from orchestrator.maintenance.holds.model import CLUSTER, Hold, HoldState, hold_
 
 #: The commands of a playbook that start a run with `Holding.WITH_CLUSTER`.
 _HELD_COMMANDS = ("drain", "reboot", "os-upgrade", "upgrade apply", "upgrade finish", "node run", "node remove")
+#: A playbook's `run` step, which executes a shell command.
 _RUN_STEP = "playbook.shell"
 
 
@@ -95,9 +100,15 @@ def _has_held_command(plan: Plan) -> bool:
 
 def _origin(run: str) -> tuple[str, str]:
     """Return the playbook and the rollout of a run; for "", those of the run that this process would start."""
-    playbook = _parent_id(run, runs.PLAYBOOK) if run else runs.playbook_step()[0]
+    if run:
+        playbook = _parent_id(run, runs.PLAYBOOK)
+    else:
+        playbook, _step = runs.playbook_step()
     outermost = playbook or run
-    rollout = _parent_id(outermost, runs.ROLLOUT) if outermost else runs.rollout_member()[0]
+    if outermost:
+        rollout = _parent_id(outermost, runs.ROLLOUT)
+    else:
+        rollout, _cluster = runs.rollout_member()
     return playbook, rollout
 
 
@@ -110,7 +121,7 @@ def _parent_id(run: str, key: str) -> str:
 
 
 def announce_undo(app: Connection, run: str) -> None:
-    """Record in the cluster that a finished run of a rollout is being undone. The timer may be on another machine."""
+    """Record in the cluster that a finished run is being undone, for other machines that call its rollout."""
     playbook, rollout = _origin(run)
     if not rollout or not journal.read(runs.directory(playbook or run)).ended:
         return

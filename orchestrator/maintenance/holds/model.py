@@ -61,7 +61,7 @@ def hold_of(records: Records, subject: str) -> Hold | None:
     try:
         return decoder(Hold).decode(text)
     except msgspec.DecodeError:
-        return Hold(subject, HoldState.HELD, "somebody", 0.0, "the record cannot be read")
+        return Hold(subject, HoldState.HELD, by="somebody", at=0.0, reason="the record cannot be read")
 
 
 def in_force(records: Records, subject: str) -> Hold | None:

@@ -1,6 +1,8 @@
 # Simulate an upgrade with fresh package lists. The lists and all other state are kept in the temporary directory, so
 # the host's own files do not change.
 # $1 `all`, `security` or `names`; $2 excluded packages; $3 packages that are only updated by name; $4 … the names
+# updates.sh provides `$dir` (the temporary directory), `$RESTARTS` (a pattern for commands that restart services),
+# `unnamed` (prints the packages of `$kept_back` that no argument matches) and `disks` (prints free space).
 . ./cluster/facts/temp_dir.sh
 updates_of_apt() {
   selection=$1 excluded=$2 kept_back=$3; shift 3

@@ -1,4 +1,8 @@
-"""Prepare `os-upgrade`, `reboot` and `node run`: read the hosts, run the safety checks, and build the plan."""
+"""Prepare `os-upgrade`, `reboot` and `node run`: read the hosts, run the safety checks, and build the plan.
+
+A target (`HostTask`) is the work on one host. Its `reboot` is None if the host is asked after the installation, and
+`restarts` means that the container runtime, the kubelet or the network may restart.
+"""
 
 from __future__ import annotations
 
@@ -112,12 +116,14 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     _refuse_unreachable(reader, selected)
     refuse_unfinished(reader, "node run" if options.hosts.command else options.kind, options.nodes, nodes.values())
     control_planes = find_control_planes(reader, nodes, options.nodes)
-    etcd = read_members(reader, control_planes) if set(control_planes) & set(options.nodes) else EtcdFacts()
-    leaders = leading_hosts(reader, control_planes, etcd)
+    selected_control_planes = set(control_planes) & set(options.nodes)
+    etcd = read_members(reader, control_planes) if selected_control_planes else EtcdFacts()
+    etcd_leaders = leading_hosts(reader, control_planes, etcd)
     worker_count = sum(1 for node in selected if node.name not in control_planes)
     options, why = resolve_strategy(options, nodes.values(), worker_count)
     replaces_workers = options.strategy == "replace"
-    work = read_work(reader, selected, options.hosts, control_planes, leaders, replaces_workers=replaces_workers)
+    work = read_work(reader, selected, options.hosts, control_planes, etcd_leaders, replaces_workers=replaces_workers)
+    # A k3s or RKE2 server may run only etcd or only the API server, so counting servers is not enough.
     if rancher.distribution(selected) and len(control_planes) > 1:
         needed = indispensable_servers(nodes.values(), etcd)
         outages = tuple(target.name for target in work.targets if target.name in needed and target.may_reboot)
@@ -175,7 +181,7 @@ def _run_checks(
     # Installing updates also completes an interrupted installation.
     repaired = {target.name for target in targets if target.updates}
     return tuple(
-        finding for finding in findings if finding.check != "UnfinishedPackages" or finding.where not in repaired
+        finding for finding in findings if not (finding.check == "UnfinishedPackages" and finding.where in repaired)
     )
 
 
@@ -216,7 +222,7 @@ def _refuse_unreachable(reader: ClusterReader, selected: Sequence[Node]) -> None
         if not node.ready:
             remedy = f"power it on, or check the connection: {suggest.orchestrator('hosts check', node.name)}"
             raise HostUnreachable(answer.text, remedy=remedy)
-        reader.ask(node.name, CLOCK)  # its kubelet reports, so the connection gets the usual retries
+        reader.ask(node.name, CLOCK)  # the node is Ready, so try again: any query gets the usual retries
 
     failed = {outcome.item.name: outcome.error for outcome in attempt_all(selected, reach) if outcome.error}
     if not failed:
@@ -251,9 +257,9 @@ def resolve_strategy(options: Options, nodes: Iterable[Node], workers: int) -> t
     """Return the options with the strategy for this number of workers, and the reason if `auto` chose it."""
     schedulable = sum(1 for node in nodes if not node.unschedulable and not node.taints)
     strategy, why = choose_strategy(options.strategy, workers, schedulable, machines=bool(options.machines))
-    at_once = strategy == "all-at-once"  # all workers are drained together, ignoring PDBs
-    flags = msgspec.structs.replace(options.flags, disable_eviction=at_once)
-    size = max(1, workers) if at_once else options.max_unavailable
+    all_at_once = strategy == "all-at-once"  # all workers are drained together, ignoring PDBs
+    flags = msgspec.structs.replace(options.flags, disable_eviction=all_at_once)
+    size = max(1, workers) if all_at_once else options.max_unavailable
     return replace(options, strategy=strategy, flags=flags, max_unavailable=size), why
 
 
@@ -307,7 +313,8 @@ def _new_workers(
     old = [nodes[target.name] for target in work.targets if not target.control_plane and not target.idle]
     suffix = f"{datetime.fromtimestamp(app.clock.wall(), UTC):%Y%m%d-%H%M}"
     control_planes = tuple(node.name for node in nodes.values() if node.control_plane and node.ready)
-    request = AddRequest(read_version(app.reader, control_planes) if old else "", control_planes, accept=options.accept)
+    version = read_version(app.reader, control_planes) if old else ""
+    request = AddRequest(version, control_planes, accept=options.accept)
     replacements = find_machines(
         app, old, options.machines, suffix, request, plan=options.name, nodes=tuple(nodes.values()), files=files
     )
@@ -326,7 +333,7 @@ def read_work(
     nodes: Sequence[Node],
     options: HostOptions,
     control_planes: Sequence[str],
-    leaders: Collection[str],
+    etcd_leaders: Collection[str],
     *,
     replaces_workers: bool = False,
 ) -> HostWork:
@@ -346,7 +353,7 @@ def read_work(
             updates=tuple(f"{update.name}={update.new}" for update in host.updates),
             restarts=bool(host.restarts),
             control_plane=name in control_planes,
-            etcd_leader=name in leaders,
+            etcd_leader=name in etcd_leaders,
         )
         if options.command:
             target = _with_command(target, options, versions[name], can_reboot=name not in refusals)
@@ -354,7 +361,7 @@ def read_work(
     reason = ""
     if len(control_planes) == 1:
         reason = "the only control plane node"
-    elif len(control_planes) == 2 and leaders:  # without a leader among them, etcd runs elsewhere
+    elif len(control_planes) == 2 and etcd_leaders:  # without a leader among them, etcd runs elsewhere
         reason = "etcd needs both of its members"
     outages = tuple(target.name for target in targets if reason and target.control_plane and target.may_reboot)
     return HostWork(hosts, tuple(targets), outages, reason)
@@ -374,7 +381,7 @@ def _read_host(reader: ClusterReader, options: HostOptions, refusals: Mapping[st
     if options.selection:
         return read_updates(reader, name, options.selection)
     if options.policy is not RebootPolicy.IF_REQUIRED or options.command:
-        return HostUpdates(system="")
+        return HostUpdates(system="")  # nothing to ask: the policy decides, or the host is asked after the command
     answer = parse_reboot(reader.ask(name, REBOOT))
     if answer.required is None:
         raise refusals.get(name) or Refused(
@@ -386,7 +393,7 @@ def _read_host(reader: ClusterReader, options: HostOptions, refusals: Mapping[st
 
 def _reboot_refusals(reader: ClusterReader, nodes: Sequence[Node], options: HostOptions) -> dict[str, Refused]:
     """Return the error for each of these nodes whose host must not be rebooted."""
-    without_reboot = ("--reboot", "never") if options.selection or options.command else ()
+    no_reboot_flags = ("--reboot", "never") if options.selection or options.command else ()
     containers = find_unbootable(reader, [node.name for node in nodes])
     refusals = {}
     for node in nodes:
@@ -398,7 +405,7 @@ def _reboot_refusals(reader: ClusterReader, nodes: Sequence[Node], options: Host
             remedy = f"run the command on another machine, or exclude the node with --skip-node {node.name}"
         else:
             continue
-        if without_reboot:
+        if no_reboot_flags:
             remedy += "; or update it without a reboot"
-        refusals[node.name] = Refused(problem, remedy=remedy, with_flags=without_reboot)
+        refusals[node.name] = Refused(problem, remedy=remedy, with_flags=no_reboot_flags)
     return refusals

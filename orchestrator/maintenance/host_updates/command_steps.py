@@ -1,4 +1,7 @@
-"""The steps of `node run`: copy the user's files to a host, and run the user's command there once."""
+"""The steps of `node run`: copy the user's files to a host, and run the user's command there once.
+
+The command runs as a "job": a systemd unit on the host that outlives the SSH connection.
+"""
 
 from __future__ import annotations
 
@@ -30,6 +33,10 @@ from orchestrator.transport.detached import Unit
 WORKING_DIRECTORY = define("working-directory", script(__file__, "working_directory.sh"), 120.0)
 SHUTDOWN = define("shutdown", script(__file__, "shutdown_pending.sh"), 30.0)
 RUN_USER_COMMAND = script(__file__, "run_user_command.sh")
+#: The state of a job that the host has no trace of.
+_NOT_STARTED = "absent"
+#: The program for `WORKING_DIRECTORY` to look up if only the files matter.
+_ANY_PROGRAM = "true"
 #: Timeouts in seconds.
 SEND_S = 1800.0
 _QUICK_S = 30.0
@@ -146,14 +153,14 @@ class RunHostCommand(Converge):
     class Params(StepParams, frozen=True):
         """The user's command."""
 
-        CONFIRMED = True
+        CONFIRMED = True  # it can lose data, so the user confirms the plan even for a single node
 
         argv: tuple[str, ...]
         run_timeout_s: float
         variables: Variables = ()  # those of a playbook that the command uses
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        state: str = "absent"  # as in `JobStatus`
+        state: str = _NOT_STARTED  # of the job
         succeeded: bool = False
         going_down: bool = False  # the command has started or scheduled a reboot
         connection_error: str = msgspec.field(default="", name="away")  # why the host is unreachable
@@ -163,15 +170,16 @@ class RunHostCommand(Converge):
         try:
             job = job_status(reader, step)
             going_down = job.succeeded and "shutdown" in sections(reader.ask(step.node, SHUTDOWN))
-        except OtherMachine:
+        except OtherMachine:  # a different machine has answered, so waiting does not help
             raise
         except HostError as err:
             return self.Facts(connection_error=str(err))
-        schedulable = job.state == "absent" and not reader.node(step.node).unschedulable
+        schedulable = job.state == _NOT_STARTED and not reader.node(step.node).unschedulable
         return self.Facts(state=job.state, succeeded=job.succeeded, going_down=going_down, schedulable=schedulable)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        if facts.connection_error and step.id not in history:
+        has_started = step.id in history  # from then on, the command itself may have cut the connection
+        if facts.connection_error and not has_started:
             return Blocked(facts.connection_error, str(suggest.orchestrator("hosts check", step.node)))
         if facts.connection_error or facts.going_down:
             return Needed(facts.connection_error or "the command succeeded, and the host is about to reboot")
@@ -183,11 +191,11 @@ class RunHostCommand(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if facts.succeeded or facts.connection_error:
-            return
-        if facts.state == "absent":
+            return  # the runner only has to wait for the host
+        if facts.state == _NOT_STARTED:
             wait_for_quorum_without(writer, step, facts.state, run)
         if step.node in step.params.control_planes:
-            run.emit("step.progress", api_down=True)
+            run.emit("step.progress", api_down=True)  # the command may restart the API server
         _run_once(writer, step, run, "the command")
 
 
@@ -273,10 +281,10 @@ class RemoveCommandFiles(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         try:
             job = reader.job_status(step.node, JobId(step.params.plan, step.params.step))
-            parts = sections(reader.ask(step.node, WORKING_DIRECTORY, _directory(step), "true"))
+            parts = sections(reader.ask(step.node, WORKING_DIRECTORY, _directory(step), _ANY_PROGRAM))
         except HostError as err:
             return self.Facts(connection_error=str(err))
-        return self.Facts(running=job.state == "running", has_files=job.state != "absent" or "files" in parts)
+        return self.Facts(running=job.state == "running", has_files=job.state != _NOT_STARTED or "files" in parts)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.running:

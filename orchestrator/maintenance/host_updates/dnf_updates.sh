@@ -1,4 +1,7 @@
-# Simulate an upgrade with dnf. The arguments are those of `updates_of_apt`.
+# Simulate an upgrade with dnf.
+# $1 `all`, `security` or `names`; $2 excluded packages; $3 packages that are only updated by name; $4 … the names
+# updates.sh provides `$dir` (the temporary directory), `$RESTARTS` (a pattern for commands that restart services),
+# `unnamed` (prints the packages of `$kept_back` that no argument matches) and `disks` (prints free space).
 . ./cluster/facts/temp_dir.sh
 . ./maintenance/host_updates/dnf_changes.sh
 updates_of_dnf() {
@@ -12,12 +15,14 @@ updates_of_dnf() {
     all) dnf_flags=--nobest ;;
     names) dnf_flags='--best --setopt=*.excludepkgs=' ;;
   esac
+  # `unmarked`: no repository says which updates are security updates.
   if [ "$selection" = security ] && ! grep -qs 'type="updateinfo"' "$dir"/cache/*/repodata/repomd.xml; then heading unmarked; fi
   skipped=$(unnamed "$@"; (set -f; printf '%s\n' $excluded))
   ask_dnf upgrade --assumeno $(skip_unavailable_flag) $dnf_flags --exclude="$(echo "$skipped" | paste -sd, -)" "$@" > "$dir/table" 2> "$dir/output"
   heading simulated; cat "$dir/table" "$dir/output" | body
   heading installed; rpm -qa --qf '%{NAME} %{EVR}\n' | sed 's/ 0:/ /' | body
   heading security; ask_dnf -q updateinfo list --updates --security 2> /dev/null | body
+  # All packages with a newer version. Those that the simulation does not upgrade are reported as kept back.
   heading newer
   [ "$selection" = names ] ||
     with_temp_cache dnf_without_holds -q repoquery --upgrades ${dnf_flags#--nobest} --qf '%{name}\n' 2> /dev/null | body

@@ -60,7 +60,7 @@ _KERNEL = re.compile(r"linux-image-.*|kernel(-rt)?(-core)?")
 
 _UNITS = {"": 1.0, "k": 1e3, "M": 1e6, "G": 1e9, "Ki": 2.0**10, "Mi": 2.0**20, "Gi": 2.0**30}
 #: Source: apt 2.6, `private-install.cc`.
-_GROWS = re.compile(r"^After this operation, ([\d.,]+) ([kMG]?)B of additional", re.MULTILINE)
+_GROWS = re.compile(r"^After this operation, (?P<number>[\d.,]+) (?P<unit>[kMG]?)B of additional", re.MULTILINE)
 
 #: What a host would install. `query_arguments` returns the arguments.
 UPDATES = define("updates", script(__file__, "updates.sh"), 300.0)
@@ -149,12 +149,13 @@ def parse_updates(node: str, output: str) -> HostUpdates:
     system = parts.text("system")
     if not system:
         raise FactUnreadable(f"{node} did not report its operating system", remedy=f"check /etc/os-release on {node}")
-    if not parts["system"][0].fields:
+    package_managers = parts["system"][0].fields  # the section's heading has `apt`, `dnf` or nothing
+    if not package_managers:
         raise Refused(
             f"{node} runs {system}, which has neither apt nor dnf",
             remedy=f"exclude it with --skip-node {node}, and update it with its own tools",
         )
-    family = parts["system"][0].fields[0]
+    family = package_managers[0]
     if "failed" in parts:
         why = " ".join(parts.text("failed").split()) or "no reason was given"
         remedy = f"run `{'apt-get update' if family == 'apt' else 'dnf makecache'}` on {node}"
@@ -195,7 +196,7 @@ def _check_space(node: str, parts: Sections, updates: Iterable[Update]) -> None:
     has_kernel = any(_KERNEL.fullmatch(update.name) for update in updates)
     kernel = int(parts.text("kernel") or 0) * 1024 if has_kernel else 0
     grows = _GROWS.search(parts.text("download"))
-    growth = int(float(grows[1].replace(",", "")) * _UNITS[grows[2]]) if grows else 0
+    growth = int(float(grows["number"].replace(",", "")) * _UNITS[grows["unit"]]) if grows else 0
     needed: Counter[str] = Counter()  # by mount point: the three directories may share a file system
     free: dict[str, int] = {}
     df_rows = parts.text("free").splitlines()[1:]
@@ -235,9 +236,9 @@ def parse_installed_updates(output: str, updates: Sequence[str]) -> UpdateFacts:
     parts = sections(output)
     names = [update.partition("=")[0] for update in updates]
     packages = parse_installed(parts.text("packages"))
-    reached = parts.text("reached").split()
+    reached = parts.text("reached").split()  # the packages that have reached the wanted version
     new_packages = set(names) - set(packages)
-    automatic = new_packages.union(parts.text("auto").split()) if "auto" in parts else set()
+    automatic = new_packages.union(parts.text("auto").split()) if "auto" in parts else set()  # only with apt
     return UpdateFacts(
         missing=[name for name in names if name not in reached or not packages[name].fully_installed],
         held=[name for name in names if name in packages and packages[name].held],
@@ -297,12 +298,14 @@ _SECURITY = re.compile(r"(^|, )Debian-Security:|-security(,|$)")
 def _parse_apt(node: str, parts: Sections) -> _Simulation:
     _check_known(node, parts.text("absent").split())
     simulated = parts["simulated"][0]
-    if simulated.fields != ("0",):
+    exited_with_0 = simulated.fields == ("0",)
+    if not exited_with_0:
         why = simulated.text.rpartition("unmet dependencies:")[2]
         raise Refused(
             f"{node}: apt cannot install the updates: {' '.join(why.split())}",
             remedy=f"run `apt-get -s upgrade` on {node} to see why, or change --packages or --exclude",
         )
+    # apt calls a package of another architecture `NAME:ARCH`, but its file name has only `NAME`.
     sizes = {(name, arch): int(size) for name, arch, size in _FILE.findall(parts.text("download"))}
     updates = tuple(
         Update(
@@ -327,7 +330,7 @@ def _parse_apt(node: str, parts: Sections) -> _Simulation:
 _TABLE = re.compile(r"^(Installing|Upgrading)[\w ]*:\n((?: .*\n)*)", re.MULTILINE)
 #: ` NAME ARCH VERSION REPOSITORY SIZE UNIT`
 _ROW = re.compile(r"^ (\S+)\s+(\w+)\s+(?:0:)?(\S+)\s+\S+\s+([\d.]+) *([kKMG]?i?)B?$", re.MULTILINE)
-_DOWNLOAD = re.compile(r"Need to download ([\d.]+) ([KMG]i|)B")
+_DOWNLOAD = re.compile(r"Need to download (?P<number>[\d.]+) (?P<unit>[KMG]i|)B")
 _NO_MATCH = re.compile(r"^No match for argument: (\S+)$", re.MULTILINE)
 #: An error and its indented details. Having nothing to upgrade is not an error.
 _ERROR = re.compile(
@@ -384,6 +387,6 @@ def _download_sizes(rows: Sequence[_DnfRow], output: str) -> list[float]:
     total = _DOWNLOAD.search(output)
     if not total:
         return [row.size_bytes for row in rows]
-    total_bytes = float(total[1]) * _UNITS[total[2]]
+    total_bytes = float(total["number"]) * _UNITS[total["unit"]]
     weights = [row.size_bytes + 1 for row in rows]  # packages can be empty, and the sum must not be zero
     return [total_bytes * weight / sum(weights) for weight in weights]
