@@ -1,4 +1,7 @@
-"""The user's command of `node run`, and what follows from it for each node. Pure."""
+"""The user's command of `node run`, and what follows from it for each node. Pure.
+
+The `line` of a version is its major and minor number, such as (1, 34).
+"""
 
 from __future__ import annotations
 
@@ -56,6 +59,7 @@ def skew_findings(wanted: Version, changed: Sequence[Node], others: Iterable[Nod
         if current and node.control_plane and wanted.minor not in (current.minor, current.minor + 1):
             text = f"a control plane node cannot go from {versions.minor(current)} to {versions.minor(wanted)}"
             yield Finding(VERSION_SKEW, Severity.ERROR, node.name, text, "upgrade one minor version at a time")
+    # The remaining rule only concerns workers.
     if all(node.control_plane for node in changed):
         return
     for node in others:

@@ -1,4 +1,6 @@
-# `install_updates` takes the arguments of install_updates.sh.
+# `install_updates HELD AUTO IN_USE NAME=VERSION…` installs updates. The first three list packages: those to hold again
+# on exit, those that stay marked as automatically installed, and those that require a reboot.
+# `repair` finishes an interrupted dpkg run.
 . ./maintenance/host_updates/dnf_changes.sh
 . ./at_exit.sh
 . ./maintenance/packages/apt/update.sh

@@ -1,5 +1,6 @@
 # $1 … packages with versions
 # Print their state, and which of them have at least that version. A version is compared only if it differs.
+# `$dir` is a temporary directory.
 . ./cluster/facts/frame.sh
 . ./maintenance/host_updates/os_family.sh
 . ./maintenance/host_updates/dnf_changes.sh

@@ -1,4 +1,8 @@
-"""The screens and the JSON output of `os-upgrade`, `reboot` and `node run`."""
+"""The screens and the JSON output of `os-upgrade`, `reboot` and `node run`.
+
+A `target` is the planned work on one node. Its `reboot` is None if the host is only asked once that work is done. A
+`host` is what the node's package manager reported.
+"""
 
 from __future__ import annotations
 
@@ -61,7 +65,8 @@ def text(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> s
     for target in work.targets:
         if target.name in work.replaced:
             continue
-        key = (replace(work.hosts[target.name], system=""), target.needs_drain, target.reboot)
+        host_without_os_name = replace(work.hosts[target.name], system="")
+        key = (host_without_os_name, target.needs_drain, target.reboot)
         groups.setdefault(key, []).append(target)
     lines = []
     for targets in groups.values():
@@ -74,8 +79,8 @@ def release_warnings(work: HostWork) -> list[str]:
     """Warn about hosts that miss updates because they are locked to an older OS release."""
     locked: dict[str, list[str]] = {}
     for name, host in work.hosts.items():
-        if host.release:
-            locked.setdefault(host.release, []).append(name)
+        if newer_release := host.release:
+            locked.setdefault(newer_release, []).append(name)
     return [f"{names(nodes)}: {_newer_release(release)}" for release, nodes in locked.items()]
 
 
@@ -96,18 +101,20 @@ def confirmation(
         lines.append(f"Nothing to do on {names(idle, _MAX_NAMES)}.")
     lines += _pace(todo, options, prepared.strategy)
     for label, text in safeguards.describe(prepared.plan).items():
-        lines += wrapped(f"{label}: {text}", 2)
+        lines += wrapped(f"{label}: {text}", indent=2)
     if options.hosts.command:
         lines += _command_lines(options.hosts.command)
     lines += _downtime(work, last_durations_s) or _other_downtime(prepared)
     if any(target.updates for target in todo):
         lines.append("Package updates cannot be undone. To list them, add -v.")
-    accepted = _check_names(prepared, Severity.ERROR)
-    if options.flags.despite:
+    # A run only starts if the user has accepted all errors.
+    accepted = _finding_names(prepared, Severity.ERROR)
+    accepted_workload_risks = options.flags.despite
+    if accepted_workload_risks:
         accepted.append(AT_RISK)
     if accepted:
         lines.append(f"Accepted: {', '.join(accepted)}")
-    if warnings := _check_names(prepared, Severity.WARNING):
+    if warnings := _finding_names(prepared, Severity.WARNING):
         lines.append(f"Warnings: {names(warnings)} (see above)")
     return "\n".join(lines)
 
@@ -152,27 +159,28 @@ def result(work: HostWork, rebooted: Collection[str], took_s: float | None) -> s
 
 
 def _command_lines(command: HostCommand) -> list[str]:
-    lines = wrapped(f"Command, as root: {format_command([*map(without_passwords, command.argv)], 300)}", 2)
+    lines = wrapped(f"Command, as root: {format_command([*map(without_passwords, command.argv)], most=300)}", indent=2)
     if command.prepare:
         preparation = format_command([*map(without_passwords, command.prepare)])
-        lines += wrapped(f"On all hosts, before the first drain: {preparation}", 2)
+        lines += wrapped(f"On all hosts, before the first drain: {preparation}", indent=2)
     if command.files:
-        lines += wrapped(f"Copied from this machine: {names([file.name for file in command.files])}", 2)
+        lines += wrapped(f"Copied from this machine: {names([file.name for file in command.files])}", indent=2)
     return [*lines, "What the command does cannot be undone."]
 
 
 def _other_downtime(prepared: PreparedMaintenance) -> list[str]:
-    """Say what clients of the API notice although another API server stays up."""
+    """Say what clients of the API may notice in a run whose reboots cause no API downtime."""
     control_planes = prepared.plan.control_planes
-    if len(control_planes) < 3 and any(target.command and target.control_plane for target in prepared.work.targets):
+    quorum_needs_all = len(control_planes) < 3
+    if quorum_needs_all and any(target.command and target.control_plane for target in prepared.work.targets):
         return [f"The API may be down if the command restarts Kubernetes on {names(control_planes)}."]
     stopping = [target for target in prepared.work.targets if target.command or target.may_reboot]
     reboots = any(target.control_plane and target.may_reboot for target in stopping)
     notes = api_address.describe(prepared.api_address, [target.name for target in stopping], reboots=reboots)
-    return [line for note in notes for line in wrapped(note, 2)] or ["No API downtime is expected."]
+    return [line for note in notes for line in wrapped(note, indent=2)] or ["No API downtime is expected."]
 
 
-def _check_names(prepared: PreparedMaintenance, severity: Severity) -> list[str]:
+def _finding_names(prepared: PreparedMaintenance, severity: Severity) -> list[str]:
     return list(dict.fromkeys(finding.check for finding in prepared.findings if finding.severity is severity))
 
 
@@ -240,10 +248,10 @@ def _effect(host: HostUpdates, target: HostTask, max_causes: int = _MAX_NAMES) -
     if target.command:
         return "drain, run" + {True: ", reboot", None: ", reboot if required", False: ""}[target.reboot]
     if target.reboot:
-        if host.reboots:
-            return f"drain, reboot (for {names(host.reboots, max_causes)})"
+        if causing_packages := host.reboots:
+            return f"drain, reboot (for {names(causing_packages, max_causes)})"
         return "drain, reboot (already pending)" if host.reboot else "drain, reboot"
-    if host.restarts:
+    if disruptive_packages := host.restarts:
         reboot = "no reboot" if target.reboot is False else "reboot if required"
-        return f"drain (for {names(host.restarts, max_causes)}), {reboot}"
+        return f"drain (for {names(disruptive_packages, max_causes)}), {reboot}"
     return "no drain, no reboot" if target.reboot is False else "drain and reboot only if required"

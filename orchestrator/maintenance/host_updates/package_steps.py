@@ -1,4 +1,7 @@
-"""The steps that download and install operating system updates."""
+"""The steps that download and install operating system updates.
+
+apt and dnf run as a job: a command on the host that continues if the run is interrupted.
+"""
 
 from __future__ import annotations
 
@@ -93,7 +96,7 @@ class InstallUpdates(Converge):
 
     def __init__(self, tools: Tools | None = None, shell: str = INSTALL) -> None:
         super().__init__(tools)
-        self._shell = shell
+        self._install_script = shell
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> UpdateFacts:
         return _read_facts(reader, step)
@@ -109,23 +112,29 @@ class InstallUpdates(Converge):
             return Needed(f"no longer held: {names(lost, _MAX_NAMES)}")
         if lost := sorted(set(before.auto) - set(facts.auto)):
             return Needed(f"no longer marked as automatically installed: {names(lost, _MAX_NAMES)}")
-        if not facts.services or needs_reboot(update.partition("=")[0] for update in step.params.updates):
+        packages = (update.partition("=")[0] for update in step.params.updates)
+        outdated_services = facts.services
+        # They are not worth listing if the updates require a reboot, which restarts them all.
+        if not outdated_services or needs_reboot(packages):
             return Done("installed")
-        return Done(f"installed; these services use old files until they restart: {names(facts.services, _MAX_NAMES)}")
+        listed = names(outdated_services, _MAX_NAMES)
+        return Done(f"installed; these services use old files until they restart: {listed}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: UpdateFacts, run: StepContext) -> None:
         """Install only what is missing, so that no package is downgraded."""
+        # Holds and marks are restored as they were before the first attempt, which may have lost some.
         before = run.first_facts(facts)
         if _wait_for_earlier_job(writer, step, facts, run, STILL_INSTALLING):
             facts = self.probe(writer, step)
-            if isinstance(self.decide(facts, step, History({step.id: msgspec.to_builtins(before)})), Done):
+            history = History({step.id: msgspec.to_builtins(before)})
+            if isinstance(self.decide(facts, step, history), Done):
                 return
-        in_use = needs_reboot(facts.missing)
+        packages_requiring_reboot = needs_reboot(facts.missing)
         argv = invocation(
-            self._shell,
+            self._install_script,
             held=" ".join(before.held),
             auto=" ".join(before.auto),
-            in_use=" ".join(in_use),
+            in_use=" ".join(packages_requiring_reboot),
             updates=_missing_updates(step, facts),
         )
         wait_for_quorum_without(writer, step, facts.job_state, run)
@@ -158,7 +167,8 @@ class UpdateMachine(Converge):
         updates = [f"{update.name}={update.new}" for update in pending.updates]
         if not updates:
             return self.Facts(job_state=job_status(reader, step).state)
-        return self.Facts(**msgspec.structs.asdict(_read_facts(reader, _installation(step, updates))), updates=updates)
+        installed = _read_facts(reader, _installation(step, updates))
+        return self.Facts(**msgspec.structs.asdict(installed), updates=updates)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.job_state == "running":
@@ -192,9 +202,11 @@ def _wait_for_earlier_job(
     """
     if facts.job_state != "running":
         return False
-    problem_after_polling(
-        run, lambda: why if job_status(writer, step).state == "running" else "", step.timeout_s or math.inf
-    )
+
+    def why_waiting() -> str:
+        return why if job_status(writer, step).state == "running" else ""
+
+    problem_after_polling(run, why_waiting, step.timeout_s or math.inf)
     return True
 
 

@@ -1,6 +1,9 @@
 """The plans of `os-upgrade`, `reboot` and `node run`. Pure.
 
 Workers come first, so that a bad update or a node that does not come back never affects the control plane.
+
+`steps.gate(node, NAME, *checks)` waits for health checks; NAME only tells a node's gates apart. `build.latest(node,
+KIND)` is the ID of the node's latest planned step of that kind, or "" if there is none.
 """
 
 from __future__ import annotations
@@ -90,7 +93,9 @@ def needs_reboot(host: HostUpdates, policy: RebootPolicy) -> bool | None:
     """Return whether a host reboots after its updates; None if that is only known once they are installed."""
     if policy is not RebootPolicy.IF_REQUIRED:
         return policy is RebootPolicy.ALWAYS
-    if host.reboot or host.reboots:
+    is_already_pending = host.reboot
+    updates_requiring_reboot = host.reboots
+    if is_already_pending or updates_requiring_reboot:
         return True
     return None if host.updates else False
 
@@ -107,14 +112,14 @@ def system(
     order = in_order(todo)
     canaries = order[: options.canary]
     others = order[options.canary :]
-    last = order[-1].name if order else ""
-    download(steps, [host for host in todo if not _is_replaced(host, new)], canaries or others)
-    maintain(steps, canaries, last, new)
+    last_node = order[-1].name if order else ""
+    download(steps, [host for host in todo if not _is_replaced(host, new)], order=canaries or others)
+    maintain(steps, canaries, last_node, new)
     if canaries and others and options.soak_s:
         replaced = {replacement.old: replacement.new.name for replacement in new.replacements} if new else {}
         soaks = ([steps.soak(replaced.get(host.name, host.name), replaces=host.name)] for host in canaries)
         steps.build.wave(*soaks)
-    maintain(steps, others, last, new)
+    maintain(steps, others, last_node, new)
     subject = order[0].name if len(order) == 1 else f"{len(order)} nodes"
     verb = "run a command on" if options.hosts.command else options.kind
     return steps.build.plan(options.kind, f"{verb} {subject}" if order else options.kind)
@@ -138,6 +143,7 @@ def download(steps: MaintenanceSteps, hosts: Sequence[HostTask], order: Sequence
     """Bring all packages and files to the hosts while they are in service. The first nodes of `order` install, too."""
     if not any(host.updates or host.command for host in hosts):
         return
+    # A node's `before` hook must precede its installation, so with such a hook no node installs this early.
     first_batch = () if steps.options.hooks.before else _next_batch(steps, order)
 
     def lane(host: HostTask) -> Iterator[Step[Any]]:
@@ -148,8 +154,10 @@ def download(steps: MaintenanceSteps, hosts: Sequence[HostTask], order: Sequence
     steps.build.wave(*(lane(host) for host in hosts))
 
 
-def maintain(steps: MaintenanceSteps, hosts: Sequence[HostTask], last: str = "", new: NewWorkers | None = None) -> None:
-    """Add workers in batches, and control plane nodes one by one. `last` is the last node that is drained.
+def maintain(
+    steps: MaintenanceSteps, hosts: Sequence[HostTask], last_node: str = "", new: NewWorkers | None = None
+) -> None:
+    """Add workers in batches, and control plane nodes one by one. `last_node` is the last one that is drained.
 
     While workers are out of service, the next nodes install their updates. While a control plane node is out of
     service they wait, because etcd may need all of the other members. They also wait for their hook, and for the
@@ -164,7 +172,7 @@ def maintain(steps: MaintenanceSteps, hosts: Sequence[HostTask], last: str = "",
             replacements = [by_old_name[host.name] for host in batch]
             replace_batch(steps, replacements, new.machines, new.request, partial(_update_machine, steps, new))
         else:
-            lanes = [_node_steps(steps, host, last) for host in batch]
+            lanes = [_node_steps(steps, host, last_node) for host in batch]
             next_batch_waits = is_first or batch[0].control_plane or steps.options.hooks.before
             if not next_batch_waits:
                 lanes += [install_in_service(steps, host) for host in _next_batch(steps, remaining)]
@@ -186,7 +194,7 @@ def _next_batch(steps: MaintenanceSteps, hosts: Sequence[HostTask]) -> Sequence[
     return leading_workers or hosts[:1]  # a control plane node is a batch of its own
 
 
-def _node_steps(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[Step[Any]]:
+def _node_steps(steps: MaintenanceSteps, host: HostTask, last_node: str) -> Iterator[Step[Any]]:
     """Install the downloaded updates, and reboot. A node is only drained if its pods would be disrupted."""
     node = host.name
     yield steps.baseline(node)
@@ -194,16 +202,17 @@ def _node_steps(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[
         yield steps.gate(node, "before", "api", "etcd")
     yield from steps.begin_node(node)
     yield from install_in_service(steps, host)
-    settled = steps.gate(node, "settled", *steps.pod_checks(node, last=node == last))
+    settled = steps.gate(node, "settled", *steps.pod_checks(node, last=(node == last_node)))
     if host.needs_drain:
-        yield from _out_of_service(steps, host, last)
+        yield from _out_of_service(steps, host, last_node)
         yield from steps.end_node(node, settled)
         return
+    # No drain is planned. If the host is asked whether it needs a reboot, it is drained only if it says so.
     reboot_check = steps.build.latest(node, CheckReboot.Params)
     # A node that rebooted has already passed its health checks.
     updated = steps.gate(node, "updated", *steps.node_checks(node), unless=reboot_check)
     if reboot_check:
-        yield from (_only_if(reboot_check, step) for step in _out_of_service(steps, host, last))
+        yield from (_only_if(reboot_check, step) for step in _out_of_service(steps, host, last_node))
         yield from steps.end_node(node, _only_if(reboot_check, settled), updated)
     else:
         yield from steps.end_node(node, updated, disrupted=False)
@@ -213,12 +222,12 @@ def _only_if(reboot_check: str, step: Step[Any]) -> Step[Any]:
     return replace(step, params=msgspec.structs.replace(step.params, only_if=reboot_check))
 
 
-def _out_of_service(steps: MaintenanceSteps, host: HostTask, last: str) -> list[Step[Any]]:
+def _out_of_service(steps: MaintenanceSteps, host: HostTask, last_node: str) -> list[Step[Any]]:
     """Drain the node, do what is left to do, and put the node back into service."""
     node = host.name
 
-    def work(_: Step[Any]) -> Iterator[Step[Any]]:
-        yield from steps.hand_over(node)
+    def work(_drain: Step[Any]) -> Iterator[Step[Any]]:
+        yield from steps.hand_over(node)  # the API's virtual IP, if there is one
         if host.command:
             params = RunHostCommand.Params(
                 argv=host.command.argv,
@@ -232,8 +241,8 @@ def _out_of_service(steps: MaintenanceSteps, host: HostTask, last: str) -> list[
         if host.command and host.command.kubelet_version:
             yield steps.build.step(node, AwaitKubeletVersion.Params(version=str(host.command.kubelet_version)), GATE_S)
         # The next drain needs a stable API.
-        lasting = node in steps.control_planes and node != last
-        yield steps.gate(node, "back", *steps.node_checks(node), lasting=lasting)
+        api_must_stay_up = node in steps.control_planes and node != last_node
+        yield steps.gate(node, "back", *steps.node_checks(node), lasting=api_must_stay_up)
         yield from steps.take_back(node)
 
     return steps.out_of_service(node, work)
@@ -278,6 +287,7 @@ def reboot(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     if host.may_reboot:
         params = Reboot.Params(
             control_planes=steps.control_planes,
+            # The step checks again for transient activity, such as a package lock, unless that was accepted.
             accept=tuple(name for name in steps.options.accept if name in TRANSIENT),
             only_if=steps.build.latest(host.name, CheckReboot.Params),
         )
@@ -296,6 +306,7 @@ def _update_machine(steps: MaintenanceSteps, new: NewWorkers, machine: NewMachin
         yield reboot_check
         yield build.step(
             machine.name,
+            # `bare`: there is no Node object to wait for yet.
             Reboot.Params(bare=True, only_if=reboot_check.id, **connection),
             steps.options.reboot_timeout_s,
         )
@@ -303,9 +314,9 @@ def _update_machine(steps: MaintenanceSteps, new: NewWorkers, machine: NewMachin
 
 def undo_command(run: str, plan: Plan, history: History) -> Plan:
     """Return the nodes of `node run` to service, and remove its files. What the command did is not reverted."""
-    undone = cordons.undo(run, plan, history)
+    uncordon_plan = cordons.undo(run, plan, history)
     build = PlanBuilder(of_run=run)
-    build.waves += undone.waves
+    build.waves += uncordon_plan.waves
     begun = {step.node for step in plan.steps() if step.id in history}
     preparations: dict[str, Step[Any]] = {step.node: step for step in plan.steps_of(RunPreparation.Params)}
     # Until a node's command starts, it is the preparation that may still be running.
@@ -317,4 +328,4 @@ def undo_command(run: str, plan: Plan, history: History) -> Plan:
             lanes.append([build.step(job.node, removal, PATCH_S)])
     if lanes:
         build.wave(*lanes)
-    return build.plan(undone.kind, undone.title)
+    return build.plan(uncordon_plan.kind, uncordon_plan.title)

@@ -54,8 +54,8 @@ def host_findings(node: Node, output: str, *, reboots: bool) -> Iterator[Finding
     """Parse the output of `READINESS`. Boot problems are only warnings if the run does not reboot the host."""
     parts = sections(output)
     for finding in _boot_problems(node, parts):
-        warning = finding.severity is Severity.ERROR and not reboots
-        yield replace(finding, severity=Severity.WARNING) if warning else finding
+        is_downgraded = finding.severity is Severity.ERROR and not reboots
+        yield replace(finding, severity=Severity.WARNING) if is_downgraded else finding
     if reboots and "openrc" in parts:
         drain = suggest.orchestrator("drain", node.name)
         uncordon = suggest.orchestrator("uncordon", node.name)
@@ -85,20 +85,22 @@ def _returning_swap(node: Node, parts: Sections) -> Iterator[Finding]:
     settings = load_document(parts["settings"][0].text if "settings" in parts else "")
     accepts_swap = settings.get("failSwapOn") is False or "--fail-swap-on=false" in kubelet_args
     swap = parts.text("swap").splitlines()
-    if swap and kubelet_args and not accepts_swap:
+    kubelet_runs = bool(kubelet_args)
+    if swap and kubelet_runs and not accepts_swap:
         text = f"a reboot turns swap back on, and this kubelet does not start with swap: {', '.join(swap)}"
         yield Finding("SwapReturns", Severity.ERROR, node.name, text, "systemctl mask swap.target")
 
 
 def _changing_hostname(node: Node, parts: Sections) -> Iterator[Finding]:
     kubelet_args = parts.text("kubelet").splitlines()
-    name = parts.text("hostname").lower()
+    next_hostname = parts.text("hostname").lower()
     overridden = any(argument.startswith("--hostname-override") for argument in kubelet_args)
     # The section `named` has the current hostname if k3s or RKE2 uses it as the node name.
     is_named_after_host = (kubelet_args and not overridden) or parts.text("named").lower() == node.name
     # A host without a static hostname gets one from the network.
-    if name and is_named_after_host and name != node.name and not name.startswith("localhost"):
-        text = f"a reboot changes the hostname to {name}, so the kubelet would register as a different node"
+    is_static = bool(next_hostname) and not next_hostname.startswith("localhost")
+    if is_static and is_named_after_host and next_hostname != node.name:
+        text = f"a reboot changes the hostname to {next_hostname}, so the kubelet would register as a different node"
         yield Finding("Hostname", Severity.ERROR, node.name, text, f"hostnamectl set-hostname {node.name}")
 
 
@@ -142,6 +144,7 @@ def _not_enabled(node: Node, parts: Sections) -> Iterator[Finding]:
     if "-k3s" not in node.container_runtime:  # k3s and RKE2 start their own build of containerd
         needed |= _RUNTIMES.get(node.container_runtime.partition("://")[0], frozenset())
     for name, state in _not_started(parts.text("services")):
+        # Other services are only reported if someone has disabled or masked them.
         if name in needed or state in _ENABLE_VERBS:
             text = f"{name} is running, but would not start after a reboot: its unit is {state}"
             severity = Severity.ERROR if name in needed else Severity.WARNING
@@ -155,8 +158,8 @@ def _not_started(text: str) -> Iterator[tuple[str, str]]:
         values = dict(line.split("=", 1) for line in unit.splitlines() if "=" in line)
         name = values.get("Id", "").removesuffix(".service")
         state = values.get("UnitFileState", "")
-        started = any(values.get(key) for key in _STARTED_BY)
-        if name and (not started or state == "masked"):
+        has_starter = any(values.get(key) for key in _STARTED_BY)
+        if name and (not has_starter or state == "masked"):
             yield name, state or "unknown"
 
 
@@ -178,6 +181,7 @@ def other_activity(node: str, parts: Sections) -> Iterator[Finding]:
         text, _, remedy = line.partition("\t")
         yield Finding("RebootDaemon", Severity.WARNING, node, f"{text} by itself, without a drain", remedy)
     if planned := parts.text("planned"):
+        # A host comes back after a reboot, but not after a poweroff or halt.
         severity = Severity.WARNING if planned.startswith("reboot") else Severity.ERROR
         yield Finding("ShutdownPlanned", severity, node, f"the host has a scheduled {planned}", "shutdown -c")
     for what, who, why, process in _INHIBITOR.findall(parts.text("inhibitors")):
@@ -209,17 +213,13 @@ def cluster_findings(nodes: Iterable[Node], workloads: Iterable[Workload], now: 
     """Find reboot daemons and people that may also take nodes out of service."""
     node_names = {node.name for node in nodes}
     for daemon in workloads:
-        if not daemon.controller and _REBOOT_DAEMONS.search(daemon.name):
+        is_top_level = not daemon.controller
+        if is_top_level and _REBOOT_DAEMONS.search(daemon.name):
             yield from _reboot_daemon(daemon, node_names)
     for node in nodes:
+        is_foreign_cordon = node.unschedulable and node.cordon is None  # orchestrator records its own in `cordon`
         cordoned_by = node.cordoned_by
-        if (
-            node.unschedulable
-            and node.cordon is None
-            and cordoned_by
-            and cordoned_by.at
-            and now - cordoned_by.at < _RECENT_S
-        ):
+        if is_foreign_cordon and cordoned_by and cordoned_by.at and now - cordoned_by.at < _RECENT_S:
             age = elapsed(now - cordoned_by.at)
             text = f"{cordoned_by.name} cordoned the node {age} ago; someone may be working on it"
             yield Finding("JustCordoned", Severity.WARNING, node.name, text, "ask them, or wait until they are done")
@@ -235,7 +235,7 @@ def _reboot_daemon(daemon: Workload, nodes: Collection[str]) -> Iterator[Finding
         show_lock = suggest.kubectl("get", *target, "-o", "jsonpath={.metadata.annotations}")
         remedy = f"wait until it releases its lock. To check: {show_lock}"
         yield Finding("RebootDaemonAtWork", Severity.ERROR, CLUSTER, text, remedy)
-    elif not holders:
+    elif not holders:  # a holder that is not a node, such as "manual", pauses kured
         text = f"{daemon.name} may drain and reboot other nodes during the run"
         remedy = f"remove it during the run, or scale it down: {suggest.kubectl('scale', *target, '--replicas=0')}"
         if "kured" in daemon.name:

@@ -1,4 +1,6 @@
 # Pre-reboot checks. First, each running service and what starts it.
+# `$dir` is a temporary directory. `find_rancher` sets `$rancher` to k3s or rke2, and `$rancher_data` to its directory.
+# layout.sh sets this host's paths, such as `$kubelet_config`.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/temp_dir.sh
 . ./cluster/facts/apt/audit.sh

@@ -1,5 +1,6 @@
 # Reboot the host, after stopping its control plane components: static pods, or else systemd services.
 # The arguments go to `systemctl reboot`. If that fails, the stopped units are started again.
+# `own_api` runs kubectl against this host's API server.
 # Runs after: cluster/facts/with_own_api.sh
 . ./cluster/facts/processes.sh
 . ./cluster/facts/own_api.sh

@@ -38,7 +38,8 @@ from orchestrator.shell import command_line, script
 
 #: The boot ID, and the units of the container runtime and of Kubernetes that are not stopped, with their states.
 #: kube-proxy is active once it has written its rules: until then, the node cannot reach any Service.
-#: Source: kube-proxy serves metrics on port 10249 of the host, and sets the checked one after it has written all rules.
+#: Source: kube-proxy serves metrics on port 10249 of the host, and sets the one that boot.sh reads after it has
+#: written all rules.
 BOOT = define("boot", script(__file__, "boot.sh"), 30.0)
 #: On a control plane node, the leaders release their leases first.
 #: Source: kube-scheduler does so on exit (`ReleaseOnCancel`). kube-controller-manager does not, unless the feature
@@ -108,7 +109,7 @@ class Reboot(Converge):
         """Read the boot ID, the running units and the node's status."""
         try:
             parts = sections(reader.ask(step.node, BOOT))
-        except OtherMachine:
+        except OtherMachine:  # a different machine responds, so waiting would not help
             raise
         except HostError as err:
             last_seen = self._last_seen.get(step.node)
@@ -117,7 +118,7 @@ class Reboot(Converge):
                 message = f"has been unreachable since {datetime.fromtimestamp(last_seen, UTC):%H:%M:%S} UTC: {err}"
             return self.Facts(connection_error=message)
         self._last_seen[step.node] = self.clock.wall()
-        units = {section.fields[0]: section.fields[1] for section in parts.get("unit", ())}
+        units = {section.fields[0]: section.fields[1] for section in parts.get("unit", ())}  # name -> state
         boot = parts.text("boot")
         facts = self.Facts(boot=boot, units=units)
         return facts if step.params.bare else self._with_api_facts(reader, step, facts)
@@ -145,6 +146,7 @@ class Reboot(Converge):
             return blocked
         if facts.connection_error:
             message = f"{step.node} {facts.connection_error}"
+            # Once the step has started, the host is expected to be down for a while.
             return Needed(message) if before else Blocked(message, str(suggest.orchestrator("hosts check", step.node)))
         if before is None:
             return Needed("reboot the host")
@@ -174,15 +176,17 @@ class Reboot(Converge):
         """Reboot, unless an earlier attempt did, and wait for the node."""
         if step.node in step.params.control_planes:
             run.emit("step.progress", api_down=True)
-        if facts.boot == run.first_facts(facts).boot:
+        is_reboot_pending = facts.boot == run.first_facts(facts).boot
+        if is_reboot_pending:
             self._reboot(writer, step, run)
 
-        def waits_for() -> str:
+        def why_not_back() -> str:
             drop_cached_facts(writer, step.node)
-            decision = self.decide(self.probe(writer, step), step, History({step.id: run.before}))
+            history = History({step.id: run.before})  # the facts from before the reboot
+            decision = self.decide(self.probe(writer, step), step, history)
             return "" if isinstance(decision, Done) else decision.why
 
-        problem_after_polling(run, waits_for, step.timeout_s or math.inf)
+        problem_after_polling(run, why_not_back, step.timeout_s or math.inf)
 
     def _reboot(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
         def why_busy() -> str:
@@ -191,7 +195,7 @@ class Reboot(Converge):
 
         if why := problem_after_polling(run, why_busy, BUSY_WAIT_S):
             raise Refused(f"{step.node} was not rebooted: {why}", remedy="resume the run once that has finished")
-        wait_for_quorum_without(writer, step, "", run)
+        wait_for_quorum_without(writer, step, job_state="", run=run)  # this step has no job on the host
         run.guard()
         command = (*REBOOT_COMMAND, "-i") if "ShutdownBlocked" in step.params.accept else REBOOT_COMMAND
         with contextlib.suppress(HostConnectionLost):  # the host may be going down; if it is not, the wait reports that

@@ -1,4 +1,6 @@
 # Print what an OS update would install, without changing the host. The arguments are described in apt_updates.sh.
+# `$kept_back`, which `updates_of_apt` and `updates_of_dnf` set, lists the packages that are only updated by name. They
+# also read `$RESTARTS`.
 . ./cluster/facts/frame.sh
 . ./maintenance/host_updates/os_family.sh
 . ./maintenance/host_updates/apt_updates.sh

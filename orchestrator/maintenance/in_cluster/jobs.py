@@ -64,7 +64,7 @@ def job_result(job: Mapping[str, Any]) -> JobResult | None:
     """Return how a Job ended; None if it has not. Its pods are not needed for this, since they may be deleted."""
     for condition in job.get("status", {}).get("conditions") or ():
         if condition["status"] == "True" and condition["type"] == "Complete":
-            return JobResult(0)
+            return JobResult(exit_code=0)
         if condition["status"] == "True" and condition["type"] == "Failed":
             message = condition.get("message", "")
             code = _EXIT_CODE.search(message)
@@ -105,7 +105,8 @@ class Jobs:
                 logs.show_new(job)
             except ApiError as err:
                 # A server that is starting may deny a request, until it has loaded its roles.
-                if clock.now() - answered_at > OUTAGE_S or not (err.retryable or logs.is_outage):
+                may_recover = err.retryable or logs.is_outage
+                if clock.now() - answered_at > OUTAGE_S or not may_recover:
                     raise
                 logs.report_outage(err)
             else:
@@ -137,7 +138,8 @@ class _PodLogs:
         self.is_outage = False
         connection = (job["metadata"].get("annotations") or {}).get(CONNECTION_ANNOTATION, "")
         if not pods:
-            self._note(self._jobs.objects.warning(self._jobs.namespace, job["metadata"]["uid"]))
+            warning_event = self._jobs.objects.warning(self._jobs.namespace, job["metadata"]["uid"])
+            self._note(warning_event)
         for pod in sorted(pods, key=lambda pod: pod["metadata"]["creationTimestamp"]):
             if pod["status"].get("phase") == "Pending":
                 self._note(_why_pending(pod))
@@ -158,7 +160,9 @@ class _PodLogs:
             query["sinceTime"] = last_shown
         for line in self._jobs.objects.text(f"{self._jobs.core}/pods/{pod}/log", query).splitlines():
             timestamp, _, text = line.partition(" ")
-            if timestamp[:1].isdigit() and timestamp > last_shown:
+            has_timestamp = timestamp[:1].isdigit()
+            if has_timestamp and timestamp > last_shown:
+                # Suggested commands get the operator's connection flags instead of the pod's.
                 self._show(for_operator(text, connection) if connection else text)
                 self._shown_until[pod] = timestamp
 

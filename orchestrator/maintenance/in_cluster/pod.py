@@ -33,7 +33,7 @@ class PodSettings:
 
     files: Mapping[str, str] = field(default_factory=dict)  # the contents of each, by its name in `FILES`
     variables: Mapping[str, str] = field(default_factory=dict)
-    secret: str = ""  # the Secret that has both; without one, the files are in the pod's ConfigMap
+    secret: str = ""  # the Secret with the files and variables; without one, the files are in the ConfigMap
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,7 +43,7 @@ class PlaybookPod:
     image: str
     arguments: Sequence[str]  # the command line, without the program
     config_map: str  # mounted at `FILES`
-    claim: str
+    claim: str  # the name of the PVC
     environment: Mapping[str, str] = field(default_factory=dict)
     ssh_secret: str = ""  # mounted at `SSH_DIRECTORY`; "" for none
     secrets: Sequence[str] = ()  # Secrets whose keys become environment variables

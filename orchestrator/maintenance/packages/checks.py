@@ -17,7 +17,7 @@ KEYRING = "/etc/apt/keyrings/kubernetes-apt-keyring.gpg"
 def unusable_repository(
     host: HostFacts, minor_version: str, available: AvailablePackages, severity: Severity, effect: str = ""
 ) -> Finding:
-    """Return the finding for a repository that the host cannot use."""
+    """Return the finding for a repository that the host cannot use. `effect` is appended to its text."""
     text = f"cannot use the {minor_version} package repository: {available.error}{effect}"
     if available.absent:
         remedy = f"add {minor_version} to that repository or mirror, or use another one: {CHANGE_REPOSITORY}"
@@ -26,9 +26,10 @@ def unusable_repository(
     elif host.source == "dnf":
         remedy = f"check `dnf makecache` and /etc/yum.repos.d on {host.node}"
     else:
+        key_file = next(iter(available.keys), KEYRING)
         remedy = (
             "check the network and the signing key; to replace an expired key:\n"
-            f"{key_renewal(host, minor_version, next(iter(available.keys), KEYRING))}"
+            f"{key_renewal(host, minor_version, key_file)}"
         )
     return Finding("Repository", severity, host.node, text, remedy)
 

@@ -1,4 +1,7 @@
 # Check that the host is unused, and mark it as claimed by this plan. paths.sh describes the files in `$added`.
+# `$added` is the directory where the plan records its changes to this host. `sync_notes` flushes it to disk. `$secrets`
+# is a directory in memory. `$data` is etcd's data directory. `$state` is /var/lib/orchestrator. `$more_ports` are those
+# of the kubelet, the controller manager and the scheduler.
 # Parameters: plan
 . ./maintenance/node_membership/add/machine.sh
 . ./maintenance/host_updates/os_family.sh

@@ -15,7 +15,8 @@ from orchestrator.addresses import join_host_port
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.host import parse_clock
 from orchestrator.cluster.facts.limits import CLOCK_ERROR_S
-from orchestrator.cluster.facts.packages import KUBERNETES, parse_available, pattern
+from orchestrator.cluster.facts.packages import KUBERNETES as KUBERNETES_BINARIES
+from orchestrator.cluster.facts.packages import parse_available, pattern
 from orchestrator.cluster.facts.queries import CLOCK
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
@@ -70,6 +71,7 @@ _TAINT = re.compile(f"{_KEY}(?:={_VALUE})?:(?:NoSchedule|PreferNoSchedule|NoExec
 
 #: A single check. `all` would also hide unexpected failures.
 _PREFLIGHT_CHECK = re.compile("(?!(?i:all)$)[A-Za-z][A-Za-z0-9-]*")
+_PLACEHOLDER_TOKEN_ID = "000000"  # noqa: S105  not a secret
 INSTALLING = "https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/install-kubeadm/"
 
 
@@ -98,7 +100,7 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     """Run all safety checks, and build the plan."""
     _check_options(options)
     reader = app.reader
-    name = runs.plan_name(planner.KIND, app.clock.wall())
+    plan_name = runs.plan_name(planner.KIND, app.clock.wall())
     nodes = reader.nodes()
     control_planes = [node for node in nodes if node.control_plane and node.ready]
     source = find_source_node(reader, nodes)
@@ -112,19 +114,20 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
         edits = read_manual_edits(reader, source.name, version)
         warnings += edits.warnings
     files = ReleaseFiles(options.files, say)
-    machines, host_warnings = _check_machines(app, options, name, nodes, cluster, _parse_version(version))
+    machines, host_warnings = _check_machines(app, options, plan_name, nodes, cluster, _parse_version(version))
     machines = [with_files(machine, files, version) for machine in machines]
-    names = tuple(node.name for node in control_planes)
-    request = planner.AddRequest(version, names, options.labels, options.taints, options.accept)
+    peers = tuple(node.name for node in control_planes)
+    request = planner.AddRequest(version, peers, options.labels, options.taints, options.accept)
     summary = _summary(machines, request)
     warnings += host_warnings
-    if edits:
-        inheritances = [read_inheritance(reader, names, machine.host, machine.address) for machine in machines]
-        address = find_address(reader, names, f"https://{cluster.endpoint}")
+    if edits:  # only read for new control plane nodes
+        inheritances = [read_inheritance(reader, peers, machine.host, machine.address) for machine in machines]
+        address = find_address(reader, peers, f"https://{cluster.endpoint}")
+        # All machines copy from the same node, so the summary only shows the first one's.
         summary += _describe_inheritance(inheritances[0], edits)
         warnings += _skipped_pod_warnings(inheritances)
-        warnings += _follow_up_warnings(nodes, machines, cluster, address, read_api_port(reader, names[0]))
-    return PreparedAddition(planner.add_nodes(name, machines, request), summary, warnings)
+        warnings += _follow_up_warnings(nodes, machines, cluster, address, read_api_port(reader, source.name))
+    return PreparedAddition(planner.add_nodes(plan_name, machines, request), summary, warnings)
 
 
 def _misplaced_data_warnings(reader: ClusterReader, control_planes: Sequence[Node]) -> tuple[str, ...]:
@@ -177,11 +180,12 @@ def read_workers(
 
 def with_files(machine: planner.NewMachine, files: ReleaseFiles, version: str) -> planner.NewMachine:
     """Return the machine with its verified binaries and images, if --files was given."""
-    if not files.shown:
+    file_locations = files.shown
+    if not file_locations:
         return machine
     wanted = _parse_version(version)
     control_plane = machine.role == planner.CONTROL_PLANE
-    binaries = tuple(files.binary(name, wanted, machine.architecture) for name in KUBERNETES)
+    binaries = tuple(files.binary(name, wanted, machine.architecture) for name in KUBERNETES_BINARIES)
     images = files.images_of_node(wanted, machine.architecture, control_plane=control_plane)
     return replace(machine, files=StageFiles.Params(programs=binaries, images=images))
 
@@ -233,7 +237,7 @@ def _parse_version(version: str) -> Version:
 
 def _read_cluster(reader: ClusterReader, control_plane: str, role: str) -> ClusterToJoin:
     # The query also looks up a token and a node, which do not matter here.
-    cluster = parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, "000000", control_plane))
+    cluster = parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, _PLACEHOLDER_TOKEN_ID, control_plane))
     if not cluster.endpoint:
         raise Refused(
             "new nodes cannot discover the cluster: the ConfigMap kube-public/cluster-info is missing",
@@ -262,13 +266,20 @@ def _check_machines(
     names_taken = [node.name for node in nodes]
     if already_nodes := [host for host in hosts if host in names_taken]:
         raise Refused(f"{', '.join(already_nodes)}: already a node of the cluster", remedy=suggest.kubectl("get nodes"))
+    # Queries address hosts by node name. Until its hostname is known, a host is registered under its SSH destination.
     app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
     control_plane = next(node.name for node in nodes if node.control_plane and node.ready)
     api_port = read_api_port(reader, control_plane)
-    needs = RoleNeeds(version, options.role == planner.CONTROL_PLANE, options.accept, bool(options.files), api_port)
+    needs = RoleNeeds(
+        version,
+        control_plane=options.role == planner.CONTROL_PLANE,
+        accept=options.accept,
+        files=bool(options.files),
+        api_port=api_port,
+    )
     states = run_all(hosts, lambda host: read_machine(reader, host, plan, needs))
     routes = run_all(hosts, lambda host: _read_route(reader, host, cluster.endpoint))
-    clocks = run_all((control_plane, *hosts), lambda host: _read_clock(app, host))
+    offsets_s = run_all((control_plane, *hosts), lambda host: _read_clock_offset_s(app, host))
     remedy_by_problem: dict[str, str] = {}
     host_by_name: dict[str, str] = {}
     for host, state in states.items():
@@ -284,7 +295,7 @@ def _check_machines(
         if not problem:
             problem = _role_problem(reader, host, cluster, needs)
         if not problem:
-            problem = _clock_problem(control_plane, behind_s=clocks[control_plane] - clocks[host])
+            problem = _clock_problem(control_plane, behind_s=offsets_s[control_plane] - offsets_s[host])
         if problem:
             remedy_by_problem[f"{host}: {problem.text}"] = problem.remedy
         host_by_name.setdefault(state.name, host)
@@ -301,6 +312,7 @@ def _check_machines(
         for host, state in states.items()
     ]
     app.machines.add_nodes([node_at_destination(machine.name, machine.host, machine.address) for machine in machines])
+    # With --files, Kubernetes does not come from a repository, so there is none to check.
     warnings = () if options.files else _check_package_source(reader, control_plane, version, states, app.clock.wall())
     enforcing = [host for host, state in states.items() if state.enforcing]
     if enforcing and not cluster.enforcing:
@@ -353,11 +365,12 @@ def _single_stack_warnings(
     return tuple(
         f"{host} gets one IP address in a dual-stack cluster: it has no route to one of {', '.join(addresses)}"
         for host, host_flags in flags.items()
+        # A cloud provider assigns the addresses itself. Otherwise, --node-ip must list both.
         if "cloud-provider" not in host_flags and "," not in host_flags.get("node-ip", "")
     )
 
 
-def _read_clock(app: Connection, host: str) -> float:
+def _read_clock_offset_s(app: Connection, host: str) -> float:
     before = app.clock.wall()
     return parse_clock(host, app.reader.ask(host, CLOCK), (before, app.clock.wall()))
 
@@ -372,21 +385,23 @@ def _check_package_source(
     minor_version = minor(version)
 
     def offers_version(name: str) -> bool:
-        if states[name].family == DNF.name:  # a new machine has no lists yet
+        if states[name].family == DNF.name:  # a new machine has no package lists yet
             return version in parse_available(reader.ask(name, DNF.offers, minor_version)).versions
-        return bool(fnmatch.filter(states[name].kubeadm, pattern(version)))
+        apt_versions = states[name].kubeadm
+        return bool(fnmatch.filter(apt_versions, pattern(version)))
 
     without_repository = [name for name, is_offered in run_all(list(states), offers_version).items() if not is_offered]
     if not without_repository:
         return ()
     host = host_facts(reader, control_plane)
-    if incompatible := [name for name in without_repository if states[name].family != host.source]:
-        installation = "was installed without packages" if host.source == FILES.name else f"uses {host.source}"
+    package_manager = host.source
+    if incompatible := [name for name in without_repository if states[name].family != package_manager]:
+        installation = "was installed without packages" if package_manager == FILES.name else f"uses {package_manager}"
         raise Refused(
             f"no repository on {', '.join(incompatible)} has Kubernetes {version}, and {control_plane} {installation}",
             remedy=f"add such a repository there: {INSTALLING}\nor pass the binaries with --files: {FORMS}",
         )
-    available = parse_available(reader.ask(control_plane, SOURCES[host.source].offers, minor_version))
+    available = parse_available(reader.ask(control_plane, SOURCES[package_manager].offers, minor_version))
     if available.error:
         finding = unusable_repository(host, minor_version, available, Severity.ERROR)
         raise Refused(
@@ -417,7 +432,8 @@ def _follow_up_warnings(
     """Return what the operator has to do about new control plane nodes."""
     warnings = []
     host = urlsplit(f"//{cluster.endpoint}").hostname
-    if address and address.managers:
+    if address and address.managers:  # a virtual IP, which kube-vip or keepalived moves between the nodes
+        # kube-vip needs no warning, because new nodes inherit it.
         if KUBE_VIP not in address.managers.values():
             new = ", ".join(machine.name for machine in control_planes)
             warnings.append(f"set up keepalived on {new} afterwards, or it cannot hold the API's {address.address}")

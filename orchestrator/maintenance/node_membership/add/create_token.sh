@@ -1,6 +1,7 @@
 # Create a bootstrap token that expires in 15 minutes.
 # $1 the token's id; $2 the name of the node that an earlier attempt may have left, or nothing; its secret on stdin
 # Source: Kubernetes' documentation, "Authenticating with Bootstrap Tokens": a token is a Secret with an expiration.
+# `own_api` runs kubectl against this host's API server.
 # Parameters: token_id delete_node
 # Runs after: cluster/facts/with_own_api.sh
 . ./cluster/facts/own_api.sh

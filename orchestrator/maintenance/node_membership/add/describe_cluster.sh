@@ -1,5 +1,6 @@
 # On a control plane node, print what a joining node needs to know, and whether its token and its Node exist.
 # $1 the id of a token; $2 the name of a node
+# `own_api` runs kubectl against this host's API server. layout.sh sets this host's paths, such as `$kubelet_config`.
 # Runs after: cluster/facts/with_own_api.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/own_api.sh

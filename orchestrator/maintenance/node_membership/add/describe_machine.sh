@@ -1,5 +1,7 @@
 # Print what decides whether this host can become a node, and how far the plan has come on it.
 # $1 the plan's name; $2 … further ports that must be free
+# `$added` is the directory where the plan records its changes to this host. `$data` is etcd's data directory. `$state`
+# is /var/lib/orchestrator. `$more_ports` are those of the kubelet, the controller manager and the scheduler.
 . ./maintenance/node_membership/add/paths.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/kubeconfig.sh

@@ -46,6 +46,8 @@ _NODE_NAME = re.compile(r"(?=.{1,253}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9](
 #: Source: Kubernetes, "Ports and Protocols".
 _KUBELET_PORT = 10250
 _ETCD_PORTS = (2379, 2380)
+#: A firewalld zone that accepts everything, allows a Kubernetes service, or has a rich rule that accepts something.
+_MAY_ALLOW_KUBERNETES = re.compile(r"target: ACCEPT|^\s*services:.*(kube|k8s)|^\s*rule .*accept", re.MULTILINE)
 
 
 class HostProblem(NamedTuple):
@@ -90,6 +92,35 @@ class HostState:
     prepared: bool  # this plan has installed everything
     joining: bool  # this plan has begun to join the host
     joined: bool  # this plan has joined the host
+
+
+@dataclass(frozen=True, slots=True)
+class RoleNeeds:
+    """What the host is to become."""
+
+    version: Version  # of Kubernetes
+    control_plane: bool  # a control plane node
+    accept: tuple[str, ...] = ()  # kubeadm's preflight checks that may fail
+    files: bool = False  # it gets binaries instead of Kubernetes packages
+    api_port: int = DEFAULT_API_PORT  # where the API server of a control plane node will listen
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterToJoin:
+    """What a joining node needs to know about the cluster."""
+
+    endpoint: str  # the host and port of the API server for all nodes; "" if the cluster does not publish it
+    ca_pem: str  # the cluster's CA certificates, in PEM
+    token: bool  # the token exists
+    node: bool  # the Node object exists
+    runtime: str = ""  # the package of the control plane's containerd; "" if it came without one
+    cgroup_v1: bool = False  # the kubelet configuration allows cgroup v1
+    resolver: str = ""  # `resolvConf` in the kubelet configuration
+    cgroupfs: bool = False  # the control plane's kubelet does not use systemd's cgroup driver
+    swap: bool = False  # the control plane's kubelet allows swap
+    enforcing: bool = False  # the control plane enforces SELinux
+    firewalld: bool = False  # the control plane runs firewalld
+    local_proxy: str = ""  # the host and port at which kube-proxy reaches the API server, if that is on loopback
 
 
 def parse_machine(host: str, output: str) -> HostState:
@@ -150,9 +181,10 @@ def _signs_of_use(machine: HostState, nodes: Collection[str], ca: str) -> Iterat
         yield HostProblem(
             "it is still booting, which may change its name and packages", "on that host: systemctl list-jobs"
         )
-    if machine.ca_pem and machine.ca_pem != ca:
+    is_node = bool(machine.ca_pem)
+    if is_node and machine.ca_pem != ca:
         yield HostProblem("it belongs to another cluster", _RESET_HINT)
-    if machine.ca_pem and machine.name in nodes:
+    if is_node and machine.name in nodes:
         yield HostProblem(f"it is already the node {machine.name}", str(suggest.kubectl("get nodes")))
     if machine.other_plans:
         yield HostProblem(
@@ -164,7 +196,8 @@ def _signs_of_use(machine: HostState, nodes: Collection[str], ca: str) -> Iterat
         yield HostProblem("it has the network bridge cni0 of a former node, which new pods could not use", _REBOOT_HINT)
     if machine.name in nodes:
         yield HostProblem(f"its hostname is {machine.name}, and another node has that name", _RENAME_HINT)
-    if machine.next_name not in ("", "localhost", "localhost.localdomain", machine.name):
+    has_static_hostname = machine.next_name not in ("", "localhost", "localhost.localdomain")
+    if has_static_hostname and machine.next_name != machine.name:
         yield HostProblem(
             f"its hostname is {machine.name} now, and {machine.next_name} after the next boot", _RENAME_HINT
         )
@@ -195,7 +228,8 @@ def _outdated_software(machine: HostState, cluster: ClusterToJoin, role: RoleNee
     # Source: system-validators 1.12, `cgroup_validator_linux.go`: kubeadm rejects cgroup v1 regardless of the kubelet's
     # settings, and those have to allow it as well.
     if machine.cgroup == "v1" and role.version.line >= CGROUP_V1_FAILS:
-        if not cluster.cgroup_v1:
+        kubelets_allow_v1 = cluster.cgroup_v1
+        if not kubelets_allow_v1:
             if machine.family == "dnf":
                 remedy = "on that host: grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1 && reboot"
             else:
@@ -206,9 +240,10 @@ def _outdated_software(machine: HostState, cluster: ClusterToJoin, role: RoleNee
                 "it uses cgroup v1: the cluster's kubelets start with it, but kubeadm refuses it",
                 "add --accept SystemVerification",
             )
-    # Source: the kubelet 1.26 needs CRI v1, which containerd has since 1.6. A package from elsewhere comes with its
-    # source from the control plane.
-    offered = machine.offered_containerd if cluster.runtime in ("", "containerd") else ""
+    # Source: the kubelet 1.26 needs CRI v1, which containerd has since 1.6. What the host's own sources offer does
+    # not matter if the cluster uses another package, such as containerd.io: the host then gets that repository too.
+    uses_distribution_package = cluster.runtime in ("", "containerd")
+    offered = machine.offered_containerd if uses_distribution_package else ""
     version = machine.containerd or offered
     if re.match(r"v?1\.[0-5]\D", version):
         yield HostProblem(
@@ -232,11 +267,12 @@ def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds
     """Yield the ports that firewalld blocks. Rules that are not understood are left to the later health check."""
     # Source: Kubernetes, "Ports and Protocols". firewalld 1.1 has services such as kube-worker and etcd-server.
     zones = machine.firewalld
-    if not zones or re.search(r"target: ACCEPT|^\s*services:.*(kube|k8s)|^\s*rule .*accept", zones, re.MULTILINE):
+    if not zones or _MAY_ALLOW_KUBERNETES.search(zones):
         return
     ranges = [(int(low), int(high or low)) for low, high in re.findall(r"(\d+)(?:-(\d+))?/tcp", zones)]
     needed = [role.api_port, _KUBELET_PORT] if role.control_plane else [_KUBELET_PORT]
-    if role.control_plane and "etcd-" not in zones:
+    allows_etcd_service = "etcd-" in zones
+    if role.control_plane and not allows_etcd_service:
         needed += _ETCD_PORTS
     closed = [f"{port}/tcp" for port in needed if not any(low <= port <= high for low, high in ranges)]
     if not closed:
@@ -251,35 +287,6 @@ def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds
         )
     else:
         yield HostProblem(f"{text}; it is off on the control plane", "on that host: systemctl disable --now firewalld")
-
-
-@dataclass(frozen=True, slots=True)
-class RoleNeeds:
-    """What the host is to become."""
-
-    version: Version  # of Kubernetes
-    control_plane: bool  # a control plane node
-    accept: tuple[str, ...] = ()  # kubeadm's preflight checks that may fail
-    files: bool = False  # it gets binaries instead of Kubernetes packages
-    api_port: int = DEFAULT_API_PORT  # where the API server of a control plane node will listen
-
-
-@dataclass(frozen=True, slots=True)
-class ClusterToJoin:
-    """What a joining node needs to know about the cluster."""
-
-    endpoint: str  # the host and port of the API server for all nodes; "" if the cluster does not publish it
-    ca_pem: str  # the cluster's CA certificates, in PEM
-    token: bool  # the token exists
-    node: bool  # the Node object exists
-    runtime: str = ""  # the package of the control plane's containerd; "" if it came without one
-    cgroup_v1: bool = False  # the kubelet configuration allows cgroup v1
-    resolver: str = ""  # `resolvConf` in the kubelet configuration
-    cgroupfs: bool = False  # the control plane's kubelet does not use systemd's cgroup driver
-    swap: bool = False  # the control plane's kubelet allows swap
-    enforcing: bool = False  # the control plane enforces SELinux
-    firewalld: bool = False  # the control plane runs firewalld
-    local_proxy: str = ""  # the host and port at which kube-proxy reaches the API server, if that is on loopback
 
 
 def parse_cluster(node: str, output: str) -> ClusterToJoin:
@@ -317,7 +324,8 @@ def dual_stack_addresses(node: Node) -> tuple[str, ...]:
     """Return a node's first InternalIP of each IP family, the primary one first; none unless it has both families."""
     by_family: dict[bool, str] = {}
     for address in node.addresses_of("InternalIP"):
-        by_family.setdefault(":" in address, address)
+        is_ipv6 = ":" in address
+        by_family.setdefault(is_ipv6, address)
     return tuple(by_family.values()) if len(by_family) == 2 else ()
 
 

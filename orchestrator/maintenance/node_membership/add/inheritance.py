@@ -53,17 +53,19 @@ def read_inheritance(reader: ClusterReader, peers: Sequence[str], host: str, add
     source = inventories[peers[0]]
     copied = [pod for pod in source.pods if posixpath.basename(pod.path) in pods]
     # Outside of /etc/kubernetes, a pod may mount what belongs to each host. So nothing is overwritten there.
-    wanted = take_inventory(copied, reader.layout(peers[0]).pki).pod_settings
-    present = list_paths(reader, host, wanted).existing
-    files = (*source.settings, *(path for path in wanted if path not in present))
+    pod_mounts = take_inventory(copied, reader.layout(peers[0]).pki).pod_settings
+    present = list_paths(reader, host, pod_mounts).existing
+    files = (*source.settings, *(path for path in pod_mounts if path not in present))
     return Inheritance(pods, files, source.directories, skipped_pods)
 
 
 def _missing_interface(reader: ClusterReader, host: str, pod: Manifest) -> str:
     """Return why a kube-vip pod could not put the API's address on this host, or ""."""
     wanted = kube_vip_interface(pod)
-    present = read_addresses(reader, host).interfaces if wanted else frozenset()
-    if not present or wanted in present:
+    if not wanted:
+        return ""
+    present = read_addresses(reader, host).interfaces
+    if not present or wanted in present:  # without a list of interfaces, nothing can be checked
         return ""
     return f"{host} has no interface {wanted}: copy it yourself, with one of {', '.join(sorted(present - {'lo'}))}"
 

@@ -1,4 +1,7 @@
 # Join the cluster, with the files in the secrets directory. Leftovers of an earlier attempt are removed first.
+# `$added` is the directory where the plan records its changes to this host. `sync_notes` flushes it to disk. `$secrets`
+# is a directory in memory. `$data` is etcd's data directory. `$pods` has the static pod manifests. `put SOURCE TARGET`
+# installs a file, and keeps the original for an undo. `save FILE` keeps a copy for an undo.
 # Parameters: plan
 . ./at_exit.sh
 . ./maintenance/node_membership/add/machine.sh

@@ -28,7 +28,8 @@ def find_source_node(reader: ClusterReader, nodes: Sequence[Node]) -> Node:
     layout = reader.layout(source.name)
     # Source: kubeadm derives the kubelets' `clientCAFile` from `certificatesDir`, but `kubeadm join` writes the CA to
     # `caCertPath`. Kubespray sets both (`kubeadm-client.conf.j2`), and gives its kubelets their own unit and config.
-    if layout.pki != HostLayout().pki:
+    default_pki = HostLayout().pki
+    if layout.pki != default_pki:
         raise Refused(
             f"{source.name} keeps its certificates in {layout.pki}, where a new kubelet would not find its CA",
             remedy="add the node with the tool that installed the cluster, such as:\n"

@@ -1,4 +1,5 @@
 # What the scripts that change a new machine share. `$cluster` has the files that collect_settings.sh has collected.
+# `$added` is the directory where the plan records its changes to this host.
 . ./maintenance/node_membership/add/paths.sh
 . ./cluster/facts/processes.sh
 # Source: kubeadm, `DetectCRISocket`: with several runtimes on a host, it has to be told which one.

@@ -1,4 +1,8 @@
-"""Repeat the manual edits of a control plane node's static pods on a new one, with patches for `kubeadm join`."""
+"""Repeat the manual edits of a control plane node's static pods on a new one, with patches for `kubeadm join`.
+
+In a comparison, `planned` has the pods that kubeadm would write, and `with_edits` the same pods after the patches. An
+edit is `keepable` if a patch can repeat it.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +56,9 @@ class ManualEdits:
         planned = {target: readdressed(pod) for target, pod in self.comparison.planned.items()}
         if "etcd" in planned:
             _add_cluster_state(planned["etcd"])
-        return patch_files((replace(edit, value=readdressed(edit.value)) for edit in self.kept), planned, {})
+        return patch_files(
+            (replace(edit, value=readdressed(edit.value)) for edit in self.kept), planned, user_patches={}
+        )
 
 
 def list_edits(edits: tuple[Edit, ...]) -> str:
@@ -80,6 +86,7 @@ def read_manual_edits(reader: ClusterReader, node: str, version: str) -> ManualE
 def _will_encrypt(reader: ClusterReader, comparison: FoundEdits) -> bool:
     if _API_SERVER in comparison.with_edits:
         return bool(as_manifest(_API_SERVER, comparison.with_edits[_API_SERVER]).flag(ENCRYPTION_FLAG))
+    # Without a patched manifest, kubeadm's configuration decides.
     # Source: kubeadm.k8s.io: `extraArgs` is a mapping in v1beta3, and a list in v1beta4.
     server = (load_configuration(reader.kubeadm_configuration()) or {}).get("apiServer") or {}
     extra_args = server.get("extraArgs") or ()

@@ -111,7 +111,7 @@ def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> 
         version=request.version,
         control_planes=(*request.control_planes, machine.name) if control_plane else request.control_planes,
         lasts_s=LASTS_S if control_plane else 0.0,
-        noted="",
+        noted="",  # no earlier step has recorded a baseline to compare with
         **connection_params(machine),
     )
     yield build.step(machine.name, gate, GATE_S)
@@ -139,6 +139,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """
     build = PlanBuilder(of_run=run)
     begun = [step for step in plan.steps_of(PrepareMachine.Params) if step.id in history]
+    # Tidying is a host's last step, so it only starts once the node has joined and is healthy.
     joined = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in history}
     if begun and all(step.node in joined for step in begun):
         names = [step.node for step in begun]
@@ -153,4 +154,4 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
                 name: getattr(step.params, name) for name in UndoMachine.Params.__struct_fields__ if name != "of_run"
             }
             build.add(step.node, UndoMachine.Params(**params), UNDO_S)
-    return build.plan("release", f"release {run}")
+    return build.plan("release", f"release {run}")  # journals call an undo "release"

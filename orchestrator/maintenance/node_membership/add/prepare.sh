@@ -1,6 +1,9 @@
 # Configure and start the container runtime, after the scripts below have prepared the host and installed packages.
 # `version` is in the package manager's syntax, or empty if binaries follow. `release` is the version of those binaries.
 # Source: Kubernetes' documentation, "Container Runtimes" and "Installing kubeadm".
+# `$added` is the directory where the plan records its changes to this host. `sync_notes` flushes it to disk. `$cluster`
+# has the settings that were copied from a control plane node. `$pods` has the static pod manifests. `put SOURCE TARGET`
+# installs a file, and keeps the original for an undo.
 # Parameters: plan version release?
 # Runs after: maintenance/node_membership/add/prepare_host.sh
 # Runs after: maintenance/node_membership/add/apt/install.sh

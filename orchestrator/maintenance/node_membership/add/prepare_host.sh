@@ -1,5 +1,8 @@
 # Give a new machine the kernel settings and the files that the other nodes have, then run a command.
 # Source: Kubernetes' documentation, "Container Runtimes" and "Installing kubeadm".
+# `$added` is the directory where the plan records its changes to this host. `sync_notes` flushes it to disk. `$cluster`
+# has the settings that were copied from a control plane node. `put SOURCE TARGET` installs a file, and keeps the
+# original for an undo. `save FILE` keeps a copy for an undo.
 # Parameters: plan
 . ./maintenance/node_membership/add/machine.sh
 . ./maintenance/host_updates/os_family.sh

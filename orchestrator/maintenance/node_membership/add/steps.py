@@ -1,4 +1,9 @@
-"""Steps that turn a fresh host into a node: install, join, label; and the step that undoes them."""
+"""Steps that turn a fresh host into a node: install, join, label; and the step that undoes them.
+
+A plan claims a host by writing a marker file there, so that a resume or an undo recognizes its own work. The
+installation and `kubeadm join` run as jobs: commands on the host that continue if the run is interrupted. Settings,
+tokens and certificates come from the first of `control_planes`.
+"""
 
 from __future__ import annotations
 
@@ -34,6 +39,7 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, OrchestratorError, Refused
+from orchestrator.kube.model import Pod
 from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import minor
 from orchestrator.maintenance.api_port import api_port
@@ -74,6 +80,10 @@ SETTINGS = script(__file__, "collect_settings.sh")
 CERTIFICATES = script(__file__, "collect_certificates.sh")
 CREATE_TOKEN = script(__file__, "create_token.sh")
 DELETE_TOKEN = script(__file__, "delete_token.sh")
+
+_FRESH_HOST_HINT = "use a fresh host; to clean a former node, run `kubeadm reset` and remove /etc/kubernetes"
+#: Controllers whose pods do not move. Source: the owner of a static pod's mirror is its node.
+_NODE_BOUND_CONTROLLERS = ("DaemonSet", "Node")
 
 
 class AddParams(StepParams, frozen=True, kw_only=True):
@@ -123,7 +133,7 @@ class PrepareMachine(Converge):
         if facts.prepared:
             return Done("installed")
         if not facts.claimed and facts.occupied:
-            return Blocked(f"{step.node} is in use: found {', '.join(facts.occupied)}", _OTHER_HOST)
+            return Blocked(f"{step.node} is in use: found {', '.join(facts.occupied)}", _FRESH_HOST_HINT)
         software = "the kubelet's unit" if step.params.files else f"Kubernetes {step.params.version}"
         selinux = "; SELinux gets the same mode as on the control plane" if facts.enforcing else ""
         return Needed(f"install containerd and {software}{selinux}", again=True)
@@ -131,7 +141,7 @@ class PrepareMachine(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         params = step.params
         version = target_version(step)
-        if facts.job_state != "running":
+        if facts.job_state != "running":  # a running job already has its files
             if not facts.claimed:
                 _check_machine(writer, step)
             run.guard()
@@ -143,6 +153,7 @@ class PrepareMachine(Converge):
             done = run_command(writer, control_plane, collect, timeout_s=SHORT_S, private=True)
             _write(writer, step, f"/var/lib/orchestrator/{params.plan}/added/cluster.tar", done.stdout)
         if params.files:
+            # Without a package version, the script installs no Kubernetes packages.
             argv = invocation(PREPARE, plan=params.plan, version="", release=str(version))
         else:
             argv = invocation(PREPARE, plan=params.plan, version=pattern(version))
@@ -165,9 +176,9 @@ def read_machine(reader: ClusterReader, host: str, plan: str, needs: RoleNeeds) 
     """Read a host's state, and wait until it has finished booting."""
     # A load balancer may use the port on another address. The user then accepts kubeadm's check of that port.
     is_accepted = f"port-{needs.api_port}" in map(str.lower, needs.accept)
-    ports = [str(needs.api_port)] if needs.control_plane and not is_accepted else []
+    extra_ports_to_check = [str(needs.api_port)] if needs.control_plane and not is_accepted else []
     for _ in range(MAX_BOOT_CHECKS):
-        state = parse_machine(host, reader.ask(host, MACHINE, plan, *ports))
+        state = parse_machine(host, reader.ask(host, MACHINE, plan, *extra_ports_to_check))
         if not state.booting:
             break
     return state
@@ -178,7 +189,7 @@ def _check_machine(reader: ClusterReader, step: Step[PrepareMachine.Params]) -> 
     params = step.params
     cluster = _read_cluster(reader, step)
     port = read_api_port(reader, params.control_planes[0])
-    # The accepted checks are only known to the next step, which applies them.
+    # Only the join step knows which checks the user accepted. So let these two pass here: kubeadm runs them then.
     needs = RoleNeeds(
         target_version(step),
         params.control_plane,
@@ -222,7 +233,7 @@ class JoinCluster(Converge):
     class Params(AddParams, frozen=True, kw_only=True):
         """What the new node gets."""
 
-        RESULT = "added"
+        RESULT = "added"  # what the run reports for this node
 
         taints: tuple[str, ...] = ()  # as `KEY=VALUE:EFFECT` or `KEY:EFFECT`
         accept: tuple[str, ...] = ()  # names of kubeadm's checks that may fail
@@ -256,7 +267,7 @@ class JoinCluster(Converge):
         if facts.joined:
             return Needed("its kubelet has not registered yet")
         if facts.node and not facts.joining:
-            return Blocked(f"a node named {step.node} already exists", _OTHER_HOST)
+            return Blocked(f"a node named {step.node} already exists", _FRESH_HOST_HINT)
         if facts.etcd_problems and facts.job_state != "running":
             why = f"etcd cannot accept a new member: {'; '.join(facts.etcd_problems)}"
             return Blocked(why, f"check `{suggest.orchestrator('etcd status')}` and fix etcd, then resume")
@@ -266,7 +277,7 @@ class JoinCluster(Converge):
         run.guard()
         try:
             if not facts.joined:
-                if facts.job_state != "running":
+                if facts.job_state != "running":  # a running job already has its files
                     self._prepare_join(writer, step, facts)
                 done = _run_to_end(writer, step, invocation(JOIN, plan=step.params.plan), run)
                 _check_kubeadm(writer, step, done)
@@ -287,7 +298,8 @@ class JoinCluster(Converge):
         drop_cached_facts(writer, control_plane)
         cluster = _read_cluster(writer, step)
         secret = "".join(secrets.choice(string.ascii_lowercase + string.digits) for _ in range(16))
-        argv = invocation(CREATE_TOKEN, token_id=public_id, delete_node=step.node if facts.joining else "")
+        leftover_node = step.node if facts.joining else ""
+        argv = invocation(CREATE_TOKEN, token_id=public_id, delete_node=leftover_node)
         run_command(writer, control_plane, argv, stdin=f"{secret}\n".encode(), timeout_s=SHORT_S)
         flags = read_kubelet_flags(writer, step.node, control_plane, cluster)
         ca_cert_hashes = _ca_cert_hashes(cluster.ca_pem)
@@ -463,13 +475,7 @@ class UndoMachine(Converge):
             claimed=machine.claimed,
             joining=machine.joining,
             node=node is not None,
-            pods=[
-                pod.key
-                for pod in pods
-                if not (
-                    pod.finished or pod.mirror or (pod.controller and pod.controller.kind in _NODE_BOUND_CONTROLLERS)
-                )
-            ],
+            pods=[pod.key for pod in pods if _needs_eviction(pod)],
             token=_read_cluster(reader, step).token,
         )
 
@@ -493,12 +499,13 @@ class UndoMachine(Converge):
         remedy = f"fix that on {step.node}, then try again"
         run_command(writer, step.node, argv, timeout_s=step.timeout_s or 0.0, remedy=remedy)
         if facts.joining:
+            # The Node object goes last, when no kubelet is left that could register it again.
             _delete_token(writer, step, delete_node=step.node)
 
 
-_OTHER_HOST = "use a fresh host; to clean a former node, run `kubeadm reset` and remove /etc/kubernetes"
-#: Controllers whose pods do not move. Source: the owner of a static pod's mirror is its node.
-_NODE_BOUND_CONTROLLERS = ("DaemonSet", "Node")
+def _needs_eviction(pod: Pod) -> bool:
+    is_node_bound = pod.mirror or (pod.controller and pod.controller.kind in _NODE_BOUND_CONTROLLERS)
+    return not pod.finished and not is_node_bound
 
 
 class _Membership(NamedTuple):
@@ -511,10 +518,12 @@ class _Membership(NamedTuple):
 def _read_membership(reader: ClusterReader, step: Step[Any]) -> _Membership:
     facts = read_members(reader, step.params.control_planes)
     if not facts.members:
+        # With an external etcd, no member is expected on the control plane nodes.
         return _Membership(member_ids=(), problems=("no member responds",) if facts.stacked else ())
     peer = f"https://{join_host_port(step.params.address, 2380)}"
     member_ids = tuple(member.id for member in members_of_node(facts.members, step.node, [peer]))
-    return _Membership(member_ids, unhealthy_members(facts, [f"{member_id:x}" for member_id in member_ids]))
+    ignored_ids = [f"{member_id:x}" for member_id in member_ids]
+    return _Membership(member_ids, unhealthy_members(facts, ignored_ids))
 
 
 def _remove_members(writer: ClusterWriter, step: Step[Any]) -> None:

@@ -1,5 +1,7 @@
 # Return the host to its previous state. The mark is removed last, so that a killed script starts over.
 # paths.sh describes the files in `$added`.
+# `$added` is the directory where the plan records its changes to this host. `$secrets` is a directory in memory.
+# `$data` is etcd's data directory. `$state` is /var/lib/orchestrator.
 # Parameters: plan
 . ./maintenance/node_membership/add/machine.sh
 . ./maintenance/host_updates/os_family.sh

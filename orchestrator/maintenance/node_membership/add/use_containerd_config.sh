@@ -1,5 +1,7 @@
 # Make containerd read the file that was just written, if its unit names another. That one may be read-only: Flatcar has
 # `--config ${CONTAINERD_CONFIG}`, below /usr/share. Source: systemctl(1), `show`: `{ path=… ; argv[]=COMMAND ; … }`.
+# `$cluster` has the settings that were copied from a control plane node. `put SOURCE TARGET` installs a file, and keeps
+# the original for an undo.
 . ./maintenance/node_membership/add/machine.sh
 use_containerd_config() {
   started_by=$(systemctl show containerd -p ExecStart --value | sed -n '1s/.* argv\[\]=\([^;]*\) ;.*/\1/p')

@@ -64,6 +64,7 @@ def shortfalls(owners: Iterable[PoolOwner], pods: Iterable[Pod], removed: Collec
         for pool in filter(None, (spec, spec.metadata_pool, spec.data_pool, *(spec.data_pools or ()))):
             domain = pool.failure_domain or "host"
             remaining = _count_domains(staying, domain)
+            # A pool that is already undersized only counts if the removal makes it worse.
             if remaining < min(pool.domains_needed, _count_domains(osds, domain)):
                 yield f"{owner.metadata.name} ({remaining} of {pool.domains_needed} {domain}s)"
 

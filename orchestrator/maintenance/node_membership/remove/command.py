@@ -1,4 +1,8 @@
-"""Prepare `node remove`: check that the cluster works without the nodes, and build the plan."""
+"""Prepare `node remove`: check that the cluster works without the nodes, and build the plan.
+
+If the API has a virtual IP, its `holders` are the nodes that have it now. Its `managers` map each node that could take
+it to the program that would move it there, such as keepalived.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +79,7 @@ def prepare(
     app.machines.add_nodes(nodes)
     removed = [node for node in nodes if node.name in names]
     staying = [node for node in nodes if node.name not in names]
-    targets, warnings = _check_control_planes(app, removed, staying, say)
+    control_plane_targets, warnings = _check_control_planes(app, removed, staying, say)
     say(f"Checking {', '.join(names)}")
     for node in removed:
         _check_host(reader, node, unreachable=unreachable)
@@ -83,22 +87,25 @@ def prepare(
             _refuse_unfenced(reader, node)
         else:
             _refuse_unschedulable_pods(reader, node, staying, request, app.clock.wall())
-    if targets and not unreachable:
+    if control_plane_targets and not unreachable:
         address = find_address(reader, [node.name for node in nodes if node.control_plane], app.session.server)
         _refuse_last_holder(address, names)
         warnings += api_address.describe(address, names)
         request = replace(request, api_address=address)
-        for control_plane in targets:
+        for control_plane in control_plane_targets:
             files, notes = find_site_files(reader, control_plane, [node.name for node in staying if node.control_plane])
-            targets[control_plane] = replace(targets[control_plane], files=files)
+            control_plane_targets[control_plane] = replace(control_plane_targets[control_plane], files=files)
             warnings += notes
-    ordered = [replace(targets.get(name, RemoveTarget(name)), reachable=not unreachable) for name in names]
+    ordered = [
+        replace(control_plane_targets.get(name, RemoveTarget(name)), reachable=not unreachable) for name in names
+    ]
     replicas = forecast_replicas(reader, request.safeguards.checks, names)
     warnings += replicas.warnings
     if replicas.failing_checks:
+        # Storage stays degraded after the last removal, so the run must not wait for these checks then.
         ordered[-1] = replace(ordered[-1], failing_checks=replicas.failing_checks)
-    name = runs.plan_name(planner.KIND, app.clock.wall())
-    return PreparedRemoval(planner.remove(name, ordered, request), tuple(warnings), replicas.findings)
+    plan_name = runs.plan_name(planner.KIND, app.clock.wall())
+    return PreparedRemoval(planner.remove(plan_name, ordered, request), tuple(warnings), replicas.findings)
 
 
 def summary(plan: Plan, cluster: str) -> str:
@@ -162,7 +169,7 @@ def _check_control_planes(
     say(f"Checking {', '.join(others)}, and which API server each kubelet uses")
     _refuse_api_servers_in_use(app.reader, control_planes, [node.name for node in staying])
     facts = _read_remaining_members(app.reader, others)
-    targets = {}
+    control_plane_targets = {}
     removed_ids = []
     for node in control_planes:
         members = [member for member in facts.members if _is_member_of(member, node)]
@@ -172,11 +179,11 @@ def _check_control_planes(
                 f"{node.name} cannot leave etcd: {why}", remedy=f"fix etcd first: {suggest.orchestrator('etcd status')}"
             )
         peers = tuple(url for member in members for url in member.peer_urls)
-        targets[node.name] = RemoveTarget(
+        control_plane_targets[node.name] = RemoveTarget(
             node.name, member=node.name, peers=peers, ids=tuple(f"{member.id:x}" for member in members)
         )
     warnings = _fault_tolerance_warnings(facts, removed_ids) if removed_ids else []
-    return targets, warnings
+    return control_plane_targets, warnings
 
 
 def _refuse_last_holder(address: ApiAddress | None, removed: Sequence[str]) -> None:
@@ -185,13 +192,13 @@ def _refuse_last_holder(address: ApiAddress | None, removed: Sequence[str]) -> N
         return
     candidates = dict.fromkeys((*address.holders, *address.managers))
     unmanaged = [node for node in address.holders if node in removed and node not in address.managers]
-    if not unmanaged and any(node not in removed for node in candidates):
-        return
     if unmanaged:
         raise Refused(
             f"{unmanaged[0]} holds the API's address {address.address}, and neither kube-vip nor keepalived moves it",
             remedy="move that address to another control plane node or a load balancer first",
         )
+    if any(node not in removed for node in candidates):
+        return
     manager = next(iter(address.managers.values()))
     raise Refused(
         f"no remaining node could hold the API's address {address.address}: "
@@ -250,7 +257,7 @@ def _check_host(reader: ClusterReader, node: Node, *, unreachable: bool) -> None
     """Refuse an unreachable host, or, with `unreachable`, a reachable one."""
     name = node.name
     try:
-        answer = sections(reader.ask(name, LEFT))
+        answer = sections(reader.ask(name, LEFT))  # what the host has of Kubernetes
     except HostUnreachable as err:
         if not unreachable:
             raise Refused(
@@ -259,7 +266,8 @@ def _check_host(reader: ClusterReader, node: Node, *, unreachable: bool) -> None
                 f"{suggest.orchestrator('node lost', name, '--fenced')}\nthen run:",
                 with_flags=[accept_flag(UNREACHABLE)],
             ) from err
-        if not node.lost:
+        kubelet_reports = not node.lost
+        if kubelet_reports:
             raise Refused(
                 f"{name} is unreachable, but still up, because its kubelet reports to the API: {err}",
                 remedy=f"fix the connection: {suggest.orchestrator('hosts check', name)}",
@@ -270,15 +278,17 @@ def _check_host(reader: ClusterReader, node: Node, *, unreachable: bool) -> None
             f"{name} is reachable",
             remedy=f"remove it without {accept_flag(UNREACHABLE)} (or --unreachable), so that its host is reset",
         )
-    if "lacks" in answer:
+    lacks_kubeadm = "lacks" in answer
+    if lacks_kubeadm:
         raise Refused(f"{name} has no kubeadm", remedy="remove the node with the tool that installed it")
 
 
 def _refuse_unfenced(reader: ClusterReader, node: Node) -> None:
     """Refuse an unreachable host that was not marked as lost: without its Node object, its pods start elsewhere."""
-    if out_of_service(node):
+    if out_of_service(node):  # the taint that `node lost` sets
         return
-    running = [pod for pod in leaving(reader.pods_on(node.name).pods) if not pod.finished]
+    evicted_by_taint = leaving(reader.pods_on(node.name).pods)
+    running = [pod for pod in evicted_by_taint if not pod.finished]
     if pods := [pod for pod in running if pod.controller and pod.controller.kind != "DaemonSet"]:
         raise Refused(
             f"{node.name} may still be running, and its {count(len(pods), 'pod')} would start a second time elsewhere",
@@ -297,12 +307,15 @@ def _refuse_unschedulable_pods(
     others = [other.name for other in staying]
     stages = drained([[node.name]], removed=True)
     also_removed = tuple(other.name for other in read_nodes(reader) if other.name not in (*others, node.name))
+    # Simulate this node's drain, with the other nodes that are being removed already cordoned.
     forecast = survey(reader, (NodeStage(cordoned=also_removed), *stages), request.flags, now).forecast
     accepted = {*request.flags.despite}
+    accepts_all_blocked = Verdict.NEVER in accepted  # `--accept ApplicationsAtRisk=blocked`
     unschedulable = []
     for workload in forecast.applications:
-        is_accepted = Verdict.NEVER in accepted or workload.name in accepted
+        is_accepted = accepts_all_blocked or workload.name in accepted
         if not is_accepted:
+            # An impact is one evicted pod. `blocking_taints`: cordons, taints or selectors keep it off all nodes.
             unschedulable += [impact.name for impact in workload.impacts if impact.blocking_taints]
     if unschedulable:
         raise Refused(

@@ -1,6 +1,7 @@
 # Print the Kubernetes files and processes that remain on this host, and the kubelet's state and configuration.
 # Source: kubeadm 1.37, `resetConfigDir`: the files that `kubeadm reset` deletes. Of certificates, those in its default
 # directory, also if that is a link as on Kubespray: another directory may contain files of others.
+# layout.sh sets this host's paths, such as `$kubelet_config`.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/processes.sh
 . ./cluster/facts/layout.sh

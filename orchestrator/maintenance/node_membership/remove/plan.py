@@ -1,4 +1,7 @@
-"""Plans that permanently remove nodes, and undo what can still be undone."""
+"""Plans that permanently remove nodes, and undo what can still be undone.
+
+`takes_out` marks a step from which the node is out of service. Journals call an undo `release`.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,7 @@ class RemoveTarget:
     peers: tuple[str, ...] = ()  # the member's peer URLs
     ids: tuple[str, ...] = ()  # the member's id in hex, as the others list it
     reachable: bool = True  # its host is reachable; otherwise only the member and the Node object are removed
-    files: tuple[str, ...] = ()  # the site's files that are deleted from the host
+    files: tuple[str, ...] = ()  # files of administrators, such as encryption keys, that are deleted from the host
     failing_checks: tuple[str, ...] = ()  # the health checks that cannot pass once it is gone
 
 
@@ -78,27 +81,28 @@ def remove_steps(
     # the etcd member, but continues if that fails, and does not check the quorum. So the member is removed first.
     name = target.name
     options = MaintenanceOptions(
-        name="",
+        name="",  # `build` already has the plan's name
         owner=request.owner,
         flags=request.flags,
         drain_timeout_s=request.drain_timeout_s,
         hooks=request.hooks,
         safeguards=request.safeguards,
     )
-    steps = MaintenanceSteps(build, (), options, reason=_REASON)
+    steps = MaintenanceSteps(build, control_planes=(), options=options, reason=_REASON)
     yield from steps.begin_node(name)
     drain_id = ""
     if target.reachable:
         if not cordoned:
             yield _cordon(build, name, request)
-        yield from steps.empty(name)
+        yield from steps.empty(name)  # the drain
         drain_id = build.latest(name, DrainParams)
         yield build.step(name, WaitForVolumes.Params(), GRACE_S + PATCH_TIMEOUT_S)
         yield from await_interrupted(build, name, request.flags, cordoned=True)
         yield from handover.hand_over(build, name, request.api_address, leaving=(name, *leaving))
-    # keepalived goes right after the first step that cannot be undone.
+    has_etcd_member = bool(target.ids)
+    # keepalived is disabled right after the first step that cannot be undone: leaving etcd, or else the reset.
     has_keepalived = request.api_address is not None and name in request.api_address.configured
-    if target.ids:
+    if has_etcd_member:
         leave = LeaveEtcd.Params(
             member=target.member, peers=target.peers, old=target.ids, unreachable=not target.reachable, takes_out=True
         )
@@ -107,7 +111,7 @@ def remove_steps(
             yield build.step(name, DisableKeepalived.Params(), FILE_S)
     if target.reachable:
         yield build.step(name, ResetHost.Params(drained=drain_id, takes_out=True), RESET_S)
-        if has_keepalived and not target.ids:
+        if has_keepalived and not has_etcd_member:
             yield build.step(name, DisableKeepalived.Params(), FILE_S)
         if target.files:
             yield build.step(name, DeleteSiteFiles.Params(files=target.files), FILE_S)
@@ -123,7 +127,9 @@ def remove_steps(
         yield from after
     checks = tuple(check for check in request.safeguards.checks if check.name not in target.failing_checks)
     options = replace(options, safeguards=replace(request.safeguards, checks=checks))
-    yield from MaintenanceSteps(build, (), options, reason=_REASON).custom_checks(name, "checks-after", disrupted=True)
+    yield from MaintenanceSteps(build, control_planes=(), options=options, reason=_REASON).custom_checks(
+        name, "checks-after", disrupted=True
+    )
 
 
 def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -> Plan:
@@ -140,10 +146,11 @@ def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Uncordon the nodes that `run` cordoned, except those whose removal has started."""
-    build = PlanBuilder(of_run=run, plan=next((step.params.plan for step in plan.steps_of(DeleteNode.Params)), ""))
+    plan_name = next((step.params.plan for step in plan.steps_of(DeleteNode.Params)), "")
+    build = PlanBuilder(of_run=run, plan=plan_name)
     end_drains(build, plan, history)
     etcd_removals = {step.node: step.params for step in plan.steps_of(LeaveEtcd.Params) if step.id in history}
-    resets = {step.node: step.id for step in plan.steps_of(ResetHost.Params) if step.id in history}
+    reset_step_ids = {step.node: step.id for step in plan.steps_of(ResetHost.Params) if step.id in history}
     was_cordoned = {
         step.node: was_unschedulable(history, step.id) for step in plan.steps_of(Cordon.Params) if step.id in history
     }
@@ -152,10 +159,12 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     for node in plan.nodes():
         if node not in started:
             continue
+        member_ids = etcd_removals[node].old if node in etcd_removals else ()
         params = ReturnNode.Params(
             found_unschedulable=was_cordoned.get(node, False),
-            old=etcd_removals[node].old if node in etcd_removals else (),
-            reset=resets.get(node, ""),
+            old=member_ids,
+            reset=reset_step_ids.get(node, ""),
+            # Before a reachable node leaves etcd, its kubelet is stopped.
             halted=node in etcd_removals and not etcd_removals[node].unreachable,
             keepalived=node in handover.paused_nodes(plan, history),
         )

@@ -1,4 +1,8 @@
-"""Decide which custom files, such as encryption keys, are deleted from a control plane node that is removed."""
+"""Decide which custom files, such as encryption keys, are deleted from a control plane node that is removed.
+
+In a node's inventory, `settings` are the files that configure the control plane, `pods` the static pods that
+administrators added, and `pod_settings` what those mount from elsewhere in /etc.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Steps that permanently remove a node: its etcd member, Kubernetes on its host, and its Node object."""
+"""Steps that permanently remove a node: its etcd member, Kubernetes on its host, and its Node object.
+
+Fields named `old` hold the hex IDs of the node's etcd members: in `Params` as planned, and in `Facts` those that are
+still listed. The site's files are those that administrators added to kubeadm's.
+"""
 
 from __future__ import annotations
 
@@ -71,12 +75,15 @@ def check_api_servers(reader: ClusterReader, names: Sequence[str]) -> ApiServers
     """Check that at least one of these nodes has a working API server."""
 
     def read_problem(name: str) -> str:
-        return parse_api(reader.ask(name, queries.API, "0"))[0]
+        keep_checking_s = 0
+        problem, _version = parse_api(reader.ask(name, queries.API, str(keep_checking_s)))
+        return problem
 
     outcomes = attempt_all(names, read_problem)
     reachable = [outcome.item for outcome in outcomes if not outcome.error]
     problems = {outcome.item: outcome.error or outcome.value for outcome in outcomes}
-    if not all(problems.values()):
+    one_works = not all(problems.values())
+    if one_works:
         return ApiServers(problem="", reachable_hosts=reachable)
     details = "; ".join(f"{name}: {problem}" for name, problem in problems.items())
     reason = details or "there is no other control plane node"
@@ -106,7 +113,7 @@ class LeaveEtcd(MemberListStep):
     label = "remove the etcd member"
 
     class Params(MemberParams, frozen=True):
-        """The node's member. `old` has its ids when the plan was made; `others` is not used."""
+        """The node's member. `old` has its ids when the plan was made; `others` is filled in at run time."""
 
         unreachable: bool = False  # the host is down
 
@@ -120,18 +127,19 @@ class LeaveEtcd(MemberListStep):
         current_step = _with_current_peers(reader, step)
         _, facts = ask_members(reader, current_step.params.others)
         leaders = {f"{status.leader:x}" for status in facts.statuses}
-        voters = {
+        remaining_voters = {
             member.id for member in facts.members if not member.learner and f"{member.id:x}" not in step.params.old
         }
-        candidates = sorted(
-            (status for status in facts.statuses if status.id in voters), key=lambda status: -status.raft_applied
+        most_current_first = sorted(
+            (status for status in facts.statuses if status.id in remaining_voters),
+            key=lambda status: -status.raft_applied,
         )
         return self.Facts(
             **msgspec.structs.asdict(read_member_list(reader, current_step)),
             quorum_problem=quorum_problem_after(facts, step.params.old) if facts.members else "",
             api_problem=check_api_servers(reader, current_step.params.others).problem,
             is_leader=bool(leaders & set(step.params.old)),
-            next_leader=f"{candidates[0].id:x}" if candidates else "",
+            next_leader=f"{most_current_first[0].id:x}" if most_current_first else "",
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -160,6 +168,7 @@ class LeaveEtcd(MemberListStep):
             run_command(writer, step.node, argv, timeout_s=60.0, remedy=remedy, repeatable=False)
         drop_cached_facts(writer, *current_step.params.others)
         facts = self.probe(writer, step)
+        # If the member still leads, the runner applies the step again.
         if isinstance(self.decide(facts, step, History()), Needed) and not facts.is_leader:
             if not step.params.unreachable:
                 run.guard()
@@ -217,11 +226,13 @@ class ResetHost(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the node is schedulable, or has the last working API server."""
-        finished = facts.job_state == "absent" or (facts.job_state == "ended" and facts.rc == 0)
-        if finished and not facts.left:
+        has_no_job = facts.job_state == "absent"
+        job_succeeded = facts.job_state == "ended" and facts.rc == 0
+        if (has_no_job or job_succeeded) and not facts.left:
             return Done("the host is clean")
         why = "also removes network rules, CNI configuration and kubeconfigs"
         if not facts.unschedulable:
+            # A preview shows the step as needed, with the text `then`, if the drain is still to come.
             return Blocked(
                 f"{step.node} is not cordoned", "resume the run, which drains it", until=step.params.drained, then=why
             )
@@ -231,10 +242,11 @@ class ResetHost(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        # A successful reset is repeated if Kubernetes files or processes came back.
         # A resumed run finds the command by its arguments, and the reset deletes the files that have the socket.
+        # So the socket comes from `run.before`, the facts from before the first attempt.
         socket = run.before.get("socket") if run.before else facts.socket
         argv = invocation(RESET, socket=socket) if socket else invocation(RESET)
+        # A successful reset is repeated if Kubernetes files or processes came back.
         done = run_job(writer, step, argv, run, restart=facts.job_state == "ended")
         remedy = f"find out why `kubeadm reset` fails on {step.node}, then resume"
         check_result(writer.host(step.node), done, remedy=remedy)
@@ -285,8 +297,8 @@ class DeleteNode(Converge):
     class Params(StepParams, frozen=True):
         """No parameters: the step's node is deleted."""
 
-        CONFIRMED = True
-        RESULT = "removed"
+        CONFIRMED = True  # the user must confirm the plan, even for a single node
+        RESULT = "removed"  # what the run reports for this node
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         uid: str = ""  # of the Node object; "" without one
@@ -316,10 +328,10 @@ class ReturnNode(Converge):
     class Params(RestoreScheduling.Params, frozen=True):
         """What the run cannot undo: the IDs of the node's member, and of the step that resets the host."""
 
-        EXPLAINS = True  # nodes that the run removed cannot return to service
+        EXPLAINS = True  # the reason of Done, such as "cannot be undone", becomes the node's result
 
         old: tuple[str, ...] = ()
-        reset: str = ""
+        reset: str = ""  # the ID of the reset step; "" if it has not started
         halted: bool = False  # the run may have stopped the kubelet
         keepalived: bool = False  # the run may have stopped keepalived
 

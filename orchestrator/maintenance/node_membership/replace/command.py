@@ -36,8 +36,9 @@ def find_machines(
     binaries instead of packages; a created machine gets those for the old machine's architecture.
     """
     names = new_names([node.name for node in old], machines, suffix)
+    # `shown` is the value of --files, or empty. The checks below only need to know whether there is one.
     file_locations = (files.shown,) if files and files.shown else ()
-    if machines.create:
+    if machines.create:  # the user's command that creates a machine; without one, the hosts already exist
         if taken := sorted(set(names) & {node.name for node in nodes}):
             replaced = old[names.index(taken[0])].name
             raise Refused(
@@ -49,6 +50,7 @@ def find_machines(
         new = []
         for node, name in zip(old, names, strict=True):
             architecture = host_facts(app.reader, node.name).architecture if file_locations else ""
+            # The address is unknown until the machine is created.
             new.append(NewMachine(name=name, address="", role=WORKER, host=name, architecture=architecture))
     else:
         options = AddOptions(names, WORKER, accept=request.accept, files=file_locations)

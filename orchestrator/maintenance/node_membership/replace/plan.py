@@ -91,6 +91,7 @@ def _leave(
     for step in remove.remove_steps(steps.build, remove.RemoveTarget(replacement.old), removal):
         yield step
         if step.action == DrainParams.ACTION:
+            # The gate "settled" waits for the workloads and their PDBs, and until the pods on the `new` nodes respond.
             yield steps.gate(replacement.old, "settled", "owners", "budgets", version=request.version, serving=new)
     if machines.destroy:
         destroy = DestroyMachine.Params(

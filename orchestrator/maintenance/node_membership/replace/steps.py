@@ -40,7 +40,7 @@ class CreateMachine(Converge):
     name = "replace.create"
     label = "create a machine"
 
-    creates_host = True
+    creates_host = True  # so a preview assumes that the node's later steps are needed
 
     class Params(StepParams, frozen=True):
         """The command that creates the machine."""
@@ -56,6 +56,7 @@ class CreateMachine(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Read what the command returned in this run."""
+        # `apply` saves that in a local file for each machine.
         machine = created.read(reader.local_file(created.file_name(step.node)))
         return self.Facts(address=machine.address if machine and machine.plan == step.params.plan else None)
 
@@ -106,6 +107,7 @@ class DestroyMachine(RunOnce):
         command_text = " ".join(step.params.argv)[:120]
         if facts.node:
             text = f"{step.node} is still a node, so its machine is not destroyed"
+            # A preview shows the step as needed, with the text `then`, if the node's deletion is still to come.
             return Blocked(
                 text, str(suggest.orchestrator("node remove", step.node)), until=step.params.removed, then=command_text
             )

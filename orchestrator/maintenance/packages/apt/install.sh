@@ -2,9 +2,11 @@
 # SOURCES are the source files of Kubernetes.
 # - Dependencies (cri-tools, kubernetes-cni) may be held, too: `--ignore-hold` lets apt change them. Source: apt-get(8).
 #   Where a pin keeps them at an old version, they are named with the newest. Source: apt_preferences(5).
+# `repair` finishes an interrupted dpkg run.
 . ./at_exit.sh
 . ./maintenance/packages/apt/update.sh
 . ./maintenance/packages/apt/changes.sh
+# `$downgrade` is `--allow-downgrades` if allow_downgrades.sh precedes this script.
 apt_install() {
   apt-get install -y ${downgrade:-} --ignore-hold --allow-change-held-packages --no-remove "$@"
 }

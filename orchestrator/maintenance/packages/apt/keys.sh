@@ -1,6 +1,8 @@
 # The keys that apt verifies the Kubernetes repository with. `keys_in FILE` prints a keyring, or the keys within the
 # stanzas of Kubernetes if it is a source file.
 # Source: sources.list(5), Signed-By: files and fingerprints, separated by commas or spaces; in a stanza also a key.
+# `$known` has a line `@@source FILE …` for each file with a Kubernetes repository. `in_apt_sources MODE MINOR FILE…`
+# finds the Kubernetes entries, and gives them that minor version, if any: `only` prints just those entries.
 . ./cluster/facts/apt/sources.sh
 keys_in() {
   case $1 in

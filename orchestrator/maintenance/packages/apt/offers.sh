@@ -1,5 +1,9 @@
 # Print the versions that the repository of a minor version offers, and its signing keys.
 # $1 the minor version, such as 1.37; $2 a key for `with_key`, if any
+# `$dir` is a temporary directory. `$files` lists all of the host's repository files. `$known` has a line `@@source FILE
+# …` for each file with a Kubernetes repository. `sandboxed` runs the package manager with temporary lists for the
+# requested minor version. `in_apt_sources MODE MINOR FILE…` finds the Kubernetes entries, and gives them that minor
+# version, if any: `told` prints them as `@@source` sections.
 . ./maintenance/packages/apt/sandbox.sh
 . ./cluster/facts/frame.sh
 . ./maintenance/packages/apt/keys.sh

@@ -2,6 +2,8 @@
 # Download packages to where apt looks for them, and images to the container runtime. Nothing is installed: kubeadm of the
 # new version is unpacked into a temporary directory, to list its images. Workers need no images: the DaemonSet of
 # kube-proxy pulls its own. Dependencies are downloaded if the repository has newer ones.
+# `$dir` is a temporary directory. `sandboxed` runs the package manager with temporary lists for the requested minor
+# version.
 # Parameters: minor version images packages...
 . ./maintenance/packages/apt/sandbox.sh
 . ./maintenance/packages/images.sh

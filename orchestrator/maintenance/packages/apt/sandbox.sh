@@ -1,5 +1,7 @@
 # After `make_sandbox MINOR`, `sandboxed apt-get …` runs apt with the package lists of that minor, in the temporary
 # directory `$dir`. It uses the host's keys and settings.
+# `$known` has a line `@@source FILE …` for each file with a Kubernetes repository. `in_apt_sources MODE MINOR FILE…`
+# finds the Kubernetes entries, and gives them that minor version, if any: `only` prints just those entries.
 . ./cluster/facts/apt/sources.sh
 . ./cluster/facts/temp_dir.sh
 # Print the name of a source file's copy in the sandbox.

@@ -1,6 +1,9 @@
 # $1 the minor version; $2 the package revision; $3 the version; $4 a key for `with_key`, if any
 # With these arguments, and after `prepare_unpack`, `unpack` puts that kubeadm below `$dir/new`, and `installable`
 # prints what blocks the packages.
+# `$files` lists all of the host's repository files. `sandboxed` runs the package manager with temporary lists for the
+# requested minor version. `in_apt_sources MODE MINOR FILE…` finds the Kubernetes entries, and gives them that minor
+# version, if any: `all` prints the whole file.
 . ./maintenance/packages/apt/sandbox.sh
 prepare_unpack() { make_sandbox "$1"; with_key "${4:-}"; }
 unpack() {

@@ -1,5 +1,6 @@
 # Like apt/install.sh. Excludes are only switched off for this command, and version locks follow the packages.
 # Source: dnf(8), "Install Command": an exact version is installed whether it is newer or older.
+# `despite_others` runs dnf without holds, and only needs the Kubernetes repositories to be reachable.
 . ./at_exit.sh
 . ./cluster/facts/dnf/sources.sh
 . ./cluster/facts/dnf/locks.sh
@@ -13,6 +14,7 @@ change() (
   echo "$output" | without_credentials; exit "$rc"
 )
 install_packages() {
+  # The first two arguments are only for apt. The rest are packages, with optional versions as `NAME=VERSION`.
   shift 2
   find_dnf_sources
   at_exit hold_again

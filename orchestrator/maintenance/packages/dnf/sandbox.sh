@@ -1,6 +1,8 @@
 # After `make_sandbox MINOR`, `sandboxed REPOSITORIES ARGUMENT…` runs dnf with the repository of that minor, and a cache
 # in the temporary directory `$dir`.
 # REPOSITORIES is `only` for those of Kubernetes, or `all`. No key is imported: see `check_signature`.
+# `$files` lists all of the host's repository files. `despite_others` runs dnf without holds, and only needs the
+# Kubernetes repositories to be reachable.
 . ./cluster/facts/dnf/sources.sh
 . ./cluster/facts/temp_dir.sh
 make_sandbox() {

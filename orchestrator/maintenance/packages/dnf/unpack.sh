@@ -1,4 +1,8 @@
 # Like apt/unpack.sh. With the host's cache, dnf does not fetch the lists of all repositories.
+# `$dir` is a temporary directory. `sandboxed` runs the package manager with temporary lists for the requested minor
+# version.
+# `unpack` puts kubeadm below `$dir/new`, and `installable` prints what blocks the packages.
+# All functions take: $1 the minor version; $2 the package's version and revision.
 . ./maintenance/packages/dnf/sandbox.sh
 prepare_unpack() {
   make_sandbox "$1"

@@ -26,7 +26,8 @@ MAX_FILES = 100_000
 def cached(key: str, fill: Callable[[Path], None]) -> Path:
     """Return the directory of a checksum or an image ID. `fill` writes its files, unless it is there already."""
     root = user_directory("XDG_CACHE_HOME", ".cache") / "files"
-    entry = root / key.rpartition(":")[2][:32]
+    hex_digest = key.rpartition(":")[2]
+    entry = root / hex_digest[:32]
     try:
         if entry.is_dir():
             os.utime(entry)
@@ -40,7 +41,7 @@ def cached(key: str, fill: Callable[[Path], None]) -> Path:
             files = Path(part, "files")
             files.mkdir()
             fill(files)
-            if not entry.is_dir():
+            if not entry.is_dir():  # another process may have filled it meanwhile
                 files.rename(entry)
     except OSError as err:
         text = f"cannot write to {root}: {err.strerror or err}"

@@ -31,7 +31,8 @@ def expected_checksum(path: str, read: Callable[[str], bytes | None], shown_as: 
             text = decode_text(read(name) or b"")
         except UnicodeDecodeError:
             continue
-        if checksum := listed_checksum(text, listed_as, alone=not listed_as):
+        is_for_this_file_only = not listed_as
+        if checksum := listed_checksum(text, listed_as, alone=is_for_this_file_only):
             return checksum
     name = path.rpartition("/")[2]
     raise Refused(

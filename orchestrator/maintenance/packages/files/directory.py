@@ -13,6 +13,7 @@ from orchestrator.kube.versions import Version
 from orchestrator.maintenance.packages.files import cache, checksums
 from orchestrator.maintenance.packages.files.facts import BINARIES, ETCD, architecture_in, architecture_of, version_in
 
+_ELF_HEADER_BYTES = 20  # up to and including the architecture
 ARCHIVES = (".tar.gz", ".tgz", ".tar.xz", ".tar.bz2")
 
 
@@ -35,7 +36,10 @@ class FoundFile:
 
 
 def read_directory(root: Path, *, trusted: bool = False, label: str = "") -> Iterator[FoundFile]:
-    """Find binaries and image archives, including those in release archives. `label` may contain their version."""
+    """Find binaries and image archives, including those in release archives.
+
+    `trusted` files need no checksums. Versions are read from paths, in which `label` replaces the name of `root`.
+    """
     seen = 0
     for directory, directories, names in os.walk(root):
         directories.sort()
@@ -62,17 +66,18 @@ def read_archive(path: Path, root: Path) -> Iterator[FoundFile]:
 
 
 def _describe(path: Path, root: Path, labeled_path: str, *, trusted: bool) -> Iterator[FoundFile]:
-    name = "" if path.suffix == ".tar" else path.name
+    is_image = path.suffix == ".tar"
+    name = "" if is_image else path.name
     try:
         with path.open("rb") as file:
-            architecture = architecture_of(file.read(20)) if name else architecture_in(labeled_path)
+            architecture = architecture_in(labeled_path) if is_image else architecture_of(file.read(_ELF_HEADER_BYTES))
     except OSError as err:
         raise _unreadable(path, err) from err
     # The name of an image archive may have the image's own version, as `coredns-v1.12.1.tar`.
     version = version_in(labeled_path.rpartition("/")[0], name)
-    if name not in ETCD:
+    if name not in ETCD:  # a `version` file has the version of Kubernetes, and not of etcd
         version = _stated_version(path, root) or version
-    if architecture or not name:
+    if is_image or architecture:  # any other file without an architecture is not a Linux binary
         yield FoundFile(name, version, architecture, path, None if trusted else root)
 
 
@@ -80,7 +85,7 @@ def _stated_version(path: Path, root: Path) -> Version | None:
     # Source: Kubernetes, `build/lib/release.sh`: the archives of a release have the file `kubernetes/version`.
     for directory in path.relative_to(root).parents:
         if content := _read(root, f"{directory}/version"):
-            return version_in(content.decode(errors="replace").replace("\0", ""), "kubelet")
+            return version_in(content.decode(errors="replace").replace("\0", ""), binary="kubelet")
     return None
 
 

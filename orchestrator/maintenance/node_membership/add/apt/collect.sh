@@ -1,5 +1,7 @@
 # shellcheck disable=SC2154  # collect_settings.sh sets `dir` and `runtime`
 # `collect_apt_sources MINOR` copies the apt sources of Kubernetes and of the runtime, with their keys.
+# `$files` lists all of the host's repository files. `in_apt_sources MODE MINOR FILE…` finds the Kubernetes entries, and
+# gives them that minor version, if any: `only` prints just those entries; `told` prints them as `@@source` sections.
 . ./cluster/facts/apt/sources.sh
 # `$known` lists the matching sources as `@@source FILE …`; see cluster/facts/apt/sources.sh.
 # `copy_apt_sources NAME MINOR` writes the entries of `$known` into files called NAME. One may have a password.

@@ -1,4 +1,7 @@
 # On a host with apt, install the container runtime, and Kubernetes if there is a version. Then run a command.
+# `$added` is the directory where the plan records its changes to this host. `sync_notes` flushes it to disk. `$cluster`
+# has the settings that were copied from a control plane node. `put SOURCE TARGET` installs a file, and keeps the
+# original for an undo. `repair` finishes an interrupted dpkg run.
 # Parameters: plan version
 . ./maintenance/packages/apt/update.sh
 . ./maintenance/node_membership/add/machine.sh
@@ -53,6 +56,7 @@ install_for_node() (
     echo "apt offers containerd $offered, and Kubernetes needs 1.6 or later: add an apt source with a newer one" >&2; exit 6
   fi
   sed -n 's/^Inst \([^ ]*\) (.*/\1/p' "$cluster/simulated" >> "$added/packages"
+  # `install_packages` first takes the packages to hold, and the source files to update: none.
   set -- "${version:+kubeadm kubelet kubectl}" "" "$@"
   sync_notes; set +e
   # From here on, packages are held again whatever happens.

@@ -1,4 +1,5 @@
 # Remove the packages that the plan has installed.
+# `$added` is the directory where the plan records its changes to this host. `repair` finishes an interrupted dpkg run.
 . ./maintenance/packages/apt/update.sh
 . ./maintenance/node_membership/add/paths.sh
 uninstall_with_apt() {

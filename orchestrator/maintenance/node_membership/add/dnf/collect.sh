@@ -1,6 +1,9 @@
 # shellcheck disable=SC2154  # collect_settings.sh sets `dir` and `runtime`
 # `collect_repositories MINOR` copies those of Kubernetes and of the runtime, with their keys. A file may have a password.
 # The distribution's come with a package, and redhat.repo belongs to one host's subscription: each host has its own.
+# `$files` lists all of the host's repository files. `despite_others` runs dnf without holds, and only needs the
+# Kubernetes repositories to be reachable. `in_dnf_sources MODE MINOR FILE…` finds the Kubernetes entries, and gives
+# them that minor version, if any: `only` prints just those entries; `told` prints them as `@@source` sections.
 . ./cluster/facts/dnf/sources.sh
 # `$known` lists the matching repositories as `@@source FILE …`; see cluster/facts/dnf/sources.sh.
 # `copy_repositories NAME MINOR` writes the sections of `$known` into NAME.repo, and copies the files that they name.

@@ -1,4 +1,9 @@
 # On a host with dnf, install the container runtime, and Kubernetes if there is a version. Then run a command.
+# `$cluster` has the settings that were copied from a control plane node. `put SOURCE TARGET` installs a file, and keeps
+# the original for an undo. `$known` has a line `@@source FILE …` for each file with a Kubernetes repository.
+# `despite_others` runs dnf without holds, and only needs the Kubernetes repositories to be reachable. `in_dnf_sources
+# MODE MINOR FILE…` finds the Kubernetes entries, and gives them that minor version, if any: `all` prints the whole
+# file; `held` prints the file with an added `exclude=`.
 # Parameters: plan version
 . ./cluster/facts/dnf/sources.sh
 . ./maintenance/node_membership/add/dnf/note.sh
@@ -44,6 +49,7 @@ install_for_node() (
     [ -n "$runtime" ] || { echo "no repository offers containerd: add one, such as Docker's docker-ce.repo" >&2; exit 6; }
     set -- "$@" "$runtime"
   fi
+  # The two empty arguments only matter to apt's `install_packages`.
   record_installed install_rpms "" "" "$@"
 )
 if [ "$(os_family)" = dnf ] && needs_packages "$version"; then install_for_node; fi

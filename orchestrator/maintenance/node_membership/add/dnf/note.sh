@@ -1,6 +1,7 @@
 # `record_installed COMMAND…` runs a command, and records the packages that it installs, so that an undo removes them.
 # `record_new_packages` compares the packages with the list from before the command, also after an interruption.
 # rpm lists all imported keys under the name gpg-pubkey, so these keep their version.
+# `$added` is the directory where the plan records its changes to this host. `sync_notes` flushes it to disk.
 . ./maintenance/node_membership/add/paths.sh
 installed_rpms() { rpm -qa --qf '%{NAME} %{VERSION}\n' | sed 's/^gpg-pubkey /gpg-pubkey-/; s/ .*//' | sort -u; }
 record_new_packages() {

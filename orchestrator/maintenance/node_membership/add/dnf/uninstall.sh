@@ -1,4 +1,5 @@
 # Remove the packages that the plan has installed, and the copies that rpm keeps of containerd's configuration.
+# `$added` is the directory where the plan records its changes to this host.
 . ./maintenance/node_membership/add/dnf/note.sh
 . ./cluster/facts/patient.sh
 uninstall_with_dnf() {

@@ -1,7 +1,11 @@
 # Prepare for binaries without packages: write the kubelet's unit, from which `packages/files` learns where they belong,
 # and copy the standard CNI plugins from the control plane node, if the architecture matches.
 # Source: Kubernetes' documentation, "Installing kubeadm", "Without a package manager"; the units of kubernetes/release.
+# `$added` is the directory where the plan records its changes to this host. `$cluster` has the settings that were
+# copied from a control plane node. `put SOURCE TARGET` installs a file, and keeps the original for an undo. `save FILE`
+# keeps a copy for an undo.
 . ./maintenance/node_membership/add/machine.sh
+# $1 the version of the binaries
 prepare_for_binaries() {
   bin_dir=/usr/bin
   [ -w "$bin_dir" ] || bin_dir=/opt/bin
