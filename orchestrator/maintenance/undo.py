@@ -1,4 +1,10 @@
-"""The plan that undoes a run, and whether `undo` is worth suggesting. Stored plans call an undo `release`."""
+"""The plan that undoes a run, and whether `undo` is worth suggesting. Stored plans call an undo `release`.
+
+`run_kind` returns what a kind of run declares:
+- `undo`: the name of the function that plans its undo, for `load`; "" if it cannot be undone.
+- `maintenance`: it takes nodes out of service one after another.
+- `keeps_versions`: its undo only returns nodes to service, and keeps what was installed.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +20,8 @@ from orchestrator.features import Run, load, run_kind
 from orchestrator.maintenance.packages.hold_steps import hold_again
 from orchestrator.maintenance.probe.cleanup_steps import remove_probes
 
+#: The planner that uncordons the nodes.
+_DEFAULT_UNDO = Run().undo
 _CORDON = "node.cordon"
 _RETURN = "node.return"
 _BASELINE = "cluster.baseline"
@@ -44,10 +52,11 @@ def undo_or_abandon(run: str, plan: Plan, history: History) -> Plan:
     except Refused:
         if not kind.maintenance:
             raise
-    return _plan_with(Run().undo, run, plan, history)  # the default undo, which uncordons the nodes
+    return _plan_with(_DEFAULT_UNDO, run, plan, history)
 
 
 def _plan_with(planner: str, run: str, plan: Plan, history: History) -> Plan:
+    """Call the named planner. Every undo also restores package holds, and deletes leftover probe pods."""
     undo_plan: Plan = load(planner)(run, plan, history)
     return replace(
         undo_plan, waves=(*undo_plan.waves, *hold_again(run, plan, history), *remove_probes(run, plan, history))
@@ -60,7 +69,7 @@ def undoes_everything(kind: str, undo_plan: Plan) -> bool:
     if declared.keeps_versions:
         return False
     # The default undo only knows about cordons, so it has no steps for other work.
-    return declared.undo != Run().undo or bool(undo_plan.waves)
+    return declared.undo != _DEFAULT_UNDO or bool(undo_plan.waves)
 
 
 def has_begun_work(run: Contents) -> bool:
@@ -84,7 +93,7 @@ def would_undo(run: str) -> bool:
         return any(would_undo(child.id) for child in runs.listing() if child.playbook == run and child.open)
     changed = {step.node for step in undo_plan.steps()}
     if run_kind(contents.plan.kind).keeps_versions:
-        changed -= {node for node, cordoned in _cordons(contents).items() if not cordoned}
+        changed -= {node for node, cordoned in _cordons(contents).items() if not cordoned}  # back in service
     return bool(changed)
 
 

@@ -70,11 +70,11 @@ class _Holds(StepFacts, frozen=True, kw_only=True):
 
 def hold_again(run: str, plan: Plan, history: History) -> tuple[Wave, ...]:
     """Return the wave that restores the holds of nodes whose last step in `run` was an installation."""
-    last = {step.node: step.read(StepParams) for step in plan.steps() if step.id in history}
+    last_started = {step.node: step.read(StepParams) for step in plan.steps() if step.id in history}
     build = PlanBuilder(of_run=run)
     lanes = []
-    for node, step in last.items():
-        before = read_facts(history[step.id], _Holds)
+    for node, step in last_started.items():
+        before = read_facts(history[step.id], _Holds)  # other kinds of steps record no holds
         if before.held and before.source == "apt":  # only apt lifts holds
             # A new machine may not be a node yet: then only the plan knows where it is.
             params = HoldPackages.Params(

@@ -1,4 +1,5 @@
 # The images of a control plane node. The functions take KUBEADM and VERSION, and write into `$dir`.
+# The caller sets `$dir` with `make_temp_dir`.
 . ./cluster/facts/documents.sh
 . ./cluster/facts/temp_dir.sh
 . ./cluster/facts/layout.sh

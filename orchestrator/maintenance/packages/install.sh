@@ -1,4 +1,5 @@
-# Follows the `install.sh` of a source, which defines the function.
+# Appended to the `install.sh` in apt/, dnf/ or files/, which defines the function. `held` lists the packages to hold
+# afterwards, and `sources` the files that configure the repository.
 # Parameters: held sources packages...
 set -u
 install_packages "$@"

@@ -2,6 +2,7 @@
 # Parameters: held sources packages...
 set -u
 install_packages "$@"
+# `hold_again` comes with `install_packages`. Call it now instead of on exit.
 case " $* " in
   *" kubelet="*) trap - EXIT; hold_again; systemctl daemon-reload && systemctl restart kubelet ;;
 esac

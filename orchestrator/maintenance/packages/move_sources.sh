@@ -1,6 +1,7 @@
 # `move_sources MINOR READER` changes the files of a `sources.sh` to the repository of that minor version. READER is
 # `in_apt_sources` or `in_dnf_sources`. Each file is replaced atomically and keeps its owner and mode. The old one is
 # kept next to it.
+# `READER told "" FILE` prints `@@source FILE MINOR…`. `READER all MINOR FILE` prints the file, changed to MINOR.
 # shellcheck disable=SC2154 # `sources.sh` sets `files`
 move_sources() {
   for file in $files; do

@@ -1,4 +1,7 @@
 # Follows an `unpack.sh`, with its arguments: runs the preflight checks of the new kubeadm.
+# That script defines `prepare_unpack` (sets `$dir`), `unpack` (puts kubeadm below `$dir/new`) and `installable`
+# (prints what blocks the packages). `wanted`, from images.sh, lists kubeadm's images.
+# $1 the minor version; $2 the package revision; $3 the version; $4 a repository key, if any
 # $5 the checks whose errors are only warnings, if any
 . ./cluster/facts/frame.sh
 . ./maintenance/packages/images.sh

@@ -1,4 +1,8 @@
-"""Steps for the packages of a node: download, repository, installation."""
+"""Steps for the packages of a node: download, repository, installation.
+
+A job is a step's command on the host, which keeps running if the connection breaks. `source` is how a host gets its
+binaries (apt, dnf or plain files), whereas `sources` are the files that configure its repository.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +79,7 @@ def package_state(reader: ClusterReader, step: Step[Any]) -> PackageFacts:
         fully_installed=all(package.fully_installed for package in installed.values())
         and len(installed) == len(step.params.packages),
         source=host.source,
-        sources=[source.path for source in host.sources if source.used],
+        sources=[file.path for file in host.sources if file.used],  # `used`: enabled, and its repository exists
         job_state=job.state,
         fetched=job.succeeded,
     )
@@ -123,7 +127,11 @@ def run_job(
     once: bool = False,
     on_line: Callable[[str], None] | None = None,
 ) -> Completed:
-    """Run the step's command to completion, even if the connection breaks. By default it has the step's timeout."""
+    """Run the step's command to completion, even if the connection breaks. By default it has the step's timeout.
+
+    A job that failed earlier starts again; with `once`, only after a call has returned that failure. With `restart`,
+    a job that succeeded starts again too.
+    """
 
     def report(err: Exception, pause_s: float) -> None:
         run.emit("retry.scheduled", level="warning", why=str(err), in_s=round(pause_s, 1))
@@ -162,7 +170,7 @@ class PrefetchPackages(Converge):
             return Done(f"{version} is installed")
         if facts.fetched:
             return Done("downloaded")
-        if source_of(facts) is FILES:
+        if source_of(facts) is FILES:  # the binaries are uploaded by another step
             return Needed(f"pull any missing {version} images")
         if not facts.sources:
             return _no_repository(step.node)
@@ -252,7 +260,8 @@ def install(
     command: str = "",
     remedy: str = "",
 ) -> None:
-    """Install the step's packages by `command`, a script of `BinarySource.install`."""
+    """Install the step's packages with the script `command`; by default with the source's plain install script."""
+    # An interrupted attempt may have lifted the holds, so use those from before the first one.
     held = " ".join(run.first_facts(facts).held)
     command = command or source_of(facts).install()
     argv = invocation(command, held=held, sources=" ".join(facts.sources), packages=_with_versions(step))

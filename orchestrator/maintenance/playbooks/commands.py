@@ -1,4 +1,7 @@
-"""Turn the steps of a playbook into command lines. The commands and flags are those of the command line itself."""
+"""Turn the steps of a playbook into command lines. The commands and flags are those of the command line itself.
+
+`root`, commands and their parameters are Click objects. A `Mistake` is a line number and a message.
+"""
 
 from __future__ import annotations
 
@@ -78,14 +81,20 @@ def _command_line(task: Task, command: Any, path: tuple[str, ...]) -> tuple[tupl
     for key, values in task.flags.items():
         option = option_name(key)
         line = values[0].line if values else task.line
-        if key.lower() in arguments or not key:
+        is_inline_value = not key  # as in `- drain: node-1`
+        if key.lower() in arguments or is_inline_value:
             positional += [value.text for value in values]
-            mistakes += _unsplit_arguments(values, is_node="nodes" in arguments and "--nodes" not in options)
+            are_node_names = "nodes" in arguments and "--nodes" not in options
+            mistakes += _unsplit_arguments(values, are_node_names=are_node_names)
         elif option in PLAYBOOK_OPTIONS:
             play = suggest.orchestrator("play FILE", option).plain()
             mistakes.append((line, f"`{key}` applies to the whole playbook: {play}"))
         elif option not in options:
-            known = [name[2:] for name in options if name not in PLAYBOOK_OPTIONS and is_current(name, options[name])]
+            known = [
+                name.removeprefix("--")
+                for name in options
+                if name not in PLAYBOOK_OPTIONS and is_current(name, options[name])
+            ]
             mistakes.append((line, f"`{task.command}` has no key `{key}`{_name_hint(key, known)}"))
         else:
             flags += _option(option, options, values, mistakes)
@@ -95,14 +104,14 @@ def _command_line(task: Task, command: Any, path: tuple[str, ...]) -> tuple[tupl
     return tuple(args), mistakes
 
 
-def _unsplit_arguments(values: tuple[Text, ...], *, is_node: bool) -> Iterator[Mistake]:
+def _unsplit_arguments(values: tuple[Text, ...], *, are_node_names: bool) -> Iterator[Mistake]:
     """Find arguments that were written as on a command line."""
     for value in values:
-        before, flag, after = value.text.partition(" --")
-        if flag:
+        before, has_flag, after = value.text.partition(" --")
+        if has_flag:
             key, _, setting = after.partition("=")
-            yield value.line, f"`{flag[1:]}{after}` must be a key below the command: `{key}: {setting or 'true'}`"
-        if is_node and len(nodes := before.replace(",", " ").split()) > 1:
+            yield value.line, f"`--{after}` must be a key below the command: `{key}: {setting or 'true'}`"
+        if are_node_names and len(nodes := before.replace(",", " ").split()) > 1:
             yield value.line, f"`{before}` is a single value: write a list, [{', '.join(nodes)}]"
 
 
@@ -118,20 +127,20 @@ def _option(
         same, opposite = parameter.secondary_opts, parameter.opts
     current = _long_names(same)[0]
     if len(values) > 1 and not parameter.multiple:
-        mistakes.append((values[0].line, f"`{option[2:]}` accepts only one value"))
+        mistakes.append((values[0].line, f"`{option.removeprefix('--')}` accepts only one value"))
         return
     for value in values:
         if not parameter.is_flag:
             if value.text:
                 yield f"{current}={value.text}"
             else:
-                mistakes.append((value.line, f"`{option[2:]}` has no value"))
-        elif not value.text or BOOLEANS.get(value.text.lower()):
+                mistakes.append((value.line, f"`{option.removeprefix('--')}` has no value"))
+        elif not value.text or BOOLEANS.get(value.text.lower()):  # a switch without a value is true
             yield current
-        elif value.text.lower() in BOOLEANS:
+        elif value.text.lower() in BOOLEANS:  # false: use the opposite switch, if there is one
             yield from _long_names(opposite)[:1]
         else:
-            mistakes.append((value.line, f"`{option[2:]}: {value.text}` must be true or false"))
+            mistakes.append((value.line, f"`{option.removeprefix('--')}: {value.text}` must be true or false"))
 
 
 def _long_names(names: Sequence[str]) -> list[str]:

@@ -1,7 +1,7 @@
 """Read a playbook: a list of steps, each a command of this program with its flags as keys.
 
 Values stay text, exactly as written: the flag gives them their type. So `1.30` is a version, `22:00` a time, and
-`no` a country.
+`no` a country. A `Mistake` is a line, counted from 0, and a message. `near` suggests a similar name for such a message.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import yaml
 from orchestrator.cluster.user_commands import VARIABLE_PREFIX
 from orchestrator.engine.window import check as check_window
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.custom_checks import settings as roll
+from orchestrator.maintenance.custom_checks import settings as roll_settings
 from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.maintenance.playbooks.foreign_syntax import foreign_keyword_hint, foreign_variables
 from orchestrator.maintenance.playbooks.shell_variables import SHELL_FLAGS, is_one_variable, with_references
@@ -25,7 +25,7 @@ from orchestrator.yaml_file import Mistake, compose, is_blank, misplaced_variabl
 
 #: When a step runs: after steps that succeeded, after one that failed, or both.
 WHEN = ("ok", "failed", "always")
-_TOP_KEYS = ("name", "cluster", "vars", "window", *roll.KEYS, "steps")
+_TOP_KEYS = ("name", "cluster", "vars", "window", *roll_settings.KEYS, "steps")
 _STEP_KEYS = ("name", "run", "when")
 _VARIABLE = re.compile(r"\$\{([^}]*)\}")
 #: The names that variables can have.
@@ -34,7 +34,9 @@ NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 MAX_VALUE_BYTES = 120_000
 MAX_VARIABLES_BYTES = 400_000
 #: Replaces a value that is past a limit.
-_REFUSED = "..."
+_PLACEHOLDER = "..."
+#: Where a mistake is reported if it has no line of its own.
+_FIRST_LINE = 0
 #: A `run` step without a name is labeled with this much of its script.
 _MAX_LABEL_LENGTH = 60
 
@@ -73,10 +75,10 @@ class Playbook:
 
     @property
     def environment(self) -> dict[str, str]:
-        """The variables that its steps get in their environment."""
+        """The variables that its steps get in their environment. A prefixed copy marks each as the playbook's."""
         environment = {**self.variables, **{VARIABLE_PREFIX + name: value for name, value in self.variables.items()}}
         if self.settings != RollSettings():
-            environment[roll.FROM_PLAYBOOK] = msgspec.json.encode(self.settings).decode()
+            environment[roll_settings.FROM_PLAYBOOK] = msgspec.json.encode(self.settings).decode()
         return environment
 
 
@@ -114,7 +116,9 @@ class _Reader:
         self._read_variables(keys.get("vars"), given)
         for name in given:
             if name not in self._variables:
-                self.mistakes.append((0, f"the playbook has no variable `{name}`{near(name, self._variables)}"))
+                self.mistakes.append(
+                    (_FIRST_LINE, f"the playbook has no variable `{name}`{near(name, self._variables)}")
+                )
         steps = keys.get("steps")
         if not isinstance(steps, yaml.SequenceNode) or not steps.value:
             self._report(steps or root, "`steps` is missing: it must be a list of commands")
@@ -128,7 +132,7 @@ class _Reader:
                 check_window(window)
         except BadUsage as err:
             self._report(keys["window"], str(err))
-        settings, mistakes = roll.read(root, self._path, self._text)
+        settings, mistakes = roll_settings.read(root, self._path, self._text)
         self.mistakes += mistakes
         return Playbook(name, cluster, window, self._variables, tasks, settings)
 
@@ -140,12 +144,12 @@ class _Reader:
             value = self._within_limits(node, given[name]) if name in given else self._text(node)
             if not value:
                 self._report(node, f"`{name}` has no value: set it with -e {name}=VALUE")
-                value = f"${{{name}}}"  # the steps that use it are not refused for the same reason
+                value = f"${{{name}}}"  # a placeholder, so that each use is not reported as empty too
             had_room = total <= MAX_VARIABLES_BYTES
             total += _size(f"{VARIABLE_PREFIX}{name}={value}")
             if had_room and total > MAX_VARIABLES_BYTES:
                 self._report(node, f"the variables are larger than {MAX_VARIABLES_BYTES // 1000} kB in total")
-            self._variables[name] = value if had_room else _REFUSED
+            self._variables[name] = value if had_room else _PLACEHOLDER
 
     def _within_limits(self, node: yaml.Node, text: str, added_bytes: int = 0) -> str:
         """Return a value if it can be passed to a program. `added_bytes` is what its variables will add."""
@@ -155,12 +159,12 @@ class _Reader:
             self._report(node, "the value contains a NUL character")
         else:
             return text
-        return _REFUSED
+        return _PLACEHOLDER
 
     def _task(self, node: yaml.Node) -> Task | None:
         if isinstance(node, yaml.ScalarNode):  # `- status`
             command = " ".join(self._text(node).split())
-            return Task(node.start_mark.line, command, command)
+            return Task(node.start_mark.line, name=command, command=command)
         keys = self._mapping(node, "a step must be a command, such as `- drain: node-1`")
         when = self._text(keys["when"]).lower() if "when" in keys else "ok"
         if when not in WHEN:
@@ -177,6 +181,7 @@ class _Reader:
             shell = self._script(keys["run"])
             first_line = shell.strip().partition("\n")[0]
             return Task(line, name or first_line[:_MAX_LABEL_LENGTH], shell=shell, when=when)
+        # A command without a value, followed by another key: that key is probably one of its flags.
         if len(commands) > 1 and not keys[commands[0]].value:
             self._report(keys[commands[1]], f"indent `{commands[1]}`: it belongs below `{commands[0]}`")
             return None
@@ -199,7 +204,7 @@ class _Reader:
         elif not script.strip():
             self._report(node, "`run` has no command")
         # Other names in braces belong to the templates of kubectl, docker and the like.
-        for why in foreign_variables(script, "$NAME", self._variables):
+        for why in foreign_variables(script, form="$NAME", only=self._variables):
             self._report(node, why)
         return script
 
@@ -211,23 +216,24 @@ class _Reader:
 
     def _values(self, node: yaml.Node, key: str = "") -> tuple[Text, ...]:
         items = node.value if isinstance(node, yaml.SequenceNode) else [node]
-        is_command = option_name(key.strip())[2:] in SHELL_FLAGS
-        return tuple(Text(self._text(item, is_command=is_command), item.start_mark.line) for item in items)
+        is_shell_command = option_name(key.strip()).removeprefix("--") in SHELL_FLAGS
+        return tuple(Text(self._text(item, is_shell_command=is_shell_command), item.start_mark.line) for item in items)
 
-    def _text(self, node: yaml.Node, *, is_command: bool = False) -> str:
-        """Return a value as written, with its variables filled in. In a command, the shell fills them in."""
+    def _text(self, node: yaml.Node, *, is_shell_command: bool = False) -> str:
+        """Return a value as written, with its variables filled in. In a shell command, the shell fills them in."""
         text = str(node.value) if isinstance(node, yaml.ScalarNode) else _unquoted_template(node)
         if not text and not isinstance(node, yaml.ScalarNode):
             self._report(node, "expected a single value")
         if text[:1] == "$" and text[1:] in self._variables:
             self._report(node, f"`{text}` only works in `run`; here, write `${{{text[1:]}}}`")
-        if foreign := list(foreign_variables(text, "${NAME}")):
+        if foreign := list(foreign_variables(text, form="${NAME}")):
             self.mistakes += [(node.start_mark.line, why) for why in foreign]
-            return "".join(text.split())
+            return "".join(text.split())  # one word, so that it is not also reported as several values
         sizes = {name: _size(self._variables.get(name.strip(), "")) for name in set(_VARIABLE.findall(text))}
         added_bytes = sum(sizes[reference[1]] - len(reference[0]) for reference in _VARIABLE.finditer(text))
         text = self._within_limits(node, text, added_bytes)
-        if is_command and not is_one_variable(text):
+        # If the text is only `${NAME}`, its value is the command itself, and is filled in below.
+        if is_shell_command and not is_one_variable(text):
             command, mistakes = with_references(text, self._variables)
             self.mistakes += [(node.start_mark.line, why) for why in mistakes]
             return self._within_limits(node, command)
@@ -255,7 +261,7 @@ class _Reader:
                 self._report(node, f"unknown key `{name}`{hint}")
 
     def _report(self, node: yaml.Node | None, why: str) -> None:
-        self.mistakes.append((node.start_mark.line if node else 0, why))
+        self.mistakes.append((node.start_mark.line if node else _FIRST_LINE, why))
 
 
 def _ineffective_guards(root: yaml.Node | None, text: str) -> Iterator[Mistake]:
@@ -264,8 +270,13 @@ def _ineffective_guards(root: yaml.Node | None, text: str) -> Iterator[Mistake]:
     for name in ("window", "cluster"):
         if name in keys and is_blank(keys[name]):
             yield keys[name].start_mark.line, f"`{name}` has no value: set one, or remove the line"
-        elif name not in keys and not re.search(rf"\$\{{?\s*{name}\b", text):
+        elif name not in keys and not _uses_variable(text, name):
             yield from misplaced_variables(keys.get("vars"), [name])
+
+
+def _uses_variable(text: str, name: str) -> bool:
+    """Return whether the text contains `$NAME` or `${NAME}`."""
+    return bool(re.search(rf"\$\{{?\s*{name}\b", text))
 
 
 def option_name(key: str) -> str:
@@ -284,7 +295,13 @@ def _is_ansible(plays: yaml.SequenceNode) -> bool:
 
 def _unquoted_template(node: yaml.Node) -> str:
     """Return `{{ name }}` without quotes, which YAML parses as two mappings, as a string; "" for anything else."""
-    inner = node.value[0][0] if isinstance(node, yaml.MappingNode) and node.value else None
-    if not isinstance(inner, yaml.MappingNode) or not inner.value:
-        return ""
-    return f"{{{{ {inner.value[0][0].value} }}}}"
+    name = _first_key(_first_key(node))
+    return "" if name is None else f"{{{{ {name.value} }}}}"
+
+
+def _first_key(node: yaml.Node | None) -> yaml.Node | None:
+    if not isinstance(node, yaml.MappingNode) or not node.value:
+        return None
+    key: yaml.Node
+    key, _ = node.value[0]
+    return key

@@ -20,10 +20,12 @@ def play(playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, name
         if task.shell:
             variables = playbook.environment
             build.add(
-                label, RunShell.Params(name=task.name, when=task.when, variables=variables, script=task.shell), None
+                label,
+                RunShell.Params(name=task.name, when=task.when, variables=variables, script=task.shell),
+                timeout_s=None,
             )
         else:
-            build.add(label, commands[number], None)
+            build.add(label, commands[number], timeout_s=None)
     return build.plan(KIND, title)
 
 
@@ -33,5 +35,5 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     begun = [step for step in plan.steps_of(PlayCommand.Params) if step.id in history]
     if begun:
         params = UndoCommand.Params(plan=begun[-1].params.plan, step=begun[-1].id)
-        build.add(begun[-1].node, params, None)
-    return build.plan("release", f"release {run}")
+        build.add(begun[-1].node, params, timeout_s=None)
+    return build.plan("release", f"release {run}")  # stored plans call an undo `release`

@@ -67,7 +67,8 @@ def with_references(text: str, variables: Mapping[str, str]) -> tuple[str, list[
         if name not in known:
             hint = near(name, variables) or f"; for one of the shell, write `${name}`"
             mistakes.append(f"unknown variable `{name}`{hint}")
-    is_plain = not needs_shell(_REFERENCE.sub("x", text))
+    without_references = _REFERENCE.sub("x", text)  # any ordinary word will do
+    is_plain = not needs_shell(without_references)
     if is_plain:
         text = _with_program(text, variables)
     if _REFERENCE.search(text):
@@ -94,14 +95,18 @@ class _Rewriter:
     mistakes: list[str]
 
     def script(self, text: str, *, inside: str = "", is_plain: bool = False) -> str:
-        """Rewrite a script. With `is_plain`, it is a program with arguments, in which `#` and `&` are text."""
+        """Rewrite a script. With `is_plain`, it is a program with arguments, in which `#` and `&` are text.
+
+        `inside` is the construct that encloses the text; "" at the top level.
+        """
         pieces: list[str] = []
         nesting = [inside]
-        documents: dict[int, re.Match[str]] = {}  # those that begin on the next line, by the index of their piece
+        documents: dict[int, re.Match[str]] = {}  # index in `pieces` -> a `<<WORD` whose body begins on the next line
         position = 0
         while position < len(text):
             is_quoted = nesting[-1] in ('"', _HERE_DOCUMENT)
-            is_code = not is_quoted and _ARITHMETIC not in nesting[-3:]
+            in_arithmetic = _ARITHMETIC in nesting[-3:]  # directly, or up to two parentheses deep
+            is_code = not is_quoted and not in_arithmetic
             comment = _COMMENT.match(text, position) if is_code and not is_plain else None
             token = comment or (_TOKEN if is_code else _QUOTED_TOKEN).match(text, position)
             assert token is not None  # noqa: S101  both patterns match any character
@@ -122,9 +127,10 @@ class _Rewriter:
 
     def _token(self, token: re.Match[str], *, is_quoted: bool) -> str:
         if token.lastgroup == "reference":
-            name = token[0][2:-1].strip()
+            name = token[0].removeprefix("${").removesuffix("}").strip()
             value = self.variables.get(name, "")
-            if not is_quoted and _AMBIGUOUS.search(value) and value != f"${{{name}}}":  # the latter has no value yet
+            is_unset = value == f"${{{name}}}"  # the placeholder for a variable without a value
+            if not is_quoted and _AMBIGUOUS.search(value) and not is_unset:
                 self.mistakes.append(
                     f'the value of `{name}` has shell syntax: write "${{{name}}}" to pass it as text, '
                     f'or eval "${{{name}}}" to run it'
@@ -134,13 +140,15 @@ class _Rewriter:
             return f"{token['shell']}'{self.script(token['script'])}'"  # the inner shell has the variables, too
         if token.lastgroup in ("script", "literal"):
             quoted = _REFERENCE.sub(self._between_single_quotes, token[0])
-            return quoted.replace("''", "") or "''"
+            return quoted.replace("''", "") or "''"  # drop empty pairs of quotes, but keep an empty argument
         return token[0]
 
     def _between_single_quotes(self, reference: re.Match[str]) -> str:
+        """Close the single quotes around a playbook's variable, and reopen them: `'"${NAME}"'`."""
         return f"'\"{self._reference(reference[1])}\"'" if reference[1] in self.variables else reference[0]
 
     def _reference(self, name: str) -> str:
+        """Return `${NAME}`, or the prefixed copy that the playbook also exports if the name is shadowed."""
         prefix = VARIABLE_PREFIX if name in self.variables and name in self.shadowed else ""
         return f"${{{prefix}{name}}}"
 
@@ -168,11 +176,12 @@ def _follow_nesting(nesting: list[str], token: re.Match[str]) -> None:
     """Update the list of open quotes, substitutions and parentheses."""
     inner = nesting[-1]
     word = token[0]
+    is_quoted = inner in ('"', _HERE_DOCUMENT)
+    opens_substitution = word in ("`", "$(")
+    opens_quote_or_group = word in ('"', "(") and not is_quoted
     if word == _CLOSING.get(inner):
         nesting.pop()
     elif word == _ARITHMETIC:
         nesting += ["(", _ARITHMETIC]  # two levels, because `))` is read as two tokens
-    elif (
-        word in ("`", "$(") or token.lastgroup == "case" or (word in ('"', "(") and inner not in ('"', _HERE_DOCUMENT))
-    ):
+    elif opens_substitution or opens_quote_or_group or token.lastgroup == "case":
         nesting.append(word)

@@ -1,4 +1,8 @@
-"""The steps of a playbook: orchestrator's own commands, and shell scripts."""
+"""The steps of a playbook: orchestrator's own commands, and shell scripts.
+
+Each command is a child process with a run of its own. A run is open while it can be resumed. A rollout runs a playbook
+on several clusters.
+"""
 
 from __future__ import annotations
 
@@ -38,8 +42,8 @@ _POLL_S = 0.2
 class TaskParams(StepParams, frozen=True):
     """A step of a playbook."""
 
-    CONFIRMED = True
-    ON_NODE = False
+    CONFIRMED = True  # the step can lose data, so the operator has to confirm the plan
+    ON_NODE = False  # `Step.node` is the step's label, not a node
 
     name: str  # the step's label
     when: str  # `ok`, `failed` or `always`
@@ -73,16 +77,18 @@ class _Task(RunOnce):
         # What a command prints despite its own --quiet, such as a check that it ignores, must be seen.
         is_quiet_itself = isinstance(step.params, PlayCommand.Params) and step.params.can_be_quiet
         variables = {
-            **run_variables(step.params.variables, "ok", run=run.run, reads_report=is_script),
+            **run_variables(step.params.variables, outcome="ok", run=run.run, reads_report=is_script),
             **step_variables,
         }
         with (
             local_environment(writer.chosen_context(), variables) as env,
             program_output(quiet=self.tools.quiet and not is_quiet_itself) as output,
         ):
-            # A rollout resumes a paused run by itself. And programs such as wget exit with 4 if they fail.
             rollout_key, _ = runs.rollout_member()
-            may_pause = not (is_script and rollout_key)
+            # A script may exit with the code for "paused" by accident: wget uses 4 for a failure. A rollout would
+            # then resume the run by itself, so there it counts as a failure.
+            is_script_in_rollout = is_script and bool(rollout_key)
+            may_pause = not is_script_in_rollout
             check_exit(_run_program(self.tools, argv, env, run, output), what, run, may_pause=may_pause)
 
     def result(self, facts: Facts, step: Step[Any]) -> str:
@@ -164,7 +170,7 @@ class UndoCommand(Converge):
     class Params(StepParams, frozen=True):
         """The step of a playbook whose command is undone."""
 
-        ON_NODE = False
+        ON_NODE = False  # `Step.node` is the step's label, not a node
 
         step: str
 
@@ -192,6 +198,7 @@ class UndoCommand(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         argv = own_command("undo", facts.open, "--yes", "--abandon")  # even if somebody has undone it by hand
+        # The `on-end` hook runs once for the whole playbook, so the child must not inherit it.
         with local_environment(writer.chosen_context(), {ON_END: "", runs.PLAYBOOK_RUN: run.run}) as env:
             code = _run_program(self.tools, argv, env, run, {"stdout": sys.stderr})
         check_exit(code, f"undoing {facts.open}", run)

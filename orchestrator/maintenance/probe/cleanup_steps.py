@@ -1,4 +1,4 @@
-"""Remove the objects that a run left when it was killed during a probe."""
+"""Remove the objects that a run left when it was killed during a probe: a test of a node with a temporary pod."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def remove_probes(run: str, plan: Plan, history: History) -> tuple[Wave, ...]:
         owner = probe_owner(run, step.id)
         if may_have_objects(history, owner):
             params = RemoveProbe.Params(owner=owner, of_run=run)
-            step_id = f"0/{step.node}/{RemoveProbe.name}:{owner}"
+            step_id = f"0/{step.node}/{RemoveProbe.name}:{owner}"  # WAVE/NODE/ACTION; `owner` makes it unique
             removal = Step(step_id, RemoveProbe.name, step.node, params, timeout_s=120.0)
             waves.append(Wave((Lane(step.node, (removal,)),)))
     return tuple(waves)

@@ -20,6 +20,7 @@ DNS = "DNS"
 UDP = "UDP"
 SERVICE = "new Service"
 UPSTREAM = "upstream DNS"
+_IPV4 = ""
 _IPV6 = " (IPv6)"
 #: In this order, a failure explains the later ones.
 _FAILURES = {
@@ -57,7 +58,7 @@ class NetworkRequest:
 
     check: str
     kind: str  # `tcp`, `dns` or `upstream`
-    addresses: tuple[str, ...] = ()
+    addresses: tuple[str, ...] = ()  # one has to respond; without any, the pod's own name server is asked
     port: int = DNS_PORT
 
     @property
@@ -74,7 +75,7 @@ def network_requests(
     yield NetworkRequest(UPSTREAM, "upstream")
     peers = sorted({address for pod in dns_pods if pod.node != node for address, _ in pod.endpoints})
     port = dns.target_port if isinstance(dns.target_port, int) else DNS_PORT
-    for family in ("", _IPV6):
+    for family in (_IPV4, _IPV6):
         if addresses := _of_family(peers, family)[:_MAX_PEERS]:
             yield NetworkRequest(OTHER_NODES + family, "tcp", addresses, port)
             yield NetworkRequest(UDP + family, "dns", addresses, port)
@@ -101,7 +102,7 @@ def parse_network(requests: Sequence[NetworkRequest], answer: str) -> ProbeResul
     )
 
 
-ALL_CHECKS = frozenset(check + family for check in _FAILURES for family in ("", _IPV6))
+ALL_CHECKS = frozenset(check + family for check in _FAILURES for family in (_IPV4, _IPV6))
 #: What every working cluster passes, even without internet access.
 BASIC_CHECKS = ALL_CHECKS - {UPSTREAM}
 
@@ -109,7 +110,8 @@ BASIC_CHECKS = ALL_CHECKS - {UPSTREAM}
 def required_checks(before: Mapping[str, ProbeResult], node: str) -> frozenset[str]:
     """Return the checks that passed on a node before the run.
 
-    One that could not be tried there, as on a new node, is required if it passed wherever it was tried.
+    A check that was not tried there, as on a new node, is required if it passed wherever it was tried. That does not
+    apply to a node whose probe reported why it cannot run the other checks.
     """
     node_result = before.get(node, ProbeResult())
     if node_result.not_checked:
@@ -126,7 +128,7 @@ def nodes_to_retry(results: Mapping[str, ProbeResult]) -> set[str]:
     """
     passed = {check for result in results.values() for check in result.passed}
     expected = BASIC_CHECKS if len(results) == 1 else passed
-    return {node for node, result in results.items() if not expected.isdisjoint(result.failed)}
+    return {node for node, result in results.items() if expected.intersection(result.failed)}
 
 
 def why_checks_are_skipped(before: ProbeResult) -> str:

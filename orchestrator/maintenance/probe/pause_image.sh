@@ -7,6 +7,7 @@
 set -u
 for name in bash nsenter; do command -v "$name" > /dev/null || heading lacks "$name"; done
 heading image
+# `find_rancher` sets `$rancher_data`, the data directory of k3s or RKE2.
 case $1 in
   containerd:*-k3s*) find_rancher && first_setting 'sandbox(_image)?' < "$rancher_data/agent/etc/containerd/config.toml" ;;
   containerd:*) containerd_setting 'sandbox(_image)?' ;;

@@ -1,4 +1,8 @@
-"""Start probe pods, make their requests, and delete them again."""
+"""Start probe pods, make their requests, and delete them again.
+
+A probe tests a node with a temporary pod. Its first check, `START`, is that the pod starts. The others are requests
+from the pod's network namespace, such as `SERVICE`, which connects to a newly created Service.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +45,8 @@ def sample_of(nodes: Iterable[Node]) -> list[Node]:
 def may_be_blocked_by_policy(reader: ClusterReader) -> bool:
     """Return whether a network policy may explain why a probe pod's requests fail."""
     try:
-        in_probe_namespace = (policy.policy.startswith(f"{SYSTEM_NAMESPACE}/") for policy in reader.policies())
+        policy_keys = (each.policy for each in reader.policies())  # NAMESPACE/NAME
+        in_probe_namespace = (key.startswith(f"{SYSTEM_NAMESPACE}/") for key in policy_keys)
         return any(in_probe_namespace) or bool(reader.policy_engines())
     except ApiForbidden:
         return True
@@ -107,7 +112,7 @@ class Prober:
             dns = self.writer.probes().dns_service()
             return _Targets(dns, self.writer.probes().create_service(self.owner, dns)) if dns else _Targets()
         except ApiError as err:
-            if err.status is None:
+            if err.status is None:  # the API server did not respond
                 raise
             return _Targets(dns, error=err)
 
@@ -133,7 +138,8 @@ class Prober:
         if START not in started.passed:
             return started
         if "lacks" in host_facts:
-            return replace(started, not_checked=f"the host has no {host_facts['lacks'][0].fields[0]}")
+            missing_program = host_facts["lacks"][0].fields[0]  # bash or nsenter, which make the requests
+            return replace(started, not_checked=f"the host has no {missing_program}")
         return self._try_network(node.name, uid, checks, targets)
 
     def _wait_for_start(self, uid: str) -> ProbeResult:
@@ -177,4 +183,5 @@ def _with_api_error(result: ProbeResult, check: str, err: ApiError) -> ProbeResu
     """Add the error of a request. A rejection says nothing about the cluster's health, but a failing webhook does."""
     if err.status in _REJECTED:
         return replace(result, not_checked=str(err))
+    # `needs_workloads`: the webhook's pods may be waiting for a node to be uncordoned.
     return replace(result, failed={**result.failed, check: str(err)}, needs_workloads=True)

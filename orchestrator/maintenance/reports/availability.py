@@ -18,8 +18,14 @@ def availability(events: Iterable[Mapping[str, Any]]) -> tuple[RunShortage, ...]
 
     Gaps in the watch do not count: while the API server was down, and while the run was stopped.
     """
-    rows = [subject.row(*key) for key, subject in _replay(events).subjects.items()]
-    return tuple(sorted(rows, key=lambda row: (row.before, row.lowest > 0, -row.below_s, row.name, row.kind)))
+    rows = [subject.row(kind, name) for (kind, name), subject in _replay(events).subjects.items()]
+    return tuple(sorted(rows, key=_worst_first))
+
+
+def _worst_first(row: RunShortage) -> tuple[bool, bool, float, str, str]:
+    predates_run = row.before
+    stayed_available = row.lowest > 0
+    return predates_run, stayed_available, -row.below_s, row.name, row.kind
 
 
 def unwatched_s(events: Iterable[Mapping[str, Any]]) -> float | None:
@@ -41,16 +47,15 @@ class _Period:
 class _Subject:
     """A workload or PDB that had fewer Ready pods than desired."""
 
-    budget: str = ""
+    budget: str = ""  # the name of the PDB that covers the workload
     below: bool = False  # it still is, as far as is known
     #: How many were ready when the run began, if these were too few; None once all were ready.
     ready_at_start: int | None = None
     existing: _Period | None = None  # the shortage that it already had when the run began
     new: _Period | None = None  # the shortage that began or got worse during the run
-    current: _Period | None = (
-        None  # which of the two is being timed; None after recovery, and during a gap in the watch
-    )
-    since: float = 0.0
+    #: Which of the two is being timed; None after recovery, and during a gap in the watch.
+    current: _Period | None = None
+    since: float = 0.0  # when the timer of `current` last started
 
     def record_shortage(self, numbers: Mapping[str, Any], at: float) -> None:
         self.pause(at)
@@ -100,14 +105,14 @@ class _Timeline:
         self.was_watched = False  # something was watched
         self.unwatched_s = 0.0
         self.at = 0.0  # the time of the last event
-        self._unseen: set[str] = set()  # kinds that this process has not listed yet
+        self._never_listed: set[str] = set()  # kinds that this process has not listed yet
         self._unwatched: set[str] = set()  # kinds whose watch is down
 
     def apply(self, event: Mapping[str, Any]) -> None:
         at = datetime.fromisoformat(event["at"]).timestamp()
         if event["event"] == "availability.started":  # the previous process was killed, or exited
             self.pause(self.at)
-            self._unseen = set(event["kinds"])
+            self._never_listed = set(event["kinds"])
             self._unwatched = set(event["kinds"])
         elif self._unwatched:
             self.unwatched_s += max(0.0, at - self.at)
@@ -116,6 +121,7 @@ class _Timeline:
             case "availability.watched":
                 self._apply_list(event["kind"], event["below"], at)
             case "availability.unwatched":
+                # The watch had been silent for `silent_s` before the gap was noticed.
                 self.pause(at - event["silent_s"], event["kind"])
                 self._unwatched.add(event["kind"])
             case "availability.below":
@@ -144,10 +150,10 @@ class _Timeline:
                 subject.recover(at)
         for name, numbers in listed.items():
             subject = self._subject(kind, name)
-            if kind in self._unseen and not subject.below:
+            if kind in self._never_listed and not subject.below:
                 subject.ready_at_start = numbers["ready"]
             subject.record_shortage(numbers, at)
-        self._unseen.discard(kind)
+        self._never_listed.discard(kind)
         self._unwatched.discard(kind)
 
     def _subject(self, kind: str, name: str) -> _Subject:
@@ -170,10 +176,11 @@ class _MovingPods:
         """Yield the events to use instead of this one."""
         deployment = self._track(event)
         shortage = self._shortages.get(deployment)
-        if event is not shortage:
+        if event is not shortage:  # a Deployment's `below` event is only yielded in its corrected form
             yield event
         if shortage:
-            ready = shortage["ready"] + list(self._deployment_of.values()).count(deployment)
+            moving_pods = list(self._deployment_of.values()).count(deployment)
+            ready = shortage["ready"] + moving_pods
             corrected = {**shortage, "at": event["at"], "ready": ready}
             if ready >= shortage["wanted"]:
                 corrected["event"] = "availability.back"
@@ -187,7 +194,7 @@ class _MovingPods:
                 return deployment
             case {"event": "availability.moved", "pod": pod}:
                 if event.get("replaced") and self._deployment_of.get(pod) in self._shortages:
-                    self._replaced.add(pod)
+                    self._replaced.add(pod)  # keep counting it until the Deployment reports the replacement
                 elif pod not in self._replaced:
                     return self._deployment_of.pop(pod, "")
             case {"event": "availability.below", "kind": "Deployment", "name": str(deployment)}:

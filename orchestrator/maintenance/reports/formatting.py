@@ -80,7 +80,7 @@ def available(run: RunDetails) -> str:
     """Summarize whether the workloads kept their replicas during the run; "" if they were not watched."""
     if run.availability is None or run.unwatched_s is None:
         return ""
-    kinds = [row.kind for row in run.availability if not row.before]
+    kinds = [row.kind for row in run.availability if not row.before]  # `before`: already low before the run
     pdbs = kinds.count(BUDGET)
     numbers = ((len(kinds) - pdbs, "workload"), (pdbs, "PDB"))
     subjects = " and ".join(count(number, noun) for number, noun in numbers if number)
@@ -121,11 +121,12 @@ def remedies(run: RunDetails) -> list[tuple[str, str]]:
 
 def step_name(step: RunStep) -> str:
     """Return the name of a step, such as `drain`, or `run: orchestrator drain node-1`."""
-    what = step.what.partition("\n")[0]
-    if len(what) > _MAX_COMMAND_LENGTH:
-        what = what[: _MAX_COMMAND_LENGTH - 1] + "…"
-    name = verb(step.action, step.id).removeprefix("rollout.")
-    return f"{name}: {what}" if what else name
+    command_line = step.what.partition("\n")[0]
+    if len(command_line) > _MAX_COMMAND_LENGTH:
+        command_line = command_line[: _MAX_COMMAND_LENGTH - 1] + "…"
+    label = verb(step.action, step.id)
+    name = label.removeprefix("rollout.")
+    return f"{name}: {command_line}" if command_line else name
 
 
 def step_notes(run: RunDetails, step: RunStep) -> list[str]:
@@ -158,6 +159,7 @@ def wait(waited: RunWait) -> str:
 
 
 def _reason(why: str) -> str:
+    """Return what follows `waited 2m`: ` for X` if the reason is `waiting for X`, or else `: REASON`."""
     return why.removeprefix("waiting") if why.startswith("waiting for ") else f": {why}"
 
 
@@ -166,7 +168,8 @@ def wait_summary(waits: Sequence[RunWait]) -> list[str]:
     if not waits:
         return []
     longest = max(waits, key=lambda each: each.took_s)
-    line = f"{span(longest.took_s)}{_reason(longest.why.partition(';')[0])}"
+    why, _, _details = longest.why.partition(";")
+    line = f"{span(longest.took_s)}{_reason(why)}"
     if len(waits) == 1:
         return [f"waited {line}"]
     return [f"waited {span(_waited_s(waits))} in total ({len(waits)} waits; -v lists them)", f"longest: {line}"]

@@ -14,6 +14,7 @@ from orchestrator.maintenance.reports import formatting
 from orchestrator.maintenance.reports.schema import RunCommand, RunDetails, RunNode, RunStep
 from orchestrator.output.text import count
 
+_DEEPEST_HEADING = 6
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'"
 #: With more nodes than this, only those with a problem or a running step are expanded.
 OPEN_NODES = 10
@@ -50,8 +51,8 @@ def _run(run: RunDetails, level: int) -> Iterator[str]:
     for host in dict.fromkeys(command.host for command in run.commands):
         if host not in {node.name for node in run.nodes}:
             yield from _commands(run, host, f"{host}: ")
-    for child in run.runs:
-        yield from _run(child, level=min(level + 1, 6))
+    for child in run.runs:  # of a playbook's commands, or of a rollout's clusters
+        yield from _run(child, level=min(level + 1, _DEEPEST_HEADING))
     yield "</section>"
 
 
@@ -99,7 +100,8 @@ def _shortages(run: RunDetails) -> Iterator[str]:
     """Yield a table of the workloads that had too few Ready pods."""
     if not run.availability:
         return
-    open_attribute = " open" if len(run.availability) <= formatting.SHORTAGES else ""
+    is_short_list = len(run.availability) <= formatting.SHORTAGES
+    open_attribute = " open" if is_short_list else ""
     yield f"<details{open_attribute}>\n<summary>too few Ready pods: {len(run.availability)}</summary>"
     yield "<table>\n<thead><tr><th>lowest</th><th>below for</th><th>kind</th><th>name</th></tr></thead>\n<tbody>"
     for row in run.availability:

@@ -38,6 +38,7 @@ def render(run: RunDetails) -> str:
     )
     properties = ET.SubElement(suite, "properties")
     for label, value in formatting.facts(run):
+        # As in JSON, the state is the stored one, such as `released`, and not its wording for the screen.
         ET.SubElement(properties, "property", name=label, value=run.state if label == "state" else value)
     suite.extend(cases)
     if shortages := "\n".join(_shortages(run)):
@@ -50,10 +51,11 @@ def _number_duplicates(cases: list[ET.Element]) -> None:
     """Number cases with the same class and name. GitLab counts them once: gitlab-org/gitlab#237920."""
     seen: Counter[tuple[str, str]] = Counter()
     for case in cases:
-        key = case.get("classname", ""), case.get("name", "")
+        name = case.get("name", "")
+        key = case.get("classname", ""), name
         seen[key] += 1
         if seen[key] > 1:
-            case.set("name", f"{key[1]} ({seen[key]})")
+            case.set("name", f"{name} ({seen[key]})")
 
 
 def _shortages(run: RunDetails) -> Iterator[str]:
@@ -70,8 +72,9 @@ def _cases(run: RunDetails) -> Iterator[ET.Element]:
     for node in run.nodes:
         for step in node.steps:
             yield _case(run, node.name, step)
+    # A run that failed outside of its steps needs a failed test case too.
     if run.error and run.state == "failed" and not any(step.error for node in run.nodes for step in node.steps):
-        yield _add_failure(ET.Element("testcase", classname=run.id, name=run.title, time="0.000"), run.error, "")
+        yield _add_failure(ET.Element("testcase", classname=run.id, name=run.title, time="0.000"), run.error, output="")
     for child in run.runs:
         yield from _cases(child)
 

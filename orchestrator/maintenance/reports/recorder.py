@@ -70,7 +70,7 @@ class AvailabilityRecorder:
                 self._handle_change(kind, change)
         except Exception as err:  # noqa: BLE001  a recorder must never stop a run
             self._budgets_known.set()
-            self._handle_change(kind, Gap(str(err), 0.0))
+            self._handle_change(kind, Gap(str(err), silent_s=0.0))
 
     def _remember_budgets(self, change: Change[BudgetObject]) -> None:
         with self._lock:
@@ -103,7 +103,8 @@ class AvailabilityRecorder:
                 case Changed(obj, deleted):
                     self._compare(kind, count(obj), deleted=deleted)
                 case Gap(why, silent_s):
-                    if self._below.pop(kind, None) is not None:
+                    was_watched = self._below.pop(kind, None) is not None
+                    if was_watched:
                         self._sink.emit(
                             Event("availability.unwatched", {"kind": kind, "why": why, "silent_s": silent_s})
                         )

@@ -1,6 +1,7 @@
 """What is known about a run, from its journal, its saved events and the output of its commands.
 
-`load` returns the model that all formats render, and that `-o json` prints as it is.
+`load` returns the model that all formats render, and that `-o json` prints as it is. Runs can have child runs: a
+playbook has one for each command, and a rollout one for each cluster.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ COMPONENTS = {
     "kubelet.upgrade": "kubelet",
     "packages.downgrade": "kubelet",
 }
-#: Kinds of records that end a run, or a part of it.
+#: Kinds of records that end one attempt of a run. `ended` means success. An attempt begins with `plan` or `resumed`.
 _ENDS = ("ended", "failed", "stopped")
 #: Source: XML 1.0, 2.2, "Char": these characters are not allowed in a document, even if escaped.
 _CONTROLS = re.compile("[^\t\n\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]|[\x7f-\x9f]")
@@ -56,15 +57,15 @@ def load(run: str) -> RunDetails:
     contents = journal.read(directory)
     details = build(contents, journal.records(directory), events, running=running)
     details.commands = [_with_output(command, directory) for command in details.commands]
-    playbook, _ = contents.meta.get(runs.PLAYBOOK) or ("", "")
-    if contents.plan.kind == runs.ROLLOUT_KIND:
-        details.runs = [load(child.id) for child in reversed(runs.of_rollout(contents.meta[runs.ROLLOUT][0]))]
-    elif not playbook:  # a playbook's command has no runs below it, and the list reads every journal
+    parent_playbook, _step = contents.meta.get(runs.PLAYBOOK) or ("", "")
+    is_rollout = contents.plan.kind == runs.ROLLOUT_KIND
+    if is_rollout:
+        rollout_key, _cluster = contents.meta[runs.ROLLOUT]
+        details.runs = [load(child.id) for child in reversed(runs.of_rollout(rollout_key))]
+    elif not parent_playbook:  # a playbook's command has no runs below it, and the list reads every journal
         details.runs = [load(child.id) for child in reversed(runs.listing()) if child.playbook == run]
     causes = [f"{child.title}: {child.error}" for child in details.runs if child.state == "failed"]
-    if (
-        details.error and contents.plan.kind != runs.ROLLOUT_KIND
-    ):  # a playbook's error only names the command that failed
+    if details.error and not is_rollout:  # a playbook's error only names the command that failed
         details.error = "\n".join([*causes, details.error])
     return convert(printable(msgspec.to_builtins(details)), RunDetails)
 
@@ -161,7 +162,8 @@ class _Steps:
         for event in self._events:
             if event["event"] == "step.failed":
                 self._errors.setdefault(event["step"], (_seconds(event["at"]), event["why"]))
-        # Only for steps that decide about later ones: see `only_if`. The others just say that they are done.
+        # A step that records the fact `needed` decides whether later steps run, so its reason is worth showing.
+        # The others just say that they are done.
         self._results = {
             event["step"]: event["why"]
             for event in self._events
@@ -220,6 +222,7 @@ class _Steps:
         for step in steps:
             facts = self._contents.history.get(step.id, {})
             component = step.params["component"] if step.action == "service.switch" else COMPONENTS.get(step.action, "")
+            # A step records either the one version that was running, or a version for each component.
             before = facts.get("running") or facts.get("components", {}).get(component)
             if component and before:
                 version = versions.setdefault(
@@ -262,6 +265,7 @@ def waits(events: Iterable[Mapping[str, Any]], started: float) -> list[RunWait]:
         if event["event"] == "step.started":  # again, after a stop
             ongoing = {}
         elif reported or event["event"] in ("drain.progress", "step.finished", "step.failed"):
+            # Such an event lists all that the step still waits for, so any other wait is over.
             subjects = {report["subject"] for report in reported}
             for subject in ongoing.keys() - subjects:
                 ended = ongoing.pop(subject)
@@ -304,7 +308,7 @@ def _with_output(command: RunCommand, directory: Path) -> RunCommand:
         text = (directory / command.output).read_text(encoding="utf-8", errors="replace")
     except OSError:
         text = ""
-    output = "\n".join(text.split("\n")[1:-2])
+    output = "\n".join(text.split("\n")[1:-2])  # -2, because the final newline adds an empty item
     left_out = len(output) - OUTPUT_CHARACTERS
     shown = f"… {left_out} characters …\n{output[left_out:]}" if left_out > 0 else output
     return msgspec.structs.replace(command, output=shown)

@@ -11,13 +11,14 @@ from orchestrator.maintenance.holds.local import local_hold
 
 def rollout_state(run: str, stored_state: str) -> str:
     """Return `waiting`, `held` or `abandoned` if that describes a rollout, or else its stored state."""
-    if stored_state == "released":
+    if stored_state == "released":  # how journals store an undo
         return "abandoned"
     if stored_state not in ("stopped", "failed"):
         return stored_state
     directory = runs.directory(run)
     with suppress(BadUsage, FactUnreadable):
         key, _ = journal.read(directory).meta[runs.ROLLOUT]
+        # A hold is an operator's order for the rollout. The state of one that stops it is `held` or `abandoned`.
         if (hold := local_hold(key)) and hold.stops:
             return hold.state.value
         if journal.records(directory)[-1].get("exit_code") == Paused.exit_code:

@@ -27,12 +27,13 @@ _TYPICAL_S = {
     "kubeadm.rollback": 60.0,
     "packages.downgrade": 15.0,
 }
-_CONTROL_PLANE_S = 135.0
+_CONTROL_PLANE_UPGRADE_S = 135.0
 
 
 def step_name(step: Step[Any]) -> str:
     """Return a step's name within its lane, such as `cluster.gate:before`."""
-    return step.id.split("/", 2)[2]
+    _wave, _node, name = step.id.split("/", 2)
+    return name
 
 
 def node_kind(step: Step[Any], plan: Plan) -> str:
@@ -74,9 +75,9 @@ def estimated_duration(plan: Plan, took: Durations) -> str:
         if (last_s := last_duration(step, plan, took)) is not None:
             return last_s
         if step.action == "kubeadm.upgrade" and restarts_api(step):
-            return _CONTROL_PLANE_S
+            return _CONTROL_PLANE_UPGRADE_S
         if step.action == "balancer.rejoin":
-            return 2 * float(step.params.delay_s)  # the same as when the node left
+            return 2 * float(step.params.delay_s)  # also counts the same delay when the node left
         return _TYPICAL_S.get(step.action, 0.0)
 
     total_s = 0.0

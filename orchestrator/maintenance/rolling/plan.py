@@ -1,4 +1,13 @@
-"""The steps around the work on a node: take it out of service, check the cluster, and bring the node back. Pure."""
+"""The steps around the work on a node: take it out of service, check the cluster, and bring the node back. Pure.
+
+A gate is a step that waits for named health conditions. The less obvious names:
+- `kubelet`, `pods`: the node's kubelet and pods are reachable.
+- `components`, `daemons`: its control plane components and its DaemonSet pods are healthy.
+- `owners`, `budgets`: workloads and PDBs have recovered.
+- `leaders`, `watches`: the control plane has elected its leaders, and the kubelets watch their pods again.
+
+`noted` is the ID of the baseline step that a gate compares with. A soak watches the cluster for a set time.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +35,7 @@ from orchestrator.maintenance.verification.soak_steps import Soak
 #: Timeouts in seconds.
 REBOOT_S = 1200.0
 GATE_S = 600.0
-PATCH_S = 60.0
+PATCH_S = 60.0  # for short steps, such as patching a Node
 #: How long every API server must respond without interruption after a minor upgrade of the kubelet. The new kubelet
 #: restarts static pods 2 to 5 s after its first start: this time has to be well above that.
 LASTS_S = 15.0
@@ -91,15 +100,15 @@ class MaintenanceSteps:
 
     def empty(self, node: str) -> list[Step[Any]]:
         """Drain a cordoned node, and take it out of load balancers."""
-        *jobs, drain = empty_node(self.build, node, self.options.flags, self.options.drain_timeout_s)
+        *await_jobs, drain = empty_node(self.build, node, self.options.flags, self.options.drain_timeout_s)
         delay_s = self.options.safeguards.balancer_delay_s
         if not delay_s:
-            return [*jobs, drain]
+            return [*await_jobs, drain]
         before = self.build.step(node, LeaveBalancers.Params(delay_s=delay_s), delay_s + PATCH_S)
         after = self.build.step(
-            node, LeaveBalancers.Params(delay_s=delay_s, drained=True), delay_s + PATCH_S, ":drained"
+            node, LeaveBalancers.Params(delay_s=delay_s, drained=True), delay_s + PATCH_S, mark=":drained"
         )
-        return [*jobs, before, drain, after]
+        return [*await_jobs, before, drain, after]
 
     def hand_over(self, node: str) -> list[Step[Any]]:
         """Move the API's virtual IP away from a node whose API server is about to stop."""
@@ -117,10 +126,16 @@ class MaintenanceSteps:
         ]
 
     def end_node(self, node: str, *settling: Step[Any], disrupted: bool = True) -> list[Step[Any]]:
-        """Run the hook, which pods may need in order to become Ready. Then wait until the next node may start."""
+        """Run the hook, which pods may need in order to become Ready. Then wait until the next node may start.
+
+        `settling` has the steps that wait for the cluster to recover. With those, the workloads of `--interrupt` are
+        awaited first. `disrupted`: the node was just out of service.
+        """
+        hook = self.options.hooks.after_steps(self.build, node)
+        await_workloads = await_interrupted(self.build, node, self.options.flags, cordoned=False) if settling else []
         return [
-            *self.options.hooks.after_steps(self.build, node),
-            *(await_interrupted(self.build, node, self.options.flags, cordoned=False) if settling else ()),
+            *hook,
+            *await_workloads,
             *settling,
             *self.custom_checks(node, "checks-after", disrupted=disrupted),
         ]
@@ -128,7 +143,10 @@ class MaintenanceSteps:
     def custom_checks(
         self, node: str, name: str, *, disrupted: bool = False, precondition: bool = False
     ) -> list[Step[Any]]:
-        """Wait for the user's health checks and those for storage, if there are any."""
+        """Wait for the user's health checks and those for storage, if there are any.
+
+        A resumed run repeats a `precondition`, unless the work on the node has begun.
+        """
         safeguards = self.options.safeguards
         if not safeguards.checks:
             return []
@@ -163,13 +181,14 @@ class MaintenanceSteps:
 
     def soak_control_plane(self, host: str) -> Step[Soak.Params]:
         """Watch the whole cluster before its first worker is upgraded. The host need not be a node."""
-        return self._soak(host, (), self.build.latest(host, NoteBaseline.Params))
+        return self._soak(host, checks=(), noted=self.build.latest(host, NoteBaseline.Params))
 
     def _soak(self, node: str, checks: tuple[str, ...], noted: str) -> Step[Soak.Params]:
         custom = self.options.safeguards.checks
         soak_s = self.options.soak_s
         if node in self.control_planes:
-            checks += ("components", "api", "etcd") if checks else ("api",)
+            is_canary = bool(checks)  # `soak_control_plane` passes none
+            checks += ("components", "api", "etcd") if is_canary else ("api",)
         params = Soak.Params(
             checks=(*checks, CUSTOM) if custom else checks,
             custom=custom,
@@ -197,8 +216,8 @@ class MaintenanceSteps:
 def drains_only(options: MaintenanceOptions, nodes: Sequence[str]) -> Plan:
     """Return a plan that drains the nodes in turn and needs no host. It is only forecast, and never runs."""
     builder = PlanBuilder()
-    steps = MaintenanceSteps(builder, (), options, "")
+    steps = MaintenanceSteps(builder, control_planes=(), options=options, reason="")
     for first in range(0, len(nodes), options.max_unavailable):
         wave = nodes[first : first + options.max_unavailable]
-        builder.wave(*(steps.out_of_service(name, lambda _: ()) for name in wave))
-    return builder.plan("drain", "drain")
+        builder.wave(*(steps.out_of_service(name, work=lambda _drain: ()) for name in wave))
+    return builder.plan(kind="drain", title="drain")

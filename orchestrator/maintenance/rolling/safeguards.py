@@ -24,7 +24,7 @@ class Safeguards:
 
     checks: tuple[HealthCheck, ...] = ()
     timeout_s: float | None = None  # for the checks; None for no limit
-    balancer_delay_s: float = 0.0  # 0 if nodes are not labeled
+    balancer_delay_s: float = 0.0  # how long load balancers need to remove or add a node; 0 leaves nodes in them
     detach: bool = False  # the cluster attaches volumes to nodes
     findings: tuple[Finding, ...] = ()
 

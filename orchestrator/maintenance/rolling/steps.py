@@ -51,7 +51,7 @@ class TidyHost(Converge):
         return self.Facts(left=step.params.plan in reader.ask(step.node, queries.JOB_PLANS).split())
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        """Done when there are none. Before the run's first step there are none yet."""
+        """Done when no files are left. A preview shows the step as needed, because the run will create some."""
         if facts.left or not history.has_started:
             return Needed("temporary files to remove")
         return Done("no temporary files")

@@ -62,8 +62,10 @@ class AwaitDetach(Wait):
         staying = (pod for pod in reader.pods_on(step.node).pods if not pod.finished)
         in_use = {f"{pod.namespace}/{claim}" for pod in staying for claim in pod.claims}
         remaining = [volume for volume in attached if claims.get(volume) not in in_use]
+        # An unidentified volume may belong to a pod that stays.
         expected = any(volume in claims for volume in remaining)
         if expected and waited_s >= GRACE_S:
+            # Nothing detaches unless some node can run the CSI controller.
             expected = any(map(_takes_workloads, reader.nodes()))
         return self.Facts(attached=[claims.get(v, v) for v in remaining], expected=expected, waited_s=waited_s)
 
@@ -71,7 +73,8 @@ class AwaitDetach(Wait):
         if not facts.attached:
             return Done("no volume is left to detach")
         why = f"still attached: {names(facts.attached)}"
-        if facts.waited_s < GRACE_S or (facts.expected and not step.params.accepted):
+        must_detach = facts.expected and not step.params.accepted
+        if facts.waited_s < GRACE_S or must_detach:
             return Needed(why)
         return Done(f"continuing after {elapsed(GRACE_S)}; {why}")
 

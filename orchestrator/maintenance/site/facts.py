@@ -109,7 +109,8 @@ def site_pods(manifests: Iterable[Manifest]) -> tuple[Manifest, ...]:
 
 
 def _is_site_path(path: str, pki: str) -> bool:
-    if is_below(KUBERNETES, path) or _KUBECONFIG.fullmatch(path):
+    contains_etc_kubernetes = is_below(KUBERNETES, directory=path)
+    if contains_etc_kubernetes or _KUBECONFIG.fullmatch(path):
         return False
     if is_below(path, pki):
         return not _CERTIFICATE.fullmatch(path.removeprefix(pki).lstrip("/"))
@@ -199,17 +200,19 @@ def manifest_for_new_node(peers: Mapping[str, tuple[str, Manifest | None]], addr
     """
     pods = {node: pod for node, (_, pod) in peers.items() if pod}
     if len(pods) < len(peers):
-        return ManifestCopy("", f"it only runs on {', '.join(pods)}")
+        return ManifestCopy(text="", problem=f"it only runs on {', '.join(pods)}")
     first = next(iter(pods.values()))
     if "keepalived" in first.image:
-        return ManifestCopy("", "each keepalived needs its own priority and peers")
+        return ManifestCopy(text="", problem="each keepalived needs its own priority and peers")
     if any(re.search(rf"(?<![\w/-]){re.escape(node)}(?![\w-])", pod.text) for node, pod in pods.items()):
-        return ManifestCopy("", "it contains the name of its node")
+        return ManifestCopy(text="", problem="it contains the name of its node")
     # Source: kube-vip/kube-vip#684: the first node often has super-admin.conf in its manifest. No other has that file.
     as_is = {node: pod.text.replace("/super-admin.conf", "/admin.conf") for node, pod in pods.items()}
-    adapted = [replace_address(text, peers[node][0], address) for node, text in as_is.items()]
+    address_of = {node: peer_address for node, (peer_address, _) in peers.items()}
+    adapted = [replace_address(text, address_of[node], address) for node, text in as_is.items()]
     # The nodes have to agree: either apart from their own addresses, or exactly.
     for texts in (adapted, list(as_is.values())):
-        if all(Manifest("", text).document == Manifest("", texts[0]).document for text in texts):
-            return ManifestCopy(texts[0], "")
-    return ManifestCopy("", "it differs between the control plane nodes")
+        first_document = Manifest(path="", text=texts[0]).document
+        if all(Manifest(path="", text=text).document == first_document for text in texts):
+            return ManifestCopy(text=texts[0], problem="")
+    return ManifestCopy(text="", problem="it differs between the control plane nodes")

@@ -22,4 +22,6 @@ def read_inventory(reader: ClusterReader, node: str) -> SiteInventory:
 
 def list_paths(reader: ClusterReader, host: str, paths: Sequence[str]) -> Listing:
     """Return what exists at these paths."""
-    return parse_paths(host, reader.ask(host, PATHS, *paths)) if paths else Listing((), {}, {})
+    return (
+        parse_paths(host, reader.ask(host, PATHS, *paths)) if paths else Listing(existing=(), checksums={}, entries={})
+    )

@@ -54,8 +54,12 @@ _HEADER = struct.Struct("<QHHI")  # number, flags, count, overflow
 _META = struct.Struct("<IIIIQQQQQQ")
 _LEAF_ELEMENT = struct.Struct("<IIII")  # flags, position, key size, value size
 _BRANCH_ELEMENT = struct.Struct("<IIQ")  # position, key size, page
+_META_CHECKSUM_BYTES = 8
+_META_PAGES = 2
+_PAGE_NUMBER_BYTES = 8
 _ELEMENT_BYTES = 16
-#: The states of a page during a walk. 0 means that nothing has referred to it yet.
+#: The states of a page during a walk.
+_UNVISITED = 0
 _VISITED = 1
 _FREE = 2
 _CHUNK_BYTES = 1 << 16
@@ -172,7 +176,7 @@ def _parse_meta(page: bytes) -> MetaPage | str:
         return f"has magic {magic:08x} instead of {_MAGIC:08x}: this is not a bbolt file"
     if version != _VERSION:
         return f"has version {version} instead of {_VERSION}"
-    if checksum != fnv1a(page[_HEADER.size : _HEADER.size + _META.size - 8]):
+    if checksum != fnv1a(page[_HEADER.size : _HEADER.size + _META.size - _META_CHECKSUM_BYTES]):
         return f"does not match its checksum {checksum:016x}"
     if size not in PAGE_SIZES:
         return f"has an invalid page size of {size} bytes"
@@ -262,6 +266,7 @@ class Walk:
 
     def _tree(self, root: int) -> Iterator[Leaf]:
         """Return the leaf pages below `root`. Their keys must be in the range set by the parent, so all are sorted."""
+        # Page number, lowest allowed key, exclusive upper bound (None for no bound), and depth.
         stack: list[tuple[int, bytes, bytes | None, int]] = [(root, b"", None, 1)]
         while stack:
             number, low, high, depth = stack.pop()
@@ -293,7 +298,7 @@ class Walk:
     def _page(self, number: int) -> tuple[int, int, bytes]:
         """Return flags, count and bytes of a branch or leaf page, with its overflow pages."""
         size = self.meta.page_size_bytes
-        self._check_unvisited(number, 1)
+        self._check_unvisited(number, pages=1)
         body = self._source.read(number * size, size)
         claimed_number, flags, count, overflow = _HEADER.unpack_from(body)
         if claimed_number != number:
@@ -311,9 +316,9 @@ class Walk:
 
     def _check_unvisited(self, number: int, pages: int) -> None:
         top = self.meta.high_water
-        if number < 2 or number + pages > top:
+        if number < _META_PAGES or number + pages > top:
             raise self.invalid(number, f"(length {pages}) is outside pages 2 to {top - 1} of this file")
-        if self._page_states.count(0, number, number + pages) != pages:
+        if self._page_states.count(_UNVISITED, number, number + pages) != pages:
             state = "free" if _FREE in self._page_states[number : number + pages] else "referenced twice"
             raise self.invalid(number, f"(length {pages}) is in use and {state}")
 
@@ -325,28 +330,28 @@ class Walk:
         noun, nouns = ("child", "children") if branch else ("pair", "pairs")
         element_offset = _HEADER.size
         size = len(body)
-        end = element_offset + _ELEMENT_BYTES * count
-        if end > size or (branch and not count):
+        used_until = element_offset + _ELEMENT_BYTES * count
+        if used_until > size or (branch and not count):
             raise self.invalid(number, f"has {count} {nouns}" + (f", too many for its {size} bytes" if count else ""))
-        elements = memoryview(body)[element_offset:end]
+        elements = memoryview(body)[element_offset:used_until]
         rows: Iterator[tuple[int, int, int, int]] = _LEAF_ELEMENT.iter_unpack(elements)
         if branch:
             rows = ((page, position, length, 0) for position, length, page in _BRANCH_ELEMENT.iter_unpack(elements))
         previous_key = b""
         pairs: list[_Pair] = []
-        for flags, position, key_size, value_size in rows:
+        for flags_or_child, position, key_size, value_size in rows:
             start = element_offset + position
             value_start = start + key_size
             stop = value_start + value_size
-            if start < end or stop > size or key_size > MAX_KEY_BYTES:
-                extent = f"at bytes {start} to {stop}, not in {end} to {size}"
+            if start < used_until or stop > size or key_size > MAX_KEY_BYTES:
+                extent = f"at bytes {start} to {stop}, not in {used_until} to {size}"
                 raise self.invalid(number, f"has {noun} {len(pairs)} {extent}")
             key = body[start:value_start]
             if key <= previous_key:
                 raise self.invalid(number, f"has key {key[:32].hex()} after {previous_key[:32].hex()}: out of order")
-            pairs.append((flags, key, value_start, stop))
+            pairs.append((flags_or_child, key, value_start, stop))
             previous_key = key
-            end = stop
+            used_until = stop
             element_offset += _ELEMENT_BYTES
         return pairs
 
@@ -354,7 +359,7 @@ class Walk:
         """Mark the free pages, which must not be in use."""
         # Source: bbolt: if the count is 65535, the first entry holds the real count.
         size = self.meta.page_size_bytes
-        self._check_unvisited(number, 1)
+        self._check_unvisited(number, pages=1)
         claimed_number, flags, count, overflow = _HEADER.unpack(self._source.read(number * size, _HEADER.size))
         if claimed_number != number or flags != _FREELIST:
             problem = f"has flags {flags:#x} and claims to be page {claimed_number}, but must be the free list"
@@ -363,12 +368,12 @@ class Walk:
         offset = number * size + _HEADER.size
         stop = (number + overflow + 1) * size
         if count == 0xFFFF:
-            (count,) = struct.unpack("<Q", self._source.read(offset, 8))
-            offset += 8
-        if count * 8 > stop - offset:
+            (count,) = struct.unpack("<Q", self._source.read(offset, _PAGE_NUMBER_BYTES))
+            offset += _PAGE_NUMBER_BYTES
+        if count * _PAGE_NUMBER_BYTES > stop - offset:
             raise self.invalid(number, f"lists {count} free pages, too many for its {overflow + 1} pages")
         self._page_states[number : number + overflow + 1] = bytes([_VISITED]) * (overflow + 1)
-        stop = offset + count * 8
+        stop = offset + count * _PAGE_NUMBER_BYTES
         for begin in range(offset, stop, _CHUNK_BYTES):
             for (page,) in struct.iter_unpack("<Q", self._source.read(begin, min(_CHUNK_BYTES, stop - begin))):
                 if page >= len(self._page_states) or self._page_states[page]:

@@ -1,6 +1,7 @@
 """List what is in a snapshot: Kubernetes objects, identified by the API server's keys.
 
 Values are only checked for their format, and never shown. ConfigMaps that the caller asks for are the exception.
+`trailer` says whether the file ends with a SHA-256: a snapshot does, and a copy of `member/snap/db` does not.
 """
 
 from __future__ import annotations
@@ -145,8 +146,9 @@ def parse_key(key: bytes, root: str = ROOT) -> Key:
     if not text.isprintable():
         text = text.encode("unicode_escape").decode()
     parts = text[len(root) :].split("/")
+    # The resource's path has two parts in `GROUP/RESOURCE`, `services/specs` and `services/endpoints`.
     depth = 2 if "." in parts[0] or parts[0] == "services" else 1
-    names = parts[depth:]
+    names = parts[depth:]  # [NAME] or [NAMESPACE, NAME]
     if not text.startswith(root) or not all(parts) or len(names) not in (1, 2):
         return Key(OTHER, group="", resource="", namespace="", name=text)
     path = "/".join(parts[:depth])
@@ -225,7 +227,7 @@ def count_objects(path: Path, *, trailer: bool = True, max_namespaces: int = MAX
     Memory use is bounded, whatever the file contains.
     """
     kinds: dict[tuple[str, str, str], Kind] = {}
-    namespaces = 0
+    namespace_entries = 0
     forms: Counter[str] = Counter()
     ciphers: Counter[Cipher] = Counter()
     largest: list[tuple[int, bytes]] = []
@@ -242,8 +244,8 @@ def count_objects(path: Path, *, trailer: bool = True, max_namespaces: int = MAX
         kind.size_bytes += size_bytes
         namespace = key.namespace
         if namespace not in kind.namespaces:
-            namespace = namespace if namespaces < max_namespaces else OTHER
-            namespaces += 1
+            namespace = namespace if namespace_entries < max_namespaces else OTHER
+            namespace_entries += 1
         kind.namespaces[namespace] = kind.namespaces.get(namespace, 0) + 1
         forms[form_of(entry.value)] += 1
         if cipher:
@@ -260,13 +262,15 @@ def count_objects(path: Path, *, trailer: bool = True, max_namespaces: int = MAX
         kind.namespaces = dict(sorted(kind.namespaces.items()))
         if Key(kind.kind, kind.group, kind.resource, namespace="", name="").custom:
             groups[kind.group] += kind.objects
+    size_of = {stored_key: size for size, stored_key in largest}
+    largest_first = sorted(size_of, key=lambda stored_key: (-size_of[stored_key], stored_key))
     return ObjectCounts(
         objects=sum(kind.objects for kind in ordered),
         size_bytes=sum(kind.size_bytes for kind in ordered),
         kinds=tuple(ordered),
         forms=dict(sorted(forms.items())),
         ciphers=dict(sorted(ciphers.items())),
-        largest=tuple((parse_key(key, root), size) for size, key in sorted(largest, key=lambda e: (-e[0], e[1]))),
+        largest=tuple((parse_key(stored_key, root), size_of[stored_key]) for stored_key in largest_first),
         groups=dict(groups),
     )
 

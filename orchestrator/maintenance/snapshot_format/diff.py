@@ -58,12 +58,12 @@ def compare(before: Path, after: Path, *, trailer: bool = True) -> Iterator[Chan
     """Compare two snapshots. Return the changes by kind, namespace and name.
 
     Values are compared, not revisions: after a restore, two values may have the same revision. The values are compared
-    by their hash, which has a random key in each process. Checksums are not compared: see `snapshot.examine`, also for
-    the `trailer` of `after`.
+    by their hash, which has a random key in each process. Checksums are not verified. `trailer` is False if `after`
+    is a copy of `member/snap/db`, which does not end with a SHA-256.
     """
     old = ((entry.key, entry.mod_revision, hash(entry.value)) for entry in entries(before))
     new = ((entry.key, entry.mod_revision, hash(entry.value)) for entry in entries(after, trailer=trailer))
-    return _changes(old, new, "version != excluded.version", find_root(before))
+    return _changes(old, new, differs="version != excluded.version", root=find_root(before))
 
 
 def compare_live(before: Path, live: Iterable[LiveKey]) -> Iterator[Change]:
@@ -74,7 +74,7 @@ def compare_live(before: Path, live: Iterable[LiveKey]) -> Iterator[Change]:
     """
     old = ((entry.key, entry.mod_revision, entry.mod_revision) for entry in entries(before, prefix=b"/"))
     new = ((entry.key, entry.mod_revision, entry.mod_revision) for entry in live)
-    return _changes(old, new, "version < excluded.version", find_root(before))
+    return _changes(old, new, differs="version < excluded.version", root=find_root(before))
 
 
 def _changes(old: _Rows, new: _Rows, differs: str, root: str) -> Iterator[Change]:
@@ -82,6 +82,7 @@ def _changes(old: _Rows, new: _Rows, differs: str, root: str) -> Iterator[Change
     # Source: SQLite: a database without a name becomes a file in `$TMPDIR` or `/var/tmp` once it outgrows its cache.
     # Nobody else can open it.
     # Every key starts as changed. If both sides have it, `differs` decides, where `excluded` is the new side's row.
+    # Revision 0 means that a side lacks the key, so a key that exists gets at least 1.
     add = "INSERT INTO object (key, {0}, version) VALUES (?, max(1, ?), ?)"
     update = f" ON CONFLICT DO UPDATE SET after = excluded.after, changed = {differs}"
     try:
@@ -210,7 +211,9 @@ def summarize(changes: Iterable[Change], before: str, revision: int) -> RestoreD
     for change in changes:
         kind = change.key.kind
         outcome = _OUTCOME_OF_ACTION[change.action]
-        if change.routine or kind == "Lease" or (outcome == DIFFERENT and kind in _ALWAYS_CHANGING):
+        is_routine_update = outcome == DIFFERENT and kind in _ALWAYS_CHANGING
+        # Unlike a diff, the summary also counts created and deleted Leases as routine.
+        if change.routine or kind == "Lease" or is_routine_update:
             routine += 1
             continue
         group = _GroupKey(outcome, kind, change.key.namespace)

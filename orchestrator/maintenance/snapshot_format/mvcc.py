@@ -86,7 +86,7 @@ def fields(body: bytes, offset: int, stop: int) -> list[tuple[int, int, int]]:
             else:
                 parsed.append((tag, value, value))
     except IndexError:
-        offset = stop + 1
+        offset = stop + 1  # truncated: reported below
     if offset > stop:
         raise ValueError("a field that goes beyond its end")
     if len(parsed) > MAX_FIELDS:
@@ -174,8 +174,9 @@ class KeyCounter:
 
 def prefix_of(key: bytes) -> bytes:
     """Return `/registry/RESOURCE` or `/registry/GROUP/RESOURCE` of a key; b"" if it begins with neither."""
+    # The parts are b"", the root, and then a resource or a group. Only a group has a dot.
     parts = key.split(b"/", 4)
-    if len(parts) < 3 or parts[0]:
+    if len(parts) < 3 or parts[0]:  # too short, or without a leading slash
         return b""
     prefix = b"/".join(parts[: 4 if b"." in parts[2] else 3])
     return prefix if len(prefix) <= MAX_PREFIX_BYTES else b""
@@ -201,7 +202,7 @@ def last_records(walk: Walk, bucket: Bucket, prefix: bytes) -> bytearray:
     for leaf in walk.leaves(bucket):
         for _, revision, start, stop in leaf.pairs:
             try:
-                main_revision(revision)
+                main_revision(revision)  # only to validate it
                 key = _key(leaf.body, start, stop)
             except ValueError as err:
                 raise _damaged(walk, leaf, revision, err) from err
@@ -212,7 +213,7 @@ def last_records(walk: Walk, bucket: Bucket, prefix: bytes) -> bytearray:
             index += 1
     last = bytearray(index)
     for shard in range(_SHARDS):
-        for last_index in dict(zip(hashes[shard], indexes[shard], strict=True)).values():
+        for last_index in dict(zip(hashes[shard], indexes[shard], strict=True)).values():  # later records win
             last[last_index] = 1
     return last
 
@@ -226,7 +227,7 @@ def live(walk: Walk, bucket: Bucket, last: bytearray) -> Iterator[KeyValue]:
                 leaf.number, "has records that were not there before: the file changed while it was being read"
             )
         for _, revision, start, stop in leaf.pairs:
-            if last[index] and len(revision) == _REVISION_BYTES:
+            if last[index] and len(revision) == _REVISION_BYTES:  # a tombstone is one byte longer
                 try:
                     yield _entry(leaf.body, start, stop)
                 except ValueError as err:

@@ -2,6 +2,8 @@
 
 A snapshot is a bbolt database, followed by its SHA-256. Source: etcd `client/v3/snapshot` (`snapshot save`): the size
 of the database is a multiple of 512 bytes. `etcdutl snapshot restore` checks the SHA-256, `snapshot status` does not.
+
+The trailer is that SHA-256. A `Walk` reads each page at most once, so every pass over the file needs a new one.
 """
 
 from __future__ import annotations
@@ -33,6 +35,7 @@ SECTOR_BYTES = 512
 MAX_ROWS = 1024
 MAX_ROW_BYTES = 1 << 16
 
+_NO_PAGE = 0  # for a key that `meta` lacks
 _CHUNK_BYTES = 1 << 20
 _ALARMS = {1: "NOSPACE", 2: "CORRUPT"}
 _MEMBER_ID = re.compile(rb"[0-9a-f]{1,16}")
@@ -98,7 +101,7 @@ def examine(file: Path | BinaryIO, *, trailer: bool = True) -> Snapshot:
         counts = {name: sum(len(leaf.pairs) for leaf in walk.leaves(bucket)) for name, bucket in buckets.items()}
         finished = _compacted_revision(walk, meta, b"finishedCompactRev")
         scheduled = _compacted_revision(walk, meta, b"scheduledCompactRev")
-        _, storage_version = meta.get(b"storageVersion", (0, b""))
+        _, storage_version = meta.get(b"storageVersion", (_NO_PAGE, b""))
         prefixes = counter.prefixes()
         return Snapshot(
             size_bytes=source.size_bytes,
@@ -249,7 +252,7 @@ def _alarms(walk: Walk, bucket: Bucket | None) -> tuple[str, ...]:
 
 
 def _compacted_revision(walk: Walk, meta: _Meta, key: bytes) -> int:
-    page, value = meta.get(key, (0, b""))
+    page, value = meta.get(key, (_NO_PAGE, b""))
     try:
         return mvcc.main_revision(value) if value else 0
     except ValueError as err:
@@ -257,7 +260,7 @@ def _compacted_revision(walk: Walk, meta: _Meta, key: bytes) -> int:
 
 
 def _meta_number(walk: Walk, meta: _Meta, key: bytes) -> int:
-    page, value = meta.get(key, (0, bytes(8)))
+    page, value = meta.get(key, (_NO_PAGE, bytes(8)))
     if len(value) != 8:
         raise walk.invalid(page, f"has {len(value)} bytes for {key.decode()} instead of 8")
     return int.from_bytes(value, "big")

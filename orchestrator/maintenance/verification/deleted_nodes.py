@@ -19,15 +19,19 @@ def why_obsolete(reader: ClusterReader, plan: Plan, journal: Journal, lane: Lane
     """
     history = journal.history
     node = lane.node
-    if all(step.params.VERIFIES for step in lane.steps) or node in plan.control_planes:
+    only_verifies = all(step.params.VERIFIES for step in lane.steps)
+    if only_verifies or node in plan.control_planes:
         return ""
     baseline = notes.baseline_of(history)
-    if baseline is None or baseline.health is None or node not in baseline.health.nodes:
+    if baseline is None or baseline.health is None or node not in baseline.health.nodes:  # not known at the start
         return ""
-    if any(step.action == REMOVE_NODE for step in lane.steps):
+    if any(step.action == REMOVE_NODE for step in lane.steps):  # the run itself deletes it
         return ""
-    is_suspect = any(step.action == Soak.name or (step.params.takes_out and step.id in history) for step in lane.steps)
-    if (is_suspect and node not in accepted_in(history)) or not _is_deleted(reader, node):
+    has_soak = any(step.action == Soak.name for step in lane.steps)
+    may_be_our_fault = has_soak or any(step.params.takes_out and step.id in history for step in lane.steps)
+    if may_be_our_fault and node not in accepted_in(history):
+        return ""
+    if not _is_deleted(reader, node):
         return ""
     journal.note(notes.DELETED + node, StepFacts())
     return "the node was deleted"

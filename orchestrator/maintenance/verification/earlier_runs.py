@@ -1,4 +1,8 @@
-"""What stopped an unfinished run still counts when the same command is started again."""
+"""What stopped an unfinished run still counts when the same command is started again.
+
+In a run's journal, `history` has the steps that began, `done` those that finished, and `ended` says that the run is
+over. Its baseline is the cluster's health before it began.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ _CHECKS = frozenset({HealthGate.name, ProbeNode.name, VerifyCluster.name, Soak.n
 
 
 def unfinished_run(kind: str, server: str) -> Contents | None:
-    """Return the cluster's last run of this kind, if it stopped in the middle of a step."""
+    """Return the cluster's last run of this kind, if it stopped in the middle of a step, or failed."""
     last = next((run for run in runs.journals_of(kind, server) if run.done), None)
     if last is None or last.ended:
         return None
@@ -72,7 +76,8 @@ def broken_since(run: Contents, results: Iterable[CheckResult]) -> Iterator[Find
         name = result.check.name
         if name not in earlier:
             continue
-        known = tuple(result.fingerprints.get(key, key) for key in earlier[name].known)  # as older releases stored them
+        # `known` is what already failed before that run. Older releases stored alerts by fingerprint, not by subject.
+        known = tuple(result.fingerprints.get(key, key) for key in earlier[name].known)
         if failure := CheckResult(replace(earlier[name], known=known), result.problems).failure:
             text = f"health check {name} has failed since run {run.run} began, which has not finished: {failure}"
             remedy = f"fix that, then continue that run: {suggest.orchestrator('resume', run.run)}"

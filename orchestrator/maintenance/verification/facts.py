@@ -53,7 +53,7 @@ def cluster_health(
     members: dict[str, list[Pod]] = {key: [] for key in wanted}
     daemons: dict[str, dict[str, str]] = {}
     for pod in pods:
-        if pod.finished or pod.completes or pod.deleting_since is not None:
+        if pod.finished or pod.completes or pod.deleting_since is not None:  # `completes`: like a Job's pod
             continue
         if pod.mirror:  # its readiness lags behind, so only crashes count
             if pod.waiting_reason == "CrashLoopBackOff" and not pod.ready:
@@ -181,80 +181,89 @@ class RunScope:
     changed_nodes: Collection[str]
     accepted: Collection[str] = ()
     displaced: Collection[str] = ()  # workloads for which the forecast found no node
-    #: Whether a workload is excused if its owner has deployed something.
+    #: Whether a workload is excused if its spec has changed during the run.
     excuses_deployments: bool = True
 
 
 _PREEXISTING = "already before the run"
 
 
-def compare(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> list[Regression]:
+def compare(before: ClusterHealth, now: ClusterHealth, scope: RunScope) -> list[Regression]:
     """Return what is unhealthy, nodes first. What was deleted or scaled to zero is not."""
     regressions = [
-        *_node_regressions(before, now, expected),
-        *_daemon_regressions(before, now, expected),
-        *_workload_regressions(before, now, expected),
+        *_node_regressions(before, now, scope),
+        *_daemon_regressions(before, now, scope),
+        *_workload_regressions(before, now, scope),
     ]
     for key, text in now.checks.items():
-        regressions.append(Regression(key.partition(": ")[0], text, _PREEXISTING if key in before.checks else ""))
+        check_name, _, _ = key.partition(": ")
+        regressions.append(Regression(check_name, text, _PREEXISTING if key in before.checks else ""))
     return [
-        Regression(each.subject, each.text, "accepted") if each.subject in expected.accepted else each
+        Regression(each.subject, each.text, "accepted") if each.subject in scope.accepted else each
         for each in regressions
     ]
 
 
-def _node_regressions(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> Iterator[Regression]:
+def _node_regressions(before: ClusterHealth, now: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
     for node, problems in now.nodes.items():
         for condition, text in problems.items():
             excuse = ""
             if condition in before.nodes.get(node, ()):
                 excuse = _PREEXISTING
-            elif node not in expected.changed_nodes:
+            elif node not in scope.changed_nodes:
                 excuse = "not changed by this run"
             yield Regression(node, f"{node} {text}", excuse)
 
 
-def _daemon_regressions(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> Iterator[Regression]:
+def _daemon_regressions(before: ClusterHealth, now: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
     failing_anywhere = {key for problems in before.daemons.values() for key in problems}
     for node, problems in now.daemons.items():
-        if node not in expected.changed_nodes or node not in now.nodes or node in expected.accepted:
+        is_gone_or_leaving = node not in now.nodes
+        if node not in scope.changed_nodes or is_gone_or_leaving or node in scope.accepted:
             continue
+        # A new node has no baseline, so what already failed on any node is excused there.
         known = before.daemons.get(node, ()) if node in before.nodes else failing_anywhere
         for key, problem in problems.items():
-            excuse = _PREEXISTING if key in known else _deployment_excuse(key, before, now, expected)
+            excuse = _PREEXISTING if key in known else _spec_change_excuse(key, before, now, scope)
             yield Regression(subject_of(key), f"{key} fails on {node} ({problem})", excuse)
 
 
-def _workload_regressions(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> Iterator[Regression]:
+def _required_ready(previous: WorkloadHealth, current: WorkloadHealth) -> int:
+    """Return how many pods must be Ready: as many as before, or fewer after a scale-down, but at least one."""
+    return max(1, min(previous.ready, current.wanted))
+
+
+def _workload_regressions(before: ClusterHealth, now: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
     for key, previous in before.workloads.items():
         current = now.workloads.get(key)
-        if current is None or not current.wanted or current.ready >= max(1, min(previous.ready, current.wanted)):
+        if current is None or not current.wanted or current.ready >= _required_ready(previous, current):
             continue
         if not previous.ready:
             excuse = _PREEXISTING
         elif current.ready:
             excuse = "still available"
-        elif current.unschedulable and subject_of(key) in expected.displaced:
+        elif current.unschedulable and subject_of(key) in scope.displaced:
             excuse = "as forecast"
         else:
-            excuse = _deployment_excuse(key, before, now, expected)
+            excuse = _spec_change_excuse(key, before, now, scope)
         why = f" ({current.why})" if current.why and not excuse else ""
         yield Regression(subject_of(key), f"{key} has {current.ready} of {current.wanted} pods Ready{why}", excuse)
 
 
-def _deployment_excuse(key: str, before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> str:
+def _spec_change_excuse(key: str, before: ClusterHealth, now: ClusterHealth, scope: RunScope) -> str:
     if key not in now.workloads:  # a static pod
         return ""
     if key not in before.workloads:
         return "created during the run"
     changed = before.workloads[key].revision != now.workloads[key].revision
-    return "its spec has changed" if changed and expected.excuses_deployments else ""
+    return "its spec has changed" if changed and scope.excuses_deployments else ""
 
 
 def with_earlier(now: ClusterHealth, earlier: ClusterHealth) -> ClusterHealth:
     """Return the baseline of a run that follows an unfinished one: what has broken since then still counts."""
 
     def common_problems(new: dict[str, dict[str, str]], old: dict[str, dict[str, str]]) -> dict[str, dict[str, str]]:
+        """Keep only the problems that both have. A node that the earlier run did not know keeps all of its own."""
         by_node = dict(new)
         for node in new.keys() & earlier.nodes.keys():
             by_node[node] = {key: text for key, text in new[node].items() if key in old.get(node, ())}

@@ -1,6 +1,7 @@
 # Like apt/install.sh. The binaries are already on the host: `maintenance/packages/staging_steps.py` sent them, or an
 # upgrade kept them.
 . ./maintenance/packages/files/switch.sh
+# Plain files have no holds and no repository, so `install_packages HELD SOURCES PACKAGE…` ignores the first two.
 hold_again() { :; }
 install_packages() {
   shift 2

@@ -17,6 +17,7 @@ from orchestrator.maintenance.packages.files.facts import ETCD, BinaryFile, Imag
 from orchestrator.maintenance.packages.files.node_image import read_node_image
 
 FORMS = "a directory, an archive, a URL, or image:NODE-IMAGE"
+_UNKNOWN_ARCHITECTURE = ""
 _MANIFEST_BYTES = 1 << 20
 
 
@@ -67,7 +68,7 @@ class ReleaseFiles:
         versions = [file.version for file in self._files if file.name == name]
         if None in versions:
             versions += exact
-        if name not in ETCD:
+        if name not in ETCD:  # a mirror only lists Kubernetes versions
             for server in self._mirrors:
                 versions += [server.version(text) for text in asked]
         return frozenset(filter(None, versions))
@@ -89,8 +90,8 @@ class ReleaseFiles:
     def images(self, version: Version, architecture: str) -> tuple[ImageArchive, ...]:
         """Return the verified image archives of a Kubernetes version, and those without a version."""
         self._read_node_images(architecture)
-        files = [file for file in self._files if not file.name and file.version in (version, None)]
-        files = [file for file in files if file.architecture in (architecture, "")]
+        files = [file for file in self._files if _is_image_archive(file) and file.version in (version, None)]
+        files = [file for file in files if file.architecture in (architecture, _UNKNOWN_ARCHITECTURE)]
         for name in mirror.IMAGES:
             if downloaded := self._from_mirror(f"{name}.tar", version, architecture):
                 files.append(downloaded)
@@ -118,6 +119,10 @@ class ReleaseFiles:
             if file := self._download(server, name, version, architecture):
                 return file
         return None
+
+
+def _is_image_archive(file: FoundFile) -> bool:
+    return not file.name  # only binaries have a name
 
 
 def _image_names(path: Path) -> tuple[str, ...]:

@@ -55,7 +55,9 @@ class Mirror:
         if not self._has(path):
             return None
         directory = self._fetch(path, lambda file, into: file.rename(into / name))
-        return FoundFile("" if name.endswith(".tar") else name, version, architecture, directory / name, root=None)
+        binary_name = "" if name.endswith(".tar") else name
+        # `root` is where to look for a checksum, and `_fetch` has already verified it.
+        return FoundFile(binary_name, version, architecture, directory / name, root=None)
 
     def archive(self, name: str) -> Iterator[FoundFile]:
         """Download a tar archive, and find what is in it."""

@@ -78,5 +78,6 @@ def read_node_image(image: str, say: Callable[[str], None], architecture: str = 
     # With containerd's image store, all architectures of an image have one ID.
     key = hashlib.sha256(f"{image_id} {architecture}".encode()).hexdigest() if architecture else image_id
     files = list(read_directory(cached(key, fill), trusted=True, label="."))
-    actual = next((file.architecture for file in files if file.name), "")
+    binaries = (file for file in files if file.name)  # image archives have no name
+    actual = next((binary.architecture for binary in binaries), "")
     return [replace(file, architecture=actual) for file in files]  # the image archives do not show theirs

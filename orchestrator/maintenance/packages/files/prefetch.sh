@@ -5,4 +5,5 @@
 . ./maintenance/packages/images.sh
 set -u
 make_temp_dir
+# `images` is `yes` or `no`. The new kubeadm, which is staged but not yet installed, lists them.
 [ "$3" = no ] || pull_images "$(stored_binary_path "$(binary_path_of kubeadm)" "$2")" "$2"

@@ -1,4 +1,5 @@
 # $1 … binaries, each as VERSION:PATH, or as VERSION:NAME if the host knows its path
+# For each, print the path, checksum and reported version of its staged copy. Then list the host's images.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/files/paths.sh
 set -u
