@@ -1,4 +1,7 @@
-"""Run, resume and undo plans, for all commands that change a cluster."""
+"""Run, resume and undo plans, for all commands that change a cluster.
+
+A run locks the cluster with a Lease in the API. If it cannot rely on the API server, its lock is on a node's disk.
+"""
 
 from __future__ import annotations
 
@@ -32,6 +35,8 @@ from orchestrator.output.console import stopping_text
 
 DONE = 0
 WORK_NEEDED = 3
+#: The last entry in the journal of a run that was undone.
+_UNDONE = "released"
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,18 +94,18 @@ class App(Connection):
         _refuse_blocked(decisions)
         needed = any(not isinstance(p.decision, Done) for p in previews)
         if dry:
-            return RunOutcome(WORK_NEEDED if needed else DONE, plan, "", previews)
+            return RunOutcome(WORK_NEEDED if needed else DONE, plan, run="", previews=previews)
         if not needed:
             for each in previews:
                 fields = {"node": each.step.node, "step": each.step.id, "action": each.step.action}
                 result = {"outcome": "skipped", "took_s": 0.0, "why": each.decision.why}
                 self.sink.emit(Event("step.skipped", {**fields, **result}))
-            return RunOutcome(DONE, plan, "", previews)
-        HoldGate(self, plan).check()
+            return RunOutcome(DONE, plan, run="", previews=previews)
+        HoldGate(self, plan).check()  # an operator may have paused maintenance with `hold`
         on_ready()
         self._ask(plan)
-        if plan.of_run:
-            announce_undo(self, plan.of_run)
+        if undone_run := plan.of_run:
+            announce_undo(self, undone_run)
         began = self.clock.now()
         run = self._start(plan, metadata)
         return RunOutcome(DONE, plan, run, previews, took_s=self.clock.now() - began)
@@ -125,7 +130,7 @@ class App(Connection):
         }
         with self._create_journal(run, plan, meta) as journal:
             self._execute(journal, resumed=False)
-        runs.retain()
+        runs.retain()  # deletes old runs
         return run
 
     def _create_journal(self, run: str, plan: Plan, meta: Mapping[str, Any]) -> Journal:
@@ -147,7 +152,7 @@ class App(Connection):
         """Continue a run where it stopped."""
         directory = runs.directory(runs.resolve(name))
         stored = read(directory)
-        if stored.last == "released":
+        if stored.last == _UNDONE:
             raise Refused(f"run {stored.run} cannot be resumed: it was undone", remedy="start a new run")
         began = self.clock.now()
         if not stored.ended:
@@ -156,8 +161,8 @@ class App(Connection):
                 self._execute(journal, resumed=True)
             if undone := stored.plan.of_run:
                 with Journal.open(runs.directory(undone), self.clock.wall) as journal:
-                    journal.mark("released")
-        return RunOutcome(DONE, stored.plan, stored.run, (), took_s=self.clock.now() - began)
+                    journal.mark(_UNDONE)
+        return RunOutcome(DONE, stored.plan, stored.run, previews=(), took_s=self.clock.now() - began)
 
     def undo(
         self,
@@ -183,18 +188,19 @@ class App(Connection):
 
         make_plan = undo_or_abandon if abandon and not stored.ended else undo
         plan = make_plan(stored.run, stored.plan, stored.history)
-        if self.settings.dry_run is DryRun.NONE and (begun := runs.unfinished(plan)):
-            return self.resume(begun)
+        if self.settings.dry_run is DryRun.NONE and (unfinished_undo := runs.unfinished(plan)):
+            return self.resume(unfinished_undo)
         owner_exited = runs.owner_process_dead(stored.run)  # must be checked before this process opens the journal
         with runs.open_journal(stored.run, self.clock.wall) as journal:
             self._dead_run = stored.run if owner_exited else None
             outcome = self.perform(plan, on_preview=on_preview, on_ready=lambda: on_ready(plan))
             nothing_to_undo = all(isinstance(each.decision, Done) for each in outcome.previews)
             changes_stay = has_begun_work(stored) and not undoes_everything(stored.plan.kind, plan)
-            if nothing_to_undo and changes_stay and not stored.ended and not abandon:
+            may_be_resumed = not stored.ended and not abandon
+            if nothing_to_undo and changes_stay and may_be_resumed:
                 return replace(outcome, kept_open=stored.run)
             if self.settings.dry_run is DryRun.NONE:
-                journal.mark("released")
+                journal.mark(_UNDONE)
                 if nothing_to_undo:
                     announce_undo(self, stored.run)
         return outcome
@@ -236,7 +242,7 @@ class App(Connection):
                 if rollback_hint and (hint := load(rollback_hint)(plan, journal.history, err)):
                     err.remedy = f"{err.remedy}\n{hint}"
                 raise
-        if stop.soft:
+        if stop.soft:  # a request to stop, such as Ctrl-C, came too late
             interruption = Interrupted(
                 f"run {journal.run} was asked to stop, but had already finished its last step",
                 remedy="nothing is left to do",
@@ -259,7 +265,8 @@ class App(Connection):
         if _lock_location(plan) == "api":
             return self._api_lock(plan)
 
-        node = next((step.params.lock for step in plan.steps() if step.params.lock), min(plan.nodes()))
+        named_lock_nodes = (step.params.lock for step in plan.steps() if step.params.lock)
+        node = next(named_lock_nodes, min(plan.nodes()))
         return NodeLock(self.host(node), self.clock)
 
     def _api_lock(self, plan: Plan) -> LeaseStore:
@@ -267,7 +274,7 @@ class App(Connection):
         run, _ = runs.playbook_step()
         if run:
             return PlaybookLock(KubeLeases(self.session, self.clock), run)
-        if plan.kind == "play":
+        if plan.kind == "play":  # the playbook's own run
             return PlaybookLease(self.session, self.clock)
         return KubeLeases(self.session, self.clock)
 
@@ -281,12 +288,12 @@ class App(Connection):
         hours = window.parse(self.settings.window)
         past_durations = durations(runs.durations(plan.kind))
 
-        def closed(lane: Lane) -> str:
+        def why_closed(lane: Lane) -> str:
             remaining = (step for step in lane.steps if step.id not in journal.done)
             needed_s = sum(last_duration(step, plan, past_durations) or 0.0 for step in remaining)
             return hours.refusal(lane.node, self.clock.wall(), needed_s)
 
-        return closed
+        return why_closed
 
     def _obsolete_check(self, plan: Plan, journal: Journal) -> Callable[[Lane], str]:
         """Return a function that says why a lane has nothing left to do: its node has been deleted."""
@@ -301,7 +308,8 @@ class App(Connection):
         if _lock_location(plan) != "both":
             return contextlib.nullcontext()
 
-        is_backup = any(step.params.lock for step in plan.steps())
+        # Unless the plan names the node for its lock, as a backup does, expect it to revert etcd, and so the Lease.
+        may_revert_etcd = not any(step.params.lock for step in plan.steps())
         store = self._api_lock(plan)
         sink = FilteredSink(self.sink)
         lease = Lease(
@@ -311,14 +319,16 @@ class App(Connection):
             self.clock,
             sink,
             start_thread=self._start_thread,
-            turns_back=not is_backup,
+            turns_back=may_revert_etcd,
             unattended=runs.owner_process_dead,
             title=display_title(plan.title),
         )
-        return hold_api_lock_too(store, lease, run, self.sink, binding=not plan.of_run)
+        is_undo = bool(plan.of_run)  # an undo continues even if another run holds the Lease
+        return hold_api_lock_too(store, lease, run, self.sink, binding=not is_undo)
 
     def needs_confirmation(self, plan: Plan) -> bool:
         """Return whether the user must confirm the plan: it changes several nodes, or can lose data."""
+        # A step asks for confirmation with `CONFIRMED`, or with a `cluster_name` that the user has to type.
         risky = any(s.params.cluster_name or s.params.CONFIRMED for s in plan.steps()) or _ignores_budgets(plan)
         return not self.settings.yes and (risky or len(plan.nodes()) > 1)
 
@@ -340,8 +350,9 @@ class App(Connection):
 def _lock_location(plan: Plan) -> str:
     """Return where the run's lock has to be: `api`, `host` or `both`."""
     params = [step.params for step in plan.steps()]
-    locations = {p.LOCK for p in params}
-    if any(p.lock for p in params):
+    locations = {p.LOCK for p in params}  # what each kind of step requires
+    names_lock_node = any(p.lock for p in params)
+    if names_lock_node:
         return "both"
     if "host" in locations or any(p.without_api for p in params):
         return "host"

@@ -85,6 +85,7 @@ def shorten(message: str, max_length: int) -> str:
     if unschedulable and (complete_reasons := text[: max_length - 1].rpartition(", ")[0]):
         return f"{complete_reasons} …"
     root_cause = text.rpartition(": ")[2]
+    # Keep only the beginning if the last link has `key=value` details, or would take most of the room.
     if "=" in root_cause or len(root_cause) > max_length // 2:
         root_cause = ""
     beginning = text[: max_length - len(root_cause) - 2].rpartition(" ")[0].rstrip(":,")
@@ -119,5 +120,6 @@ def decode_text(content: bytes) -> str:
     """
     encoding = next((name for mark, name in _MARKS if content.startswith(mark)), "utf-8-sig")
     if encoding == "utf-8-sig" and b"\0" in content[:2]:
+        # UTF-16 without a mark: one of the two bytes of an ASCII character is zero.
         encoding = "utf-16-be" if content[0] == 0 else "utf-16-le"
     return content.decode(encoding)

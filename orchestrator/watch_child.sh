@@ -37,6 +37,7 @@ await() {
   turns=50
   while look && [ "$turns" -gt 0 ]; do sleep 0.1; turns=$((turns - 1)); done
 }
+# Freeze the whole tree, signal it, and let it run to clean up. Then freeze whatever is left, for the KILL below.
 if [ "$1" = TERM ]; then halt; kill -TERM $ids; kill -CONT $ids; await; halt; fi
 kill -KILL $ids
 await

@@ -1,4 +1,7 @@
-"""Read YAML files that people write, and report the line of each mistake."""
+"""Read YAML files that people write, and report the line of each mistake.
+
+In PyYAML, a scalar's `style` is its quote or block character, and None for plain text.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from typing import Any, NoReturn
 import yaml
 
 from orchestrator.errors import BadUsage
-from orchestrator.spelling import near as near  # noqa: PLC0414  for the readers
+from orchestrator.spelling import near as near  # noqa: PLC0414  re-exported for the modules that parse these files
 from orchestrator.text import decode_text
 
 #: A larger file is surely the wrong file.
@@ -87,6 +90,7 @@ def _clean_lines(text: str) -> Iterator[str]:
             continue
         clean = _DASH_TAB.sub(r"\1 ", line.translate(_SPACES))
         yield clean
+        # A key begins after the indentation and the dashes of list items.
         dashes = _DASHES.match(clean)
         block_key_column = dashes.end() if dashes and _BLOCK.search(clean) else -1
 
@@ -102,17 +106,19 @@ class _LimitedLoader(yaml.SafeLoader):
         super().__init__(text)
         self.mistakes: list[Mistake] = []
         self._levels = self._nodes = self._bytes = 0
-        self._anchored: dict[str, tuple[int, int]] = {}  # anchor -> its nodes and bytes, once it is complete
+        self._anchor_sizes: dict[str, tuple[int, int]] = {}  # anchor -> its nodes and bytes, once it is complete
 
     def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
         event = self.peek_event()  # type: ignore[no-untyped-call]
         if isinstance(event, yaml.AliasEvent):
             node = super().compose_node(parent, index)
-            if event.anchor not in self._anchored:
+            if event.anchor not in self._anchor_sizes:
                 self._refuse(event, f"`{event.anchor}` contains an alias of itself")
-            if isinstance(parent, yaml.MappingNode) and index is None and not isinstance(node, yaml.ScalarNode):
+            # PyYAML passes no index for a key, and the key as the index for its value.
+            is_mapping_key = isinstance(parent, yaml.MappingNode) and index is None
+            if is_mapping_key and not isinstance(node, yaml.ScalarNode):
                 self._refuse(event, "a key must be a single value")
-            self._count(event, *self._anchored[event.anchor])
+            self._count(event, *self._anchor_sizes[event.anchor])
             return node
         if event.tag and event.tag not in _STANDARD_TAGS:
             self.mistakes.append((event.start_mark.line, "YAML reads a leading `!` as a tag: put the value in quotes"))
@@ -124,12 +130,12 @@ class _LimitedLoader(yaml.SafeLoader):
             self._refuse(event, f"it is nested too deeply: the limit is {MAX_LEVELS} levels")
         nodes_before = self._nodes
         bytes_before = self._bytes
-        self._count(event, 1, size)
+        self._count(event, nodes=1, size=size)
         self._levels += 1
         node = super().compose_node(parent, index)
         self._levels -= 1
         if event.anchor:
-            self._anchored[event.anchor] = (self._nodes - nodes_before, self._bytes - bytes_before)
+            self._anchor_sizes[event.anchor] = (self._nodes - nodes_before, self._bytes - bytes_before)
         return node
 
     def _count(self, event: yaml.Event, nodes: int, size: int) -> None:
@@ -149,8 +155,8 @@ def compose(text: str) -> tuple[yaml.Node | None, list[Mistake]]:
     try:
         loader = _LimitedLoader(text)
         root = loader.get_single_node()
-        mistakes = [*loader.mistakes, *_keys_given_twice(root, set())]
-        _expand_merge_keys(root, yaml.SafeLoader(""), set())
+        mistakes = [*loader.mistakes, *_keys_given_twice(root, seen=set())]
+        _expand_merge_keys(root, yaml.SafeLoader(""), seen=set())
     except _ERRORS as err:
         return None, [_mistake(err, text)]
     return root, mistakes
@@ -164,8 +170,9 @@ def _expand_merge_keys(node: yaml.Node | None, loader: yaml.SafeLoader, seen: se
     if isinstance(node, yaml.MappingNode):
         loader.flatten_mapping(node)
     for item in node.value:
-        for part in item if isinstance(item, tuple) else (item,):
-            _expand_merge_keys(part, loader, seen)
+        children = item if isinstance(item, tuple) else (item,)  # a mapping has (key, value) pairs
+        for child in children:
+            _expand_merge_keys(child, loader, seen)
 
 
 def load(text: str) -> tuple[yaml.Node | None, Any, list[Mistake]]:
@@ -189,7 +196,9 @@ def is_blank(node: yaml.Node) -> bool:
 
 def misplaced_variables(variables: yaml.Node | None, keys: Collection[str]) -> Iterator[Mistake]:
     """Find `keys` that are indented too far, and so became variables. A name in quotes is meant as a variable."""
-    for key, _ in variables.value if isinstance(variables, yaml.MappingNode) else ():
+    if not isinstance(variables, yaml.MappingNode):
+        return
+    for key, _ in variables.value:
         if isinstance(key, yaml.ScalarNode) and key.value in keys and not key.style:
             remedy = f'indent it like `vars`, or write `"{key.value}":` if you mean a variable'
             yield key.start_mark.line, f"below `vars`, `{key.value}` is only a variable: {remedy}"

@@ -30,6 +30,8 @@ _OPTIONAL_FEATURES = {
 
 #: How many names a line of progress lists. The JSON events have all of them.
 NAMES = 2
+_MIN_SHOWN_WAIT_S = 2
+_MAX_CAUSE_LENGTH = 76  # 80 columns with the indent
 #: Events that are shown only with -v.
 DETAILS = frozenset({"step.finished", "step.skipped", "step.progress", "kubeadm.said"})
 
@@ -48,9 +50,9 @@ def waiting_line(wait: Mapping[str, Any], timeout_s: float | None = None) -> str
     """Describe what some pods are waiting for: `Waiting for a new web pod to become Ready (41s of 5m)`."""
     line = f"Waiting for {wait['waiting_for']}" if wait.get("waiting_for") else f"Waiting: {wait['why']}"
     notes = []
-    if wait["budget"]:
+    if wait["budget"]:  # the PDB that blocks these pods
         notes.append(wait["pods"][0] if wait["count"] == 1 else count(wait["count"], "pod"))
-    if wait["for_s"] >= 2:
+    if wait["for_s"] >= _MIN_SHOWN_WAIT_S:
         limit_s = wait.get("limit_s") or timeout_s
         notes.append(f"{elapsed(wait['for_s'])} of {elapsed(limit_s)}" if limit_s else elapsed(wait["for_s"]))
     return f"{line} ({', '.join(notes)})" if notes else line
@@ -61,7 +63,7 @@ def waiting_lines(drain: Mapping[str, Any]) -> list[str]:
     lines = []
     for wait in drain["waiting"]:
         lines.append(f"  {waiting_line(wait, drain.get('timeout_s'))}")
-        lines += [f"    {shorten(cause['says'], 76)}" for cause in wait.get("causes", ())[:NAMES]]
+        lines += [f"    {shorten(cause['says'], _MAX_CAUSE_LENGTH)}" for cause in wait.get("causes", ())[:NAMES]]
     return lines
 
 
@@ -151,12 +153,13 @@ def verb(action: str, step: str = "") -> str:
     kind = action_type(action)
     if kind is None:
         return action
-    # A step's ID is `WAVE/NODE/ACTION[:MARK]`.
+    # A step's ID is `WAVE/NODE/ACTION[:MARK]`. The mark tells a node's steps with the same action apart.
     mark = step.rpartition("/")[2].partition(":")[2] if kind.label_has_mark else ""
     return f"{kind.label} {mark.replace(',', ', ')}".rstrip()
 
 
 def _ongoing(action: str) -> str:
+    """Return the action's progressive form, such as `draining`; "" if it has none."""
     kind = action_type(action)
     return kind.doing if kind else ""
 
@@ -198,8 +201,8 @@ class Narrator:
         self.progress = RunProgress()
         self._clock = clock
         self._verbose = verbose
-        self._pace = Pace(clock)
-        self._last = ""
+        self._rate_limit = Pace(clock)
+        self._last_line = ""
 
     def follow(self, event: Event) -> None:
         """Update the progress."""
@@ -209,14 +212,15 @@ class Narrator:
         """Return the line to print for an event, or ""."""
         expected_outage = self.progress.is_expected_outage(event)
         if expected_outage:
+            # All symptoms of the outage become the same event, so that they share one rate limit.
             event = Event("retry.scheduled", {"why": API_DOWN})
-        shown = self._pace.shown(event)
+        shown = self._rate_limit.shown(event)
         if shown is None or (shown.name in DETAILS and not self._verbose):
             return ""
         line = f"{API_DOWN}; waiting for it to come back" if expected_outage else line_of(shown)
-        if not line or line == self._last:
+        if not line or line == self._last_line:
             return ""
-        self._last = line
+        self._last_line = line
         return line
 
 

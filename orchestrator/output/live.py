@@ -42,20 +42,20 @@ class LiveTable:
         self._lock = threading.Lock()
         self._plain = Lines(stream, self._clock, verbose=verbose)
         self._narrator = Narrator(self._clock, verbose=verbose)
-        self._dumb = os.environ.get("TERM", "dumb") in ("dumb", "unknown", "")
+        self._plain_only = os.environ.get("TERM", "dumb") in ("dumb", "unknown", "")
         self._live: rich.live.Live | None = None
         self._notice = ""
 
     def emit(self, event: Event) -> None:
         """Show the event. A closed terminal must not stop the run."""
-        if self._dumb:
+        if self._plain_only:
             self._plain.emit(event)
             return
         try:
             with self._lock:
                 self._show(event)
         except (OSError, ValueError):
-            self._dumb = True
+            self._plain_only = True
 
     def notice(self, text: str) -> None:
         """Show text above the table. Takes no lock, because signal handlers call it."""
@@ -75,7 +75,8 @@ class LiveTable:
     def _show(self, event: Event) -> None:
         self._narrator.follow(event)
         expected_outage = self._narrator.progress.is_expected_outage(event)
-        if event.name not in _IN_ROWS and not expected_outage and (line := self._narrator.line(event)):
+        is_shown_in_row = event.name in _IN_ROWS or expected_outage
+        if not is_shown_in_row and (line := self._narrator.line(event)):
             self._print(line, warning=event.level == "warning")
         if event.name in _RUN_ENDS:
             self.close()
@@ -106,8 +107,8 @@ class LiveTable:
             get_renderable=self._table,
             refresh_per_second=REFRESHES_PER_S,
             transient=True,
-            # Anything else that is written to stderr goes above the table.
             redirect_stdout=False,
+            # Anything else that is written to stderr goes above the table.
             redirect_stderr=True,
         )
         self._live.start()
@@ -126,8 +127,9 @@ def screen(progress: RunProgress, now: float, width: int) -> list[str]:
     if progress.title:
         status = ", ".join(filter(None, [progress.stage(), elapsed(now - progress.since)]))
         lines += wrap(f"{progress.activity()}: {status}", width, indent=2)
-    idle = progress.steps if len(progress.steps) <= ROWS else {}
-    nodes = list({**idle, **progress.running})
+    all_nodes = list(progress.steps)
+    always_shown = all_nodes if len(all_nodes) <= ROWS else []
+    nodes = list(dict.fromkeys([*always_shown, *progress.running]))
     name_width = max(map(len, nodes), default=0)
     position_width = max((len(step.position) for step in progress.running.values()), default=0)
     for node in nodes:

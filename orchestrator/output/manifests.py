@@ -1,6 +1,8 @@
 """Kubernetes objects as YAML and JSON.
 
 Source: kubectl reads YAML 1.1 (sigs.k8s.io/yaml 1.6), where `yes` is a boolean, and parses numbers as Go does: `1e3`.
+
+A `margin` is a line break followed by the indentation of the next line.
 """
 
 from __future__ import annotations

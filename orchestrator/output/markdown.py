@@ -53,7 +53,7 @@ def _block(node: SyntaxTreeNode, width: int) -> list[str]:
 
 
 def _list_item(item: SyntaxTreeNode, width: int) -> list[str]:
-    marker = f"{item.info}. " if item.info else "- "
+    marker = f"{item.info}. " if item.info else "- "  # `info` is the number in an ordered list
     first, *rest = _blocks(item.children, width - len(marker)) or [""]
     return [marker + first, *((" " * len(marker) + line).rstrip() for line in rest)]
 
@@ -65,10 +65,10 @@ def _table(header: Sequence[str], rows: Sequence[Sequence[str]], width: int) -> 
         return aligned
     lines: list[str] = []
     for first, *cells in rows:
-        lines += wrap(first, width, 2)
+        lines += wrap(first, width, indent=2)
         for name, cell in zip(header[1:], cells, strict=True):
             labelled = f"{name}: {cell}" if cell and len(cells) > 1 else cell
-            lines += [_INDENT + line for line in wrap(labelled, width - len(_INDENT), 2)]
+            lines += [_INDENT + line for line in wrap(labelled, width - len(_INDENT), indent=2)]
     return lines
 
 

@@ -11,12 +11,12 @@ from orchestrator.engine.clock import Clock
 from orchestrator.engine.events import Event
 
 #: Two lines about the same wait are at least this far apart: in seconds, and as a share of the time waited so far.
-CHANGED_S = 5.0
-SHARE = 0.2
+MIN_GAP_S = 5.0
+MIN_GAP_SHARE = 0.2
 #: The time until an unchanged line is repeated. It doubles each time.
-AGAIN_S = 60.0
+FIRST_REPEAT_S = 60.0
 #: Reasons that last only a moment, in events without the field `passing`.
-PASSING = frozenset({"its turn", "the server's answer"})
+TRANSIENT_REASONS = frozenset({"its turn", "the server's answer"})
 _STEP_CHANGES = frozenset({"step.started", "step.finished", "step.skipped", "step.failed"})
 _NUMBER = re.compile(r"\d+")
 #: Such as `41s` or `5m43s`. Durations change all the time, so they are ignored when lines are compared.
@@ -48,7 +48,7 @@ class Pace:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._lines: dict[_WaitKey, _Line] = {}
-        self._reasons: set[str] = set()
+        self._explained_reasons: set[str] = set()
 
     def shown(self, event: Event) -> Event | None:
         """Return the event in the form to show; None to drop it."""
@@ -62,22 +62,24 @@ class Pace:
         if event.name == "drain.progress":
             return self._drain(event, wait)
         if event.name in ("gate.waiting", "etcd.waiting"):
-            return event if self._record_if_due(wait, _DURATION.sub("", str(fields["why"])), CHANGED_S) else None
+            return event if self._record_if_due(wait, _DURATION.sub("", str(fields["why"])), MIN_GAP_S) else None
         if event.name == "retry.scheduled":
             # Details, such as the request, vary during a single outage.
             reason = "API down" if fields.get("api_down") else _DURATION.sub("", str(fields["why"])).partition(" (")[0]
-            return event if self._record_if_due(wait, reason, 0.0) else None
+            return event if self._record_if_due(wait, reason, pause_s=0.0) else None
         return event
 
     def _drain(self, event: Event, wait: _WaitKey) -> Event | None:
         fields = event.fields
         last = self._lines.get(wait)
-        waiting = [w for w in fields["waiting"] if not w.get("passing", w["why"] in PASSING)]
+        waiting = [w for w in fields["waiting"] if not _is_transient(w)]
         causes = sorted(_NUMBER.sub("", cause["says"]) for w in waiting for cause in w.get("causes", ()))
         content = (fields["left"], *sorted(_reason(w) for w in waiting), *causes)
-        if len(waiting) < len(fields["waiting"]) and last and last.pods_left == fields["left"]:
+        has_transient_waits = len(waiting) < len(fields["waiting"])
+        if has_transient_waits and last and last.pods_left == fields["left"]:
             return None  # the next event has a lasting reason
-        if fields["left"] and not self._record_if_due(wait, content, CHANGED_S, fields["left"]):
+        is_finished = not fields["left"]  # the last line of a drain is always shown
+        if not is_finished and not self._record_if_due(wait, content, MIN_GAP_S, fields["left"]):
             return None
         return replace(event, fields={**fields, "waiting": [self._abridged(w) for w in waiting]})
 
@@ -86,27 +88,35 @@ class Pace:
         now = self._clock.now()
         last = self._lines.get(wait)
         if last is None:
-            self._lines[wait] = _Line(content, since=now, shown_at=now, repeat_after_s=AGAIN_S, pods_left=pods_left)
+            self._lines[wait] = _Line(
+                content, since=now, shown_at=now, repeat_after_s=FIRST_REPEAT_S, pods_left=pods_left
+            )
             return True
         unchanged = content == last.content
-        min_s = max(pause_s, SHARE * (now - last.since)) if pause_s else 0.0
+        # Without a pause, changed content is shown at once, however long the wait has lasted.
+        min_s = max(pause_s, MIN_GAP_SHARE * (now - last.since)) if pause_s else 0.0
         if now - last.shown_at < (last.repeat_after_s if unchanged else min_s):
             return False
-        repeat_after_s = 2 * last.repeat_after_s if unchanged else AGAIN_S
+        repeat_after_s = 2 * last.repeat_after_s if unchanged else FIRST_REPEAT_S
         self._lines[wait] = _Line(
             content, since=last.since, shown_at=now, repeat_after_s=repeat_after_s, pods_left=pods_left
         )
         return True
 
     def _abridged(self, waiting: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return the wait with all its details the first time, and without them later."""
+        """Return the wait with all its details the first time, and later only up to the first semicolon."""
         reason = _reason(waiting)
-        if reason not in self._reasons:
-            self._reasons.add(reason)
+        if reason not in self._explained_reasons:
+            self._explained_reasons.add(reason)
             return waiting
         texts = {key: str(waiting[key]).partition(";")[0] for key in ("why", "waiting_for") if key in waiting}
         return {**waiting, **texts}
 
 
+def _is_transient(waiting: Mapping[str, Any]) -> bool:
+    return bool(waiting.get("passing", waiting["why"] in TRANSIENT_REASONS))
+
+
 def _reason(waiting: Mapping[str, Any]) -> str:
+    """Return what identifies a wait: the PDB that blocks it, or else its message without durations."""
     return str(waiting["budget"] or _DURATION.sub("", str(waiting["why"])))

@@ -12,6 +12,7 @@ from orchestrator.engine.plan import display_title
 API_DOWN = "API down, as expected"
 #: The API counts as down for this long after a failed request. Retries are at most 5 s apart.
 OUTAGE_S = 8.0
+_THIS_STEP_AND_NEXT = 2
 
 STEP_ENDS = frozenset({"step.finished", "step.skipped", "step.failed"})
 _WAITS = frozenset({"step.waiting", "gate.waiting", "etcd.waiting"})
@@ -37,11 +38,11 @@ class RunningStep:
     id: str
     position: str  # such as `step 6/14`; "" if the node has only one step
     since: float
-    node_number: int = 0  # see `RunProgress.node_number`
+    node_number: int = 0  # its position among the nodes that the run takes out of service; 0 if it has none
     doing: str = ""  # shown instead of the step's label
     why: str = ""  # what the step is waiting for
     drain: Mapping[str, Any] | None = None  # the fields of the latest `drain.progress`
-    drain_at: float = 0.0
+    drain_at: float = 0.0  # when that event arrived
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +90,7 @@ class RunProgress:
         elif event.name in _ACTIVITIES:
             step = replace(step, doing=str(fields.get("doing", step.doing)), why="")
             if fields.get("api_down"):  # the API server may still be starting during the next step
-                restarting = {**restarting, node: 2}
+                restarting = {**restarting, node: _THIS_STEP_AND_NEXT}
         return replace(self, running={**self.running, node: step}, restarting_api=restarting)
 
     def _with_started(self, node: str, fields: Mapping[str, Any], now: float) -> RunProgress:
@@ -120,6 +121,7 @@ class RunProgress:
         """Return whether the event only reports that the API is down while the run itself restarts it."""
         if not self.stops_api and not self.restarting_api:
             return False
+        # In an activity, `api_down` announces downtime. In any other event, it reports a request that failed.
         failed_request = event.name not in _ACTIVITIES and bool(event.fields.get("api_down"))
         return failed_request or event.name in _LOCK_TROUBLE
 
@@ -133,7 +135,8 @@ class RunProgress:
         title = display_title(self.title)
         verb, _, rest = title.partition(" ")
         ongoing = _ONGOING.get(verb, verb.capitalize())
-        if verb in _ONGOING and (not rest or rest.startswith("to ")):
+        lacks_object = not rest or rest.startswith("to ")  # as in `upgrade to v1.34.3`
+        if verb in _ONGOING and lacks_object:
             return " ".join(filter(None, [ongoing, self.cluster, rest]))
         in_cluster = f"in {self.cluster}" if self.cluster and self.cluster not in rest.split() else ""
         return " ".join(filter(None, [ongoing, rest, in_cluster]))

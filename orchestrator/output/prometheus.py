@@ -44,7 +44,8 @@ def merge(previous: str, new: str, *, without: Collection[str] = ()) -> str:
     for text, dropped in ((previous, without), (new, ())):
         for line in text.split("\n")[:-1]:  # the rest after the last line feed was cut off
             parts = _LINE.fullmatch(line)
-            if parts and line.rpartition(" ")[0] not in dropped:
+            series = line.rpartition(" ")[0]
+            if parts and series not in dropped:
                 metric_lines = metrics.setdefault(parts["described"] or parts["name"], {})
                 metric_lines[parts["comment"] or parts["labels"] or ""] = line
     merged: list[str] = []

@@ -32,13 +32,14 @@ def in_colour(text: str, colour: str, stream: TextIO) -> str:
         terminal = stream.isatty() and os.environ.get("TERM", "dumb") != "dumb"
     except (AttributeError, ValueError):  # the stream is closed
         terminal = False
-    if os.environ.get("NO_COLOR") or not (terminal or os.environ.get("FORCE_COLOR")):
+    wants_colour = terminal or bool(os.environ.get("FORCE_COLOR"))
+    if os.environ.get("NO_COLOR") or not wants_colour:
         return text
     return f"\x1b[{_COLOURS[colour]}m{text}\x1b[0m"
 
 
 def ago(seconds: float) -> str:
-    """Format a time span in its largest unit, such as `41s`, `12m`, `5h` or `3d`."""
+    """Format a time span in the largest unit that fits twice, such as `41s`, `12m`, `5h` or `3d`."""
     for unit, size in (("d", 86400), ("h", 3600), ("m", 60)):
         if seconds >= 2 * size:
             return f"{seconds // size:.0f}{unit}"
@@ -81,6 +82,7 @@ def folded(text: str, width: int | None) -> str:
         pieces = wrap(line, width, indent=len(line) - len(line.lstrip()) + 2)
         has_only_a_label = len(pieces) > 1 and len(pieces[0]) <= _MAX_LABEL_WIDTH and pieces[0].endswith(":")
         if has_only_a_label:
+            # Rejoin the label and its command, with the spacing of the original line.
             command = pieces[1].strip()
             command_end = line.index(command) + len(command)
             pieces[:2] = [line[:command_end]]
@@ -126,13 +128,13 @@ def _aligned(table: Sequence[Sequence[str]]) -> list[str]:
 
 def _wrap_row(row: Sequence[str], widths: Sequence[int], max_width: int) -> list[str]:
     """Break a row into several lines. The last column stays next to the others if there is room."""
-    min_width = max([_MIN_LAST_COLUMN_WIDTH, *map(len, row[-1].split())])
+    last_column_width = max([_MIN_LAST_COLUMN_WIDTH, *map(len, row[-1].split())])
     lines = [""]
-    for cell, width in zip(row, widths, strict=False):
+    for cell, width in zip(row, widths, strict=False):  # all cells but the last
         if lines[-1] and len(lines[-1]) + width > max_width:
             lines.append(_ROW_INDENT)
         lines[-1] += cell.ljust(width) + "  "
-    if max_width - len(lines[-1]) < min_width:
+    if max_width - len(lines[-1]) < last_column_width:
         lines.append(_ROW_INDENT)
     first, *more = wrap(row[-1], max_width - len(lines[-1])) or [""]
     indent = " " * len(lines[-1])
@@ -156,4 +158,4 @@ def limited(items: Sequence[str], max_items: int | None) -> list[str]:
 
 def bullets(items: Iterable[str]) -> list[str]:
     """Return a list, one item on a line. Long items are wrapped."""
-    return [line for item in items for line in wrapped(f"  {item}", 4)]
+    return [line for item in items for line in wrapped(f"  {item}", indent=4)]

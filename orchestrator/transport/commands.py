@@ -1,4 +1,8 @@
-"""Command lines for hosts, and the meaning of their exit statuses. Pure."""
+"""Command lines for hosts, and the meaning of their exit statuses. Pure.
+
+A mark is a random word that is printed before and after a command's output. `with_marks` joins the shell fragments
+below into one script, in which `$0` is the mark and `$@` is the command.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from orchestrator.shell import script
 #: English messages and UTF-8. Source: glibc falls back to C where C.UTF-8 is missing.
 LOCALE = ("env", "LC_ALL=C.UTF-8", "LANGUAGE=")
 #: Prints the boot ID. Source: kubelet, `nodestatus.MachineInfo`, and cadvisor, `boot_id_file`: the Node object has it.
-_BOOT = "cat /proc/sys/kernel/random/boot_id 2> /dev/null"
+_PRINT_BOOT_ID = "cat /proc/sys/kernel/random/boot_id 2> /dev/null"
 #: From SIGTERM to SIGKILL.
 KILL_AFTER_S = 5.0
 #: How long the host may take to report that it killed a command. Then the connection counts as broken.
@@ -29,6 +33,7 @@ class Sudo(StrEnum):
 
 # If sudo asks for no password, the password arrives here as the first line, and must not reach the command. A shell
 # reads a line byte by byte, so the rest stays for the command. Source: POSIX.1-2017, `read` and 2.6.
+# `password_lines` sends the line START after the password, so this reads up to and including that line.
 _SKIP_PASSWORD = 'IFS= read -r l; [ "$l" = START ] || IFS= read -r l; unset l; '  # noqa: S105
 # sudo drops the proxies of a login, and Debian's reads no /etc/environment. Source: sudoers(5), env_reset; pam_env(8).
 _PROXIES = (
@@ -43,15 +48,17 @@ _UNSET = "unset TMOUT ENV BASH_ENV CDPATH GREP_OPTIONS POSIXLY_CORRECT TAR_OPTIO
 _PATH = 'PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin:/opt/bin"; export PATH; '
 # macOS, where hooks can run, has no timeout(1). There, this process kills commands that take too long.
 # `shift 7` drops what `with_timeout` puts before the command: the locale, and `timeout -k SECONDS SECONDS`.
-_NO_TIMEOUT = f'command -v timeout > /dev/null || {{ shift 7; set -- {" ".join(LOCALE)} "$@"; }}; '
+_DROP_TIMEOUT_IF_MISSING = f'command -v timeout > /dev/null || {{ shift 7; set -- {" ".join(LOCALE)} "$@"; }}; '
+# Runs the command between two marks on each stream. Each mark begins with \036, the ASCII record separator.
 # The command is a child of this shell, which reports a signal as an exit status. sshd reports signals in another
 # message.
-_MARKED = (
+_RUN_BETWEEN_MARKS = (
     r"""printf "\036%s[" "$0"; printf "\036%s[" "$0" >&2; "$@"; set -- "$?"; """
     r"""printf "\036%s]" "$0"; printf "\036%s]" "$0" >&2; exit "$1" """
 )
 
 
+# Reports the unexpected boot ID, which `with_marks` has put into `$b`.
 # The mark on stdout shows that neither the login shell nor a container runtime failed.
 _OTHER_BOOT = r"""echo "$0 boot $b" >&2; printf "\036%s[" "$0"; exit 1"""
 
@@ -81,9 +88,9 @@ def with_marks(
     # Source: sudo(8): `-k` with a command ignores cached credentials, so sudo always reads a password, from stdin by
     # `-S`, byte by byte; `-p ''` shows no prompt.
     limited = with_timeout(argv, timeout_s=timeout_s)
-    code = _UNSET + _PATH + _NO_TIMEOUT + _MARKED
+    code = _UNSET + _PATH + _DROP_TIMEOUT_IF_MISSING + _RUN_BETWEEN_MARKS
     if boot_id:
-        code = f'b=$({_BOOT}); [ "$b" = {shlex.quote(boot_id)} ] || {{ {_OTHER_BOOT}; }}; unset b; {code}'
+        code = f'b=$({_PRINT_BOOT_ID}); [ "$b" = {shlex.quote(boot_id)} ] || {{ {_OTHER_BOOT}; }}; unset b; {code}'
     match sudo:
         case Sudo.NONE:
             return ("sh", "-c", code, mark, *limited)
@@ -112,7 +119,10 @@ def password_lines(password: str) -> bytes:
 
 def timed_out(rc: int, took_s: float, timeout_s: float) -> bool:
     """Return whether the timeout of `with_timeout` killed the command."""
-    return (rc in (124, 125, 143) and took_s >= timeout_s) or (rc == 137 and took_s >= timeout_s + KILL_AFTER_S)
+    # The command itself may exit with one of the statuses of timeout(1), so the time has to match too.
+    by_sigterm = rc in (124, 125, 143) and took_s >= timeout_s
+    by_sigkill = rc == 137 and took_s >= timeout_s + KILL_AFTER_S
+    return by_sigterm or by_sigkill
 
 
 # Every sh has `printf` built in. Source: POSIX.1-2017, printf: `%b` reads \0 and three octal digits.

@@ -86,9 +86,9 @@ class SshConfig:
         """Return the route to a host.
 
         `address` applies unless the settings have a HostName; `others` are tried if it does not respond. `user` and
-        `port` override the settings.
+        `port` override the settings, unless they are "" and 0.
         """
-        return self._route(alias.strip("[]"), (address, *others) if address else (), user, port, 0)
+        return self._route(alias.strip("[]"), (address, *others) if address else (), user, port, depth=0)
 
     def _route(self, alias: str, addresses: Sequence[str], user: str, port: int, depth: int) -> Route:
         if depth >= MAX_HOPS:
@@ -102,10 +102,10 @@ class SshConfig:
             return (target,)
         # As in ssh, the first jump host can have its own ProxyJump. Each later one is reached through the previous one.
         first, *later = (_parse_jump(word) for word in jump.split(","))
-        hops = list(self._route(first.alias, (), first.user, first.port, depth + 1))
+        hops = list(self._route(first.alias, addresses=(), user=first.user, port=first.port, depth=depth + 1))
         for host in later:
             host_settings = self._read(host.alias, host.user, host.port)
-            hops.append(_hop(host_settings, host.alias, (), host.port))
+            hops.append(_hop(host_settings, host.alias, addresses=(), port=host.port))
         return (*hops, target)
 
     def _settings(self, alias: str, address: str, user: str, port: int) -> SshSettings:
@@ -114,7 +114,8 @@ class SshConfig:
             return self._read(alias, user, port)
         with contextlib.suppress(BadUsage):  # ssh may refuse the name only; it reports a bad file for the address, too
             by_name = self._read(alias, user, port)
-            if by_name.named or by_name.one("hostname") != alias:
+            has_own_block = by_name.named or by_name.one("hostname") != alias
+            if has_own_block:
                 return by_name
         return self._read(address, user, port)
 
@@ -122,7 +123,9 @@ class SshConfig:
 def _hop(settings: SshSettings, alias: str, addresses: Sequence[str], port: int) -> Hop:
     """Return the hop at the host's first address, with the other addresses chained to it as fallbacks."""
     host_name = settings.one("hostname")
-    addresses = addresses if addresses and host_name in (alias, addresses[0]) else (host_name,)
+    # Without a HostName setting, ssh repeats what it was asked for. Any other value overrides the given addresses.
+    if not addresses or host_name not in (alias, addresses[0]):
+        addresses = (host_name,)
     first, *others = (_hop_at(settings, alias, address.strip("[]")) for address in addresses)
     instead = None
     for hop in reversed(others):
@@ -163,6 +166,8 @@ def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
     timeout = settings.one("connecttimeout")
     options = "" if port == SSH_PORT else f"-p {port} "
     options += "" if address == settings.one("hostname") else f"-o HostName={address} "
+    # `settings.one` returns "" both for `none` and for no setting, but here the two differ.
+    agent_setting = settings.values.get("identityagent", ("SSH_AUTH_SOCK",))[0]
     return Hop(
         alias=alias,
         address=address,
@@ -171,7 +176,7 @@ def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
         key_name=key_alias or known_name(address, port),
         key_files=tuple(_path(file, tokens) for file in settings.all("identityfile")),
         certificate_files=tuple(_path(file, tokens) for file in settings.all("certificatefile")),
-        agent=_agent(settings.values.get("identityagent", ("SSH_AUTH_SOCK",))[0], tokens),
+        agent=_agent(agent_setting, tokens),
         identities_only=settings.yes("identitiesonly"),
         known_files=(*user_files, *system_files),
         new_keys=next(iter(user_files), None),
@@ -212,11 +217,12 @@ def _paths(text: str, tokens: Mapping[str, str]) -> tuple[Path, ...]:
 
 def _path(text: str, tokens: Mapping[str, str]) -> Path:
     """Return the path of a file. Source: ssh_config(5), TOKENS and ENVIRONMENT VARIABLES."""
-    # Here `~` is $HOME. For ssh `~` is the account's directory, which `ssh -G` has already put in, so that directory is
-    # replaced by $HOME. Exception: a file outside of `.ssh` that exists was probably written with its full path.
     text = re.sub(r"\$\{(\w+)\}", lambda match: os.environ.get(match[1], ""), text.strip('"'))
     path = Path(_expand(text, tokens)).expanduser()
     account = account_home()
-    if not path.is_relative_to(account) or (path.exists() and not path.is_relative_to(account / ".ssh")):
+    if not path.is_relative_to(account):
         return path
+    if path.exists() and not path.is_relative_to(account / ".ssh"):
+        return path  # the user probably wrote the full path, not `~`
+    # `ssh -G` has expanded `~` to the account's home directory from /etc/passwd, but here `~` means $HOME.
     return Path.home() / path.relative_to(account)

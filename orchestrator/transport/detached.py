@@ -11,6 +11,9 @@ On the host each command has a directory, `/var/lib/orchestrator/RUN/STEP`, with
     rc              the exit status, written atomically
 
 After a reboot of the host the boot ID in `started` shows that a command without `rc` was interrupted.
+
+A command's state is `absent` (not started), `running`, `ended`, `late` (killed after its timeout) or `vanished`
+(stopped without an exit status).
 """
 
 from __future__ import annotations
@@ -147,17 +150,18 @@ def _without_result(host: Host, unit: Unit, state: str) -> HostError:
 
 
 def _after_last_script(argv: Sequence[str]) -> Sequence[str]:
-    """Return the words that identify a command. An earlier release may have started it with older scripts."""
+    """Return the arguments after the last `sh -c SCRIPT`. They identify a command even if its scripts have changed."""
     for index in reversed(range(2, len(argv))):
-        if list(argv[index - 2 : index]) == ["sh", "-c"] and "\n" in argv[index]:
+        is_multiline_script = list(argv[index - 2 : index]) == ["sh", "-c"] and "\n" in argv[index]
+        if is_multiline_script:
             return argv[index + 1 :]
     return argv
 
 
 def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Completed:
     run_args = shlex.join([unit.directory, str(int(timeout_s)), *commands.with_timeout(argv, timeout_s=timeout_s)])
-    run = f"#!/bin/sh\nset -- {run_args}\n{script(__file__, 'detached_run.sh')}".encode()
-    digest = hashlib.sha256(run).hexdigest()
+    run_script = f"#!/bin/sh\nset -- {run_args}\n{script(__file__, 'detached_run.sh')}".encode()
+    digest = hashlib.sha256(run_script).hexdigest()
     identifying_args = _after_last_script(argv)
     args = [
         unit.directory,
@@ -168,7 +172,7 @@ def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Com
         shlex.join(identifying_args),
     ]
     start = command_line(script(__file__, "detached_start.sh"), args)
-    done = host.run(start, stdin=run, timeout_s=ASK_S, repeatable=True)
+    done = host.run(start, stdin=run_script, timeout_s=ASK_S, repeatable=True)
     if done.rc == _OTHER_COMMAND:
         raise Refused(
             f"{host.name}: {unit.directory} belongs to a command other than {describe_command(argv)}",
@@ -187,8 +191,8 @@ def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Com
 class _JobStatus:
     """The state of a command (running, ended, late, vanished or absent), and the new bytes of both streams."""
 
-    state: str  # `late`: killed after its timeout; `vanished`: stopped without an exit status; `absent`: not started
-    rc: int
+    state: str
+    rc: int  # -1 unless the state is `ended`
     out: bytes
     err: bytes
 
@@ -225,7 +229,7 @@ def _parse(host: Host, unit: Unit, answer: bytes) -> _JobStatus:
 
 def state(host: Host, unit: Unit) -> tuple[str, int]:
     """Return the state of a command (absent, running, ended, late or vanished), and its exit status if it ended."""
-    status = _parse(host, unit, _read(host, unit, 0, 0, wait_s=0, max_bytes=0).stdout)
+    status = _parse(host, unit, _read(host, unit, stdout_offset=0, stderr_offset=0, wait_s=0, max_bytes=0).stdout)
     return status.state, status.rc
 
 

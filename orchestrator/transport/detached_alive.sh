@@ -7,5 +7,6 @@ alive() {
   [ "$boot" = "$now" ] || return 1
   { read -r line < "/proc/$pid/stat"; } 2> /dev/null || return 1
   set -- $line
+  # Field 22 is the start time, and field 3 the state.
   [ "${22:-}" = "$began" ] && [ "$3" != Z ]
 }

@@ -4,6 +4,7 @@ dir=$1 out=$2 err=$3 max_bytes=$4 wait_s=$5
 # Print one line with the state, the exit status, and how many new bytes of stdout and stderr follow. Wait up to $wait_s
 # seconds for a change, measured by the clock, because one check can take a second on a busy host. Everything goes to
 # one stream, because sudo may print to the other. Source: proc(5), `uptime`.
+# States: absent (not started), running, ended, late (killed after its timeout), vanished (no exit status).
 seconds() { read -r uptime_s _ < /proc/uptime; uptime_s=${uptime_s%.*}; }
 seconds
 end=$((uptime_s + wait_s))

@@ -4,6 +4,7 @@ cd "$1" || exit 1
 umask 077
 : "${HOME:=/root}"; export HOME
 # Only one process can create the hard link `started`. Source: link(2), EEXIST.
+# It holds this process's ID, its start time (field 22 of `stat`), and the boot ID.
 echo "$$ $(cut -d' ' -f22 /proc/$$/stat) $(cat /proc/sys/kernel/random/boot_id)" > "started.$$"
 ln "started.$$" started 2> /dev/null; claimed=$?
 rm -f "started.$$"

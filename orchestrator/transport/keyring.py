@@ -23,6 +23,7 @@ from orchestrator.transport.secrets import Secrets
 AGENT_S = 5.0
 #: Timeout of an agent's signature: the user may have to touch a security key, or to confirm.
 AGENT_SIGN_S = 60.0
+_OPENSSH_MAGIC = b"openssh-key-v1\0"
 
 
 class Keyring:
@@ -43,7 +44,7 @@ class Keyring:
         default_certificates = [path.with_name(f"{path.name.removesuffix('.pub')}-cert.pub") for path in hop.key_files]
         certificates = [blob for path in hop.certificate_files or default_certificates if (blob := _read_public(path))]
         in_files = {_public_half(path) for path in hop.key_files} | {c.key_blob for c in certificates}
-        offered: set[bytes] = set()
+        offered: set[bytes] = set()  # public keys and certificates; `_with_certificates` adds each one that it yields
         with _agent_keys(hop.agent) as keys:
             for key in sorted(keys, key=lambda key: key.blob not in in_files):
                 if key.blob in in_files or not hop.identities_only:
@@ -53,6 +54,7 @@ class Keyring:
             if isinstance(key, HostAuthFailed):
                 yield str(path), key
             else:
+                # A copy, because threads share the loaded key, and `_with_certificates` changes it.
                 yield from _with_certificates(str(path), copy.copy(key), key.asbytes(), certificates, offered)
 
     def _keys_in_files(self, paths: Iterable[Path], offered: set[bytes]) -> Iterator[tuple[Path, Any]]:
@@ -133,7 +135,7 @@ def _certifies(certificate: paramiko.PublicBlob, blob: bytes) -> bool:
     certificate_fields = paramiko.Message(certificate.key_blob)
     key_fields = paramiko.Message(blob)
     if certificate_fields.get_text() == key_fields.get_text():
-        return False
+        return False  # the same type: a certificate's type always differs from that of its key
     certificate_fields.get_binary()  # skip the nonce
     return bool(certificate_fields.get_remainder().startswith(key_fields.get_remainder()))
 
@@ -146,11 +148,13 @@ def _public_half(path: Path) -> bytes:
         if public := _read_public(file):
             return bytes(public.key_blob)
     with contextlib.suppress(OSError, ValueError, IndexError):
-        content = paramiko.Message(base64.b64decode(path.read_text().split("-----")[2]))
-        if content.get_bytes(15) == b"openssh-key-v1\0":
+        pem_body = path.read_text().split("-----")[2]  # between `-----BEGIN …-----` and `-----END …-----`
+        content = paramiko.Message(base64.b64decode(pem_body))
+        if content.get_bytes(len(_OPENSSH_MAGIC)) == _OPENSSH_MAGIC:
             for _ in range(3):  # cipher, key derivation function and its options
                 content.get_binary()
-            return bytes(content.get_binary()) if content.get_int() == 1 else b""
+            key_count = content.get_int()
+            return bytes(content.get_binary()) if key_count == 1 else b""
     return b""
 
 

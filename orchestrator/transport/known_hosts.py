@@ -25,6 +25,7 @@ from orchestrator.errors import BadUsage, HostKeyChanged, HostKeyUnknown, Refuse
 from orchestrator.paths import replace_file
 
 SSH_PORT = 22
+_HASHED_PREFIX = "|1|"
 _REVOKED_HINT = "do not connect: anyone who has this key can impersonate the host. Generate new host keys"
 _OWN_FILE_HINT = (
     "set UserKnownHostsFile for this host in ~/.ssh/config to a file of your own, such as ~/.ssh/known_hosts"
@@ -79,9 +80,11 @@ def _without_port(name: str) -> str:
 def covers(names: str, name: str) -> bool:
     """Return whether the first field of a line matches a name."""
     # Source: sshd(8): patterns with `*` and `?`, separated by commas; `!` excludes. Or `|1|salt|hash`, by HMAC-SHA1.
-    if names.startswith("|1|"):
+    if names.startswith(_HASHED_PREFIX):
         try:
-            salt, digest = (base64.b64decode(part, validate=True) for part in names[3:].split("|"))
+            salt, digest = (
+                base64.b64decode(part, validate=True) for part in names.removeprefix(_HASHED_PREFIX).split("|")
+            )
         except (ValueError, binascii.Error):
             return False
         return hmac.compare_digest(hmac.digest(salt, name.encode(), "sha1"), digest)
@@ -100,7 +103,7 @@ def _matches(pattern: str, name: str) -> bool:
 def hashed(name: str, salt: bytes) -> str:
     """Return a name as ssh writes it with HashKnownHosts. The salt has 20 random bytes."""
     parts = (salt, hmac.digest(salt, name.encode(), "sha1"))
-    return "|1|" + "|".join(base64.b64encode(part).decode() for part in parts)
+    return _HASHED_PREFIX + "|".join(base64.b64encode(part).decode() for part in parts)
 
 
 def parse(text: str, where: str) -> tuple[KnownHost, ...]:
@@ -161,9 +164,8 @@ def evaluate_key(entries: Sequence[KnownHost], name: str, key: HostKey) -> tuple
     if same := tuple(entry for entry in unmarked if entry.key == key):
         return HostKeyVerdict.KNOWN, same
     if unmarked:
-        return HostKeyVerdict.CHANGED, tuple(entry for entry in unmarked if entry.key.kind == key.kind) or tuple(
-            unmarked
-        )
+        same_kind = [entry for entry in unmarked if entry.key.kind == key.kind]
+        return HostKeyVerdict.CHANGED, tuple(same_kind or unmarked)
     # Source: sshconnect.c, `check_host_key`: "checking without port identifier".
     if host := _without_port(name):
         verdict, reasons = evaluate_key(entries, host, key)
@@ -192,7 +194,9 @@ def check_not_revoked(file: Path | None, alias: str, key: HostKey) -> None:
             revoked = child_process.run(argv, input=key.line.encode(), capture_output=True).returncode != 0
         else:
             lines = content.decode(errors="replace").split("\n")
-            revoked = key.line.split() in [line.split()[:2] for line in lines]
+            # Each line has the type, the key, and an optional comment.
+            listed_keys = [line.split()[:2] for line in lines]
+            revoked = key.line.split() in listed_keys
     except OSError as err:
         raise HostKeyChanged(
             f"{alias}: cannot read RevokedHostKeys {file}: {err.strerror}; ssh rejects every host in that case",
@@ -224,6 +228,7 @@ def check_known(entries: Sequence[KnownHost], alias: str, name: str, key: HostKe
             f"the host key of {host} has changed: it is now {key}, but {locations} has {known}",
             remedy=f"if the host was reinstalled, {compare}\nif it matches, run: {replace_key}",
         )
+    # For an unknown key, `reasons` has only the `@cert-authority` lines that match the host.
     by_ca = f" ({locations} trusts a CA, but host certificates are not supported)" if reasons else ""
     first = f"{_OWN_FILE_HINT} ({problem}), then " if problem else ""
     raise HostKeyUnknown(
@@ -242,7 +247,10 @@ def _key_family(key: HostKey) -> str:
 def key_states(
     entries: Sequence[KnownHost], alias: str, name: str, keys: Sequence[HostKey], *, replace: bool
 ) -> dict[HostKey, str]:
-    """Return `known`, `new` or `changed` for each key that a host presents."""
+    """Return `known`, `new` or `changed` for each key that a host presents.
+
+    Raise an error for a revoked key, and for a changed one unless `replace` is set.
+    """
     host = _without_port(name)
     stored: set[HostKey] = set()
     for entry in entries:
@@ -261,7 +269,7 @@ def key_states(
             states[key] = "new"
         verdict, _ = evaluate_key(entries, name, key)
         if verdict is HostKeyVerdict.REVOKED or (states[key] == "changed" and not replace):
-            check_known(entries, alias, name, key)
+            check_known(entries, alias, name, key)  # raises the error for this verdict
     return states
 
 
@@ -286,18 +294,22 @@ def add_keys(text: str, where: str, name: str, keys: Sequence[HostKey], *, repla
 def _remove_name(line: str, where: str, name: str, keys: Sequence[HostKey]) -> str | None:
     """Return a line without `name`, if it has another key for the host; None if no name is left."""
     entries = parse(line, where)
-    if not entries or entries[0].marker or not entries[0].covers(name) or entries[0].key in keys:
+    if not entries:
         return line
-    names = entries[0].names.split(",")
+    (entry,) = entries
+    is_outdated = not entry.marker and entry.covers(name) and entry.key not in keys
+    if not is_outdated:
+        return line
+    names = entry.names.split(",")
     rest = [pattern for pattern in names if pattern.lower() != name]
-    if entries[0].names.startswith("|1|") or not rest:
+    if entry.names.startswith(_HASHED_PREFIX) or not rest:
         return None
     if covers(",".join(rest), name):
         raise Refused(
-            f"{where} has a different key for {name} on a line that covers several hosts: {entries[0].names}",
+            f"{where} has a different key for {name} on a line that covers several hosts: {entry.names}",
             remedy=f"edit that line in {where}, then try again",
         )
-    return line.replace(entries[0].names, ",".join(rest), 1)
+    return line.replace(entry.names, ",".join(rest), 1)
 
 
 def write_problem(path: Path | None) -> str:
@@ -308,13 +320,16 @@ def write_problem(path: Path | None) -> str:
     home = Path(os.path.realpath(Path.home()))
     directory = Path(os.path.realpath(path.parent))
     existing = next(p for p in (real, *real.parents) if os.path.exists(p))  # noqa: PTH110  raises nothing
-    writable = existing.parent if existing == real else existing
-    if real != directory / path.name and not (real.is_relative_to(directory) or real.is_relative_to(home)):
+    file_exists = existing == real
+    nearest_directory = real.parent if file_exists else existing
+    is_link = real != directory / path.name
+    is_in_own_directories = real.is_relative_to(directory) or real.is_relative_to(home)
+    if is_link and not is_in_own_directories:
         why = f"it is a link to {real}"
-    elif existing == real and not stat.S_ISREG(real.stat().st_mode):
+    elif file_exists and not stat.S_ISREG(real.stat().st_mode):
         why = "it is not a regular file"
-    elif not os.access(writable, os.W_OK | os.X_OK):
-        why = f"{writable} is not writable"
+    elif not os.access(nearest_directory, os.W_OK | os.X_OK):
+        why = f"{nearest_directory} is not writable"
     else:
         return ""
     return f"cannot store keys in {path}: {why}"

@@ -65,7 +65,7 @@ def _is_local(address: str) -> bool:
     try:
         family = socket.AF_INET if ipaddress.ip_address(address).version == 4 else socket.AF_INET6
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.connect((address, 9))
+            probe.connect((address, 9))  # any port will do
             return ipaddress.ip_address(probe.getsockname()[0]) == ipaddress.ip_address(address)
     except (ValueError, OSError):  # a name, or no route
         return False

@@ -67,13 +67,17 @@ def parse_sftp_url(text: str) -> SshLocation:
         raise BadUsage(f"{text} has no host", remedy="use sftp://[USER@]HOST[:PORT]/DIR")
     host = parts.netloc.rpartition("@")[2]
     host = host.removesuffix(f":{parts.port}") if parts.port else host
-    return SshLocation(host, "", parts.username or "", parts.port or 0)
+    return SshLocation(host, address="", user=parts.username or "", port=parts.port or 0)
 
 
 def parse_destination(text: str) -> SshLocation | None:
     """Return the location in `[ssh://][user@]host[:port]`; None if the text has another form. Source: ssh(1)."""
     match = _DESTINATION.fullmatch(text)
-    return SshLocation(match["host"].strip("[]"), "", match["user"] or "", int(match["port"] or 0)) if match else None
+    return (
+        SshLocation(match["host"].strip("[]"), address="", user=match["user"] or "", port=int(match["port"] or 0))
+        if match
+        else None
+    )
 
 
 def format_destination(host: str, port: int) -> str:
@@ -116,7 +120,8 @@ def locate(node: Node, minikube_driver: str = "") -> Location:
                 f'{node.name}: invalid provider ID "{node.provider_id}": must be kind://ENGINE/CLUSTER/NODE',
                 remedy="use SSH: add the host to ~/.ssh/config, and pass it on the command line",
             )
-        return ContainerLocation(parts[0], parts[2], node.boot_id)
+        engine, _cluster, container = parts
+        return ContainerLocation(engine, container, node.boot_id)
     if minikube_profile(node) and minikube_driver in ("", "docker", "podman"):
         return ContainerLocation(minikube_driver or "docker", node.name, node.boot_id)
     return locate_by_ssh(node)

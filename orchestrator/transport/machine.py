@@ -1,4 +1,8 @@
-"""A host over any transport: sudo, timeouts, retries and files."""
+"""A host over any transport: sudo, timeouts, retries and files.
+
+Each command prints a random mark before and after its output. What the login shell or sudo prints before it is noise.
+Until the host's identity is confirmed, a command only starts if the host has the expected boot ID.
+"""
 
 from __future__ import annotations
 
@@ -93,7 +97,7 @@ class Machine:
     def __post_init__(self) -> None:
         self._policy = replace(retry.HOST_CONNECT, give_up_s=self.retry_timeout_s)
         self._sudo: Sudo | None = None
-        self._recognized = not self.boot_id
+        self._identity_confirmed = not self.boot_id
         self._mutex = threading.Lock()
 
     def close(self) -> None:
@@ -118,7 +122,7 @@ class Machine:
 
         def attempt() -> Completed:
             began = self.clock.now()
-            boot_id = "" if self._recognized else self.boot_id
+            boot_id = "" if self._identity_confirmed else self.boot_id
             marked_argv = commands.with_marks(command, timeout_s=timeout_s, mark=mark, sudo=sudo_mode, boot_id=boot_id)
             with CommandOutput(stdout_to, on_line, marks=commands.marks(mark)) as output:
                 rc = self.transport.execute(
@@ -130,12 +134,13 @@ class Machine:
                 )
             if (other_boot_id := commands.find_other_boot(output.noise, mark)) is not None:
                 if self.recognize:  # raises OtherMachine unless it is the right host after a reboot
-                    self.recognize(replace(self, boot_id=""), other_boot_id)
-                self._recognized = True
+                    unchecked_host = replace(self, boot_id="")
+                    self.recognize(unchecked_host, other_boot_id)
+                self._identity_confirmed = True
                 return attempt()
             if not output.began:
                 raise self._not_started(output.noise, rc, sudo_mode)
-            self._recognized = True
+            self._identity_confirmed = True
             return Completed(tuple(argv), rc, output.stdout, output.stderr, self.clock.now() - began)
 
         done = retry.call(self._policy, attempt, clock=self.clock)
@@ -167,7 +172,7 @@ class Machine:
         )
 
     def with_subsystem(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
-        if not self._recognized:
+        if not self._identity_confirmed:  # only a command can check the boot ID
             self.run(["true"], timeout_s=UP_S, sudo=False, repeatable=True)
 
         attempt = partial(self.transport.with_subsystem, service, talk, silence_s=silence_s)
@@ -187,13 +192,14 @@ class Machine:
 
     def send(self, local: Path, path: str, *, mode: int, owner: str, timeout_s: float) -> str:
         digest = hashlib.sha256()
-        for chunk in _stdin_chunks(b"", local):
+        for chunk in _stdin_chunks(stdin_prefix=b"", stdin=local):
             digest.update(chunk)
         sha256 = digest.hexdigest()
         self._write(local, path, sha256, mode, owner, timeout_s)
         return sha256
 
     def fetch(self, path: str, local: Path, *, timeout_s: float, compared: bool = True) -> str:
+        """Download a file, and return its SHA-256. Unless `compared`, verify no checksum, and return ""."""
         part = local.with_name(f".{local.name}.part")
         try:
             for _ in range(COPIES):
@@ -212,7 +218,7 @@ class Machine:
 
     def _copy(self, path: str, part: Path, timeout_s: float, *, with_hash: bool) -> str:
         """Copy a file to `part`, and return its SHA-256 on the host, or "". Hashing in parallel is a third faster."""
-        with ThreadPoolExecutor(1, "digest") as pool:
+        with ThreadPoolExecutor(max_workers=1, thread_name_prefix="digest") as pool:
             digest = pool.submit(self._read, commands.hash_file(path), path, timeout_s) if with_hash else None
             self._read(commands.read_file(path), path, timeout_s, stdout_to=part)
         return digest.result().text.partition(" ")[0] if digest else ""
@@ -255,7 +261,7 @@ class Machine:
         match self.run(argv, timeout_s=SUDO_S, sudo=False, repeatable=True).text:
             case "root":
                 return Sudo.NONE
-            case "free":
+            case "free":  # sudo needs no password
                 return Sudo.FREE
             case "password":
                 self._check_password()
@@ -279,14 +285,16 @@ class Machine:
                 password = self._password()
                 stdin = iter([f"{password}\n".encode()])
                 rc = self.transport.execute(argv, stdin=stdin, output=output, deadline_s=SUDO_S, repeatable=True)
-                if not rc:
+                if rc == 0:
                     self.secrets.accept(prompt)
                     return
-            if self.secrets.reject(prompt, password):
+            can_ask_again = self.secrets.reject(prompt, password)
+            if can_ask_again:
                 continue
-            if prompt == self._host_sudo_prompt or not self.secrets.accepted(prompt):
+            works_on_another_host = prompt != self._host_sudo_prompt and self.secrets.accepted(prompt)
+            if not works_on_another_host:
                 raise self._sudo_refuses(output.stderr.decode(errors="replace"))
-            # Another host accepted this password, so ask for a separate one for this host.
+            # Ask for a separate password for this host. From now on, `_sudo_prompt` returns this prompt.
             self.secrets.secret(self._host_sudo_prompt)
 
     def _sudo_refuses(self, message: str) -> HostAuthFailed:

@@ -1,4 +1,7 @@
-"""The output of a command: kept in memory or in a file, and passed on line by line."""
+"""The output of a command: kept in memory or in a file, and passed on line by line.
+
+Marks are byte strings that a wrapper prints before and after the command, to set its output apart from login messages.
+"""
 
 from __future__ import annotations
 
@@ -61,6 +64,7 @@ class CommandOutput:
             first = chunk[: self._half_bytes - len(self._stdout_head)]
             self._stdout_head += first
             self._stdout_tail += chunk[len(first) :]
+            # Trim only at twice the limit, instead of for every chunk.
             if len(self._stdout_tail) > 2 * self._half_bytes:
                 self._omitted_bytes += len(self._stdout_tail) - self._half_bytes
                 del self._stdout_tail[: -self._half_bytes]
@@ -128,6 +132,7 @@ class _MarkedStream:
         before, found, after = self._rest.partition(mark)
         if found:
             return before, True, after
+        # If the data ends with the first bytes of the mark, hold those back until the next chunk.
         start = before.rfind(mark[:1], -len(mark))
         if start < 0 or not mark.startswith(before[start:]):
             return before, False, b""

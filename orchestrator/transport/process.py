@@ -29,7 +29,7 @@ _SOCKET = re.compile(r"unix://(/[^\s;,]*[^\s;,.:])")
 
 
 def connection_lost(name: str, why: str, *, repeatable: bool) -> HostError:
-    """Return the error for a command whose result is unknown."""
+    """Return the error for a command whose result is unknown. Only HostUnreachable is retried."""
     if repeatable:
         return HostUnreachable(
             f"{name}: the connection was lost: {why}", remedy=f"check that {name} is up, and check the network"
@@ -110,7 +110,7 @@ class ContainerTransport(ProcessTransport):
             raise self._error(f"{self._engine} is not installed on this machine", permanent=True)
         exec_argv = (self._engine, "exec", "-i", "--user=0", self._name, *argv)
         rc = super().execute(exec_argv, stdin=stdin, output=output, deadline_s=deadline_s, repeatable=repeatable)
-        if not output.began:
+        if not output.began:  # the command never started, so any output ("noise") is from the container runtime
             raise self._error(output.noise or f"exit status {rc}")
         return rc
 
@@ -174,7 +174,8 @@ class _Pump:
 
     def _move(self, stream: Any) -> bool:
         """Move some bytes of a stream. Return whether there was output."""
-        if stream not in self._readers:
+        is_stdin = stream not in self._readers
+        if is_stdin:
             self._feed(stream)
             return False
         if chunk := os.read(stream.fileno(), READ_BYTES):
@@ -185,10 +186,12 @@ class _Pump:
         return True
 
     def _feed(self, stream: Any) -> None:
+        """Write as much input as the pipe accepts. Close the pipe once there is nothing more to send."""
         try:
             self._unsent = self._unsent or next(self._stdin, b"")
             if self._unsent:
-                self._unsent = self._unsent[os.write(stream.fileno(), self._unsent) :]
+                sent_bytes = os.write(stream.fileno(), self._unsent)
+                self._unsent = self._unsent[sent_bytes:]
                 return
         except BlockingIOError:
             return

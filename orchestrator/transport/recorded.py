@@ -15,7 +15,8 @@ from orchestrator.engine.host import Completed, Files, Host, RunOptions, T, form
 from orchestrator.transport.output import private_file
 
 #: Longer arguments are truncated in events and in the journal. The log file has them in full.
-ARGUMENT = 200
+MAX_ARGUMENT_LENGTH = 200
+_MAX_LOGGED_COMMAND_LENGTH = 1 << 20
 #: The directory of the files, in the run's directory.
 FOLDER = "hosts"
 
@@ -32,7 +33,7 @@ class RecordingHost:
 
     def __post_init__(self) -> None:
         self.name = self.host.name
-        self._directory = self.directory / FOLDER / re.sub(r"[^A-Za-z0-9_.-]", "_", self.name)
+        self._log_directory = self.directory / FOLDER / re.sub(r"[^A-Za-z0-9_.-]", "_", self.name)
         self._numbers = itertools.count(1)
         self._mutex = threading.Lock()
 
@@ -55,13 +56,13 @@ class RecordingHost:
         on_line: Callable[[str], None] | None = None,
     ) -> Completed:
         """Record a command that `work` runs. `work` gets the function to call with each line of output."""
-        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._log_directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with self._mutex:
-            candidates = (self._directory / f"{number:04d}.log" for number in self._numbers)
+            candidates = (self._log_directory / f"{number:04d}.log" for number in self._numbers)
             path = next(candidate for candidate in candidates if not candidate.exists())
             file = private_file(path)
         with file:
-            file.write(f"$ {format_command(argv, 1 << 20)}\n".encode())
+            file.write(f"$ {format_command(argv, _MAX_LOGGED_COMMAND_LENGTH)}\n".encode())
 
             def write_line(line: str) -> None:
                 if not private:
@@ -71,9 +72,12 @@ class RecordingHost:
 
             began = self.clock.now()
             try:
-                done = work(write_line if on_line or not private else None)
+                needs_lines = on_line or not private
+                done = work(write_line if needs_lines else None)
             except Exception as err:
-                self._record(argv, file, path, None, self.clock.now() - began, f"{type(err).__name__}: {err}")
+                self._record(
+                    argv, file, path, rc=None, took_s=self.clock.now() - began, outcome=f"{type(err).__name__}: {err}"
+                )
                 err.add_note(f"full output: {path}")
                 raise
             self._record(argv, file, path, done.rc, done.took_s, f"rc={done.rc}")
@@ -84,7 +88,7 @@ class RecordingHost:
     ) -> None:
         took_s = round(took_s, 3)
         file.write(f"# {outcome} after {took_s} s\n".encode())
-        short_argv = [arg if len(arg) <= ARGUMENT else f"{arg[: ARGUMENT - 1]}…" for arg in argv]
+        short_argv = [arg if len(arg) <= MAX_ARGUMENT_LENGTH else f"{arg[: MAX_ARGUMENT_LENGTH - 1]}…" for arg in argv]
         output = str(path.relative_to(self.directory))
         self.emit("host.command", level="debug", host=self.name, argv=short_argv, rc=rc, took_s=took_s, output=output)
         self.note(host=self.name, argv=short_argv, rc=rc, took_s=took_s, output=output)

@@ -56,7 +56,7 @@ class Secrets:
         """Note that an answer was right on one host. If another host rejects it, the prompt is not shown again."""
         with self._mutex:
             self._accepted.add(prompt)
-            self._tries[prompt] = TRIES
+            self._tries[prompt] = TRIES  # no attempts are left, so `reject` keeps the answer
 
     def accepted(self, prompt: str) -> bool:
         with self._mutex:
@@ -73,7 +73,7 @@ class Secrets:
         # The last wrong answer is kept, so that the user is not asked again for each host that needs the same secret.
         with self._mutex:
             if self._answers.get(prompt) != answer:
-                return True
+                return True  # another thread has already rejected this answer
             self._tries[prompt] += 1
             if self._tries[prompt] >= TRIES:
                 return False

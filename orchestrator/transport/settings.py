@@ -38,9 +38,11 @@ HOST = re.compile(r"[A-Za-z0-9_:%.\[\]-]+")
 _HOSTS = re.compile(r"^[ \t]*host[ \t=]+(.+)", re.IGNORECASE | re.MULTILINE)
 
 # Messages of `ssh -vvv` about blocks. Source: readconf.c, `process_config_line_depth` and `match_cfg_line`, since 6.5.
-_HOST_LINE = re.compile(r"line \d+: (?:Applying options for (?![*?]+$)|Skipping Host block because of negated match)")
+_SPECIFIC_HOST_BLOCK = re.compile(
+    r"line \d+: (?:Applying options for (?![*?]+$)|Skipping Host block because of negated match)"
+)
 _MATCH_LINE = re.compile(r"checking match for '(?:.*?\bhost[\s=]+\"?(?P<patterns>[^\"'\s]+))?", re.IGNORECASE)
-_MATCHED = re.compile(r"line \d+: (?P<no>not )?matched '(?P<negated>!?)(?:original)?host\b", re.IGNORECASE)
+_MATCH_RESULT = re.compile(r"line \d+: (?P<failed>not )?matched '(?P<negated>!?)(?:original)?host\b", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,8 +130,9 @@ class SettingsReader:
         if self.system_file is None:
             yield ["-F", str(user_file) if user_file.exists() else os.devnull]
         elif (self.user_file, self.system_file, account_home()) == (USER_FILE, SYSTEM_FILE, Path.home()):
-            yield []
+            yield []  # ssh reads these files by default
         else:
+            # `-F` accepts one file, and makes ssh ignore the system's, so include both from a third.
             with tempfile.NamedTemporaryFile("w", prefix="ssh_config.") as combined:
                 combined.write(f'Include "{user_file}"\nInclude "{self.system_file.absolute()}"\n')
                 combined.flush()
@@ -162,22 +165,24 @@ class SettingsReader:
             ) from err
         values = {key: tuple(value) if isinstance(value, list) else (str(value),) for key, value in settings.items()}
         overrides = {key: (str(value),) for key, value in (("user", user), ("port", port)) if value}
-        named = any(fnmatch(name, pattern) for pattern in patterns if pattern.strip("*?"))
+        specific_patterns = [pattern for pattern in patterns if pattern.strip("*?")]  # more than wildcards
+        named = any(fnmatch(name, pattern) for pattern in specific_patterns)
         return SshSettings(name, {**_DEFAULTS, "user": (account,), **values, **overrides}, named)
 
 
 def _is_named(messages: Sequence[str]) -> bool:
     """Return whether a Host or Match line is for the name that ssh was asked for, and not for all hosts."""
-    for_all = False
+    is_catch_all = False  # the current Match line has a pattern of only wildcards, or none
     for line in messages:
-        if _HOST_LINE.search(line):
+        if _SPECIFIC_HOST_BLOCK.search(line):
             return True
         if match := _MATCH_LINE.search(line):
-            for_all = any(not pattern.strip("*?") for pattern in (match["patterns"] or "").split(","))
-        if match := _MATCHED.search(line):
-            pattern_matches = bool(match["no"]) == bool(match["negated"])  # ssh logs the result after negation
+            is_catch_all = any(not pattern.strip("*?") for pattern in (match["patterns"] or "").split(","))
+        if match := _MATCH_RESULT.search(line):
+            condition_holds = not match["failed"]  # for `!host`, ssh logs the result after the negation
+            pattern_matches = not condition_holds if match["negated"] else condition_holds
             # The name is singled out if a specific pattern matches it, or if a catch-all pattern excludes it.
-            singled_out = not pattern_matches if for_all else pattern_matches
+            singled_out = not pattern_matches if is_catch_all else pattern_matches
             if singled_out:
                 return True
     return False

@@ -34,10 +34,10 @@ class SftpFiles:
             with self._errors():
                 self._client = _Client(self._socket)
         except HostUnreachable as err:
-            if self._socket.noise:
+            if self._socket.noise:  # the login shell printed text instead
                 text = self._socket.noise.decode(errors="replace").strip()
                 raise ProtocolError(f"not SFTP: {text[-200:]}") from err
-            if not self._socket.ended:
+            if not self._socket.closed_by_server:
                 raise
             raise ProtocolError("the SFTP server exited without responding") from err
 
@@ -76,7 +76,7 @@ class SftpFiles:
             with self._errors():
                 file.chmod(0o600)
             file.set_pipelined(True)
-            last = b""
+            last = b""  # writing lags one piece behind, to find out which one is the last
             for piece in pieces:
                 with self._errors():
                     file.write(last)
@@ -114,7 +114,8 @@ class SftpFiles:
             yield
         except (paramiko.SFTPError, paramiko.SSHException, OSError, EOFError, ValueError, struct.error) as err:
             error = self._socket.error or _translate(err)
-            if not (missing_ok and isinstance(error, FileRefused) and error.missing):
+            is_missing = isinstance(error, FileRefused) and error.missing
+            if not (missing_ok and is_missing):
                 raise error from err
         except BaseException:  # Ctrl-C, possibly in the middle of a packet: expect no more responses
             self._socket.error = HostUnreachable("the SFTP session was interrupted", remedy="try again")
@@ -134,7 +135,7 @@ class _StreamSocket:
 
     def __init__(self, stream: Stream, host: str) -> None:
         self.error: HostError | None = None
-        self.ended = False  # by the server
+        self.closed_by_server = False
         self.noise = b""  # the end of the text that came before the first packet, from a login shell
         self._has_packets = False
         self._stream = stream
@@ -160,7 +161,7 @@ class _StreamSocket:
         except HostError as err:
             self.error = self.error or err
         if self.error is None:
-            self.ended = True
+            self.closed_by_server = True
             self.error = HostUnreachable(
                 f"{self._host}: the SFTP server exited unexpectedly", remedy=f"see the sshd log on {self._host}"
             )
@@ -202,7 +203,7 @@ class _Client(paramiko.SFTPClient):  # type: ignore[misc]
 
     def _read_response(self, waitfor: int | None = None) -> tuple[Any, Any]:
         kind, answer = super()._read_response(waitfor)
-        return kind, answer and _LenientMessage(answer.get_remainder())
+        return kind, _LenientMessage(answer.get_remainder()) if answer else None
 
 
 class _LenientMessage(paramiko.Message):  # type: ignore[misc]

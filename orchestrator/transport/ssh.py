@@ -37,6 +37,7 @@ KEEPALIVE_S = 10
 UNACKNOWLEDGED_S = 30.0
 #: How long ProxyCommand may run after its connection is closed.
 PROXY_EXIT_S = 1.0
+_WINDOW_BYTES = 1 << 22
 _CHECK_S = 0.25
 
 #: Only algorithms that OpenSSH still has, the fastest ones first.
@@ -80,7 +81,7 @@ class ConnectionPool:
         try:
             key = _host_key(transport)
             known_hosts.check_not_revoked(hop.revoked_keys, hop.alias, key)
-            problem = known_hosts.write_problem(hop.new_keys)
+            problem = known_hosts.write_problem(hop.new_keys)  # only for the hint if the key is unknown
             known_hosts.check_known(entries, hop.destination, hop.key_name, key, problem=problem)
             with self._backoff.counting_failures((route, transport.address)):
                 log_in(transport, hop, self._keyring)
@@ -93,7 +94,8 @@ class ConnectionPool:
 
     def keys(self, route: Route) -> tuple[HostKey, ...]:
         """Return all keys of the last host of a route, without a login. Each type needs a connection of its own."""
-        # One connection rules out all types that the host lacks, which keeps the usual three keys below `ufw limit`.
+        # Each connection asks for all types that are still missing, until the host has none of them (IncompatiblePeer).
+        # The usual three keys thus take four connections, which stays below the rate limit of `ufw limit`.
         keys: dict[str, HostKey] = {}
         with contextlib.suppress(paramiko.ssh_exception.IncompatiblePeer):
             for _ in _ALGORITHMS:
@@ -121,13 +123,13 @@ class ConnectionPool:
                     return self._handshake_at((*route[:-1], hop), kinds, only=only)
             except HostUnreachable as err:
                 errors.append(err)
-                hop = hop.instead
+                hop = hop.instead  # the same host at its next address, or None
         raise merge_errors(errors)
 
     def _handshake_at(self, route: Route, kinds: Sequence[str], *, only: bool) -> paramiko.Transport:
         hop = route[-1]
         sock = self._socket(route)
-        transport = _ClosingTransport(sock, default_window_size=1 << 22)
+        transport = _ClosingTransport(sock, default_window_size=_WINDOW_BYTES)
         transport.address = hop.address
         transport.banner_timeout = transport.handshake_timeout = BANNER_S
         options = transport.get_security_options()
@@ -145,7 +147,7 @@ class ConnectionPool:
         except paramiko.ssh_exception.IncompatiblePeer as err:
             transport.close()
             if only:
-                raise
+                raise  # tells `keys` that the host has none of these types
             raise HostError(
                 f"{hop.alias} ({hop}): no common SSH algorithms: {err}", remedy="upgrade the SSH server on that host"
             ) from err
@@ -184,7 +186,7 @@ class ConnectionPool:
         jump = jumps[-1]
         try:
             return transport.open_channel(
-                "direct-tcpip", (hop.address, hop.port), ("127.0.0.1", 0), timeout=hop.connect_s
+                "direct-tcpip", (hop.address, hop.port), src_addr=("127.0.0.1", 0), timeout=hop.connect_s
             )
         except BROKEN as err:
             if getattr(err, "code", None) == paramiko.OPEN_FAILED_ADMINISTRATIVELY_PROHIBITED:
@@ -204,7 +206,7 @@ class SshTransport:
         self._connections = connections
         self._transport: paramiko.Transport | None = None
         self._open_channels = 0
-        self._runs_commands = False
+        self._has_run_a_command = False
         self._mutex = threading.Condition()
 
     @property
@@ -233,12 +235,12 @@ class SshTransport:
             try:
                 rc = Exchange(channel, stdin, output, deadline).run(commands.line(argv))
             except ssh_channel.RequestRefused as err:
-                if self._runs_commands:  # the host has run commands before, so it may have too many processes now
+                if self._has_run_a_command:  # so commands are allowed, but the host may have too many processes now
                     raise self._lost(err) from err
                 raise self._lacks("ForceCommand", "does not allow commands") from err
             except BROKEN as err:
                 raise self._lost(err, repeatable=repeatable) from err
-            self._runs_commands = True
+            self._has_run_a_command = True
             return rc
 
     def with_subsystem(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
@@ -275,7 +277,9 @@ class SshTransport:
                     channel = ssh_channel.silent_after_close(self._open_channel())
                     break
                 except paramiko.ChannelException as err:
-                    if time.monotonic() >= (deadline if self._open_channels else first_channel_deadline):
+                    # Without an open channel, there is none to wait for, so give up sooner.
+                    give_up_at = deadline if self._open_channels else first_channel_deadline
+                    if time.monotonic() >= give_up_at:
                         raise _unreachable(self._host, err, "it allows no more sessions: ") from err
                     self._mutex.wait(_CHECK_S)
             self._open_channels += 1
@@ -371,7 +375,7 @@ class ProxyCommandSocket(socket.socket):
     def close(self) -> None:
         super().close()
         with self._lock:
-            self.message()
+            self.message()  # saves the text before its file is closed
             if self._process.poll() is None:
                 self._process.terminate()
                 with contextlib.suppress(subprocess.TimeoutExpired):

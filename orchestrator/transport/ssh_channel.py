@@ -153,12 +153,15 @@ class Exchange:
             stderr_reader.join(QUIET_S)
         if self._timed_out:
             raise TimeoutError("the command did not exit in time")
-        if channel.exit_status < 0:
+        if channel.exit_status < 0:  # paramiko's value until the server sends one
             raise EOFError("it was closed before the command exited")
         return int(channel.exit_status)
 
     def _read(self, receive: Any, write: Any) -> None:
-        """Read a stream to its end, or until the command has ended and the stream is quiet; see `process.QUIET_S`."""
+        """Read a stream to its end, or until the command has ended and the stream is quiet.
+
+        A background process can keep the stream open after its command exits.
+        """
         last_output = time.monotonic()
         while True:
             now = time.monotonic()
@@ -184,8 +187,10 @@ class Exchange:
 
     def _send_stdin(self) -> None:
         with contextlib.suppress(OSError, EOFError):  # the command does not read all of its input
-            for rest in self.stdin:
-                while rest and not self.channel.closed:
+            for chunk in self.stdin:
+                unsent = chunk
+                while unsent and not self.channel.closed:
                     with contextlib.suppress(TimeoutError):
-                        rest = rest[self.channel.send(rest) :]  # noqa: PLW2901
+                        sent_bytes = self.channel.send(unsent)
+                        unsent = unsent[sent_bytes:]
             self.channel.shutdown_write()

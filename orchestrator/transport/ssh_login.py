@@ -49,7 +49,7 @@ def log_in(transport: paramiko.Transport, hop: Hop, keyring: Keyring) -> None:
                     f"{_error_prefix(hop)}: the host does not accept keys, only {', '.join(err.allowed_types)}",
                     remedy=f"allow keys for {hop.user}: see PubkeyAuthentication in the sshd_config of {hop.alias}",
                 ) from err
-            except BROKEN as err:
+            except BROKEN as err:  # includes paramiko's error for a refused key
                 last_error = str(err)
                 refused.append(name)
             if "publickey" in more_methods:
@@ -71,7 +71,7 @@ def _login_failed(
     hop: Hop, refused: Sequence[str], unusable: Sequence[HostAuthFailed], last_error: str, *, closed: bool
 ) -> HostError:
     """Return the error after all keys: `refused` by the host, or `unusable` on this machine."""
-    if closed and len(refused) <= 1:
+    if closed and len(refused) <= 1:  # too few attempts to blame MaxAuthTries
         return HostUnreachable(
             f"{hop.alias} ({hop}) closed the connection during the login: {last_error}",
             remedy=f"there may be too many connections at once; check MaxStartups and the sshd log on {hop.alias}",
@@ -82,14 +82,16 @@ def _login_failed(
     if refused:
         tried = f"tried {', '.join(refused)}"
     else:
-        files = "".join(f", and {path} does not exist" for path in hop.key_files[:1])
+        files = f", and {hop.key_files[0]} does not exist" if hop.key_files else ""
         tried = f"none to try: no agent has a key{files}"
     details = [str(err) for err in unusable]
     if closed:
         details.insert(0, f"it closed the connection after {len(refused)} keys: see MaxAuthTries in its sshd_config")
         remedy = f"set IdentityFile for {hop.alias} in ~/.ssh/config to its key, and IdentitiesOnly yes"
     else:
-        if last_error and "failed" not in last_error.lower():
+        # paramiko reports a refused key as "Authentication failed", which adds nothing.
+        says_more_than_failed = last_error and "failed" not in last_error.lower()
+        if says_more_than_failed:
             details.insert(0, last_error)
         remedy = (
             f"set User and IdentityFile for {hop.alias} in ~/.ssh/config, and check `ssh-add -l`\n"

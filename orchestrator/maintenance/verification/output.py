@@ -32,22 +32,23 @@ def verification_of(run: Contents) -> VerificationShape | None:
         checked.append(
             f"{count(summary.nodes, 'node')} and {count(summary.workloads, 'workload')}, against the baseline"
         )
+    # The user's own checks ran in the plan's health gates, or else with each comparison against the baseline.
     started_gates = (step for step in run.plan.steps_of(HealthGate.Params) if step.id in run.history)
     baseline_checks = () if summary.not_compared else baseline.checks
     checks = next((gate.params.custom for gate in started_gates if gate.params.custom), baseline_checks)
     if checks:
         checked.append(f"health checks: {check_names(checks)}")
 
-    passed: dict[tuple[str, ...], list[str]] = {}
-    limited: dict[str, list[str]] = {}
+    nodes_by_passed_checks: dict[tuple[str, ...], list[str]] = {}
+    nodes_by_skip_reason: dict[str, list[str]] = {}
     for node in sorted(notes.noted_nodes(run.history, notes.PROBED)):
         probe = read_facts(run.history[notes.PROBED + node], NodeProbe)
         if probe.passed:
-            passed.setdefault(probe.passed, []).append(node)
+            nodes_by_passed_checks.setdefault(probe.passed, []).append(node)
         if probe.not_checked:
-            limited.setdefault(probe.not_checked, []).append(node)
-    checked += [f"on {count(len(nodes), 'node')}: {', '.join(what)}" for what, nodes in passed.items()]
-    not_checked += [f"probe on {names(nodes, 3)}: {why}" for why, nodes in limited.items()]
+            nodes_by_skip_reason.setdefault(probe.not_checked, []).append(node)
+    checked += [f"on {count(len(nodes), 'node')}: {', '.join(what)}" for what, nodes in nodes_by_passed_checks.items()]
+    not_checked += [f"probe on {names(nodes, max_names=3)}: {why}" for why, nodes in nodes_by_skip_reason.items()]
     if not baseline.probes_enabled:
         not_checked.append("new pods, DNS and Services: probe-pods is off")
     gone = sorted({*notes.noted_nodes(run.history, notes.DELETED), *summary.deleted})

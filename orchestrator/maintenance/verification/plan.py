@@ -1,9 +1,14 @@
-"""Add the baseline, the probes and the comparisons to the plan of a command that changes hosts. Pure."""
+"""Add the baseline, the probes and the comparisons to the plan of a command that changes hosts. Pure.
+
+The baseline is the cluster's health before the run. A probe tries a new pod on a node. A batch is a wave that finishes
+the work on some nodes. The sample is a few nodes that stand for the whole cluster.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
+from itertools import pairwise
 from typing import Any
 
 import msgspec
@@ -19,7 +24,7 @@ from orchestrator.maintenance.verification.notes import RunBaseline
 from orchestrator.maintenance.verification.soak_steps import Soak
 from orchestrator.maintenance.verification.steps import ProbeNode, RecordBaseline, VerifyCluster
 
-#: The names of steps never change.
+#: Names of steps that are defined elsewhere. Journals store them, so they never change.
 REMOVE_NODE = "remove.node"
 _PAUSE = "run.pause"
 _CHANGE_COMPONENTS = frozenset({"kubeadm.upgrade", "kubeadm.rollback", "kubelet.upgrade", "service.switch"})
@@ -35,8 +40,8 @@ class VerificationRequest:
     timeout_s: float | None  # how long the cluster may take to recover; None for no limit
     probes_enabled: bool = True
     checks: tuple[HealthCheck, ...] = ()
-    displaced: tuple[str, ...] = ()
-    earlier: RunBaseline | None = None
+    displaced: tuple[str, ...] = ()  # workloads for which the drain forecast found no node
+    earlier: RunBaseline | None = None  # of the run that this one repeats or reverses
 
 
 def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
@@ -47,20 +52,22 @@ def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
     if request.mode is Verification.EACH_NODE:
         waves = [*_check_earlier_run(plan, request), *_waves_with_checks(plan, request)]
     elif request.mode is Verification.BY_A_LATER_RUN:
-        waves = list(plan.waves)
+        waves = list(plan.waves)  # the run leaves the cluster stopped, so it only records the baseline
     else:
         final = VerifyCluster.Params(changed=plan.nodes(), probes_sample=True, may_lack_access=True)
         waves = [*plan.waves, _single_step_wave(_step_next_to(list(plan.steps())[-1], final, request))]
 
     verified = [step.params for step in replace(plan, waves=tuple(waves)).steps_of(VerifyCluster.Params)]
     probed = tuple(dict.fromkeys(node for each in verified for node in each.changed))
-    has_own_checks = any(step.params.custom for step in plan.steps_of(HealthGate.Params))
+    # The other modes get None, which turns off all probes before the run, even those of the sample.
+    probed_by_mode: dict[Verification, tuple[str, ...]] = {Verification.EACH_NODE: probed, Verification.AT_THE_END: ()}
+    gates_run_user_checks = any(step.params.custom for step in plan.steps_of(HealthGate.Params))
     baseline = RecordBaseline.Params(
         probes_enabled=request.probes_enabled,
-        probed={Verification.EACH_NODE: probed, Verification.AT_THE_END: ()}.get(request.mode),
+        probed=probed_by_mode.get(request.mode),
         probes_sample=any(each.probes_sample for each in verified),
         api_may_be_down=request.mode is not Verification.EACH_NODE,
-        checks=() if has_own_checks else request.checks,
+        checks=() if gates_run_user_checks else request.checks,
         displaced=request.displaced,
         earlier=request.earlier,
     )
@@ -71,9 +78,10 @@ def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wav
     """Check what an unfinished run has changed, unless this one starts with the same nodes, and so may repair them."""
     changed = request.earlier.changed_nodes if request.earlier else ()
     first_nodes = next(filter(None, map(_changed_nodes, plan.waves)), ())
-    if changed and not set(first_nodes) <= set(changed):
+    starts_with_changed_nodes = set(first_nodes) <= set(changed)
+    if changed and not starts_with_changed_nodes:
         yield _single_step_wave(
-            _step_next_to(next(plan.steps()), VerifyCluster.Params(changed=changed), request, ":earlier")
+            _step_next_to(next(plan.steps()), VerifyCluster.Params(changed=changed), request, id_suffix=":earlier")
         )
 
 
@@ -95,7 +103,7 @@ def _waves_with_checks(plan: Plan, request: VerificationRequest) -> Iterator[Wav
                 changed=changed,
                 probes=tuple(step.id for step in steps if step.action == ProbeNode.name),
                 probes_sample=number in ends_of_control_plane,
-                precondition=True,
+                precondition=True,  # a resumed run repeats the check
             )
             yield _single_step_wave(_step_next_to(steps[0], params, request))
 
@@ -105,24 +113,24 @@ def _changed_nodes(wave: Wave) -> tuple[str, ...]:
     changed = []
     for lane in wave.lanes:
         gates = [step for step in lane.steps if step.action == HealthGate.name]
-        has_worked = any(step.params.takes_out for step in lane.steps) or any("node" in g.params.checks for g in gates)
+        leaves_service = any(step.params.takes_out for step in lane.steps)
+        # A gate with the health condition "node" waits for the lane's own node, so that node was changed too.
+        has_worked = leaves_service or any("node" in gate.params.checks for gate in gates)
         if gates and has_worked and not any(step.action == REMOVE_NODE for step in lane.steps):
             changed.append(lane.node)
     return tuple(changed)
 
 
-def _ends_of_control_plane(plan: Plan, batches: Iterable[int]) -> set[int]:
+def _ends_of_control_plane(plan: Plan, batches: Collection[int]) -> set[int]:
     """Return the waves that finish a control plane's upgrade, which replaces kube-proxy and CoreDNS everywhere."""
     control_planes = plan.control_planes
-    ends: set[int] = set()
-    latest = -1
+    upgrading: set[int] = set()
     for number in batches:
         steps = (step for lane in plan.waves[number].lanes if lane.node in control_planes for step in lane.steps)
         if any(step.action in _CHANGE_COMPONENTS for step in steps):
-            ends.discard(latest)
-            ends.add(number)
-        latest = number
-    return ends
+            upgrading.add(number)
+    unfinished = {number for number, next_batch in pairwise(batches) if next_batch in upgrading}
+    return upgrading - unfinished
 
 
 def _with_probe(lane: Lane, request: VerificationRequest) -> Lane:
@@ -137,21 +145,24 @@ def _with_probe(lane: Lane, request: VerificationRequest) -> Lane:
 
 
 def _with_timeout(step: Step[Any], request: VerificationRequest) -> Step[Any]:
-    """Give the lane's own health checks the same time. The user's checks have their own timeout."""
+    """Give the lane's own health checks the request's timeout. The user's checks have their own timeout."""
     if step.action == Soak.name:
         params = msgspec.structs.replace(step.params, recovery_s=request.timeout_s)
+        # If recovery has no time limit, the soak as a whole cannot have one either.
         return replace(step, params=params, timeout_s=step.timeout_s if request.timeout_s else None)
     if step.action == HealthGate.name and not step.params.custom:
         return replace(step, timeout_s=request.timeout_s)
     return step
 
 
-def _step_next_to(neighbor: Step[Any], params: StepParams, request: VerificationRequest, mark: str = "") -> Step[Any]:
+def _step_next_to(
+    neighbor: Step[Any], params: StepParams, request: VerificationRequest, id_suffix: str = ""
+) -> Step[Any]:
     """Return a step that is shown with the node of its neighbor."""
-    wave = neighbor.id.partition("/")[0]
+    wave = neighbor.id.partition("/")[0]  # an ID is `WAVE/NODE/ACTION`
     params = msgspec.structs.replace(params, plan=neighbor.params.plan)
     return Step(
-        f"{wave}/{neighbor.node}/{params.ACTION}{mark}", params.ACTION, neighbor.node, params, request.timeout_s
+        f"{wave}/{neighbor.node}/{params.ACTION}{id_suffix}", params.ACTION, neighbor.node, params, request.timeout_s
     )
 
 

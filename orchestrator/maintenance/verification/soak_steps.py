@@ -43,10 +43,10 @@ class Soak(RunOnce):
         was_healthy = False
         probed_at = -math.inf
         while True:
-            is_last = healthy_s >= soak_s
-            if is_last or self.clock.now() - probed_at >= PROBE_EVERY_S:
+            is_final_check = healthy_s >= soak_s
+            if is_final_check or self.clock.now() - probed_at >= PROBE_EVERY_S:
                 probed_at = self.clock.now()
-                verifier.passed_nodes.clear()
+                verifier.passed_nodes.clear()  # so that the next check probes them again
             problems = verifier.attempt(lambda: self._problems(writer, step, run, verifier))
             now = self.clock.now()
             if problems:
@@ -56,7 +56,7 @@ class Soak(RunOnce):
                 recovery_deadline = failing_since + (step.params.recovery_s or math.inf)
                 if now >= min(run.deadline or math.inf, recovery_deadline):
                     raise verifier.failure(f"the cluster did not stay healthy during the soak of {step.node}", problems)
-            elif is_last:
+            elif is_final_check:
                 return
             else:
                 if was_healthy:
@@ -71,13 +71,15 @@ class Soak(RunOnce):
     ) -> list[Regression]:
         """Check the canary as after its maintenance, then compare the whole cluster, then probe the canary."""
         try:
-            canary = [writer.node(step.node)] if "node" in step.params.checks else sample_of(writer.nodes())[-1:]
+            # The canary is the step's node if the health conditions include it, or else one healthy node.
+            checks_own_node = "node" in step.params.checks
+            canary = [writer.node(step.node)] if checks_own_node else sample_of(writer.nodes())[-1:]
         except ApiNotFound:
             return [Regression(step.node, f"{step.node} was deleted, so it proves nothing")]
         gate = self.tools.shared(HealthGate, self.tools)
         decision = gate.decide(gate.probe(writer, step), step, run.history())
         if not isinstance(decision, Done):
-            return [Regression("", decision.why)]
+            return [Regression(subject="", text=decision.why)]
         return verifier.compare() or verifier.probe(canary)
 
     def result(self, facts: StepFacts, step: Step[Params]) -> str:

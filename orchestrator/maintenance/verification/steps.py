@@ -1,4 +1,7 @@
-"""The steps that record the run's baseline, try a node before its uncordon, and verify the whole cluster."""
+"""The steps that record the run's baseline, try a node before its uncordon, and verify the whole cluster.
+
+The baseline is the cluster's health before the run. The sample is a few healthy nodes that stand for the whole cluster.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ _FIRST_NODES = 10
 class VerifyingParams(StepParams, frozen=True):
     """The base of these steps' parameters."""
 
-    VERIFIES = True
+    VERIFIES = True  # a plan whose other steps have nothing to do does not need these
 
 
 class ChangedNodes(StepFacts, frozen=True, kw_only=True):
@@ -46,11 +49,12 @@ class RecordBaseline(RunOnce):
 
     class Params(VerifyingParams, frozen=True, kw_only=True):
         probes_enabled: bool = False
-        probed: tuple[str, ...] | None = None  # None if the cluster is expected to be broken, as before a restore
+        #: The nodes to probe. None for no probes at all, as before a restore, when the cluster may be broken.
+        probed: tuple[str, ...] | None = None
         probes_sample: bool = False  # also probe the nodes that stand for the whole cluster
         api_may_be_down: bool = False
         checks: tuple[HealthCheck, ...] = ()
-        displaced: tuple[str, ...] = ()
+        displaced: tuple[str, ...] = ()  # workloads for which the drain forecast found no node
         earlier: RunBaseline | None = None  # that of the run which this one repeats or reverses
 
     def decide(self, facts: StepFacts, step: Step[Params], history: History) -> Decision:
@@ -69,11 +73,8 @@ class RecordBaseline(RunOnce):
                 raise
             why = str(err) if isinstance(err, ApiForbidden) else "the API was not available before the run"
             if params.earlier and params.earlier.health:
-                unchanged = tuple(
-                    check
-                    for check in params.earlier.checks
-                    if replace(check, path="", needs_watchdog=False) in params.checks
-                )
+                # Reuse the earlier baseline, with those of its checks that the user still asks for.
+                unchanged = tuple(check for check in params.earlier.checks if _as_configured(check) in params.checks)
                 run.note(
                     notes.BASELINE, replace(params.earlier, probes_enabled=params.probes_enabled, checks=unchanged)
                 )
@@ -92,6 +93,7 @@ class RecordBaseline(RunOnce):
         run.note(notes.BASELINE, replace(baseline, health=health, probes=probes, checks=checks))
 
     def _probe(self, writer: ClusterWriter, params: Params, run: StepContext) -> dict[str, ProbeResult] | None:
+        """Return the probe results by node, or None. An earlier run's result is reused if its pod started."""
         earlier: dict[str, ProbeResult] = {}
         if params.earlier and params.earlier.probes:
             earlier = params.earlier.probes
@@ -114,6 +116,11 @@ class RecordBaseline(RunOnce):
 
     def result(self, facts: StepFacts, step: Step[Any]) -> str:
         return "recorded"
+
+
+def _as_configured(check: HealthCheck) -> HealthCheck:
+    """Return a check without the fields that were filled in from the cluster when it first ran."""
+    return replace(check, path="", needs_watchdog=False)
 
 
 class ProbeNode(RunOnce):
@@ -148,6 +155,7 @@ def _another_takes_pods(reader: ClusterReader, probed: Node) -> bool:
 
 
 def _takes_pods_of(node: Node, probed: Node) -> bool:
+    """Return whether pods that can run on `probed` could be scheduled on `node`."""
     is_tolerated = all(taint.effect == "PreferNoSchedule" or taint in probed.taints for taint in node.taints)
     return is_tolerated and not node.unschedulable and not node.problems
 
@@ -162,7 +170,7 @@ class VerifyCluster(RunOnce):
         changed: tuple[str, ...] = ()  # nodes that the run has changed, and that must pass a probe
         probes: tuple[str, ...] = ()  # the IDs of the steps that may just have probed them
         probes_sample: bool = False  # probe the whole cluster instead, because the control plane has changed
-        may_lack_access: bool = False
+        may_lack_access: bool = False  # skip the comparison if this machine has no access to the API
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> ChangedNodes:
         return ChangedNodes(changed_nodes=step.params.changed)
@@ -171,11 +179,13 @@ class VerifyCluster(RunOnce):
         return Needed("compare all nodes and workloads with the baseline")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: ChangedNodes, run: StepContext) -> None:
+        # The run may have replaced the certificates in the kubeconfig.
         writer.reload_credentials()
         verifier = Verifier(writer, run, self.tools, affects_all=step.params.probes_sample)
         for node in step.params.changed:
             latest = recorded(run.history(), notes.PROBED + node, NodeProbe)
-            if latest and latest.step in step.params.probes:
+            has_just_passed = latest is not None and latest.step in step.params.probes
+            if has_just_passed:
                 verifier.passed_nodes.add(node)
 
         def check() -> list[Regression]:
@@ -200,8 +210,9 @@ def _why_unreadable(reader: ClusterReader, baseline: RunBaseline) -> str:
     Repairs also work without a kubeconfig, and one that is not updated loses its access when the CA is replaced.
     """
     try:
-        reader.schedulable(1)
+        reader.schedulable(1)  # lists one node, only to test the access
     except ApiError as err:
-        if baseline.health is None or not err.retryable:
+        is_new_outage = baseline.health is not None and err.retryable
+        if not is_new_outage:
             return str(err)
     return ""

@@ -1,4 +1,9 @@
-"""Compare the cluster with the run's baseline, and probe nodes, on behalf of one step."""
+"""Compare the cluster with the run's baseline, and probe nodes, on behalf of one step.
+
+The baseline is the cluster's health before the run. A probe starts a pod on a node (the check `START`), and tests what
+that pod can reach. A regression with an `excuse` is reported, but does not stop the run.
+`run.waiting()` raises if the run must stop.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +39,7 @@ from orchestrator.text import elapsed
 #: has any. Source: client-go's reflectors, such as kube-proxy's, take up to a minute to return to an API server.
 POLICY_AFTER_S = 90.0
 #: Probes use this timeout if their step has none.
-_NO_TIMEOUT_S = 3600.0
+_DEFAULT_TIMEOUT_S = 3600.0
 
 
 def run_probes(
@@ -45,16 +50,17 @@ def run_probes(
     if not nodes and not may_have_objects(run.history(), owner):
         return {}
     run.note(owner, ProbeMark(objects_may_exist=True))
-    timeout_s = run.step.timeout_s or _NO_TIMEOUT_S
-    start_s = max(min(START_S, timeout_s), timeout_s / 10)  # slow nodes only need a longer `recovery-timeout`
-    prober = Prober(writer, run.clock, owner, run.waiting, start_s)
+    timeout_s = run.step.timeout_s or _DEFAULT_TIMEOUT_S
+    # This grows with the step's timeout, so that slow nodes only need a longer `recovery-timeout`.
+    pod_start_timeout_s = max(min(START_S, timeout_s), timeout_s / 10)
+    prober = Prober(writer, run.clock, owner, run.waiting, pod_start_timeout_s)
     if not nodes:
-        prober.clean_up()
+        prober.clean_up()  # an earlier attempt may have left objects behind
     results = prober.probe(nodes, checks)
     if prober.cleanup_warning:
         run.emit("probe.left", level="warning", why=prober.cleanup_warning)
     else:
-        run.note(owner, ProbeMark())
+        run.note(owner, ProbeMark(objects_may_exist=False))
     return results
 
 
@@ -94,8 +100,8 @@ class Verifier:
             self.summary = HealthSummary(not_compared=str(err))
             return []
         results = ask_all(self._writer, self.baseline.checks)
-        unknown = {f"{r.check.name}: error": f"{r.check.name} {r.failure}" for r in results if r.error}
-        regressions = compare(before, replace(now, checks=check_problems(results) | unknown), self._scope)
+        check_errors = {f"{r.check.name}: error": f"{r.check.name} {r.failure}" for r in results if r.error}
+        regressions = compare(before, replace(now, checks=check_problems(results) | check_errors), self._scope)
         self.summary = HealthSummary(
             nodes=len(now.nodes),
             workloads=sum(1 for key, each in now.workloads.items() if each.wanted and key in before.workloads),
@@ -116,15 +122,16 @@ class Verifier:
                 self._record_pass(name, ProbeResult(not_checked="accepted"))
             elif START in required:
                 checks[name] = required
-            else:
+            else:  # the baseline does not show that a probe pod can start here, so nothing is required
                 self._record_pass(name, ProbeResult())
         regressions = []
         results = run_probes(self._writer, self._run, [node for node in nodes if node.name in checks], checks)
         self._passed_anywhere.update(check for result in results.values() for check in result.passed)
         for name, result in results.items():
             if cordoned and result.needs_workloads:
-                continue
-            if result.unreachable and name in (before or ()):
+                continue  # neither passed nor failed: DNS or webhook pods may be waiting for the uncordon
+            is_in_baseline = before is not None and name in before
+            if result.unreachable and is_in_baseline:
                 regressions.append(Regression(name, f"{name} can no longer be probed: {result.not_checked}"))
             elif not result.failed:
                 self._record_pass(name, result)
@@ -137,14 +144,19 @@ class Verifier:
         return regressions
 
     def _policy_explains(self, result: ProbeResult) -> bool:
-        if self.baseline.probes is not None or START in result.failed or result.needs_workloads:
+        """Return whether a failed probe can be put down to a network policy instead of the run."""
+        if self.baseline.probes is not None:  # only checks that passed before the run were tried
             return False
-        if not self._passed_anywhere.isdisjoint(result.failed):
+        has_other_cause = START in result.failed or result.needs_workloads
+        if has_other_cause:
+            return False
+        if any(check in self._passed_anywhere for check in result.failed):
             return False
         policy_after_s = min(POLICY_AFTER_S, self._run.step.timeout_s or POLICY_AFTER_S)
         return self._run.clock.now() - self._began >= policy_after_s and may_be_blocked_by_policy(self._writer)
 
     def _record_pass(self, node: str, result: ProbeResult) -> None:
+        """Note that a node has passed. The reason for skipped checks comes from the result, or else the baseline."""
         before = self.baseline.probes or {}
         earlier = [before[node]] if node in before else before.values()
         why = result.not_checked or next(filter(None, map(why_checks_are_skipped, earlier)), "")
@@ -152,12 +164,12 @@ class Verifier:
         self.passed_nodes.add(node)
 
     def attempt(self, check: Callable[[], list[Regression]]) -> list[Regression]:
-        """Return what a check finds, and report it. An error that may pass counts as a problem."""
+        """Return what a check finds, and report it. A temporary error counts as a problem."""
         self._run.waiting()
         try:
             problems = check()
         except OrchestratorError as err:
-            problems = [Regression("", text) for text in problems_if_temporary(err)]
+            problems = [Regression(subject="", text=text) for text in problems_if_temporary(err)]
         if problems:
             self._run.emit("gate.waiting", why="; ".join(each.text for each in problems[:MAX_PROBLEMS]))
         return problems
