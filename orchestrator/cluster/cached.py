@@ -18,8 +18,6 @@ from orchestrator.kube.model import Node
 
 #: An older run may not know all current control plane nodes.
 RECENT_S = 86400.0
-#: The argument of `queries.API`: for how many seconds to keep checking.
-_CHECK_ONCE = "0"
 
 
 def use_ssh_like(app: Connection, run: Contents) -> None:
@@ -64,7 +62,7 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
         use_ssh_like(app, run)
     app.session.answered = True  # so that an API server that comes back gets its time to start
     app.machines.add_nodes([n for n in nodes if n.addresses])
-    _, served_version = parse_api(app.reader.ask(node, queries.API, _CHECK_ONCE))
+    _, served_version = parse_api(app.reader.ask(node, queries.API, queries.CHECK_ONCE))
     if served_version:
         why.add_note(f"the API server responds on {node} itself; check the network path to {app.session.server}")
         raise why

@@ -83,7 +83,7 @@ class KubeAddons(ApiReader):
 
     def load_balancers(self) -> tuple[LoadBalancer, ...]:
         balancers = []
-        for service in self._in(_ALL_NAMESPACES, "/api/v1", "services", wire.ServiceObject):
+        for service in self._list_cached(_ALL_NAMESPACES, "/api/v1", "services", wire.ServiceObject):
             if service.spec.type == "LoadBalancer" and not _is_served_by_kube_vip(service):
                 meta = service.metadata
                 local = service.spec.external_traffic_policy == "Local"

@@ -46,7 +46,7 @@ def find_causes(reader: KubeReader, unready: Iterable[Pod], waiting: Iterable[Po
     return tuple(by_message.values())
 
 
-def why_short(reader: KubeReader, workload: Workload) -> str:
+def why_short_of_pods(reader: KubeReader, workload: Workload) -> str:
     """Return why a ReplicaSet or StatefulSet is short of pods; "" if Kubernetes reports no reason."""
     if workload.failure:
         return workload.failure

@@ -237,12 +237,16 @@ class ApiReader:
     def deployments(self, namespace: str) -> tuple[Deployment, ...]:
         if not namespace:
             return self._all_cached(resources.DEPLOYMENTS)
-        return tuple(d.fact() for d in self._in(namespace, "/apis/apps/v1", "deployments", wire.DeploymentObject))
+        return tuple(
+            d.fact() for d in self._list_cached(namespace, "/apis/apps/v1", "deployments", wire.DeploymentObject)
+        )
 
     def services(self, namespace: str) -> tuple[Service, ...]:
         if not namespace:
             return self._all_cached(resources.SERVICES)
-        services = (service.fact() for service in self._in(namespace, "/api/v1", "services", wire.ServiceObject))
+        services = (
+            service.fact() for service in self._list_cached(namespace, "/api/v1", "services", wire.ServiceObject)
+        )
         return tuple(service for service in services if service.selector)
 
     def policies(self) -> tuple[PolicySelector, ...]:
@@ -258,7 +262,7 @@ class ApiReader:
             policies = [
                 each
                 for kind in cilium.POLICIES
-                for each in self._in(_ALL_NAMESPACES, cilium.API, kind, cilium.CiliumPolicy)
+                for each in self._list_cached(_ALL_NAMESPACES, cilium.API, kind, cilium.CiliumPolicy)
             ]
         except (ApiForbidden, ApiNotFound):
             return None
@@ -309,8 +313,8 @@ class ApiReader:
     def last_replicas(self) -> Mapping[str, tuple[str, ...]]:
         try:
             return longhorn.last_replicas(
-                self._in(_ALL_NAMESPACES, longhorn.API, "settings", longhorn.SettingObject),
-                self._in(_ALL_NAMESPACES, longhorn.API, "replicas", longhorn.ReplicaObject),
+                self._list_cached(_ALL_NAMESPACES, longhorn.API, "settings", longhorn.SettingObject),
+                self._list_cached(_ALL_NAMESPACES, longhorn.API, "replicas", longhorn.ReplicaObject),
             )
         except ApiNotFound:
             return {}
@@ -324,7 +328,9 @@ class ApiReader:
     def _webhook_configurations(self) -> Iterator[wirescheduling.WebhooksObject]:
         api = "/apis/admissionregistration.k8s.io/v1"
         for which in ("mutating", "validating"):
-            yield from self._in(_ALL_NAMESPACES, api, f"{which}webhookconfigurations", wirescheduling.WebhooksObject)
+            yield from self._list_cached(
+                _ALL_NAMESPACES, api, f"{which}webhookconfigurations", wirescheduling.WebhooksObject
+            )
 
     def namespaces(self) -> Mapping[str, Mapping[str, str]]:
         return dict(self._all_cached(resources.NAMESPACES))
@@ -388,7 +394,7 @@ class ApiReader:
         what = f"read {path}"
         return self._parse(kind, self._get(path, {}, what, accept=accept), what)
 
-    def _in(self, namespace: str, api: str, resource: str, kind: type[T]) -> list[T]:
+    def _list_cached(self, namespace: str, api: str, resource: str, kind: type[T]) -> list[T]:
         """List the objects of a namespace; "" for all."""
         path = f"{api}/namespaces/{quote(namespace)}/{resource}" if namespace else f"{api}/{resource}"
         if (fresh := self._cached(path, list)) is not None:

@@ -52,7 +52,7 @@ DECISIONS = (
 #: To cordon and uncordon nodes whose names are known.
 SCHEDULING = (*rules("", "nodes", "get patch"), *LEASE)
 #: To select the nodes of a new run. An existing run knows their names.
-FINDING = rules("", "nodes", "list")
+LIST_NODES = rules("", "nodes", "list")
 #: To report a drain in the node's conditions.
 CONDITIONS = rules("", "nodes/status", "patch", flag="KUBECTL_DRAIN_NODE_CONDITIONS", optional=True)
 #: To quote why pods cannot start. Pod conditions cover most cases.
@@ -146,7 +146,7 @@ PROBE = (
 COMPARISON = tuple(replace(rule, optional=True) for rule in (*rules("", "pods", "list"), *CONTROLLERS))
 #: To take nodes out of service one at a time, with health checks in between.
 MAINTENANCE = with_forecast(
-    *FINDING,
+    *LIST_NODES,
     *DRAIN,
     *CONTROLLERS,
     *HEALTH,

@@ -149,7 +149,7 @@ class ServerInfo:
         The certificate is read without verification, since an expired one cannot be verified. All other connections
         verify it. With several servers behind one address, this is the certificate of the one that answered.
         """
-        return expiry.of_certificate(self._session.shown_certificate(TIMEOUT_S))
+        return expiry.of_certificate(self._session.unverified_certificate(TIMEOUT_S))
 
     def credentials(self) -> Credentials:
         """Return the kind of the credentials, and when they expire."""

@@ -149,7 +149,7 @@ class Session:
                 self._client.close()
             self._client = None
 
-    def shown_certificate(self, timeout_s: float) -> bytes:
+    def unverified_certificate(self, timeout_s: float) -> bytes:
         """Return the server's certificate in DER, without verification; b"" without one. No credentials are sent."""
         if not self.server.startswith("https://"):
             return b""

@@ -165,7 +165,7 @@ spec:
                 self.listed[max(self.listed) + 0xA] = ["", peer, False]
             case ["member", "promote", number]:
                 assert self.joined == int(number, 16)
-                assert self.behind <= replacement.RAFT_LAG
+                assert self.behind <= replacement.MAX_RAFT_LAG
                 self.listed[int(number, 16)][2] = True
             case ["alarm", "disarm"]:
                 self.alarms = []

@@ -16,7 +16,7 @@ from lab import kms, programs, progress, releasefiles, ssh
 from lab.bench.measure import at_rest, percentile, probing
 from lab.state import Shape
 from orchestrator.commands.upgrade.try_data.command import TRY_DATA
-from orchestrator.commands.upgrade.try_data.facts import parse_try
+from orchestrator.commands.upgrade.try_data.facts import parse_data_check
 from orchestrator.shell import command_line
 from tests.lab import planted_data as planted
 from tests.lab.planted_data import described, pod_spec, workload
@@ -178,7 +178,7 @@ def test_the_servers_of_later_versions_start_on_the_copy_too(site, version):
     with (programs.control_plane(version) / "kube-apiserver").open("rb") as program:
         answer = subprocess.run(argv, stdin=program, capture_output=True, text=True, check=True).stdout
 
-    result = parse_try(version, site.plane, answer)
+    result = parse_data_check(version, site.plane, answer)
     assert (result.failure, result.problems, "@@unready" in answer) == ("", [], False)
 
 

@@ -30,6 +30,8 @@ API = define("api", script(__file__, "api.sh"), 60.0)
 #: The same for the cluster's endpoint, unless that is the host's own API server.
 #: Source: kubeadm's admin.conf has the controlPlaneEndpoint if there is one, usually a load balancer.
 ENDPOINT = define("endpoint", script(__file__, "endpoint.sh"), 60.0)
+#: The argument of `API` and `ENDPOINT` for a single request: keep checking for zero seconds.
+CHECK_ONCE = "0"
 #: The hashes of the static pods that the kubelet should run, that the API has as mirror pods, and that run.
 #: Source: kubelet, `/pods`: the UID of a static pod is the hash of its manifest, also in its annotation
 #: `kubernetes.io/config.hash`. proc(5): a process's control group has the UID of its pod. The kubelet makes the mirror

@@ -14,7 +14,7 @@ from orchestrator.commands.certificates import hints, queries
 from orchestrator.commands.certificates.copies import find_copies
 from orchestrator.commands.certificates.facts import CaKind, HostCertificates, PemCertificate, Phase
 from orchestrator.commands.certificates.host_api import read_through
-from orchestrator.commands.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
+from orchestrator.commands.certificates.pods import find_stale_pods, parse_tokens, trusts_new_cas_since
 from orchestrator.errors import Refused
 from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.infrastructure import find_infrastructure, find_webhook_services
@@ -61,7 +61,7 @@ def plan_pod_restarts(
     # Pods from before the `pods` phase (all, if it has not begun) are restarted if possible. Only those that started
     # before the new CAs were published never loaded them, and are reported if they keep running.
     stale = find_stale_pods(pods, began.get(Phase.PODS, ""), tokens)
-    without_new_cas = find_stale_pods(pods, cutoff_of(began), tokens)
+    without_new_cas = find_stale_pods(pods, trusts_new_cas_since(began), tokens)
     without_rollout = dict.fromkeys(without_new_cas.others, _NO_ROLLOUT)
     warnings = []
     if tokens and CaKind.SERVICE_ACCOUNTS in cas:

@@ -20,12 +20,12 @@ from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.certificates import hints, queries
 from orchestrator.commands.certificates.facts import CaKind, Phase
-from orchestrator.commands.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
+from orchestrator.commands.certificates.pods import find_stale_pods, parse_tokens, trusts_new_cas_since
 from orchestrator.commands.certificates.steps import CertificateParams, read_replacement, run_script, superseded
 from orchestrator.engine.actions import Converge, StepContext, Tools, Wait
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts
 from orchestrator.errors import ApiError, GoalNotReached
-from orchestrator.kube.causes import why_short
+from orchestrator.kube.causes import why_short_of_pods
 from orchestrator.kube.permissions import LEADERS
 from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.output.text import count
@@ -246,7 +246,7 @@ class RestartPods(Converge):
         has_pods_without_rollout = bool(stale.others)
         some_keep_running = has_pods_without_rollout or not all(map(step.params.restarts, stale.controllers))
         # Only pods that started before the new CAs were published are reported as not restarted.
-        without_new_cas = find_stale_pods(answer, cutoff_of(began), parse_tokens(tokens))
+        without_new_cas = find_stale_pods(answer, trusts_new_cas_since(began), parse_tokens(tokens))
         skipped_workloads = [name for name in without_new_cas.controllers if not step.params.restarts(name)]
         return self.Facts(
             since=since,
@@ -313,7 +313,7 @@ def _why_stuck(reader: ClusterReader, controller: str) -> str:
             owner = workload.controller if workload.kind == "ReplicaSet" and workload.controller else workload
             belongs_to_controller = (workload.namespace, owner.kind, owner.name) == (namespace, kind, name)
             creates_pods = workload.kind != "Deployment" and workload.wanted != 0
-            if belongs_to_controller and creates_pods and (reason := why_short(reader, workload)):
+            if belongs_to_controller and creates_pods and (reason := why_short_of_pods(reader, workload)):
                 return shorten(reason, 200)
     except ApiError:  # this uses the user's own credentials, which may no longer work
         pass

@@ -121,12 +121,13 @@ def plan_rollout(
     """Return the order of the restarts, and note the API downtime. Refuse while etcd is out of space."""
     control_planes = {host.node: host for host in survey.control_planes}
     serving = run_all(
-        control_planes, lambda node: not control_planes[node].has_invalid_server() and serves(app.reader, node)
+        control_planes,
+        lambda node: not control_planes[node].has_invalid_server_certificate() and serves(app.reader, node),
     )
     api_is_down = not any(serving.values())
     now = app.clock.wall()
     # With invalid certificates, each call of etcdctl would only wait for its timeout.
-    valid = [node for node, host in control_planes.items() if not host.has_invalid_server()]
+    valid = [node for node, host in control_planes.items() if not host.has_invalid_server_certificate()]
     serving_first = sorted(valid, key=lambda node: not serving[node])
     etcd = preflight.read_etcd(app.reader, serving_first)
     # Never delay the repair of invalid certificates, because `etcd disarm` may need them too.
@@ -189,7 +190,7 @@ def _describe_downtime(rollout: planner.Rollout, *, stacked: bool) -> list[str]:
 def can_ask_api(app: Connection, host: HostCertificates) -> bool:
     """Return whether a control plane node has a working API server, and an admin.conf that is still valid."""
     admin = host.file(ADMIN_CONF)
-    if host.has_invalid_server() or (admin and not admin.is_valid(host.clock)):
+    if host.has_invalid_server_certificate() or (admin and not admin.is_valid(host.clock)):
         return False
     return serves(app.reader, host.node)
 

@@ -296,7 +296,7 @@ class HostCertificates:
         ca_files = [file for file in self.files if file.first.is_ca]
         return any(trusted.is_among(cas) for file in ca_files for trusted in file.chain)
 
-    def has_invalid_server(self) -> bool:
+    def has_invalid_server_certificate(self) -> bool:
         """Return whether a certificate that the API server or etcd needs has expired, or is not valid yet."""
         vital = (file for file in self.files if {"etcd", "kube-apiserver"} & set(file.users))
         return not all(file.is_valid(self.clock) for file in vital)

@@ -28,7 +28,7 @@ FEATURE = Feature(
         ),
     ),
     # FINDING lists the nodes, and LEASE takes the run lock.
-    permissions={"certificates": (*need.FINDING, *need.LEASE, *_VERIFICATION)},
+    permissions={"certificates": (*need.LIST_NODES, *need.LEASE, *_VERIFICATION)},
     runs={
         "certificates-renew": Run(
             verification=Verification.AT_THE_END,

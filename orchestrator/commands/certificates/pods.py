@@ -17,7 +17,7 @@ class StalePods:
     others: tuple[str, ...]  # `NAMESPACE/NAME` of the pods that no rollout replaces
 
 
-def cutoff_of(began: Mapping[str, str]) -> str:
+def trusts_new_cas_since(began: Mapping[str, str]) -> str:
     """Return the time from which new containers trust the new CAs, or "". `began` has the start of each phase."""
     return began.get(Phase.SWITCH) or began.get(Phase.DROP, "")  # a replacement without the API has no switch
 

@@ -31,7 +31,7 @@ from orchestrator.commands.certificates.command import (
 )
 from orchestrator.commands.certificates.facts import ADMIN_CONF, CaKind, HostCertificates, Phase, replacement_changes
 from orchestrator.commands.certificates.hosts import Survey
-from orchestrator.commands.certificates.pods import cutoff_of
+from orchestrator.commands.certificates.pods import trusts_new_cas_since
 from orchestrator.commands.certificates.replaceable import default_cas, refuse_unreplaceable
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.output.text import ago
@@ -200,7 +200,7 @@ def _check_clients(
 def _refuse_stale_infrastructure(pods: clients.PodRestarts, began: Mapping[str, str]) -> NoReturn:
     """Refuse to finish while workloads that others depend on trust only the old CA."""
     lines = [f"  {name}: {pods.not_restarted[name]}" for name in pods.infrastructure]
-    new_pods_get_new_cas = bool(cutoff_of(began))
+    new_pods_get_new_cas = bool(trusts_new_cas_since(began))
     steps = [] if new_pods_get_new_cas else [f"pause while both CAs work: {hints.replace_ca('--keep-old')}"]
     steps += [f"restart each of them: {hints.delete_pod()}", f"finish: {hints.replace_ca()}"]
     remedies = [f"{number}. {step}" for number, step in enumerate(steps, start=1)]

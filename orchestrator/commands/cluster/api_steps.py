@@ -31,7 +31,7 @@ from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import ApiError, GoalNotReached, Refused
 from orchestrator.kube import permissions
-from orchestrator.kube.causes import MAX_CAUSES, find_causes, why_short
+from orchestrator.kube.causes import MAX_CAUSES, find_causes, why_short_of_pods
 from orchestrator.kube.evictions import pod_path
 from orchestrator.kube.lease import RUN_ANNOTATION
 from orchestrator.kube.model import Node, Pod
@@ -305,7 +305,7 @@ def _first_cause(reader: ClusterReader, degraded: Sequence[ApplicationState]) ->
     """Quote why a controller creates no pods (`FailedCreate`), or else why a pod is not ready."""
     lacking = [each for each in degraded if each.lacks_pods]
     for each in lacking[:MAX_CAUSES]:
-        if each.workload and (says := why_short(reader, each.workload)):
+        if each.workload and (says := why_short_of_pods(reader, each.workload)):
             return f"{each.application.name}: {shorten(says, MAX_CAUSE_LENGTH)}"
     causes = find_causes(reader, [pod for each in degraded for pod in each.unready], waiting=())
     if not causes:

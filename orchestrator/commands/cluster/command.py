@@ -129,8 +129,7 @@ def _check_api_is_down(app: Connection, hosts: Sequence[ClusterHost], api_error:
     for host in hosts:
         if not host.has(API_SERVER):
             continue
-        keep_checking_s = "0"
-        problem, _version = parse_api(app.reader.ask(host.name, queries.API, keep_checking_s))
+        problem, _version = parse_api(app.reader.ask(host.name, queries.API, queries.CHECK_ONCE))
         if not problem:
             api_error.add_note(f"the API server responds locally on {host.name}; check your network and kubeconfig")
             raise api_error

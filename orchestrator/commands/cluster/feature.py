@@ -13,7 +13,7 @@ FEATURE = Feature(
     ),
     permissions={
         "cluster": (
-            *need.FINDING,  # list nodes
+            *need.LIST_NODES,  # list nodes
             *need.SCHEDULING,  # patch nodes, and hold the run's lock
             *need.CONTROLLERS,
             *need.EVENTS,

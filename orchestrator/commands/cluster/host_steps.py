@@ -319,8 +319,7 @@ class AwaitServer(Wait):
         problem: str
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        keep_checking_s = "0"
-        problem, _version = parse_api(reader.ask(step.node, queries.API, keep_checking_s))
+        problem, _version = parse_api(reader.ask(step.node, queries.API, queries.CHECK_ONCE))
         if problem:
             problem = failing_unit(reader, step.node, step.params.units) or problem
         return self.Facts(problem=problem)

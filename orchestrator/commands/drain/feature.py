@@ -6,7 +6,7 @@ from orchestrator.kube import permissions as need
 FEATURE = Feature(
     commands=(Command("drain", "Cordon nodes and safely evict their pods", "commands.drain.cli:drain"),),
     # FINDING lists nodes, MOVES starts new pods before the eviction, and the forecast predicts what blocks a drain.
-    permissions={"drain": need.with_forecast(*need.FINDING, *need.DRAIN, *need.MOVES, *need.DESCHEDULER)},
+    permissions={"drain": need.with_forecast(*need.LIST_NODES, *need.DRAIN, *need.MOVES, *need.DESCHEDULER)},
     # WITH_CLUSTER: `orchestrator hold` on the cluster pauses a drain, even one that starts later.
     runs={"drain": Run(holding=Holding.WITH_CLUSTER, precheck="maintenance.forecast.command:precheck")},
 )

@@ -1,7 +1,7 @@
 """`hosts`."""
 
 from orchestrator.features import Command, Feature
-from orchestrator.kube.permissions import FINDING
+from orchestrator.kube.permissions import LIST_NODES
 
 FEATURE = Feature(
     commands=(
@@ -9,5 +9,5 @@ FEATURE = Feature(
         Command("hosts check", "Check SSH and root access to nodes", "commands.hosts.cli:check"),
         Command("hosts trust", "Show SSH host keys, and add them to known_hosts", "commands.hosts.cli:trust"),
     ),
-    permissions={"hosts": FINDING},  # to list nodes
+    permissions={"hosts": LIST_NODES},  # to list nodes
 )

@@ -14,7 +14,7 @@ FEATURE = Feature(
     ),
     permissions={
         "node": need.with_forecast(
-            *need.FINDING,  # to list nodes
+            *need.LIST_NODES,  # to list nodes
             *(rule for rule in need.DRAIN if rule.flag != "--disable-eviction"),  # `node` does not have that flag
             *need.MOVES,  # to start new pods before the old ones are evicted
             *need.rules("", "nodes", "delete"),

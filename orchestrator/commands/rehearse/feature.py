@@ -9,7 +9,7 @@ FEATURE = Feature(
     ),
     permissions={
         "rehearse": (
-            *need.FINDING,  # to list nodes
+            *need.LIST_NODES,  # to list nodes
             *need.rules("apps", "deployments", "list"),
             *need.rules("apps", "statefulsets", "list"),
             *need.rules("apps", "daemonsets", "list"),

@@ -19,6 +19,15 @@ FEATURE = Feature(
         Command("status", "Show a summary of the cluster, and what needs attention", "commands.status.cli:status"),
     ),
     permissions={
-        "status": (*need.FINDING, *_PODS, *need.EVENTS, *need.STORAGE_CHECKS, *_LOCK, *_API_SERVERS, *_KUBEADM, *_PROBE)
+        "status": (
+            *need.LIST_NODES,
+            *_PODS,
+            *need.EVENTS,
+            *need.STORAGE_CHECKS,
+            *_LOCK,
+            *_API_SERVERS,
+            *_KUBEADM,
+            *_PROBE,
+        )
     },
 )

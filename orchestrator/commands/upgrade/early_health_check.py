@@ -24,8 +24,6 @@ from orchestrator.maintenance.packages.steps import host_facts
 
 #: A component that has just restarted gets this long to recover. Source: a leader's lease lasts 15 s by default.
 RETRY_TIMEOUT_S = 30.0
-#: The argument of a health query: for how many seconds it keeps checking.
-_CHECK_ONCE = "0"
 
 
 def find_failing_checks(
@@ -48,7 +46,7 @@ def find_failing_checks(
 def _node_problems(reader: ClusterReader, node: str) -> tuple[str, ...]:
     host = host_facts(reader, node)
     problems = [f"{name} is not running" for name in STATIC if name in host.manifests and name not in host.components]
-    if error := parse_endpoint(reader.ask(node, queries.ENDPOINT, _CHECK_ONCE)):
+    if error := parse_endpoint(reader.ask(node, queries.ENDPOINT, queries.CHECK_ONCE)):
         problems.append(f"this node cannot reach the control plane endpoint: {error}")
     return tuple(problems)
 

@@ -26,9 +26,6 @@ from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.forecast.survey import survey_plan
 
-#: The argument of `queries.API`: for how many seconds to keep checking.
-_CHECK_ONCE = "0"
-
 
 @dataclass(frozen=True, slots=True)
 class HostSurvey:
@@ -149,7 +146,7 @@ def _deprecated_apis(reader: ClusterReader, control_planes: Sequence[str]) -> tu
 
 def _api_problem(reader: ClusterReader, name: str) -> str:
     try:
-        problem, _version = parse_api(reader.ask(name, queries.API, _CHECK_ONCE))
+        problem, _version = parse_api(reader.ask(name, queries.API, queries.CHECK_ONCE))
     except OrchestratorError as err:
         return str(err)
     return problem

@@ -248,11 +248,11 @@ def kubeadm_command(step: Step[UpgradeWithKubeadm.Params]) -> list[str]:
 
 def outdated_components(facts: StaticPodVersions, wanted: Mapping[str, str]) -> list[str]:
     """Return the components whose manifest or process has the wrong version, each with its running version."""
-    outdated = {*other_versions(facts.manifests, wanted), *other_versions(facts.components, wanted)}
+    outdated = {*mismatched_components(facts.manifests, wanted), *mismatched_components(facts.components, wanted)}
     return [f"{name} {facts.components.get(name, 'not running')}" for name in wanted if name in outdated]
 
 
-def other_versions(versions: Mapping[str, str], wanted: Mapping[str, str]) -> list[str]:
+def mismatched_components(versions: Mapping[str, str], wanted: Mapping[str, str]) -> list[str]:
     """Return the components with the wrong version. etcd's image tag includes a build number: `3.6.8-0`."""
 
     def matches(name: str) -> bool:

@@ -14,7 +14,7 @@ from orchestrator.accepting import shown_name
 from orchestrator.cluster.unfinished import trial_output as trials
 from orchestrator.commands.upgrade import output
 from orchestrator.commands.upgrade.options import TrialPhase
-from orchestrator.commands.upgrade.preflight.all_checks import HIDING
+from orchestrator.commands.upgrade.preflight.all_checks import MAY_HIDE_NEWER_VERSION
 from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.services import output as services
 from orchestrator.kube.versions import minor
@@ -90,7 +90,7 @@ def plan_screen(
     if upgrade.blocked_by_trial:
         blocks.append([findings_text(upgrade.findings, accepted=())])
     elif upgrade.idle:
-        relevant = [f for f in upgrade.findings if f.check in (*HIDING, "RepositoryKey")]
+        relevant = [f for f in upgrade.findings if f.check in (*MAY_HIDE_NEWER_VERSION, "RepositoryKey")]
         blocks += [findings_text(relevant, upgrade.accepted).splitlines(), [nothing_to_do(upgrade)]]
     else:
         blocks += [
@@ -142,7 +142,7 @@ def trial_status(upgrade: PreparedUpgrade, now: float) -> list[str]:
 def nothing_to_do(upgrade: PreparedUpgrade) -> str:
     """Say that there is nothing to do, unless a failed check may be hiding a newer version."""
     failed = (f for f in upgrade.findings if f.severity in (Severity.FORBIDDEN, Severity.ERROR))
-    if hiding := _check_names(f for f in failed if f.check in HIDING):
+    if hiding := _check_names(f for f in failed if f.check in MAY_HIDE_NEWER_VERSION):
         return f"The cluster is at {upgrade.current}. Cannot check for a newer version until you fix {names(hiding)}."
     if upgrade.behind:
         return (

@@ -27,12 +27,10 @@ DISABLE_KEEPALIVED = script(__file__, "disable_keepalived.sh")
 #: After this time, the host itself starts keepalived again. Longer work continues as it would without a handover.
 PAUSE_S = 900
 _COMMAND_S = 60.0
-#: The argument of `queries.API`: for how many seconds to keep checking.
-_CHECK_ONCE = "0"
 
 
 def _api_server_works(reader: ClusterReader, node: str) -> bool:
-    problem, _version = parse_api(reader.ask(node, queries.API, _CHECK_ONCE))
+    problem, _version = parse_api(reader.ask(node, queries.API, queries.CHECK_ONCE))
     return not problem
 
 

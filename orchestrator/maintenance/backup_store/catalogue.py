@@ -104,6 +104,6 @@ def _problem(record: Record, sizes: dict[str, int]) -> str:
         if sizes[part.file] != part.size_bytes:
             return f"{part.file} has {sizes[part.file]} bytes, not {part.size_bytes}"
     keys_were_counted = bool(record.prefixes)
-    if keys_were_counted and not record.of_kubernetes:
+    if keys_were_counted and not record.has_kubernetes_keys:
         return f"{record.name} contains no Kubernetes keys: it comes from a different etcd"
     return ""

@@ -106,7 +106,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
         return bool(self.recipients)
 
     @property
-    def of_kubernetes(self) -> bool:
+    def has_kubernetes_keys(self) -> bool:
         """The snapshot contains an API server's keys, unlike a snapshot of an application's etcd.
 
         They need not be under `/registry/`. Source: kube-apiserver, `--etcd-prefix`; every cluster has namespaces.

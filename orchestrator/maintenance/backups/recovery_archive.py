@@ -114,7 +114,7 @@ def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
     if missing:  # only optional files
         return (f"{node} has no {', '.join(missing)}: {by_hand}; back up the missing files separately",)
     try:
-        if why := recovery_set.why_not_rebuilt(texts):
+        if why := recovery_set.why_not_rebuildable(texts):
             return (f"{node} {why}: {by_hand}",)
         info = recovery_set.parse_set(texts, files.keys())
     except OrchestratorError as err:

@@ -136,7 +136,7 @@ def kubelet_files(layout: HostLayout) -> tuple[str, ...]:
     return tuple(dict.fromkeys((*KUBELET, layout.kubelet_config, *layout.kubelet_env_files)))
 
 
-def why_not_rebuilt(texts: Mapping[str, str]) -> str:
+def why_not_rebuildable(texts: Mapping[str, str]) -> str:
     """Return how the set's node differs from those that a rebuild can create, as a phrase after its name, or ""."""
     pki = layout_of(texts).pki
     etcd = _manifests(texts).get("etcd")
@@ -160,7 +160,7 @@ def parse_set(texts: Mapping[str, str], files: Collection[str]) -> RecoverySetIn
             remedy="with an external CA or an external etcd, you have to rebuild manually\n"
             f"otherwise use another snapshot's set: {suggest.orchestrator('etcd list')}",
         )
-    if why := why_not_rebuilt(texts):
+    if why := why_not_rebuildable(texts):
         raise Refused(
             f"--onto creates only kubeadm's default layout, but the recovery set's node {why}",
             remedy=f"rebuild manually from the files in the set: {suggest.orchestrator('help disaster-recovery')}",

@@ -68,6 +68,6 @@ class DrainContext:
         wait_s = max(timeout_s * MIN_WAITING_SHARE, timeout_s - grace_s - _MARGIN_S)
         return self.started_at + min(wait_s, timeout_s * MAX_WAITING_SHARE)
 
-    def warn_without(self, what: str, why: str) -> None:
+    def warn_continuing_without(self, what: str, why: str) -> None:
         """Warn that the drain continues without `what`."""
         self.run.emit("drain.degraded", level="warning", what=what, why=why)

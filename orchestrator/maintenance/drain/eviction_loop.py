@@ -92,7 +92,7 @@ class NodeDrain:
         while (result := self._drain.workers.take(timeout_s=0)) is not None:
             self._handle_result(result)
         for key, why in self._queue.expire_overdue(run.clock.wall()).items():
-            self._drain.warn_without(f"waiting for {key} to be deleted", why)
+            self._drain.warn_continuing_without(f"waiting for {key} to be deleted", why)
 
     def _deadline(self) -> float:
         """Return when the drain times out. Evicted pods get as long to stop as they would with kubectl."""
@@ -226,7 +226,7 @@ class NodeDrain:
         if task.name not in _OPTIONAL_TASKS:
             self._queue.request_failed(task.name)  # a task about a pod is named after the pod's key
             raise task.error
-        self._drain.warn_without(task.name, describe_error(task.error))
+        self._drain.warn_continuing_without(task.name, describe_error(task.error))
 
     def _answered(self, pod: Pod, answer: EvictionAnswer, now: float) -> None:
         if not isinstance(answer, Evicted | Gone):

@@ -141,7 +141,7 @@ class Requester:
                 self._notify(RequestPending(pod, f"{WAITING_FOR}a controller to handle the EvictionRequest"))
             else:
                 if self._enabled:
-                    self._drain.warn_without(
+                    self._drain.warn_continuing_without(
                         "EvictionRequests", f"no controller has handled them for {elapsed(UNHANDLED_TIMEOUT_S)}"
                     )
                 self.disable()
@@ -150,7 +150,7 @@ class Requester:
     def _fall_back(self, pod: Pod, why: str | None = None) -> None:
         """Fall back to an ordinary eviction. Warn if that bypasses the pod's responders."""
         if why and pod.responders:
-            self._drain.warn_without(f"the responders of {pod.key}", why)
+            self._drain.warn_continuing_without(f"the responders of {pod.key}", why)
         self._fallbacks.add(pod.uid)
         self._notify(Answered(pod, _REQUEUE))
 

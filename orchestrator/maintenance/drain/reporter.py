@@ -82,7 +82,9 @@ class Reporter:
         """Warn that a workload loses its last Ready pods without a replacement."""
         unready = describe_unready(workload.unready, self._drain.run.clock.wall()) or "no new pod was created"
         causes = self._explanations.found.get(workload.key, Explanation()).causes
-        self._drain.warn_without(f"a Ready new pod of {workload.name}", "; ".join([unready, *map(str, causes)]))
+        self._drain.warn_continuing_without(
+            f"a Ready new pod of {workload.name}", "; ".join([unready, *map(str, causes)])
+        )
 
     def report_timeout(self) -> GoalNotReached:
         """Report the progress once more, and return the error for a drain that has timed out."""

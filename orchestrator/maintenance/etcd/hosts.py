@@ -31,7 +31,7 @@ _ANYWHERE = frozenset({"0.0.0.0", "::", "localhost"})  # noqa: S104  nothing lis
 #: A line of `ip -o address`.
 _INTERFACE_ADDRESS = re.compile(r"\sinet6? ([0-9a-f.:]+)")
 #: The hint for a control plane node whose address no longer matches its manifests.
-OLD_ADDRESS = "give the machine its old address back: the data is intact, and a restore would not help"
+OLD_ADDRESS_HINT = "give the machine its old address back: the data is intact, and a restore would not help"
 _ISSUE_AGAIN = "issue new certificates with etcd's CA, then restart the members one at a time"
 _SECONDS_PER_UNIT = {"µs": 1e-6, "ms": 1e-3, "s": 1.0}
 _LOOPBACK_URL = re.compile(r"//(127\.|localhost|\[::1\])")
@@ -249,7 +249,7 @@ class Etcd:
         expired = []
         for name, host in self.hosts.items():
             if host.address_problem:
-                yield f"{host.address_problem}: {OLD_ADDRESS}"
+                yield f"{host.address_problem}: {OLD_ADDRESS_HINT}"
             if host.certificate_expires and host.certificate_expires <= self.at:
                 expired.append(name)
         if expired:

@@ -20,13 +20,13 @@ from orchestrator.kube.versions import Version
 
 #: From this version on, etcd repairs a stale member list, which would break 3.6.
 #: Source: https://etcd.io/blog/2025/zombie_members_upgrade
-SELF_REPAIRING = Version(3, 5, 26)
+REPAIRS_MEMBER_LIST_SINCE = Version(3, 5, 26)
 
 T = TypeVar("T")
 
 #: How many Raft entries a healthy follower may lag behind. A busy cluster writes a few hundred per second, and the
 #: members are queried one after another.
-RAFT_LAG = 1000
+MAX_RAFT_LAG = 1000
 #: The leader's ID in the status of a member that has no leader.
 NO_LEADER = 0
 #: Source: etcd's documentation, `--quota-backend-bytes`: the default is 2 GB.
@@ -295,7 +295,7 @@ def _disagreements(statuses: tuple[MemberStatus, ...]) -> list[str]:
     max_raft_index = max(s.raft_index for s in statuses)
     for status in statuses:
         lag = max_raft_index - status.raft_applied
-        if lag > RAFT_LAG:
+        if lag > MAX_RAFT_LAG:
             problems.append(f"{status.endpoint} is {lag} entries behind")
     return problems
 

@@ -26,7 +26,7 @@ from orchestrator.maintenance.etcd.queries import ETCD_HASH, ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_external_members, read_members
 from orchestrator.transport.locate import destination_of
 
-NAME_HOSTS = "list its hosts under services.hosts in the settings file"
+LIST_HOSTS_HINT = "list its hosts under services.hosts in the settings file"
 
 
 def survey(app: Connection) -> Etcd:
@@ -77,7 +77,7 @@ def no_control_plane(unreached: Mapping[str, str]) -> Refused:
     export = suggest.orchestrator("resources export DIR")
     error = Refused(
         "cannot find etcd: no node has the control-plane role",
-        remedy=f"if you run etcd yourself, {NAME_HOSTS}\nif a provider runs it, export the objects instead: {export}",
+        remedy=f"if you run etcd yourself, {LIST_HOSTS_HINT}\nif a provider runs it, export the objects instead: {export}",
     )
     for why in unreached.values():
         error.add_note(why)

@@ -12,7 +12,7 @@ from orchestrator.cluster.facts.host import parse_watches
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.plan import StepFacts
 from orchestrator.errors import FactUnreadable, HostError, OrchestratorError
-from orchestrator.kube.causes import why_short
+from orchestrator.kube.causes import why_short_of_pods
 from orchestrator.kube.model import Budget, Workload
 from orchestrator.kube.snapshot import having
 from orchestrator.maintenance.health.excuses import subject_of
@@ -98,7 +98,7 @@ def ready_pods(reader: ClusterReader) -> dict[str, PodShortage]:
     owners = replicated_workloads(having(reader.workloads(), _lacks_pods))
     # A Deployment lacks what its ReplicaSet does, and no pod has the Deployment as its owner.
     short = [key for key, w in owners.items() if w.kind != "Deployment"]
-    whys = {key: why_short(reader, owners[key]) for key in short[:MAX_EXPLAINED]}
+    whys = {key: why_short_of_pods(reader, owners[key]) for key in short[:MAX_EXPLAINED]}
     return {key: PodShortage(w.ready, w.wanted or 0, whys.get(key, "")) for key, w in owners.items()}
 
 

@@ -13,7 +13,7 @@ import msgspec
 from orchestrator.kube import rancher, versions
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.etcd.members import SELF_REPAIRING, EtcdFacts
+from orchestrator.maintenance.etcd.members import REPAIRS_MEMBER_LIST_SINCE, EtcdFacts
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
 KIND = "node-run"
@@ -95,8 +95,8 @@ def etcd_findings(wanted: Version, servers: Iterable[Node], etcd: EtcdFacts) -> 
     if distribution is None or wanted.line < _ETCD_36_SINCE:
         return
     member_versions = [versions.parse(status.version) for status in etcd.statuses]
-    oldest = min((version for version in member_versions if version), default=SELF_REPAIRING)
-    if oldest < SELF_REPAIRING:
-        text = f"etcd {oldest} may have a stale member list, which can break etcd 3.6; {SELF_REPAIRING} repairs it"
+    oldest = min((version for version in member_versions if version), default=REPAIRS_MEMBER_LIST_SINCE)
+    if oldest < REPAIRS_MEMBER_LIST_SINCE:
+        text = f"etcd {oldest} may have a stale member list, which can break etcd 3.6; {REPAIRS_MEMBER_LIST_SINCE} repairs it"
         remedy = f"first upgrade all servers to the latest patch release of {distribution.name} 1.33"
         yield Finding("EtcdVersion", Severity.ERROR, CLUSTER, text, remedy)

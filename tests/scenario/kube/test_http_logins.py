@@ -296,7 +296,7 @@ def test_insecure_skip_tls_verify_warns_once(asking, front, capsys):
 def test_the_certificate_of_a_server_behind_a_proxy_is_seen_without_a_login(tmp_path, certificates, front):
     with Proxy(front.port) as proxy:
         path, _ = write(LOGINS["proxy of the cluster"], tmp_path, certificates, front, proxy)
-        shown = connect(str(path), None).shown_certificate(5.0)
+        shown = connect(str(path), None).unverified_certificate(5.0)
 
     assert shown
     assert front.seen == [{}]

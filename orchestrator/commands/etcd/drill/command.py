@@ -15,7 +15,7 @@ from orchestrator.errors import BackupError
 from orchestrator.maintenance.backup_store.records import Drill
 from orchestrator.maintenance.backups.drill import results
 from orchestrator.maintenance.backups.drill import temporary_server as server
-from orchestrator.maintenance.backups.drill.compare_keys import compare_keys, expected_keys
+from orchestrator.maintenance.backups.drill.compare_keys import compare_keys, count_keys_arguments
 from orchestrator.maintenance.backups.drill.results import summary
 from orchestrator.maintenance.backups.drill.schema import DrillResult
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
@@ -74,7 +74,9 @@ def try_restore(app: Connection, path: Path, expected: Snapshot, node: str, *, t
 def _with_api_server(host: Host, copy: VerifiedSnapshot, location: server.ServerLocation) -> DrillResult:
     kinds = contents.count_objects(copy.path, trailer=copy.trailer).kinds
     lines = [*(f"kind {name}" for name in results.objects_by_resource(kinds)), *server.server_input(copy)]
-    output = server.run_on_temporary_server(host, copy, location, _READ_OBJECTS, expected_keys(copy.snapshot), lines)
+    output = server.run_on_temporary_server(
+        host, copy, location, _READ_OBJECTS, count_keys_arguments(copy.snapshot), lines
+    )
     result = results.compare(copy.path.name, location.node, output, copy.snapshot, copy.record)
     if not result.wrong:
         results.check_decryption(sections(output), location.where)

@@ -12,8 +12,6 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.maintenance.etcd.hosts import EtcdHost
 from orchestrator.maintenance.findings import Finding
 
-#: The number of seconds for which the API server has to stay ready.
-_CHECK_ONCE = "0"
 ACCEPT = facts.ACCEPT
 
 
@@ -33,7 +31,7 @@ def find_obstacles(
             obstacles += facts.host_obstacles(hosts[node], output, members=members, now=now)
         has_api_server = bool(hosts[node].etcd_servers)
         if has_api_server:
-            error, _ = parse_api(reader.ask(node, queries.API, _CHECK_ONCE))
+            error, _ = parse_api(reader.ask(node, queries.API, queries.CHECK_ONCE))
             obstacles += facts.api_check_obstacles(node, output, error, now=now)
         return obstacles
 

@@ -34,7 +34,7 @@ from orchestrator.maintenance.etcd.member_changes import (
     read_member_list,
     without_quorum,
 )
-from orchestrator.maintenance.etcd.members import RAFT_LAG
+from orchestrator.maintenance.etcd.members import MAX_RAFT_LAG
 from orchestrator.maintenance.etcd.membership import (
     joins,
     manifest_for_join,
@@ -327,12 +327,12 @@ class PromoteLearner(MemberListStep):
             unit = dict(pair.split("=", 1) for pair in step.params.units).get("etcd")
             log = f"`journalctl -u {unit}`" if unit else "etcd's log with `crictl logs`"
             why = f"the new member does not respond: check {log} on {step.node}"
-        elif facts.behind > RAFT_LAG:
+        elif facts.behind > MAX_RAFT_LAG:
             why = f"the new member is {facts.behind} entries behind"
         return Needed(why, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberListFacts, run: StepContext) -> None:
-        if facts.new and facts.behind is not None and facts.behind <= RAFT_LAG:
+        if facts.new and facts.behind is not None and facts.behind <= MAX_RAFT_LAG:
             change_members(writer, step, facts, run, "promote", facts.new)
         drop_cached_facts(writer, step.node, facts.responding_node)
 

@@ -52,9 +52,6 @@ from orchestrator.maintenance.etcd.hosts import (
 from orchestrator.maintenance.findings import refuse_unaccepted, worst_first
 from orchestrator.maintenance.snapshot_format.contents import kubeadm_configuration
 
-#: The number of seconds for which the API server has to stay ready.
-_CHECK_ONCE = "0"
-
 
 @dataclass(frozen=True, slots=True)
 class PreparedPlan:
@@ -157,7 +154,7 @@ def _read_control_planes(app: Connection, situation: Situation) -> list[ControlP
     """Describe the hosts as they are now: where the API server is down, the plan stops static pods differently."""
 
     def api_serves(node: str) -> bool:
-        _, version = parse_api(app.reader.ask(node, queries.API, _CHECK_ONCE))
+        _, version = parse_api(app.reader.ask(node, queries.API, queries.CHECK_ONCE))
         return version is not None
 
     with_api_server_pod = [

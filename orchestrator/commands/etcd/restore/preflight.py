@@ -30,7 +30,7 @@ from orchestrator.maintenance.components.static_pod_steps import RESTORE
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import (
-    OLD_ADDRESS,
+    OLD_ADDRESS_HINT,
     EtcdHost,
     manifests_to_put_back,
     refuse_foreign_data,
@@ -100,11 +100,11 @@ def _topology_findings(situation: Situation) -> Iterator[Finding]:
     hosts = situation.hosts
     if not situation.member_hosts:
         text = f"no etcd host was found ({next(iter(hosts.values())).etcd_servers})"
-        yield _forbidden("NoEtcdHost", CLUSTER, text, f"{etcds.NAME_HOSTS}\nor {_by_hand()}")
+        yield _forbidden("NoEtcdHost", CLUSTER, text, f"{etcds.LIST_HOSTS_HINT}\nor {_by_hand()}")
     only_etcd_hosts = all(host.managed and not host.etcd_servers for host in hosts.values())
     if only_etcd_hosts:
         text = f"no API server was found on {', '.join(hosts)}, and a restore has to stop the API servers"
-        yield _forbidden("NoApiServer", CLUSTER, text, f"for the control plane, {etcds.NAME_HOSTS}")
+        yield _forbidden("NoApiServer", CLUSTER, text, f"for the control plane, {etcds.LIST_HOSTS_HINT}")
 
 
 def _component_findings(host: EtcdHost) -> Iterator[Finding]:
@@ -124,7 +124,7 @@ def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
         yield _forbidden("UnmanagedComponent", node, text, _by_hand())
         return
     if host.address_problem:
-        yield _forbidden("ChangedAddress", node, host.address_problem, OLD_ADDRESS)
+        yield _forbidden("ChangedAddress", node, host.address_problem, OLD_ADDRESS_HINT)
     if not _is_identified(host):
         text = "etcd's data directory or member name is unknown"
         yield _forbidden("UnknownMember", node, text, f"check {host.settings} on {node}")
@@ -157,7 +157,7 @@ def _membership_findings(reader: ClusterReader, situation: Situation) -> Iterato
         if len(gone) > len(skipped):
             for name in sorted(set(gone) - set(skipped)):
                 text = f"the host of etcd member {name} ({peer_urls[name]}) is unknown, so it would keep its old data"
-                yield _forbidden("UnknownHost", CLUSTER, text, f"{etcds.NAME_HOSTS}\n{skip_hint(name)}")
+                yield _forbidden("UnknownHost", CLUSTER, text, f"{etcds.LIST_HOSTS_HINT}\n{skip_hint(name)}")
             return
     if ONE_MEMBER not in situation.options.accept:
         yield from _quorum_findings(situation.member_hosts, gone)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from orchestrator.commands.node.lost.steps import Follow, TakeBack, TakeOut
+from orchestrator.commands.node.lost.steps import ClearOutOfService, Follow, SetOutOfService
 from orchestrator.engine.plan import History, Plan, PlanBuilder, read_facts
 
 KIND = "node-lost"
@@ -15,7 +15,7 @@ RETURN_S = 300.0
 def mark_lost(node: str, *, fenced: bool, applications: tuple[str, ...], timeout_s: float | None) -> Plan:
     """Take the node out of service, and wait until its pods and volumes have moved."""
     build = PlanBuilder()
-    build.add(node, TakeOut.Params(fenced=fenced), TAINT_S)
+    build.add(node, SetOutOfService.Params(fenced=fenced), TAINT_S)
     build.add(node, Follow.Params(applications=applications), timeout_s)
     return build.plan(KIND, f"mark {node} as lost")
 
@@ -23,15 +23,15 @@ def mark_lost(node: str, *, fenced: bool, applications: tuple[str, ...], timeout
 def return_to_service(node: str) -> Plan:
     """Let a returned node accept pods again."""
     build = PlanBuilder()
-    build.add(node, TakeBack.Params(), RETURN_S)
+    build.add(node, ClearOutOfService.Params(), RETURN_S)
     return build.plan("node-found", f"return {node} to service")
 
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Remove the taint that `run` set."""
     build = PlanBuilder(of_run=run)
-    for step in plan.steps_of(TakeOut.Params):
+    for step in plan.steps_of(SetOutOfService.Params):
         # The recorded facts are from before the step, so a taint that was already there stays.
-        if step.id in history and not read_facts(history[step.id], TakeOut.Facts).tainted:
-            build.add(step.node, TakeBack.Params(), RETURN_S)
+        if step.id in history and not read_facts(history[step.id], SetOutOfService.Facts).tainted:
+            build.add(step.node, ClearOutOfService.Params(), RETURN_S)
     return build.plan("release", f"release {run}")

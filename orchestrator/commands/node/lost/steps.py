@@ -29,7 +29,7 @@ from orchestrator.output.text import count
 MAX_NAMES = 5
 
 
-class TakeOut(Converge):
+class SetOutOfService(Converge):
     """Set the taint that lets Kubernetes move pods and volumes without the machine's kubelet.
 
     If the machine were still running, two machines would write to the same volumes.
@@ -142,7 +142,7 @@ def _describe_count(names: list[str], what: str) -> list[str]:
     return [f"{count(len(names), what)} left ({', '.join(names[:MAX_NAMES])}{more})"] if names else []
 
 
-class TakeBack(Converge):
+class ClearOutOfService(Converge):
     """Remove the taint from a returned node, after its kubelet has stopped the pods that were deleted."""
 
     name = "lost.back"

@@ -10,7 +10,7 @@ from typing import Any
 
 from orchestrator.commands.resources.restore.cluster import TargetCluster
 from orchestrator.commands.resources.restore.records import Entry
-from orchestrator.commands.resources.restore.rename import without_address, without_node_ports
+from orchestrator.commands.resources.restore.rename import without_cluster_ip, without_node_ports
 from orchestrator.commands.resources.restore.steps import MANAGER, describe_refusal
 from orchestrator.errors import ApiError
 from orchestrator.kube.objects import ApiObjects, is_refusal
@@ -66,7 +66,7 @@ def validate(api: ApiObjects, cluster: TargetCluster, entry: Entry, existing: st
     if exists and resource.full_name == "services":
         # The existing Service still holds its cluster IP and node ports, so the substitute cannot have them.
         with suppress(AttributeError, TypeError):  # a malformed spec is left for the API server to reject
-            manifest = without_address(without_node_ports(manifest))
+            manifest = without_cluster_ip(without_node_ports(manifest))
     resource = replace(resource, version=manifest["apiVersion"].rpartition("/")[2])
     path = resource.path(metadata.get("namespace", ""), metadata["name"])
     return _dry_run(api, path, manifest, substitute=True)

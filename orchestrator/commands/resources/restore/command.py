@@ -35,7 +35,7 @@ from orchestrator.commands.resources.restore.needs import (
 from orchestrator.commands.resources.restore.notes import Notes
 from orchestrator.commands.resources.restore.order import wave_of
 from orchestrator.commands.resources.restore.records import BEFORE_RUN, Entry, Owner, Records, Result
-from orchestrator.commands.resources.restore.rename import rename, without_address, without_health_check_port
+from orchestrator.commands.resources.restore.rename import rename, without_cluster_ip, without_health_check_port
 from orchestrator.commands.resources.restore.safety import CLAIMS, RECREATED_BY_OWNER, why_left_out, why_not_recreated
 from orchestrator.commands.resources.restore.selection import (
     RestoreSelection,
@@ -225,7 +225,7 @@ class _Preparation:
     def _without_rejected_allocations(self, entry: Entry, validation: Validation) -> tuple[Entry, Validation]:
         """Drop a Service's cluster IP or health check port if the API server rejected it, and validate again."""
         for refusal, drop_field, change in (
-            (_CLUSTER_IP_ERROR, without_address, "a new cluster IP"),
+            (_CLUSTER_IP_ERROR, without_cluster_ip, "a new cluster IP"),
             (_HEALTH_CHECK_PORT_ERROR, without_health_check_port, "another health check node port"),
         ):
             if validation.problem and refusal.search(validation.problem):

@@ -30,7 +30,7 @@ def rename(manifest: Mapping[str, Any], new_names: Mapping[str, str]) -> dict[st
         if kind == "PersistentVolumeClaim":
             renamed["spec"] = {key: value for key, value in spec.items() if key != "volumeName"}
         if kind == "Service" and manifest["apiVersion"] == "v1":
-            renamed = without_address(without_node_ports(renamed))
+            renamed = without_cluster_ip(without_node_ports(renamed))
     if kind in ("RoleBinding", "ClusterRoleBinding"):
         renamed["subjects"] = [_rename_reference(subject, new_names) for subject in manifest.get("subjects") or ()]
     if kind == "PersistentVolume" and (claim := spec.get("claimRef")):
@@ -38,7 +38,7 @@ def rename(manifest: Mapping[str, Any], new_names: Mapping[str, str]) -> dict[st
     return renamed
 
 
-def without_address(service: Mapping[str, Any]) -> dict[str, Any]:
+def without_cluster_ip(service: Mapping[str, Any]) -> dict[str, Any]:
     """Return a Service that gets a new address. A headless Service stays headless."""
     spec = service.get("spec") or {}
     if spec.get("clusterIP") == "None":

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from orchestrator.commands.upgrade.preflight.facts import ADDON_SECTIONS, Situation
-from orchestrator.commands.upgrade.preflight.settings import KUBEADM_MAP
+from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
 
@@ -17,7 +17,7 @@ def addons(situation: Situation) -> Iterator[Finding]:
     # Source: kubeadm 1.33 to 1.37, `cmd/phases/upgrade/addons.go`. kubeadm 1.31 left out what had no ConfigMap.
     for name in edits.absent_addons:
         text = f"the cluster has no {name}, and kubeadm would install it alongside its replacement"
-        remedy = f"add `{ADDON_SECTIONS[name]}: {{disabled: true}}` to the ClusterConfiguration:\n{KUBEADM_MAP}"
+        remedy = f"add `{ADDON_SECTIONS[name]}: {{disabled: true}}` to the ClusterConfiguration:\n{EDIT_KUBEADM_CONFIG}"
         yield Finding("AddonReturns", Severity.ERROR, CLUSTER, text, remedy)
     if edits.rejected_job:
         yield _refused("CreateJob", "kubeadm's health check Job", edits.rejected_job)

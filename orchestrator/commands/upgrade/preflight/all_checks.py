@@ -55,9 +55,9 @@ def findings(situation: Situation) -> tuple[Finding, ...]:
 
 
 #: Findings that may hide a newer version: with nothing to do, only these count.
-HIDING = frozenset({"NoFiles", "EtcdStays", "HostUnknown", "Repository"})
+MAY_HIDE_NEWER_VERSION = frozenset({"NoFiles", "EtcdStays", "HostUnknown", "Repository"})
 #: Findings that count without a newer version, too: OS updates and reboots still drain nodes.
-ALWAYS = HIDING | {AT_RISK, *safeguards.ACCEPTABLE}
+ALWAYS = MAY_HIDE_NEWER_VERSION | {AT_RISK, *safeguards.ACCEPTABLE}
 
 
 def blocking(all_findings: Iterable[Finding], accept: Collection[str], *, upgrades: bool) -> tuple[Finding, ...]:

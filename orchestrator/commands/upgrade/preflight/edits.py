@@ -14,7 +14,7 @@ from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.commands.upgrade.preflight.facts import Situation
-from orchestrator.commands.upgrade.preflight.settings import KUBEADM_MAP
+from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
 from orchestrator.maintenance.edits.settings import (
     ADDONS,
     KUBE_PROXY,
@@ -83,7 +83,7 @@ def _loss_findings(where: str, edits: Sequence[Edit], remedy: str, remark: str =
 def _unkeepable_hint(edits: Sequence[Edit]) -> str:
     hints = []
     if any(edit.name == "image" for edit in edits):
-        hints.append(f"to use other images, set imageRepository or imageTag:\n{KUBEADM_MAP}")
+        hints.append(f"to use other images, set imageRepository or imageTag:\n{EDIT_KUBEADM_CONFIG}")
     if any(edit.target == KUBE_PROXY for edit in edits):
         hints.append("kubeadm before 1.37 cannot patch kube-proxy: repeat your edits after the upgrade")
     return "\n".join(hints) or "check their spelling, or repeat them after the upgrade"
@@ -115,7 +115,7 @@ def data_settings(situation: Situation) -> Iterator[Finding]:
                 remedy = (
                     KEEP_HINT
                     if keep_edits_may_help
-                    else f"give kubeadm's configuration the same values:\n{KUBEADM_MAP}"
+                    else f"give kubeadm's configuration the same values:\n{EDIT_KUBEADM_CONFIG}"
                 )
                 yield Finding("DataSettings", Severity.FORBIDDEN, host.node, text, remedy, "\n".join(lost))
 

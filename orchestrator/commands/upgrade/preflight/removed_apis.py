@@ -74,7 +74,7 @@ EXPERIMENTAL_UNTIL = 37
 
 #: Flags that kubeadm removes from `/var/lib/kubelet/kubeadm-flags.env`, and the only minor version that does.
 #: Source: `phases/upgrade/postupgrade.go` of kubeadm 1.35; 1.36 takes out none (kubernetes#135807).
-CLEANED: Mapping[str, tuple[int, int]] = {"--pod-infra-container-image": (1, 35)}
+REMOVED_BY_KUBEADM: Mapping[str, tuple[int, int]] = {"--pod-infra-container-image": (1, 35)}
 
 #: Minor version -> feature gates that all components removed.
 GATES: Mapping[int, tuple[str, ...]] = {

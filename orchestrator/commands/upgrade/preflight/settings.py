@@ -29,8 +29,8 @@ from orchestrator.text import names
 #: kubeadm writes this file in each upgrade, and takes removed flags out.
 KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"
 #: In each upgrade, kubeadm writes `KUBELET_CONFIG` from this ConfigMap.
-KUBELET_MAP = suggest.kubectl("edit configmap kubelet-config -n kube-system")
-KUBEADM_MAP = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
+EDIT_KUBELET_CONFIG = suggest.kubectl("edit configmap kubelet-config -n kube-system")
+EDIT_KUBEADM_CONFIG = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
 
 _SELINUX_MOUNT_SINCE = (1, 37)
 _UNIT = "the kubelet's unit (`systemctl cat kubelet`)"
@@ -99,13 +99,13 @@ def _reads_kubeadm_config(host: HostFacts) -> bool:
 def _kubelet_config_location(host: HostFacts) -> str:
     """Return where a setting has to be changed so that the host's kubelet has it after the upgrade."""
     if _reads_kubeadm_config(host):
-        return f"the kubelet ConfigMap: {KUBELET_MAP}"
+        return f"the kubelet ConfigMap: {EDIT_KUBELET_CONFIG}"
     return f"{host.layout.kubelet_config} on {host.node}"
 
 
 def _kubeadm_removes_flag(situation: Situation, host: HostFacts, flag: str) -> bool:
     """Return whether kubeadm removes a flag from `KUBELET_ENV`: one version does, and the plan may skip that."""
-    removing_minor = removed_apis.CLEANED.get(flag)
+    removing_minor = removed_apis.REMOVED_BY_KUBEADM.get(flag)
     hops_of_host = (hop for hop in situation.hops if hop.workers or host.control_plane)
     return any(hop.to.line == removing_minor for hop in hops_of_host)
 
@@ -151,7 +151,7 @@ def components(situation: Situation) -> Iterator[Finding]:
 
 
 def _remove_hint(removed: RemovedFeature) -> str:
-    return f"remove {removed.name} from the ClusterConfiguration: {KUBEADM_MAP}"
+    return f"remove {removed.name} from the ClusterConfiguration: {EDIT_KUBEADM_CONFIG}"
 
 
 def _removed_from(component: str, arguments: list[str], target: Version) -> Iterator[tuple[str, str, RemovedFeature]]:

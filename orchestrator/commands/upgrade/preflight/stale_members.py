@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from orchestrator import suggest
 from orchestrator.commands.upgrade.preflight.facts import Membership, MembershipSurvey
 from orchestrator.kube.versions import Version, parse
-from orchestrator.maintenance.etcd.members import SELF_REPAIRING, EtcdFacts, Member
+from orchestrator.maintenance.etcd.members import REPAIRS_MEMBER_LIST_SINCE, EtcdFacts, Member
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.text import names
 
@@ -42,7 +42,7 @@ class _Difference:
 
 def members_to_check(etcd: EtcdFacts) -> tuple[Member, ...]:
     """Return the members that may have a stale v3 copy. If there are any, this includes members that do not respond."""
-    old_ids = _ids_older_than(etcd, SELF_REPAIRING)  # from that version on, etcd repairs the copy itself
+    old_ids = _ids_older_than(etcd, REPAIRS_MEMBER_LIST_SINCE)  # from that version on, etcd repairs the copy itself
     if not old_ids:
         return ()
     return tuple(member for member in etcd.members if member.id in old_ids or member.id not in etcd.status_by_id)

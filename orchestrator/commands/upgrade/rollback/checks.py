@@ -18,8 +18,6 @@ from orchestrator.text import names
 
 #: The value of --accept that skips `check_kubectl`.
 MISSING_KUBECTL = "missing-kubectl"
-#: The argument of a health query: for how many seconds it keeps checking.
-_CHECK_ONCE = "0"
 
 
 def read_control_plane(reader: ClusterReader, node: str, query: Query) -> tuple[HostFacts, tuple[KubeadmBackup, ...]]:
@@ -47,7 +45,7 @@ def check_kubectl(reader: ClusterReader, node: str, to: Version, accept: Collect
 def warn_about_gate(reader: ClusterReader, node: str, others: Iterable[str], say: Callable[[str], None]) -> None:
     """Warn if the last health check cannot pass. Do not refuse: this node may be the first to recover."""
     for other in others:
-        problem, _ = parse_api(reader.ask(other, queries.API, _CHECK_ONCE))
+        problem, _ = parse_api(reader.ask(other, queries.API, queries.CHECK_ONCE))
         if problem:
             say(f"warning: after {node} is rolled back, the run will wait for the API server on {other}: {problem}")
 

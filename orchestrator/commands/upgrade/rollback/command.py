@@ -60,8 +60,6 @@ from orchestrator.transport.locate import network_address, provider_of
 ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL)
 _COMMAND = "upgrade rollback"
 _DEFAULT_CHOICE = SettingsChoice()
-#: The argument of a health query: for how many seconds it keeps checking.
-_CHECK_ONCE = "0"
 
 
 def prepare(
@@ -180,7 +178,7 @@ def _prepare_node(
 
 
 def _api_server_version(reader: ClusterReader, node: str) -> Version | None:
-    _, version = parse_api(reader.ask(node, queries.API, _CHECK_ONCE))
+    _, version = parse_api(reader.ask(node, queries.API, queries.CHECK_ONCE))
     return version
 
 

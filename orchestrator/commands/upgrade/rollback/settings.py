@@ -25,8 +25,6 @@ from orchestrator.shell import script
 READ_MANIFESTS = define("rollback-manifests", script(__file__, "read_manifests.sh"), 30.0)
 #: The value of --accept that skips the flag check.
 UNKNOWN_FLAGS = "unknown-flags"
-#: The argument of a health query: for how many seconds it keeps checking.
-_CHECK_ONCE = "0"
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,7 +151,7 @@ def check_settings(
 
 
 def _api_server_is_down(reader: ClusterReader, node: str) -> bool:
-    problem, _ = parse_api(reader.ask(node, queries.API, _CHECK_ONCE))
+    problem, _ = parse_api(reader.ask(node, queries.API, queries.CHECK_ONCE))
     return bool(problem)
 
 

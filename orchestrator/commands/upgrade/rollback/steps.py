@@ -24,7 +24,7 @@ from orchestrator.commands.upgrade.steps import (
     announce_api_downtime,
     install_and_restart,
     kubelet_state,
-    other_versions,
+    mismatched_components,
     outdated_components,
 )
 from orchestrator.engine.actions import Converge, StepContext
@@ -97,7 +97,7 @@ class RollBackStaticPods(Converge):
         wanted = dict.fromkeys(CONTROL_PLANE, str(version))
         if step.params.etcd:
             wanted["etcd"] = step.params.etcd
-        if facts.succeeded and (mismatched := other_versions(facts.manifests, wanted)):
+        if facts.succeeded and (mismatched := mismatched_components(facts.manifests, wanted)):
             return Blocked(
                 f"{step.node}: restored kubeadm's backups, but {names(mismatched)} is still not at {version}",
                 f"find these manifests in {BACKUPS} on {step.node}, copy them to /etc/kubernetes/manifests, and resume",

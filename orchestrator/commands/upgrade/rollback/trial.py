@@ -33,9 +33,6 @@ from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.transport.locate import network_address, provider_of
 
-#: The argument of a health query: for how many seconds it keeps checking.
-_CHECK_ONCE = "0"
-
 
 def prepare(
     app: Connection,
@@ -106,7 +103,7 @@ def prepare(
 
 
 def _api_server_is_healthy(reader: ClusterReader, node: str) -> bool:
-    problem, _ = parse_api(reader.ask(node, queries.API, _CHECK_ONCE))
+    problem, _ = parse_api(reader.ask(node, queries.API, queries.CHECK_ONCE))
     return not problem
 
 

@@ -21,7 +21,7 @@ from orchestrator.commands.upgrade.services.plan import MANAGERS, ServiceLayout
 from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.kube.versions import POLICY, Component, Version, parse, violations
 from orchestrator.maintenance.etcd import members
-from orchestrator.maintenance.etcd.members import SELF_REPAIRING
+from orchestrator.maintenance.etcd.members import REPAIRS_MEMBER_LIST_SINCE
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.text import size
 
@@ -237,7 +237,9 @@ def hosts_to_check_for_stale_members(situation: ServiceSituation) -> tuple[str, 
     services = situation.layout.of(ETCD)
     versions = {instance.host: instance.service.version for instance in services if instance.service.version}
     for instance, to in situation.etcd_switches():
-        if to.line == (3, 6) and min(versions.values()) < SELF_REPAIRING:  # from then on, etcd repairs the list itself
+        if (
+            to.line == (3, 6) and min(versions.values()) < REPAIRS_MEMBER_LIST_SINCE
+        ):  # from then on, etcd repairs the list itself
             return tuple(each.host for each in services)
         versions[instance.host] = to
     return ()

@@ -54,8 +54,6 @@ SWITCHED_BACK = 3  # the old binary is running again
 STILL_DOWN = 4  # nothing is running
 #: This many restarts by systemd count as a crash loop. A single one may be due to API downtime.
 CRASH_LOOP_RESTARTS = 3
-#: The argument of `queries.API`: for how many seconds to keep checking.
-_CHECK_ONCE = "0"
 
 
 class SwitchService(Converge):
@@ -285,7 +283,7 @@ def _readiness_problem(reader: ClusterReader, step: Step[SwitchService.Params], 
         return f"{service.unit} is {service.state}"
     try:
         if service.component == API_SERVER:
-            problem, _version = parse_api(reader.ask(step.node, queries.API, _CHECK_ONCE))
+            problem, _version = parse_api(reader.ask(step.node, queries.API, queries.CHECK_ONCE))
             return problem
         return _member_problem(reader, step.node, service, service.running) if service.component == ETCD else ""
     except FactUnreadable as err:  # a starting server gives incomplete responses

@@ -60,7 +60,7 @@ def with_tried_data(
             if binary:
                 image = encryption_config = sockets = ""  # only for an API server in a static pod
                 answer = app.reader.ask(node, TRY_DATA, image, encryption_config, sockets, stdin=binary)
-                tried = facts.parse_try(version, node, answer)
+                tried = facts.parse_data_check(version, node, answer)
             else:
                 tried = _try_image(app, upgrade, node, version, say, fetch=fetch)
         except HostError as err:
@@ -104,7 +104,9 @@ def _try_image(
     encryption_config = recovery_set.encryption_config_path(manifest)
     sockets = recovery_set.kms_socket_script(manifest)
     flags = [flag for flag in upgrade.next_server_flags.get(node, ()) if flag.startswith(_TRIED_FLAGS)]
-    return facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, image, encryption_config, sockets, *flags))
+    return facts.parse_data_check(
+        version, node, app.reader.ask(node, TRY_DATA, image, encryption_config, sockets, *flags)
+    )
 
 
 def _fetch(app: Connection, plan: Plan, node: str, version: str, image: str) -> str:

@@ -122,7 +122,7 @@ def not_tried(version: str, node: str, why: str) -> TriedData:
     return TriedData(version, node, objects=0, failure=why, problems=[])
 
 
-def parse_try(version: str, node: str, answer: str) -> TriedData:
+def parse_data_check(version: str, node: str, answer: str) -> TriedData:
     """Parse the answer of `try_data.sh`, which calls the two API servers `new` and `present`."""
     parts = sections(answer)
     finished_servers = {section.fields[0] for section in parts.get("asked", ())}

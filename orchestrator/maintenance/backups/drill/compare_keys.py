@@ -17,11 +17,11 @@ _MAX_PREFIXES = 5
 
 def compare_keys(host: Host, copy: VerifiedSnapshot, location: server.ServerLocation) -> DrillResult:
     """Restore a snapshot into a temporary etcd on a host, and compare the keys."""
-    output = server.run_on_temporary_server(host, copy, location, _COUNT_KEYS, expected_keys(copy.snapshot))
+    output = server.run_on_temporary_server(host, copy, location, _COUNT_KEYS, count_keys_arguments(copy.snapshot))
     return results.compare(copy.path.name, location.node, output, copy.snapshot, copy.record)
 
 
-def expected_keys(expected: Snapshot) -> list[str]:
+def count_keys_arguments(expected: Snapshot) -> list[str]:
     """Return the arguments of count_keys.sh: the revision to hash, and the prefixes whose keys to count."""
     largest = sorted(expected.prefixes, key=lambda prefix: -expected.prefixes[prefix])
     # Leave out `(other)`, which is a label for the remaining keys and not a real prefix.

@@ -126,7 +126,7 @@ class Disconnector:
     def _relabel_refused(self, pod: Pod, why: str) -> None:
         if workload_of(pod) not in self._refused:
             self._refused.add(workload_of(pod))
-            self._drain.warn_without(_DISCONNECTS, why)
+            self._drain.warn_continuing_without(_DISCONNECTS, why)
         self._evict_unchanged(pod)
 
     def _evict_unchanged(self, pod: Pod) -> None:

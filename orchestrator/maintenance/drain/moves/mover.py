@@ -172,7 +172,7 @@ class Mover:
         """Evict a pod that may not move, and the others of its Deployment. Other workloads still move."""
         if pod.namespace not in self._warned:
             self._warned.add(pod.namespace)
-            self._drain.warn_without(MOVES, why)
+            self._drain.warn_continuing_without(MOVES, why)
         del self._records[pod.uid]
         self._report_moved(pod)
         self._evict_as_usual((pod, *self._moves.abandon(pod)))
@@ -247,19 +247,19 @@ class Mover:
         is_only_out_of_time = not overdue.new and overdue.delay is Delay.STARTING  # no new pod is unready or missing
         if dependencies:
             why = f"it is crashing, and may need what is down until the uncordon: {names(dependencies)}"
-            self._drain.warn_without(f"a Ready new pod of Deployment {name}", why)
+            self._drain.warn_continuing_without(f"a Ready new pod of Deployment {name}", why)
         elif keep:
             why = f"{FAILURES[overdue.delay]}: {overdue.message}"
             working = [pod.key for pod in overdue.pods if self._drain.strategy(pod).moves_first]
             self._drain.kept.failed[name] = FailedMove(working, why)
-            self._drain.warn_without(f"evicting {name}", why)
+            self._drain.warn_continuing_without(f"evicting {name}", why)
         elif not is_only_out_of_time:
             why = (
                 describe_unready(overdue.new, self._drain.run.clock.wall())
                 or overdue.message
                 or "no new pod was created"
             )
-            self._drain.warn_without(f"a Ready new pod of Deployment {name}", why)
+            self._drain.warn_continuing_without(f"a Ready new pod of Deployment {name}", why)
         for pod in overdue.pods:
             if not self._drain.strategy(pod).moves_first:  # it has only waited for its turn
                 self._evict_as_usual([pod])

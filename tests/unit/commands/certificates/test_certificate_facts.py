@@ -22,7 +22,7 @@ from orchestrator.commands.certificates.facts import (
     replacement_changes,
     with_trust,
 )
-from orchestrator.commands.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
+from orchestrator.commands.certificates.pods import find_stale_pods, parse_tokens, trusts_new_cas_since
 from orchestrator.errors import FactUnreadable, Refused
 from tests.fakes.pki import CLIENT, DAY_S, KUBELET, MANIFESTS, PKI, Pair
 from tests.fakes.services import section
@@ -103,7 +103,7 @@ def test_a_ca_with_the_serial_number_zero_is_read_without_a_warning():
 
 @pytest.mark.parametrize(("days", "invalid"), [((-1, 1), False), ((-2, -1), True), ((1, 2), True)])
 def test_a_server_is_invalid_before_and_after_the_validity_of_its_certificate(days, invalid):
-    assert read(kubeadm_cluster(1, days=days)).has_invalid_server() is invalid
+    assert read(kubeadm_cluster(1, days=days)).has_invalid_server_certificate() is invalid
 
 
 def test_a_missing_ca_is_refused():
@@ -240,4 +240,4 @@ def test_pods_with_tokens_that_started_before_are_rolled_out_with_the_network_fi
     ("began", "cutoff"), [({"trust": "01"}, ""), ({"switch": "02", "pods": "03"}, "02"), ({"drop": "03"}, "03")]
 )
 def test_containers_trust_the_new_ca_from_the_switch_on(began, cutoff):
-    assert cutoff_of(began) == cutoff
+    assert trusts_new_cas_since(began) == cutoff

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from orchestrator.commands.upgrade.try_data.facts import findings, not_tried, parse_try, without_known
+from orchestrator.commands.upgrade.try_data.facts import findings, not_tried, parse_data_check, without_known
 
 WEB = "deployments/shop/web"
 UNSERVED = ("unserved", 0, "")
@@ -31,7 +31,7 @@ def answer(new, present=None, *, key=WEB, more="@@asked present\n"):
 
 
 def problems(*words, **more):
-    return [(p.check, p.field, p.message) for p in parse_try("v1.34.3", "cp-1", answer(*words, **more)).problems]
+    return [(p.check, p.field, p.message) for p in parse_data_check("v1.34.3", "cp-1", answer(*words, **more)).problems]
 
 
 @pytest.mark.parametrize(
@@ -65,7 +65,7 @@ def test_a_pod_that_could_not_be_created_again_is_an_error():
 
 
 def test_an_object_is_reported_with_its_key():
-    [problem] = parse_try("v1.34.3", "cp-1", answer(UNDECODED, UNSERVED, key="minions/node-1")).problems
+    [problem] = parse_data_check("v1.34.3", "cp-1", answer(UNDECODED, UNSERVED, key="minions/node-1")).problems
 
     assert (problem.kind, problem.namespace, problem.name, problem.key) == (
         "Node",
@@ -119,7 +119,7 @@ def test_object_that_needs_a_conversion_webhook_is_not_checked():
     ],
 )
 def test_data_check_that_cannot_run_is_one_warning(said, why):
-    [finding] = findings(parse_try("v1.34.3", "cp-1", said))
+    [finding] = findings(parse_data_check("v1.34.3", "cp-1", said))
 
     assert (finding.check, finding.severity, finding.where) == ("DataNotTried", "warning", "cp-1")
     assert why in finding.text
@@ -129,7 +129,7 @@ def test_a_finding_counts_objects_and_lists_the_first_ones():
     twice = status(spec_a="Required value", spec_b="Too long")
     said = "".join(f"@@new update 422\n deployments/shop/web-{n}\n {twice}\n" for n in range(30))
 
-    note, error = findings(parse_try("v1.34.3", "cp-1", answer(None, more=f"{said}@@asked present\n")))
+    note, error = findings(parse_data_check("v1.34.3", "cp-1", answer(None, more=f"{said}@@asked present\n")))
 
     assert (note.check, "7 objects" in note.text) == ("DataTried", True)
     assert (error.check, "30 objects" in error.text) == ("DataRefused", True)
@@ -138,7 +138,7 @@ def test_a_finding_counts_objects_and_lists_the_first_ones():
 
 
 def test_a_later_version_repeats_nothing_of_an_earlier_one():
-    first, second = (parse_try(version, "cp-1", answer(INVALID)) for version in ("v1.34.3", "v1.35.4"))
+    first, second = (parse_data_check(version, "cp-1", answer(INVALID)) for version in ("v1.34.3", "v1.35.4"))
 
     assert [f.check for f in findings(without_known(second, [first]))] == ["DataTried"]
     assert [f.check for f in findings(without_known(second, [not_tried("v1.34.3", "cp-1", "")]))] == [

@@ -9,7 +9,7 @@ from lab.installation import CHECKOUT
 from orchestrator.cluster.facts.host import Disk
 from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.maintenance.etcd.hosts import (
-    OLD_ADDRESS,
+    OLD_ADDRESS_HINT,
     DataDirectory,
     Etcd,
     EtcdHost,
@@ -367,7 +367,7 @@ def test_a_control_plane_that_lost_its_address_is_reported_with_the_ones_that_it
     host = listening("https://127.0.0.1:2379", "https://10.0.0.1:2379")
 
     assert re.search(r"10\.0\.0\.1.*cp-1.* 10\.0\.0\.7, fd00::7$", host.address_problem)
-    assert OLD_ADDRESS in Etcd("dev", 0.0, {"cp-1": host}, EtcdFacts()).problems[0]
+    assert OLD_ADDRESS_HINT in Etcd("dev", 0.0, {"cp-1": host}, EtcdFacts()).problems[0]
 
 
 @pytest.mark.parametrize(
