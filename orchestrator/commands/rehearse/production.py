@@ -12,6 +12,7 @@ from typing import Any, Literal
 import msgspec
 import yaml
 
+from orchestrator.cluster.facts.manifest import parse_flags
 from orchestrator.decoding import convert, decoder
 from orchestrator.text import decode_text
 
@@ -146,8 +147,7 @@ def node(item: Mapping[str, Any], pods: Iterable[Mapping[str, Any]]) -> Producti
 
 def flags(command: Iterable[str]) -> dict[str, str]:
     """Return the flags of a command line that mean the same on another cluster."""
-    pairs = (arg.removeprefix("--").partition("=") for arg in command if arg.startswith("--"))
-    return _portable((name, value) for name, _, value in pairs)
+    return _portable(parse_flags(command))
 
 
 def _portable(flags: Iterable[tuple[str, str]]) -> dict[str, str]:

@@ -132,3 +132,9 @@ def test_a_workload_without_an_empty_dir_gets_no_volumes():
     workload = production.application("Deployment", item)
 
     assert workload["spec"]["template"]["spec"] == {}
+
+
+def test_bare_flag_is_true_and_a_separate_value_is_kept():
+    command = ["kube-apiserver", "--profiling", "--v", "2", "--tls-cert-file", "/a.crt", "--runtime-config="]
+
+    assert production.flags(command) == {"profiling": "true", "v": "2", "runtime-config": ""}
