@@ -157,6 +157,11 @@ def restore(
     if confirm:
         _delete_old_data(app, confirm, common.output, kinds=[planner.KIND])
         return
+    if onto and (data_dir or mode is not DataDirMode.SWAP):
+        raise BadUsage(
+            "--onto cannot be combined with --data-dir or --data-dir-mode new-path",
+            remedy="remove --data-dir and --data-dir-mode: a new machine has no old data to keep",
+        )
     if data_dir and mode is DataDirMode.SWAP:
         raise BadUsage(
             "--data-dir needs --data-dir-mode new-path", remedy="add that flag", with_flags=["--data-dir-mode new-path"]

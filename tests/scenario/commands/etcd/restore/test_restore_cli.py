@@ -194,3 +194,12 @@ def test_cleanup_refuses_other_runs_and_those_that_did_not_succeed(kubeconfig, p
 
 def test_screen_of_a_cleanup(kubeconfig, screen):
     assert clean_up(PLAN, "cleanup")[0].text == screen
+
+
+@pytest.mark.parametrize("flag", ["--data-dir-mode=new-path", "--data-dir=/var/lib/new"])
+def test_rebuild_rejects_another_data_directory(kubeconfig, capsys, flag):
+    with pytest.raises(SystemExit) as end:
+        main(["etcd", "restore", "last", "--onto", "cp-1", flag])
+
+    assert end.value.code == 2
+    assert "--onto cannot be combined with --data-dir" in capsys.readouterr().err
