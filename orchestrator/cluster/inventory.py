@@ -54,10 +54,14 @@ def path_of(session: Session) -> Path:
     return runs.root().parent / "clusters" / f"{identity[:16]}.json"
 
 
-def save_nodes(session: Session, nodes: Sequence[Node], suffix: str = ".json") -> None:
+def save_nodes(session: Session, nodes: Sequence[Node]) -> None:
     """Save the node list if it has changed. A file that cannot be written does not fail the command."""
     if not nodes:  # an API server whose etcd lost its data lists none, and that is when the saved list is needed
         return
+    _write(session, nodes, ".json")
+
+
+def _write(session: Session, nodes: Sequence[Node], suffix: str) -> None:
     saved = map(_saved, nodes)
     content = msgspec.json.format(msgspec.json.encode(SavedCluster(session.server, tuple(saved))))
     with contextlib.suppress(OSError, RuntimeError):  # RuntimeError: this user has no home directory
@@ -107,7 +111,7 @@ def saved_nodes(session: Session, suffix: str = ".json") -> tuple[Node, ...]:
 def save_other_hosts(session: Session, hosts: Sequence[Node]) -> None:
     """Save the hosts that run part of the control plane but are not nodes. Most clusters need no such file."""
     if hosts or saved_other_hosts(session):
-        save_nodes(session, hosts, _OTHER_HOSTS)
+        _write(session, hosts, _OTHER_HOSTS)
 
 
 def saved_other_hosts(session: Session) -> tuple[Node, ...]:

@@ -201,3 +201,11 @@ def test_a_node_that_is_not_the_only_control_plane_node_is_refused(desk, node, n
         cached(desk, node)
 
     assert [note in each for each in caught.value.__notes__] == [True]
+
+
+def test_last_other_host_is_forgotten(session):
+    inventory.save_other_hosts(session, [PLANE])
+
+    inventory.save_other_hosts(session, [])
+
+    assert inventory.saved_other_hosts(session) == ()
