@@ -103,8 +103,11 @@ class Window:
         return f"{days} {self.opens:%H:%M}-{closes} {self.zone or 'local'}"
 
 
-def parse(text: str) -> Window:
-    """Parse a window. Without days it opens daily; without a time zone, the local one is used."""
+def parse(text: str, *, strict: bool = False) -> Window:
+    """Parse a window. Without days it opens daily; without a time zone, the local one is used.
+
+    With `strict`, reject an abbreviation that fits several days.
+    """
     plain = _plain(text)
     hours = _HOURS.search(plain.lower())
     if not hours:
@@ -112,13 +115,13 @@ def parse(text: str) -> Window:
     opens, closes = _times(text, hours)
     if opens == closes and hours["end_hour"] != "24":  # 00:00-24:00 is the whole day
         raise _invalid(text, "it opens and closes at the same time")
-    days = _parse_days(text, plain[: hours.start()])
+    days = _parse_days(text, plain[: hours.start()], strict=strict)
     return Window(days, opens, closes, _parse_zone(text, plain[hours.end() :].strip(" ()")))
 
 
 def check(text: str) -> None:
     """Reject a new window that is invalid or ambiguous. `parse` accepts more, so that stored runs can be resumed."""
-    window = parse(text)
+    window = parse(text, strict=True)
     hours = _HOURS.search(_plain(text).lower())
     if not hours or _has_am_pm(hours) or window.opens < window.closes:
         return
@@ -169,7 +172,7 @@ def _parse_time(text: str, hour: str, minute: str | None, am_pm: str | None) -> 
     return time(value % 24, minutes)
 
 
-def _parse_days(text: str, day_list: str) -> frozenset[int]:
+def _parse_days(text: str, day_list: str, *, strict: bool) -> frozenset[int]:
     """Parse days and ranges, such as `mon, wed and fri to sun`. `text` is the whole window, for errors."""
     days: set[int] = set()
     spans = re.sub(r"\s*-\s*|\s+to\s+", "-", day_list.lower())
@@ -178,19 +181,21 @@ def _parse_days(text: str, day_list: str) -> frozenset[int]:
             days |= _DAY_GROUPS[part]
         elif part:
             first, dash, last = part.partition("-")
-            begin = _parse_day(text, first)
-            end = _parse_day(text, last) if dash else begin
+            begin = _parse_day(text, first, strict=strict)
+            end = _parse_day(text, last, strict=strict) if dash else begin
             day_count = (end - begin) % 7 + 1  # a range may wrap around, as in `fri-mon`
             days |= {(begin + n) % 7 for n in range(day_count)}
     return frozenset(days) or _ALL_DAYS
 
 
-def _parse_day(text: str, name: str) -> int:
+def _parse_day(text: str, name: str, *, strict: bool) -> int:
     full = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
     prefix = name.rstrip(".s") or name  # accepts `sat.` and `saturdays`
-    for number, day in enumerate(full):
-        if len(name) > 1 and day.startswith(prefix):
-            return number
+    matches = [day for day in full if len(name) > 1 and day.startswith(prefix)]
+    if strict and len(matches) > 1:
+        raise _invalid(text, f"`{name}` is ambiguous: use {' or '.join(matches)}")
+    if matches:
+        return full.index(matches[0])
     raise _invalid(text, f"`{name}` is not a day: use {', '.join(DAYS)}")
 
 

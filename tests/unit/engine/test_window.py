@@ -174,3 +174,16 @@ def test_bare_hours_with_two_digits_can_be_ambiguous(text):
 @pytest.mark.parametrize("text", ["22-6", "13-12", "09-05", "11:00-10:00", "10-11"])
 def test_unambiguous_hours_are_accepted(text):
     check(text)
+
+
+@pytest.mark.parametrize("days", ["t.", "ts", "mon-t."])
+def test_ambiguous_day_is_accepted_only_in_a_stored_window(days):
+    text = f"{days} 22:00-23:00 UTC"
+
+    assert 1 in parse(text).days
+    with pytest.raises(BadUsage, match="ambiguous"):
+        check(text)
+
+
+def test_unambiguous_abbreviations_are_accepted():
+    check("m., tu., thurs, sundays 22:00-23:00 UTC")
