@@ -23,6 +23,7 @@ OrchestratorError                1  base class, never raised itself
 │   ├── ApiUnauthorized         12  401: the credentials are wrong or have expired
 │   └── ApiNotFound             12  404
 ├── Refused                     20  a precondition blocks the step; the step changed nothing
+│   ├── Abandoned               20  the run or its rollout was called off, and cannot be resumed
 │   └── ManagedElsewhere        20  the cluster has to be upgraded with a tool other than kubeadm
 ├── Locked                      21  another run holds the cluster's lock
 ├── LeaseLost                   21  this run lost the cluster's lock, or cannot prove that it still has the lock
