@@ -16,7 +16,7 @@ import yaml
 from orchestrator import suggest
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
-from orchestrator.cluster.facts.manifest import Manifest
+from orchestrator.cluster.facts.manifest import Manifest, parse_flags
 from orchestrator.commands.upgrade.preflight import removed_apis
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.commands.upgrade.preflight.removed_apis import RemovedFeature, flag_name
@@ -34,8 +34,8 @@ EDIT_KUBEADM_CONFIG = suggest.kubectl("edit configmap kubeadm-config -n kube-sys
 
 _SELINUX_MOUNT_SINCE = (1, 37)
 _UNIT = "the kubelet's unit (`systemctl cat kubelet`)"
-#: `--name` or `--name=value` in an environment file.
-_FLAG = re.compile(r"(?<![\w-])--[a-zA-Z][\w-]*(?:=[^\s\"']*)?")
+#: `--name`, `--name=value` or `--name value` in an environment file. The value may be quoted.
+_FLAG = re.compile(r"(?<![\w-])(--[a-zA-Z][\w-]*)(?:(?:=|[ \t]+)[\\\"']*(?!-)([^\s\\\"']+))?")
 #: Section of ClusterConfiguration -> component.
 _SECTIONS = {
     "apiServer": "kube-apiserver",
@@ -189,16 +189,18 @@ def _kubelet_flags(host: HostFacts) -> Mapping[str, list[str]]:
 
 def _flags_in(environment_file: str) -> list[str]:
     lines = (line for line in environment_file.splitlines() if not line.lstrip().startswith("#"))
-    return _FLAG.findall("\n".join(lines))
+    text = "\n".join(lines).replace("\\\n", "")  # a backslash continues the line
+    return [f"{flag}={value}" if value else flag for flag, value in _FLAG.findall(text)]
 
 
 def _gates(arguments: Iterable[str]) -> dict[str, bool]:
-    return _switches(arguments, "--feature-gates")
+    # Source: kube-apiserver's reference, `--feature-gates`: a gate may start with its component, by default `kube`.
+    return {name.removeprefix("kube:"): value for name, value in _switches(arguments, "--feature-gates").items()}
 
 
 def _switches(arguments: Iterable[str], flag: str) -> dict[str, bool]:
     """Return the names and values in a flag such as `--feature-gates=A=true,B=false`."""
-    values = [argument.partition("=")[2] for argument in arguments if flag_name(argument) == flag]
+    values = [value for name, value in parse_flags(arguments) if flag_name(f"--{name}") == flag]
     switches = {}
     for item in filter(None, ",".join(values).split(",")):
         name, _, value = item.partition("=")

@@ -472,3 +472,25 @@ def test_cri_o_older_than_the_new_kubelet_is_a_warning(version, warnings):
     made = situation(nodes=(node("cp1"), node("w1", container_runtime=f"cri-o://{version}")), to=(parse("v1.37.2"),))
 
     assert [f.severity for f in found(made, "CriO")] == [Severity.WARNING] * warnings
+
+
+def test_removed_gate_with_the_kube_prefix_is_reported():
+    gates = "kube:APIServerTracing=true,other:BtreeWatchCache=true"
+    configuration = f"{CONFIGURATION}apiServer:\n  extraArgs:\n    feature-gates: {gates}\n"
+
+    assert only(situation(configuration=configuration), "RemovedFeatureGates").text == Mentions("APIServerTracing")
+
+
+@pytest.mark.parametrize("form", [" {}", " \\\n  {}", "='{}'", " '{}'", '=\\"{}\\"'])
+def test_separate_or_quoted_gate_in_an_environment_file_is_reported(form):
+    [environment] = KUBESPRAY.kubelet_env_files
+    value = form.format("APIServerTracing=true")
+    host = kubelet("", files={environment: f'ARGS="--fail-swap-on --feature-gates{value}"'}, layout=KUBESPRAY)
+
+    assert only(situation(plane(), host), "RemovedFeatureGates").remedy == Mentions("APIServerTracing", environment)
+
+
+def test_separate_gate_of_the_running_kubelet_is_reported():
+    host = kubelet("", arguments=("--feature-gates", "APIServerTracing=true"))
+
+    assert only(situation(plane(), host), "RemovedFeatureGates").text == Mentions("APIServerTracing")
