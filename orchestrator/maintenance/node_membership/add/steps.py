@@ -37,6 +37,7 @@ from orchestrator.engine.plan import (
     Step,
     StepFacts,
     StepParams,
+    recorded,
 )
 from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, OrchestratorError, Refused
 from orchestrator.kube.model import Pod
@@ -460,11 +461,12 @@ class UndoMachine(Converge):
         """The host."""
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        claimed: bool = msgspec.field(name="own")  # the plan has claimed the host
-        joining: bool  # kubeadm has been started there
-        node: bool
-        pods: list[str]  # the workloads' pods on the node
-        token: bool  # the bootstrap token exists
+        claimed: bool = msgspec.field(name="own", default=False)  # the plan has claimed the host
+        joining: bool = False  # kubeadm has been started there
+        node: bool = False
+        node_uid: str = ""
+        pods: list[str] = msgspec.field(default_factory=list)  # the workloads' pods on the node
+        token: bool = False  # the bootstrap token exists
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         params = step.params
@@ -475,21 +477,23 @@ class UndoMachine(Converge):
             claimed=machine.claimed,
             joining=machine.joining,
             node=node is not None,
+            node_uid=node.uid if node else "",
             pods=[pod.key for pod in pods if _needs_eviction(pod)],
             token=_read_cluster(reader, step).token,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the node runs workloads."""
-        if not facts.claimed and not facts.token:
+        owns_node = _owns_node(facts, recorded(history, step.id, self.Facts) or facts)
+        if not facts.claimed and not facts.token and not (owns_node and facts.node):
             return Done("the host is clean")
-        if facts.joining and facts.pods:
+        if owns_node and facts.pods:
             return Blocked(
                 f"{step.node} runs {count(len(facts.pods), 'pod')}, such as {facts.pods[0]}",
                 f"drain it with `{suggest.orchestrator('drain', step.node, '--ignore-daemonsets')}`, then undo the run "
                 "again",
             )
-        return Needed("remove what was installed, and the node" if facts.joining else "remove what was installed")
+        return Needed("remove what was installed, and the node" if owns_node else "remove what was installed")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
@@ -498,9 +502,15 @@ class UndoMachine(Converge):
         argv = invocation(UNDO, plan=step.params.plan)
         remedy = f"fix that on {step.node}, then try again"
         run_command(writer, step.node, argv, timeout_s=step.timeout_s or 0.0, remedy=remedy)
-        if facts.joining:
+        if _owns_node(facts, run.first_facts(facts)):
             # The Node object goes last, when no kubelet is left that could register it again.
             _delete_token(writer, step, delete_node=step.node)
+
+
+def _owns_node(facts: UndoMachine.Facts, first: UndoMachine.Facts) -> bool:
+    """Return whether the Node object is from this join. Once the host is clean, only the first facts show that."""
+    is_same_node = facts.node and facts.node_uid == first.node_uid
+    return facts.joining or (first.joining and is_same_node)
 
 
 def _needs_eviction(pod: Pod) -> bool:

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -20,6 +21,7 @@ from orchestrator.maintenance.node_membership.replace.command import find_machin
 from orchestrator.maintenance.rolling.provisioning import Machines
 from tests.fakes.certificates import Certificates
 from tests.fakes.joining import BARE, Joining, node, offers
+from tests.fakes.steps import stored
 from tests.fakes.terminal import on_terminal
 from tests.fakes.time import FakeClock
 from tests.scenario.maintenance.packages.test_locations import image, program, put
@@ -55,8 +57,10 @@ class Run:
     def reach(self, step):
         action = self.actions[step.action]
         now = action.probe(self.world, step)
-        self.history.setdefault(step.id, now)
-        context = StepContext("run-1", step, None, FakeClock(), lambda *_, **__: None, lambda: None)
+        self.history.setdefault(step.id, stored(now))
+        context = StepContext(
+            "run-1", step, None, FakeClock(), lambda *_, **__: None, lambda: None, before=self.history[step.id]
+        )
         for _ in range(3):
             decision = action.decide(now, step, History(self.history))
             if isinstance(decision, Done):
@@ -526,3 +530,15 @@ def test_firewall_must_allow_the_clusters_api_port(world):
 
     with pytest.raises(Refused, match="8443/tcp"):
         prepared(world, role=PLANE)
+
+
+@pytest.mark.parametrize(("uid", "stays"), [("first", False), ("another", True)])
+def test_undo_that_stopped_after_cleaning_the_host_deletes_only_its_own_node(world, uid, stays):
+    run = Run(world, prepared(world).plan)()
+    world.nodes_there["node-4"] = replace(node("node-4"), uid="first")
+    undoing = Run(world, undo("run-1", run.plan, run.history))()
+    world.nodes_there["node-4"] = replace(node("node-4"), uid=uid)  # as if the last command had not run
+
+    undoing()
+
+    assert ("node-4" in world.nodes_there) is stays
