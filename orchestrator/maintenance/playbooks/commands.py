@@ -41,6 +41,21 @@ _ARGUMENT_WINS = frozenset(
 )
 #: Keys of arguments that have been renamed.
 _OLD_ARGUMENTS = {"resources diff": ("a", "as", "b", "bs"), "hosts trust": ("names",)}
+#: Options that limit what a command works on. Without them, it works on more.
+_SELECTING_OPTIONS = frozenset(
+    {
+        "--selector",
+        "--pod-selector",
+        "--node",
+        "--nodes",
+        "--max-nodes",
+        "--namespace",
+        "--kind",
+        "--only",
+        "--cluster",
+        "--packages",
+    }
+)
 #: The most names that an error lists.
 _MAX_NAMES = 40
 
@@ -78,11 +93,14 @@ def _command_line(task: Task, command: Any, path: tuple[str, ...]) -> tuple[tupl
     mistakes: list[Mistake] = []
     flags: list[str] = []
     positional: list[str] = []
+    with_values = {option_name(key) for key, values in task.flags.items() if values}  # `--var` may extend a list
     for key, values in task.flags.items():
         option = option_name(key)
         line = values[0].line if values else task.line
         is_inline_value = not key  # as in `- drain: node-1`
         if key.lower() in arguments or is_inline_value:
+            if arguments and not values:
+                mistakes.append((line, _describe_empty_list(key or task.command)))
             positional += [value.text for value in values]
             are_node_names = "nodes" in arguments and "--nodes" not in options
             mistakes += _unsplit_arguments(values, are_node_names=are_node_names)
@@ -96,12 +114,18 @@ def _command_line(task: Task, command: Any, path: tuple[str, ...]) -> tuple[tupl
                 if name not in PLAYBOOK_OPTIONS and is_current(name, options[name])
             ]
             mistakes.append((line, f"`{task.command}` has no key `{key}`{_name_hint(key, known)}"))
+        elif option not in with_values and _long_names(options[option].opts)[0] in _SELECTING_OPTIONS:
+            mistakes.append((line, _describe_empty_list(key)))
         else:
             flags += _option(option, options, values, mistakes)
     args = [*path, *flags]
     if positional:
         args += ["--", *positional]
     return tuple(args), mistakes
+
+
+def _describe_empty_list(key: str) -> str:
+    return f"`{key}` is an empty list, which would not limit the step: add a value, or remove the list"
 
 
 def _unsplit_arguments(values: tuple[Text, ...], *, are_node_names: bool) -> Iterator[Mistake]:

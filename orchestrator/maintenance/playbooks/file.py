@@ -211,7 +211,8 @@ class _Reader:
     def _flags(self, node: yaml.Node) -> dict[str, tuple[Text, ...]]:
         if not isinstance(node, yaml.MappingNode) or _unquoted_template(node):
             values = self._values(node)
-            return {"": values} if any(value.text for value in values) else {}
+            is_empty_list = not values
+            return {"": values} if is_empty_list or any(value.text for value in values) else {}
         return {str(key.value).strip(): self._values(value, str(key.value)) for key, value in node.value}
 
     def _values(self, node: yaml.Node, key: str = "") -> tuple[Text, ...]:

@@ -198,3 +198,24 @@ def test_misplaced_key_with_an_empty_list_is_reported_at_its_step(key):
 
     assert mistake.startswith("2: ")
     assert f"`{key}`" in mistake
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        "reboot: {selector: []}",
+        "reboot: {nodes: []}",
+        "reboot: []",
+        "os-upgrade: {packages: []}",
+        "drain: {node: a, pod-selector: []}",
+    ],
+)
+def test_empty_list_that_would_widen_the_selection_is_a_mistake(step):
+    _, [mistake] = lines(f"steps:\n  - {step}\n")
+
+    assert "empty list" in mistake
+
+
+@pytest.mark.parametrize("step", ["certificates renew: {skip-node: []}", "etcd backup: []"])
+def test_harmless_empty_list_is_accepted(step):
+    assert lines(f"steps:\n  - {step}\n")[1] == []
