@@ -12,7 +12,7 @@ import shlex
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from orchestrator import suggest
 from orchestrator.errors import OrchestratorError
@@ -78,12 +78,8 @@ class ParsedCommand:
         return next((str(a.value) for a in self.arguments if a.option == option), "")
 
     def with_options(self, added: Sequence[Argument]) -> ParsedCommand:
-        """Return the command with more options. The last value counts where only one is allowed."""
-        arguments = list(self.arguments)
-        for new in added:
-            if new not in arguments:
-                arguments = [a for a in arguments if a.repeatable or a.option != new.option] + [new]
-        return replace(self, arguments=tuple(arguments))
+        """Return the command with more options."""
+        return replace(self, arguments=_merge_options(self.arguments, added))
 
     def text(self, program: str) -> str:
         """Return a line for a shell, without passwords."""
@@ -98,6 +94,16 @@ class ParsedCommand:
             args += ["--", *after_separator]
         quoted = [shlex.quote(without_passwords(arg)) for arg in args]
         return " ".join([program, *self.path, *quoted])
+
+
+def _merge_options(existing: Sequence[Argument], added: Sequence[Argument]) -> tuple[Argument, ...]:
+    """Append options, without duplicates. Unless an option is repeatable, its new value replaces the old one."""
+    merged = list(existing)
+    for new in added:
+        if new not in merged:
+            merged = [old for old in merged if old.repeatable or old.option != new.option]
+            merged.append(new)
+    return tuple(merged)
 
 
 def _looks_like_option(arg: str) -> bool:
@@ -214,6 +220,14 @@ def _split_option(arg: str, options: dict[str, Any]) -> list[str]:
     return [name, attached]
 
 
+class MetricsTarget(TypedDict):
+    """Where a command writes its metrics when it exits. Journals store these keys."""
+
+    file: str
+    labels: dict[str, str]
+    began: float  # seconds since the epoch
+
+
 @dataclass
 class CommandLine:
     """The command line of this process."""
@@ -226,7 +240,7 @@ class CommandLine:
     #: The values of the settings file, keyed by the equivalent environment variables.
     settings: dict[str, Any] = field(default_factory=dict)
     settings_file: Path | None = None  # the file of `--config` or its variable, as an absolute path
-    metrics: dict[str, Any] | None = None  # where `run_metrics` writes the result, or None
+    metrics: MetricsTarget | None = None
     notifies_itself: bool = False  # the command runs the `on-end` hook and writes its metrics, as a rollout does
     declined: bool = False  # the user answered no, which is not a failure to report
     typed: ParsedCommand | None = field(init=False)
@@ -241,21 +255,30 @@ class CommandLine:
         """
         from orchestrator.engine import runs  # noqa: PLC0415  not for help
 
-        original_command = self._original_command()
-        command = original_command or self.typed
-        added = parse(self.root, (*command.path, *_split_flags(flags))) if command else None
         run = self.app.origin.run if self.app and self.app.origin else ""
+        if not run:
+            return self._text_with_flags(self.typed, flags)
+
         kind = run_kind(runs.kind_of(run))
         # If an undo cannot revert what the run installed, the run has to be given up.
         undo_flags = ["--abandon"] if kind.keeps_versions else []
         undo = self.render(suggest.orchestrator("undo", run, *undo_flags))
-        if command is None or added is None:
-            if run and original_command is None:  # runs of 0.1.0 did not record their command
-                return f"{undo}, then start it again with {' '.join(flags)}"
-            return ""
-        line = command.with_options([*self._connection_options(command), *added.arguments]).text(self._program(command))
+        original_command = self._original_command()
+        if original_command is None:  # runs of 0.1.0 did not record their command
+            return self._text_with_flags(self.typed, flags) or f"{undo}, then start it again with {' '.join(flags)}"
+        start_again = self._text_with_flags(original_command, flags)
         can_be_undone = bool(kind.undo)
-        return f"{undo} && {line}" if original_command and can_be_undone else line
+        return f"{undo} && {start_again}" if start_again and can_be_undone else start_again
+
+    def _text_with_flags(self, command: ParsedCommand | None, flags: Sequence[str]) -> str:
+        """Return a shell line for the command with these flags added; "" if it does not accept them."""
+        if command is None:
+            return ""
+        parsed_flags = parse(self.root, (*command.path, *_split_flags(flags)))
+        if parsed_flags is None:
+            return ""
+        extended = command.with_options([*self._connection_options(command), *parsed_flags.arguments])
+        return extended.text(self._kubeconfig_prefix(command) + self.program)
 
     def render(self, suggestion: suggest.Suggestion) -> str:
         """Return a suggested command with the flags that lead it to the cluster of this command line."""
@@ -268,8 +291,9 @@ class CommandLine:
         parsed = parse(self.root, args) or ParsedCommand(path, arguments=(), options=option_names(command))
         added = self._options_to_add(suggestion, parsed, args)
         end = args.index("--") if "--" in args else len(args)
-        args[end:end] = [without_passwords(word) for argument in added for word in argument.args]
-        return f"{self._program(parsed)} {shlex.join(args)}"
+        added_args = [without_passwords(word) for argument in added for word in argument.args]
+        all_args = [*args[:end], *added_args, *args[end:]]
+        return f"{self._kubeconfig_prefix(parsed)}{self.program} {shlex.join(all_args)}"
 
     def _options_to_add(
         self, suggestion: suggest.Suggestion, parsed: ParsedCommand, args: Sequence[str]
@@ -282,13 +306,12 @@ class CommandLine:
             repeats_backup_location = argument.option == "--from" and argument.value in parsed.positional
             if argument.option not in present and not repeats_backup_location:
                 missing.append(argument)
-        deduplicated = replace(parsed, arguments=()).with_options(missing)
-        return deduplicated.arguments
+        return _merge_options((), missing)
 
     def _kubectl(self) -> str:
         """Return `kubectl` with the flags that lead it to the cluster of this command line."""
         plain = ParsedCommand(path=(), arguments=(), options=frozenset({"--kubeconfig", "--context"}))
-        return plain.with_options(self._connection_options(plain)).text(self._program(plain, "kubectl"))
+        return plain.with_options(self._connection_options(plain)).text(self._kubeconfig_prefix(plain) + "kubectl")
 
     def _inherited_options(self, suggested: ParsedCommand, dropped: Sequence[str]) -> list[Argument]:
         """Return the typed options that also belong to `suggested`, if `suggested` repeats the typed command.
@@ -296,14 +319,7 @@ class CommandLine:
         `--yes` is left out, because the question is a different one now.
         """
         typed = self._original_command() or self.typed
-        if typed is None or typed.path != suggested.path:
-            return []
-        if suggested.positional:
-            uses_selector = any(a.option in _SELECTION_OPTIONS for a in typed.arguments)
-            has_same_targets = uses_selector or set(suggested.positional) <= set(typed.positional)
-        else:
-            has_same_targets = not typed.positional
-        if not has_same_targets:
+        if typed is None or typed.path != suggested.path or not _has_same_targets(suggested, typed):
             return []
         excluded = {"--yes", *dropped, *(a.option for a in suggested.arguments)}
         if suggested.positional:
@@ -326,7 +342,7 @@ class CommandLine:
         ssh_is_in_settings_file = self.settings.get("ORCHESTRATOR_SSH")
         if self.app and self.app.settings.ssh and not ssh_is_in_settings_file:
             arguments.append(Argument("--ssh", value=True))
-        if choice := self._choice():
+        if choice := self._kubeconfig_in_use():
             arguments += self._implicit_cluster_options(choice)
         ordered = sorted(dict.fromkeys(arguments), key=lambda a: CONNECTION.index(a.option))
         return [a for a in ordered if a.option in command.options]
@@ -334,34 +350,34 @@ class CommandLine:
     def _implicit_cluster_options(self, choice: Choice) -> list[Argument]:
         """Return `--kubeconfig` and `--context` if they were not typed, but another shell could choose differently."""
         arguments = []
-        if not self._value_of("--kubeconfig") and len(choice.files) == 1 and _overrides_default_kubeconfig(choice):
+        if not self._typed_value("--kubeconfig") and len(choice.files) == 1 and _overrides_default_kubeconfig(choice):
             arguments.append(Argument("--kubeconfig", str(choice.files[0])))
-        if not self._value_of("--context") and choice.files and self._has_several_contexts:
+        if not self._typed_value("--context") and choice.files and self._has_several_contexts:
             arguments.append(Argument("--context", choice.context))
         return arguments
 
-    def _program(self, command: ParsedCommand, program: str = "") -> str:
-        """Return the program, with KUBECONFIG in front if it lists several files, which no flag accepts."""
-        choice = self._choice() if "--kubeconfig" in command.options else None
+    def _kubeconfig_prefix(self, command: ParsedCommand) -> str:
+        """Return `KUBECONFIG=… ` if several files are in use, which no flag accepts; otherwise ""."""
+        choice = self._kubeconfig_in_use() if "--kubeconfig" in command.options else None
         if choice is None or len(choice.files) < 2 or not _overrides_default_kubeconfig(choice):
-            return program or self.program
-        return f"KUBECONFIG={shlex.quote(os.pathsep.join(map(str, choice.files)))} {program or self.program}"
+            return ""
+        return f"KUBECONFIG={shlex.quote(os.pathsep.join(map(str, choice.files)))} "
 
-    def _value_of(self, option: str) -> str:
+    def _typed_value(self, option: str) -> str:
         return self.typed.value_of(option) if self.typed else ""
 
-    def _choice(self) -> Choice | None:
+    def _kubeconfig_in_use(self) -> Choice | None:
         """Return the kubeconfig and context in use. An open connection takes precedence: the files may have changed."""
-        return self.app.session.choice if self.app and self.app.connected else self._choice_from_files
+        return self.app.session.choice if self.app and self.app.connected else self._kubeconfig_on_disk
 
     @cached_property
-    def _choice_from_files(self) -> Choice | None:
+    def _kubeconfig_on_disk(self) -> Choice | None:
         from orchestrator.kube import kubeconfig  # noqa: PLC0415  only for suggested commands
 
         if self.typed is None or "--context" not in self.typed.options:
             return None
         with contextlib.suppress(*_UNREADABLE):
-            return kubeconfig.choose(self._value_of("--kubeconfig") or None, self._value_of("--context") or None)
+            return kubeconfig.choose(self._typed_value("--kubeconfig") or None, self._typed_value("--context") or None)
         return None
 
     @cached_property
@@ -370,8 +386,16 @@ class CommandLine:
         from orchestrator.kube import kubeconfig  # noqa: PLC0415  only for suggested commands
 
         with contextlib.suppress(*_UNREADABLE):
-            return len(kubeconfig.contexts(self._value_of("--kubeconfig") or None)) > 1
+            return len(kubeconfig.contexts(self._typed_value("--kubeconfig") or None)) > 1
         return False
+
+
+def _has_same_targets(suggested: ParsedCommand, typed: ParsedCommand) -> bool:
+    """Whether a suggestion is for the nodes or objects that the typed command selects, or for some of them."""
+    if not suggested.positional:
+        return not typed.positional
+    uses_selector = any(argument.option in _SELECTION_OPTIONS for argument in typed.arguments)
+    return uses_selector or set(suggested.positional) <= set(typed.positional)
 
 
 def _overrides_default_kubeconfig(choice: Choice) -> bool:

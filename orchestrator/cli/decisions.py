@@ -8,7 +8,7 @@ A cluster's `Records` contain these holds and marks. `following` dates a decisio
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -72,23 +72,38 @@ def decide(state: HoldState, target: str, reason: str, fleet_flags: FleetFlags, 
         raise BadUsage(f"--reason has {len(reason)} characters", remedy=f"use at most {_MAX_REASON}")
     app = application(common)
     target, _ = resolve_last(target, releases=False)  # here, `last` never means an undo
-    decision = partial(Hold, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
+    new_hold = partial(Hold, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
     if key := _rollout_key(target):
-        subject = key
+        hold = new_hold(subject=key)
         if state is HoldState.ABANDONED and not fleet_flags.given and _has_left_fleet(app, key, common):
-            lines = _abandon_in_removed_cluster(app, decision(subject=key))
+            lines = _abandon_in_removed_cluster(app, hold)
         else:
-            lines = _decide_rollout(decision(subject=key), _clusters_of(key, fleet_flags, common))
-    elif fleet_flags.given:
+            lines = _store_rollout_decision(hold, _clusters_to_tell(key, fleet_flags, common))
+        _show_result(common, key, state, lines)
+        return
+    if fleet_flags.given:
         raise BadUsage("--fleet and --contexts are only for rollouts", remedy="pass a rollout, or use --context")
+
+    try:
+        local_run = journal.read(runs.directory(runs.resolve(target)))
+    except BadUsage as no_journal:  # the run may be a colleague's, or a Job's
+        run = _find_run_in_cluster(app, target, no_journal)
     else:
-        subject = _find_run(app, target, state)
-        if state is HoldState.ABANDONED:
-            lines = _abandon_run(app, decision(subject=subject))
-        else:  # a run is held and continued through the hold on its cluster
-            if target:
-                _refuse_abandoned_run(app, subject)
-            lines = _decide_cluster(app, decision(subject=CLUSTER, run=subject))
+        if state is not HoldState.CONTINUED:
+            _refuse_finished_run(local_run)
+        app.use_cluster_of_run(local_run)
+        run = _enclosing_playbook_run(local_run) or local_run.run
+
+    if state is HoldState.ABANDONED:
+        lines = _abandon_run(app, new_hold(subject=run))
+    else:  # a run is held and continued through the hold on its cluster
+        if target:
+            _refuse_abandoned_run(app, run)
+        lines = _store_cluster_decision(app, new_hold(subject=CLUSTER, run=run))
+    _show_result(common, run, state, lines)
+
+
+def _show_result(common: Common, subject: str, state: HoldState, lines: Sequence[str]) -> None:
     document = {"kind": "RunResult", "run": subject or None, "command": "hold", "outcome": state.value}
     show(common.output, document, "\n".join(lines))
 
@@ -96,32 +111,34 @@ def decide(state: HoldState, target: str, reason: str, fleet_flags: FleetFlags, 
 # ---- runs -----------------------------------------------------------------------------------------------------------
 
 
-def _find_run(app: App, target: str, state: HoldState) -> str:
-    """Return the run that is meant, and connect to its cluster. Without a `target`, it is the one with the lock."""
-    try:
-        contents = journal.read(runs.directory(runs.resolve(target)))
-    except BadUsage as err:  # no journal on this machine: the run may be a colleague's, or a Job's
-        lease = app.read_lease()
-        hold = in_force(app.records.read(), CLUSTER)
-        cluster_runs = [each.run for each in (lease, hold) if each and each.run]
-        if target and target not in cluster_runs:
-            raise BadUsage(str(err), remedy=_unknown_run_hint(target, err)) from err
-        return target or next(iter(cluster_runs), "")
-    if contents.ended and state is not HoldState.CONTINUED:
+def _find_run_in_cluster(app: App, target: str, no_journal: BadUsage) -> str:
+    """Return the run that has the cluster's lock or is on hold there, or "". A `target` must be one of the two."""
+    lease = app.read_lease()
+    hold = in_force(app.records.read(), CLUSTER)
+    cluster_runs = [each.run for each in (lease, hold) if each and each.run]
+    if target and target not in cluster_runs:
+        raise BadUsage(str(no_journal), remedy=_unknown_run_hint(target, no_journal)) from no_journal
+    return target or next(iter(cluster_runs), "")
+
+
+def _enclosing_playbook_run(contents: journal.Contents) -> str:
+    """Return the ID of the playbook run that this run is a step of, or ""."""
+    playbook_run, _step = contents.meta.get(runs.PLAYBOOK) or ("", "")
+    return str(playbook_run or "")
+
+
+def _refuse_finished_run(contents: journal.Contents) -> None:
+    if contents.ended:
         raise Refused(
             f"run {contents.run} has already finished", remedy=f"to list the runs: {suggest.orchestrator('runs')}"
         )
-    app.use_cluster_of_run(contents)
-    # A decision about a step of a playbook applies to the whole playbook.
-    playbook_run, _step = contents.meta.get(runs.PLAYBOOK) or ("", "")
-    return str(playbook_run or contents.run)
 
 
 def _unknown_run_hint(target: str, err: BadUsage) -> str:
     if target.startswith("job/"):
         return "use the --context of the cluster that the Job changes, and the run's ID from its status"
-    shared = f"to see the cluster's run and rollouts: {suggest.orchestrator('status')}"
-    return f"{err.remedy}\n{shared}" if runs.listing() else shared
+    status_hint = f"to see the cluster's run and rollouts: {suggest.orchestrator('status')}"
+    return f"{err.remedy}\n{status_hint}" if runs.listing() else status_hint
 
 
 def _refuse_abandoned_run(app: App, run: str) -> None:
@@ -134,7 +151,7 @@ def _has_safe_point(run: str) -> bool:
     return run_kind(runs.kind_of(run)).holding is not Holding.NEVER
 
 
-def _decide_cluster(app: App, hold: Hold) -> list[str]:
+def _store_cluster_decision(app: App, hold: Hold) -> list[str]:
     """Store or lift the hold on a cluster, and return the lines to show."""
     records = app.records.read()
     if hold.stops:
@@ -214,7 +231,7 @@ def _rollout_key(target: str) -> str:
     return target if _ROLLOUT_KEY.fullmatch(target) else ""
 
 
-def _clusters_of(key: str, fleet_flags: FleetFlags, common: Common) -> list[FleetCluster]:
+def _clusters_to_tell(key: str, fleet_flags: FleetFlags, common: Common) -> list[FleetCluster]:
     """Return the clusters to tell: the selected ones, else those of the rollout's fleet file, else the current one.
 
     `--context` selects a single cluster, so the fleet file is not read then.
@@ -222,17 +239,17 @@ def _clusters_of(key: str, fleet_flags: FleetFlags, common: Common) -> list[Flee
     if fleet_flags.given:
         return fleet_flags.clusters(common)
     try:
-        listed = [] if common.context else _fleet_of(key, common)
+        listed = [] if common.context else _clusters_in_fleet_file(key, common)
     except BadUsage as err:  # a broken fleet file must not prevent a hold
         warn(f"warning: only this machine is told: {err}")
         return []
     return listed or [FleetCluster(common.context or "the current cluster", common.context or "", common.kubeconfig)]
 
 
-def _fleet_of(key: str, common: Common) -> list[FleetCluster]:
-    """Return the clusters that the rollout's fleet file lists now; [] if this machine has never called it."""
-    started = next(runs.journals(run for run in _local_rollouts() if run.rollout == key), None)
-    typed = command_line.parse(command_line.root_command(), started.meta["command"]) if started else None
+def _clusters_in_fleet_file(key: str, common: Common) -> list[FleetCluster]:
+    """Return the clusters that the rollout's fleet file lists now; [] if this machine has never run it."""
+    local_run = next(runs.journals(run for run in _local_rollouts() if run.rollout == key), None)
+    typed = command_line.parse(command_line.root_command(), local_run.meta["command"]) if local_run else None
     if typed is None:
         return []
     if kubeconfig := typed.value_of("--kubeconfig"):
@@ -245,7 +262,7 @@ def _has_left_fleet(app: App, key: str, common: Common) -> bool:
     if not common.context:
         return False
     with suppress(OrchestratorError):
-        listed = [cluster.context for cluster in _fleet_of(key, common)]
+        listed = [cluster.context for cluster in _clusters_in_fleet_file(key, common)]
         if listed and common.context not in listed:
             return _includes_rollout(app.records.read(), key)
     return False
@@ -267,38 +284,27 @@ def _is_finished_in(records: Records, key: str) -> bool:
     return any(mark.key == key and mark.rollout_state == "finished" for mark in marks_in(records))
 
 
-def _decide_rollout(hold: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
+def _store_rollout_decision(hold: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
     """Store a decision in the rollout's clusters, and on this machine if it runs here. Return the lines to show."""
     key = hold.subject
     by_name = {cluster.name: cluster for cluster in clusters}
     runs_here = (runs.rollouts() / key).is_dir()
-
-    def read(name: str) -> Records:
-        with records_of(by_name[name]) as store:
-            return store.read()
-
-    def write(name: str) -> None:
-        with records_of(by_name[name]) as store:
-            store.update(partial(with_hold, hold))
-
-    answers = attempt_all(by_name, read)
-    cluster_records = {each.item: each.value or {} for each in answers if not each.error}
+    cluster_records, read_errors = _read_clusters(by_name)
     earlier = latest([local_hold(key), *(hold_of(records, key) for records in cluster_records.values())])
     if earlier and earlier.state is HoldState.ABANDONED and hold.state is not HoldState.ABANDONED:
         raise Refused(f"rollout {key} was {earlier}", remedy="to start it over, add --rollout NAME to its play command")
-    finished_in_each = (_is_finished_in(cluster_records.get(name, {}), key) for name in by_name)
-    if hold.stops and clusters and all(finished_in_each):
-        raise Refused(
-            f"rollout {key} has already finished in {names(list(by_name))}",
-            remedy="if it has other clusters, select them with --fleet FILE",
-        )
-    hold = following(hold, earlier)
+    if hold.stops:
+        _refuse_finished_rollout(key, list(by_name), cluster_records)
+
+    dated_hold = following(hold, earlier)
     if runs_here:
-        save_local_hold(hold)
-    # A rollout that does not run on this machine is only known by its marks.
-    members = [name for name, records in cluster_records.items() if runs_here or _includes_rollout(records, key)]
-    failures = {each.item: each.error for each in answers if each.error}
-    failures |= {each.item: each.error for each in attempt_all(members, write) if each.error}
+        save_local_hold(dated_hold)
+        members = list(cluster_records)
+    else:
+        members = [name for name, records in cluster_records.items() if _includes_rollout(records, key)]
+    write_errors = _store_in_clusters(dated_hold, [by_name[name] for name in members])
+
+    failures = read_errors | write_errors
     updated = [name for name in members if name not in failures]
     if not updated and not runs_here:
         remedy = f"to list a cluster's rollouts: {suggest.orchestrator('status')}"
@@ -311,3 +317,34 @@ def _decide_rollout(hold: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
     if hold.state is HoldState.HELD:
         lines.append(f"To lift the hold: {hold.continue_command}")
     return lines
+
+
+def _refuse_finished_rollout(key: str, cluster_names: list[str], cluster_records: Mapping[str, Records]) -> None:
+    if cluster_names and all(_is_finished_in(cluster_records.get(name, {}), key) for name in cluster_names):
+        raise Refused(
+            f"rollout {key} has already finished in {names(cluster_names)}",
+            remedy="if it has other clusters, select them with --fleet FILE",
+        )
+
+
+def _read_clusters(clusters: Mapping[str, FleetCluster]) -> tuple[dict[str, Records], dict[str, OrchestratorError]]:
+    """Return the records of the clusters that could be read, and the errors of the others, by cluster name."""
+
+    def read(name: str) -> Records:
+        with records_of(clusters[name]) as store:
+            return store.read()
+
+    outcomes = attempt_all(clusters, read)
+    records = {outcome.item: outcome.value or {} for outcome in outcomes if not outcome.error}
+    errors = {outcome.item: outcome.error for outcome in outcomes if outcome.error}
+    return records, errors
+
+
+def _store_in_clusters(hold: Hold, clusters: Sequence[FleetCluster]) -> dict[str, OrchestratorError]:
+    """Store a decision in each cluster. Return the errors, by cluster name."""
+
+    def write(cluster: FleetCluster) -> None:
+        with records_of(cluster) as store:
+            store.update(partial(with_hold, hold))
+
+    return {outcome.item.name: outcome.error for outcome in attempt_all(clusters, write) if outcome.error}

@@ -16,7 +16,7 @@ from orchestrator.cli.exit_codes import exit_codes
 from orchestrator.cli.help_layout import COMMON, HelpExtras, LaidOutCommand
 from orchestrator.paths import user_directory
 
-#: Key of click's `context.meta`: the settings file that the user chose, or None.
+#: Key of click's `context.meta`: the settings file that the user chose, if any.
 _NAMED_SETTINGS = __name__
 
 
@@ -63,17 +63,8 @@ def command(
     }
 
     def declare(function: Callable[..., None]) -> typer.Typer:
-        parameters: dict[str, inspect.Parameter] = {}
-        groups: dict[str, _OptionGroup] = {}
         signature = inspect.signature(function, eval_str=True)
-        for parameter in signature.parameters.values():
-            if is_dataclass(parameter.annotation):
-                options = [p for p in _options_of(parameter.annotation) if has_option.get(p.name, True)]
-                groups[parameter.name] = _OptionGroup(parameter.annotation, [p.name for p in options])
-            else:
-                options = [parameter.replace(kind=inspect.Parameter.KEYWORD_ONLY)]
-            for option in options:
-                parameters.setdefault(option.name, option)
+        parameters, groups = _flatten_parameters(signature, has_option)
         settings_options = [_CONFIG, _INVENTORY] if settings else []
 
         def wrapper(**values: Any) -> None:
@@ -100,6 +91,23 @@ def command(
     return declare
 
 
+def _flatten_parameters(
+    signature: inspect.Signature, has_option: Mapping[str, bool]
+) -> tuple[dict[str, inspect.Parameter], dict[str, _OptionGroup]]:
+    """Return the parameters with each dataclass replaced by its fields, and the groups that rebuild the dataclasses."""
+    parameters: dict[str, inspect.Parameter] = {}
+    groups: dict[str, _OptionGroup] = {}
+    for parameter in signature.parameters.values():
+        if is_dataclass(parameter.annotation):
+            options = [p for p in _options_of(parameter.annotation) if has_option.get(p.name, True)]
+            groups[parameter.name] = _OptionGroup(parameter.annotation, [p.name for p in options])
+        else:
+            options = [parameter.replace(kind=inspect.Parameter.KEYWORD_ONLY)]
+        for option in options:
+            parameters.setdefault(option.name, option)
+    return parameters, groups
+
+
 def _set_parameters(function: Callable[..., None], parameters: list[inspect.Parameter]) -> None:
     """Make a function that accepts `**values` look as if it were written with these parameters.
 
@@ -122,28 +130,29 @@ def named_settings(context: typer.Context) -> Path | None:
     return path
 
 
-def _read_settings(context: typer.Context, value: str | None) -> None:
-    """Make the values of a settings file the defaults. Flags and environment variables override the file."""
+def _on_config_option(context: typer.Context, value: str | None) -> None:
+    """Apply the settings file that the user chose, unless `--config` or `--inventory` has applied one already."""
     is_shell_completion = context.resilient_parsing
-    is_already_read = named_settings(context) is not None
-    if is_shell_completion or is_already_read:
-        return
-    path = Path(value) if value else None
-    context.meta[_NAMED_SETTINGS] = path
-    if path:
+    if value and not is_shell_completion and named_settings(context) is None:
+        path = Path(value)
+        context.meta[_NAMED_SETTINGS] = path
         _apply_settings(context, path)
 
 
-def _read_inventory_or_default(context: typer.Context, value: str | None) -> None:
-    """Read the file of `--inventory`, the old name of `--config`. Without either option, read the default file."""
-    _read_settings(context, value)
-    path = settings_path()
+def _on_inventory_option(context: typer.Context, value: str | None) -> None:
+    """Handle the old name of `--config`, and apply the default file if the user chose none.
+
+    Click also calls this if the option is not given, and then after the callback of `--config`.
+    """
+    _on_config_option(context, value)
+    default_path = settings_path()
     is_shell_completion = context.resilient_parsing
-    if not is_shell_completion and named_settings(context) is None and path.exists():
-        _apply_settings(context, path)
+    if not is_shell_completion and named_settings(context) is None and default_path.exists():
+        _apply_settings(context, default_path)
 
 
 def _apply_settings(context: typer.Context, path: Path) -> None:
+    """Make the values of a settings file the defaults. Flags and environment variables override the file."""
     from orchestrator.cli import settings_file  # noqa: PLC0415  slow to import; most users have no such file
 
     values = settings_file.settings(path)
@@ -170,7 +179,7 @@ _CONFIG = _parameter(
     Annotated[
         str | None,
         typer.Option(
-            "--config", metavar="FILE", envvar="ORCHESTRATOR_CONFIG", is_eager=True, callback=_read_settings,
+            "--config", metavar="FILE", envvar="ORCHESTRATOR_CONFIG", is_eager=True, callback=_on_config_option,
             rich_help_panel=COMMON, help="Use this settings file, not ~/.config/orchestrator/orchestrator.yaml.",
         ),
     ],
@@ -181,7 +190,7 @@ _INVENTORY = _parameter(
         str | None,
         typer.Option(
             "--inventory", metavar="FILE", envvar="ORCHESTRATOR_INVENTORY", is_eager=True, hidden=True,
-            callback=_read_inventory_or_default, help="The old name of --config.",
+            callback=_on_inventory_option, help="The old name of --config.",
         ),
     ],
 )  # fmt: skip

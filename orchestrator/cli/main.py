@@ -77,11 +77,7 @@ def _report_exit(code: int, error: str) -> None:
     """Report the exit to monitoring and GitHub Actions, and run the `on-end` hook after a run or a refusal."""
     line = command_line.process.line
     journal = line.app.begun if line and line.app else None  # None unless the command began a run
-    refused = False
-    if line and not journal and code not in (0, BROKEN_PIPE):
-        from orchestrator.cli.refusal import is_refusal  # noqa: PLC0415  only after a failure
-
-        refused = is_refusal(line, code, error)
+    refused = line is not None and not journal and _is_refusal(line, code, error)
     # A rollout `notifies_itself`: it writes its own metrics, but those of an earlier refusal have to be removed.
     if line and (line.metrics or journal or refused or line.notifies_itself):
         from orchestrator.cli import run_metrics  # noqa: PLC0415  not for commands that only read
@@ -100,6 +96,15 @@ def _report_exit(code: int, error: str) -> None:
             on_end.report_refusal(line, code, error)
 
 
+def _is_refusal(line: command_line.CommandLine, code: int, error: str) -> bool:
+    """Return whether a command that began no run was meant to begin one, and failed before that."""
+    if code in (0, BROKEN_PIPE):
+        return False
+    from orchestrator.cli.refusal import is_refusal  # noqa: PLC0415  only after a failure
+
+    return is_refusal(line, code, error)
+
+
 def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int, str]:
     """Run a command line. Return the exit code and the error, "" without one."""
     name = "kubectl orchestrator" if os.path.basename(sys.argv[0]) == "kubectl-orchestrator" else "orchestrator"  # noqa: PTH119
@@ -115,7 +120,7 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
         write_stderr(explain(mistake))
         return BadUsage.exit_code, str(mistake)
     except OrchestratorError as err:
-        _explain_outage(err)
+        _add_outage_cause(err)
         write_stderr(explain(err))
         return err.exit_code, str(err)
     except OutputClosed:
@@ -132,8 +137,8 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
     return code, ""
 
 
-def _explain_outage(err: OrchestratorError) -> None:
-    """Say why the API is down, if that kept a command from starting and the hosts know the reason."""
+def _add_outage_cause(err: OrchestratorError) -> None:
+    """Add to the error why the API is down, if that kept a command from starting and the hosts know the reason."""
     line = command_line.process.line
     run_has_started = bool(err.run)
     if run_has_started or not isinstance(err, ApiUnreachable):
@@ -188,7 +193,7 @@ def explain(err: OrchestratorError) -> str:
     lines += [f"hint: {line}" for line in _remedy(err)]
     playbook_run, _ = runs.playbook_step()  # the playbook resumes and undoes its commands
     can_resume = not playbook_run and not isinstance(err, Abandoned)
-    next_steps = _next_lines(err.run, lines) if err.run and can_resume else []
+    next_steps = _resume_and_undo_lines(err.run, lines) if err.run and can_resume else []
     if retry := command_line.retry_command(err):
         lines.append(f"hint: {retry}")
     return "\n".join([*lines, *next_steps, ""])
@@ -200,7 +205,7 @@ def _error_label(err: OrchestratorError) -> str:
     return "" if isinstance(err, Interrupted) else "error: "
 
 
-def _next_lines(run: str, shown: Sequence[str]) -> list[str]:
+def _resume_and_undo_lines(run: str, shown: Sequence[str]) -> list[str]:
     """Return the lines that resume and undo a run, unless a hint already begins with their command."""
     from orchestrator.maintenance import undo  # noqa: PLC0415  not for help
 

@@ -69,7 +69,7 @@ def run_plan(app: App, plan: Plan, *, summary: str = "", metadata: Mapping[str, 
     return app.perform(
         verified(app, plan),
         on_preview=show_preview,
-        on_ready=lambda: _introduce(app, plan, summary),
+        on_ready=lambda: _announce_plan(app, plan, summary),
         metadata=metadata,
     )
 
@@ -117,7 +117,7 @@ def undo_run(app: App, run: str, output: Output, *, abandon: bool = False) -> No
     outcome = app.undo(
         run,
         on_preview=lambda previews: _show_steps(app, previews),
-        on_ready=lambda plan: _introduce(app, plan),
+        on_ready=lambda plan: _announce_plan(app, plan),
         abandon=abandon,
     )
     if open_run := outcome.kept_open:
@@ -133,11 +133,11 @@ def undo_run(app: App, run: str, output: Output, *, abandon: bool = False) -> No
         done, table = load(result_function)(app, outcome)
     else:
         done = "as it was found"
-        table = _undo_table(app, outcome)
+        table = _undo_result_text(app, outcome)
     finish(app, outcome, output, done, table=table)
 
 
-def _undo_table(app: App, outcome: RunOutcome) -> str:
+def _undo_result_text(app: App, outcome: RunOutcome) -> str:
     """Return what an undo did to each node's cordon, and a last line if it did more than that."""
     plan = outcome.plan
     dry_run_suffix = suffix(app)
@@ -181,12 +181,14 @@ def _hides_plan(app: App) -> bool:
 def _show_steps(app: App, previews: tuple[Preview, ...], *, summarized: bool = False) -> None:
     """List the steps in a dry run, with -v, and for a short plan on several nodes that has no summary."""
     several_nodes = len({p.step.node for p in previews}) > 1
-    wanted = app.settings.verbose or (several_nodes and not summarized and len(previews) <= _MAX_STEPS)
-    if app.settings.dry_run is not DryRun.NONE or (wanted and not _hides_plan(app)):
+    steps_replace_summary = several_nodes and not summarized and len(previews) <= _MAX_STEPS
+    wants_steps = app.settings.verbose or steps_replace_summary
+    is_dry_run = app.settings.dry_run is not DryRun.NONE
+    if is_dry_run or (wants_steps and not _hides_plan(app)):
         write_stderr(plans.text(previews))
 
 
-def _introduce(app: App, plan: Plan, summary: str = "") -> None:
+def _announce_plan(app: App, plan: Plan, summary: str = "") -> None:
     """Say what is about to happen, and on which cluster."""
     if _hides_plan(app):
         return
@@ -229,17 +231,15 @@ def finish(
         write_stderr(plans.answers_text(answers))
         _refuse_denied(answers)
     is_quiet = app.settings.quiet and output.for_people
-    if _dry_run_found_work(outcome) or not is_quiet:
-        result = table or _table(app, outcome, shown or done)
-        fields, checked = verification_result(outcome)
-        document = {**_document(app, outcome, done), **(more or {}), **fields}
-        show(output, document, "\n".join(filter(None, (result, text, checked))))
+    if is_quiet and not _dry_run_found_work(outcome):
+        _say_ignored_problems(outcome)
+    else:
+        result = table or _default_result_text(app, outcome, shown or done)
+        verification_fields, verification_text = verification_result(outcome)
+        document = {**_document(app, outcome, done), **(more or {}), **verification_fields}
+        show(output, document, "\n".join(filter(None, (result, text, verification_text))))
         if output.for_people and not table and not isinstance(app.sink, JsonLines):  # stderr is for events then
             _say_duration(outcome)
-    else:  # even --quiet reports the problems that the health checks ignored
-        _, ignored = verification_result(outcome, only_ignored=True)
-        if ignored:
-            write_stderr(f"{ignored}\n")
     if outcome.exit_code:
         raise typer.Exit(outcome.exit_code)
 
@@ -252,6 +252,13 @@ def report_command(outcome: RunOutcome) -> suggest.Suggestion:
 def undo_command(outcome: RunOutcome) -> suggest.Suggestion:
     """Return the command that undoes a run."""
     return suggest.orchestrator("undo", outcome.run)
+
+
+def _say_ignored_problems(outcome: RunOutcome) -> None:
+    """Report the problems that the health checks ignored."""
+    _, ignored = verification_result(outcome, only_ignored=True)
+    if ignored:
+        write_stderr(f"{ignored}\n")
 
 
 def _say_duration(outcome: RunOutcome) -> None:
@@ -277,7 +284,7 @@ def suffix(app: App) -> str:
     return {DryRun.NONE: "", DryRun.CLIENT: " (dry run)", DryRun.SERVER: " (server dry run)"}[app.settings.dry_run]
 
 
-def _table(app: App, outcome: RunOutcome, done: str) -> str:
+def _default_result_text(app: App, outcome: RunOutcome, done: str) -> str:
     """Return a line for each node, or one for the plan if its steps are not on nodes."""
     previews = outcome.previews
     dry_run_suffix = suffix(app)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from orchestrator.cli import command_line, refusal
 from orchestrator.cli.metrics_file import check_output_file, series_in
@@ -16,11 +16,14 @@ from orchestrator.kube import kubeconfig as kubeconfigs
 from orchestrator.output import prometheus
 from orchestrator.paths import replace_file
 
+if TYPE_CHECKING:
+    from orchestrator.cli.command_line import MetricsTarget
+
 PREFIX = "orchestrator_run_"
 #: Key of a run's metadata: its metrics file, the labels, and when the command began.
-KEY = "run_metrics"
+_METADATA_KEY = "run_metrics"
 #: The context of a command that could not read its kubeconfig. The next result replaces it.
-_UNKNOWN = "unknown"
+_UNKNOWN_CONTEXT = "unknown"
 
 
 def begin(path: Path | None, common: Common, **labels: str) -> dict[str, Any]:
@@ -36,15 +39,12 @@ def begin(path: Path | None, common: Common, **labels: str) -> dict[str, Any]:
         return {}
     labels["context"] = choice.context or "in-cluster"
     command_line.process.line.metrics = {"file": str(path.absolute()), "labels": labels, "began": time.time()}
-    return {KEY: command_line.process.line.metrics}
+    return {_METADATA_KEY: command_line.process.line.metrics}
 
 
 def write(line: command_line.CommandLine, exit_code: int) -> None:
     """Write the result of the command, or of the run that it resumed, if there is a metrics file for it."""
-    run = line.app.begun if line.app else None
-    target = line.metrics or (run.meta.get(KEY) if run else None)
-    if not target and not run:
-        target = _target_from_arguments(line)
+    target = line.metrics or _fallback_target(line)
     if not target or line.declined:  # answering no at the confirmation is not a result
         return
     path = Path(target["file"])
@@ -54,10 +54,19 @@ def write(line: command_line.CommandLine, exit_code: int) -> None:
         add_to_file(path, new="", without=_series(labels))
         return
     new = render(labels, ended=now, duration_s=now - target["began"], exit_code=exit_code)
-    add_to_file(path, new, without=_series({**labels, "context": _UNKNOWN}))
+    add_to_file(path, new, without=_series({**labels, "context": _UNKNOWN_CONTEXT}))
 
 
-def _target_from_arguments(line: command_line.CommandLine) -> dict[str, Any] | None:
+def _fallback_target(line: command_line.CommandLine) -> MetricsTarget | None:
+    """Return the target of a command that has not set one: it resumed a run, or failed early."""
+    journal = line.app.begun if line.app else None
+    if not journal:
+        return _target_from_arguments(line)
+    stored_target: MetricsTarget | None = journal.meta.get(_METADATA_KEY)
+    return stored_target
+
+
+def _target_from_arguments(line: command_line.CommandLine) -> MetricsTarget | None:
     """Return what `begin` would have arranged, for a command that did not get that far."""
     typed = line.typed
     if typed is None or not typed.value_of("--metrics-file") or typed.path[0] == "etcd":  # backups have other metrics
@@ -73,7 +82,7 @@ def _target_from_arguments(line: command_line.CommandLine) -> dict[str, Any] | N
     if fleet := typed.value_of("--fleet"):
         labels["fleet"] = Path(fleet).stem
     else:
-        labels["context"] = refusal.context_of(line) or _UNKNOWN
+        labels["context"] = refusal.context_of(line) or _UNKNOWN_CONTEXT
     return {"file": str(path), "labels": labels, "began": time.time()}
 
 

@@ -40,7 +40,7 @@ _REMOTE = re.compile(r"[A-Za-z0-9_.-]+:/|[a-z0-9]+://")
 #: An error of msgspec, such as "Expected `str`, got `int` - at `$.backup.to[0]`".
 _VALIDATION_ERROR = re.compile(r"(?P<what>.*?)(?: - at `\$(?P<path>[^`]*)`)?$", re.DOTALL)
 #: What msgspec calls a type, and what to write.
-_TYPES = {"bool": "write true or false", "array": "write a list, such as [VALUE]", "str": "put it in quotes"}
+_ADVICE_BY_TYPE = {"bool": "write true or false", "array": "write a list, such as [VALUE]", "str": "put it in quotes"}
 #: A key or an index in the path of such an error: `.backup` or `[0]`.
 _PATH_SEGMENT = re.compile(r"\.([A-Za-z0-9_-]+)|\[(\d+)\]")
 #: Replaces a list item of the wrong type, so that the other items keep their indexes. No real value contains NUL.
@@ -171,36 +171,43 @@ def _convert(root: yaml.Node | None, data: Any) -> tuple[SettingsFile, list[Mist
         except msgspec.ValidationError as err:
             problem, key_path = _explain(str(err))
             problems.append((_line_number(root, key_path), problem))
-            if len(problems) >= MAX_MISTAKES or not _remove_value(data, key_path):
+            if len(problems) >= MAX_MISTAKES:
+                return SettingsFile(), problems
+            was_removed = _remove_value(data, key_path)
+            if not was_removed:
                 return SettingsFile(), problems
 
 
 def _remove_value(data: Any, key_path: list[str | int]) -> bool:
     """Remove the value at this path. Return False if there is none."""
-    for segment in key_path[:-1]:
-        data = data[segment]
-    if isinstance(data, dict) and key_path and key_path[-1] in data:
-        del data[key_path[-1]]
-    elif isinstance(data, list) and key_path:
-        data[int(key_path[-1])] = _REMOVED
-    else:
+    if not key_path:
         return False
-    return True
+    *parent_path, key = key_path
+    parent = data
+    for segment in parent_path:
+        parent = parent[segment]
+    if isinstance(parent, dict) and key in parent:
+        del parent[key]
+        return True
+    if isinstance(parent, list):
+        parent[int(key)] = _REMOVED
+        return True
+    return False
 
 
-def _items(values: tuple[str, ...] | msgspec.UnsetType) -> list[tuple[int, str]]:
+def _indexed_items(values: tuple[str, ...] | msgspec.UnsetType) -> list[tuple[int, str]]:
     """Return the items of a list with their indexes, except those that were removed."""
     return [(index, value) for index, value in enumerate(values or ()) if value != _REMOVED]
 
 
 def _unusable_values(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mistake]:
     """Find values that commands would refuse later, when the line number is no longer known."""
-    yield from _unparsable(root, parsed)
+    yield from _parser_errors(root, parsed)
     backup = parsed.backup
-    for index, destination in _items(backup.to):
+    for index, destination in _indexed_items(backup.to):
         if not (_REMOTE.match(destination) or destination.startswith("/")):
             yield _line_number(root, ["backup", "to", index]), f"`{destination}` is not an absolute path or a URL"
-    for index, recipient in _items(backup.recipients):
+    for index, recipient in _indexed_items(backup.recipients):
         if recipient.startswith("@") and not recipient.startswith("@/"):
             yield _line_number(root, ["backup", "recipients", index]), f"`{recipient}` is not an absolute path"
     if backup.metrics_file and not backup.metrics_file.startswith("/"):
@@ -212,19 +219,20 @@ def _unusable_values(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[M
         yield _line_number(root, ["backup", "keep"]), str(err)
 
 
-def _unparsable(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mistake]:
+def _parser_errors(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mistake]:
+    """Pass values to the parsers that commands use, and yield their errors."""
     checks: list[tuple[list[str | int], Callable[[], object]]] = []
-    for index, text in _items(parsed.move_first_of):
+    for index, text in _indexed_items(parsed.move_first_of):
         checks.append((["move-first-of", index], partial(parse_exceptions, [text])))
-    for index, text in _items(parsed.evict_last):
+    for index, text in _indexed_items(parsed.evict_last):
         checks.append((["evict-last", index], partial(parse_selector, "evict-last", text)))
-    for index, text in _items(parsed.services.hosts):
+    for index, text in _indexed_items(parsed.services.hosts):
         checks.append((["services", "hosts", index], partial(check_destination, text)))
-    for index, text in _items(parsed.services.units):
+    for index, text in _indexed_items(parsed.services.units):
         checks.append((["services", "units", index], partial(parse_unit, text)))
-    for index, text in _items(parsed.interrupt):
+    for index, text in _indexed_items(parsed.interrupt):
         checks.append((["interrupt", index], partial(parse_workloads, [text])))
-    for index, text in _items(parsed.accept_at_risk):
+    for index, text in _indexed_items(parsed.accept_at_risk):
         checks.append((["accept-at-risk", index], partial(parse_risk, flag="value ", subject=text)))
     for key in ("wait-for-jobs", "drain-timeout", "replacement-timeout"):
         text = getattr(parsed, key.replace("-", "_")) or "0"  # an unset key is checked as a valid duration
@@ -241,20 +249,24 @@ def _explain(message: str) -> tuple[str, list[str | int]]:
     match = _VALIDATION_ERROR.fullmatch(message)
     problem, path = (match["what"], match["path"] or "") if match else (message, "")
     key_path: list[str | int] = [name or int(index) for name, index in _PATH_SEGMENT.findall(path)]
-    unknown = re.fullmatch(r"Object contains unknown field `(.*)`", problem)
-    if unknown:
+    if unknown := re.fullmatch(r"Object contains unknown field `(.*)`", problem):
         key = unknown[1]
-        normalized = key.strip().lower().replace("_", "-")
-        known = {k for kind in (SettingsFile, Backup, Services) for k in kind.__struct_encode_fields__}
-        known.update(roll.KEYS)
-        hint = f": did you mean `{normalized}`?" if normalized in known and normalized != key else ""
-        return f"`{key}` is not a setting{hint}", [*key_path, key]
+        return _unknown_key_message(key), [*key_path, key]
     if types := re.fullmatch(r"Expected `(\w+)`, got `(\w+)`", problem):
         expected, actual = types.groups()
-        advice = "it has no value" if actual == "null" else _TYPES.get(expected, "")
+        advice = "it has no value" if actual == "null" else _ADVICE_BY_TYPE.get(expected, "")
         problem += f": {advice}" if advice else ""
     name = ".".join(str(segment) for segment in key_path)
     return f"{name}: {problem}" if name else problem, key_path
+
+
+def _unknown_key_message(key: str) -> str:
+    known_keys = set(roll.KEYS)
+    for section in (SettingsFile, Backup, Services):
+        known_keys.update(section.__struct_encode_fields__)
+    normalized = key.strip().lower().replace("_", "-")
+    hint = f": did you mean `{normalized}`?" if normalized in known_keys and normalized != key else ""
+    return f"`{key}` is not a setting{hint}"
 
 
 def _line_number(node: yaml.Node | None, key_path: list[str | int]) -> int:

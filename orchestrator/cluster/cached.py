@@ -33,48 +33,43 @@ class CachedCluster:
     nodes: tuple[Node, ...]  # the control plane node, and the nodes whose kubelet version is known
     unreachable: tuple[str, ...]  # nodes whose hosts did not respond
     source: str  # where the node list comes from, for messages
-    no_upgrade_in_progress: bool  # no upgrade is in progress, so control plane nodes may have joined since
+    no_upgrade_in_progress: bool  # if so, control plane nodes may have joined since the list was saved
 
 
-def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Callable[[str], None]) -> CachedCluster:
+def load_cached_cluster(
+    app: Connection, node: str, api_error: ApiUnreachable, say: Callable[[str], None]
+) -> CachedCluster:
     """Return the cluster whose only control plane node is `node`. Kubelet versions are read from the hosts.
 
-    Raise `why`, the error of the API request, if the nodes are unknown, if there are other control plane nodes, or if
-    the API server is not down.
+    Raise `api_error` if the nodes are unknown, if there are other control plane nodes, or if the API server is up.
     """
-    from orchestrator.cluster.facts import queries  # noqa: PLC0415  slow to import, and each command saves its nodes
-    from orchestrator.cluster.facts.host import parse_api, parse_host  # noqa: PLC0415
-
     run = _run_that_recorded(node, runs_on(app.session))
     nodes = saved_nodes(app.session)
-    source = SAVED
-    control_planes = {n.name for n in nodes if n.control_plane}
-    if run and node not in {n.name for n in nodes}:
+    is_saved = any(each.name == node for each in nodes)
+    if run and not is_saved:
         nodes = nodes_of_run(run)
         source = run.run
         control_planes = set(run.plan.control_planes)
+    else:
+        source = SAVED
+        control_planes = {each.name for each in nodes if each.control_plane}
     if control_planes != {node}:
-        why.add_note(_why_not_only_control_plane(node, {n.name for n in nodes}, control_planes))
-        raise why
+        api_error.add_note(_why_not_only_control_plane(node, {each.name for each in nodes}, control_planes))
+        raise api_error
     if active_run := runs.active_run(app.session.server):
         raise Locked(f"run {active_run} is in progress on that cluster", remedy="stop it with Ctrl-C, then try again")
     if run:
         use_ssh_like(app, run)
     app.session.answered = True  # so that an API server that comes back gets its time to start
     app.machines.add_nodes([n for n in nodes if n.addresses])
-    _, served_version = parse_api(app.reader.ask(node, queries.API, queries.CHECK_ONCE))
-    if served_version:
-        why.add_note(f"the API server responds on {node} itself; check the network path to {app.session.server}")
-        raise why
-    say(f"the API is down ({why}); using the nodes from {source}: {', '.join(n.name for n in nodes)}")
+    if _api_responds_on(app, node):
+        api_error.add_note(f"the API server responds on {node} itself; check the network path to {app.session.server}")
+        raise api_error
+    say(f"the API is down ({api_error}); using the nodes from {source}: {', '.join(n.name for n in nodes)}")
     say("no node will be drained, cordoned or uncordoned")
 
-    def kubelet_version(other_node: Node) -> str:
-        host = parse_host(other_node.name, app.reader.ask(other_node.name, queries.HOST_VERSIONS))
-        running_and_installed = (host.running, host.kubelet)
-        return str(max((v for v in running_and_installed if v), default=""))
-
-    answers = attempt_all([n for n in nodes if n.name != node], kubelet_version)
+    workers = [each for each in nodes if each.name != node]
+    answers = attempt_all(workers, lambda worker: _read_kubelet_version(app, worker.name))
     reachable = [replace(a.item, kubelet_version=a.value) for a in answers if a.value is not None]
     unreachable = tuple(a.item.name for a in answers if a.error)
     control_plane = next(n for n in nodes if n.name == node)
@@ -82,8 +77,24 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
         (control_plane, *reachable),
         unreachable,
         source,
-        no_upgrade_in_progress=run is None or not _in_progress(app, run, node),
+        no_upgrade_in_progress=run is None or not _is_upgrading(app, run, node),
     )
+
+
+def _api_responds_on(app: Connection, node: str) -> bool:
+    from orchestrator.cluster.facts import host, queries  # noqa: PLC0415  slow to import
+
+    _, served_version = host.parse_api(app.reader.ask(node, queries.API, queries.CHECK_ONCE))
+    return bool(served_version)
+
+
+def _read_kubelet_version(app: Connection, node: str) -> str:
+    """Return the newer of the running and the installed version; "" if the host has neither."""
+    from orchestrator.cluster.facts import host, queries  # noqa: PLC0415  slow to import
+
+    facts = host.parse_host(node, app.reader.ask(node, queries.HOST_VERSIONS))
+    versions = [version for version in (facts.running, facts.kubelet) if version]
+    return str(max(versions, default=""))
 
 
 def _run_that_recorded(node: str, among: Iterable[Contents]) -> Contents | None:
@@ -92,10 +103,11 @@ def _run_that_recorded(node: str, among: Iterable[Contents]) -> Contents | None:
     return next((run for run in complete if node in run.meta.get(runs.HOSTS, {})), None)
 
 
-def _in_progress(app: Connection, run: Contents, node: str) -> bool:
+def _is_upgrading(app: Connection, run: Contents, node: str) -> bool:
     """Whether a recent run started to change that control plane node, and has not finished."""
-    begun = any(s.node == node and s.action.startswith("kubeadm.") and s.id in run.history for s in run.plan.steps())
-    return begun and not run.ended and app.clock.wall() - run.started < RECENT_S
+    kubeadm_steps = (step for step in run.plan.steps() if step.node == node and step.action.startswith("kubeadm."))
+    has_started = any(step.id in run.history for step in kubeadm_steps)
+    return has_started and not run.ended and app.clock.wall() - run.started < RECENT_S
 
 
 def _why_not_only_control_plane(node: str, nodes: Collection[str], control_planes: Collection[str]) -> str:

@@ -15,16 +15,16 @@ from typing import Any
 import yaml
 
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, load_configuration
-from orchestrator.cluster.facts.manifest import Manifest
+from orchestrator.cluster.facts.manifest import Manifest, value_at
 from orchestrator.kube.versions import Version, minor, parse
 
 FLAG = "emulated-version"
 #: A variable of the API server. It holds the trial's start time, so that kubeadm keeps the time along with the flag.
 SINCE = "ORCHESTRATOR_TRIAL_SINCE"
-_TIME = "%Y-%m-%dT%H:%M:%SZ"
+_TIME_FORMAT = "%Y-%m-%dT%H:%M:%SZ"
 _SECTIONS = ("apiServer", "controllerManager", "scheduler")
 #: Source: Kubernetes 1.36, `component-base/compatibility`: `1.36`, or pairs such as `kube=1.36,wardle=1.2`.
-_VALUE = re.compile(r"(?:^|,)(?:kube=)?v?(\d+\.\d+)(?:,|$)")
+_FLAG_VALUE = re.compile(r"(?:^|,)(?:kube=)?v?(\d+\.\d+)(?:,|$)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,17 +37,16 @@ class Trial:
 
 def configured_trial(configuration: str) -> Trial | None:
     """Return the trial in a ClusterConfiguration; None without one."""
-    server = (load_configuration(configuration) or {}).get("apiServer")
-    arguments = server.get("extraArgs") if isinstance(server, dict) else None
-    values = [entry.get("value") for entry in _entries(arguments) if entry.get("name") == FLAG]
-    variables = server.get("extraEnvs") if isinstance(server, dict) else None
-    since = next((entry.get("value") for entry in _entries(variables) if entry.get("name") == SINCE), "")
-    return _trial(str(values[-1]), str(since)) if values else None
+    document = load_configuration(configuration)
+    versions = _values_named(FLAG, value_at(document, "apiServer", "extraArgs"))
+    start_times = _values_named(SINCE, value_at(document, "apiServer", "extraEnvs"))
+    since = start_times[0] if start_times else ""
+    return _parse_trial(versions[-1], since) if versions else None
 
 
 def running_trial(manifests: Iterable[Manifest]) -> Trial | None:
     """Return the trial of the first of these manifests that has one."""
-    trials = (_trial(m.flag(FLAG), m.variables.get(SINCE, "")) for m in manifests if m.name in CONTROL_PLANE)
+    trials = (_parse_trial(m.flag(FLAG), m.variables.get(SINCE, "")) for m in manifests if m.name in CONTROL_PLANE)
     return next(filter(None, trials), None)
 
 
@@ -59,15 +58,15 @@ def emulated_versions(manifests: Mapping[str, Manifest]) -> dict[str, str]:
 
 def served_trial(settings: Iterable[Mapping[str, str]]) -> Trial | None:
     """Return the trial of the first API server that has one, from the flags and variables of their pods."""
-    trials = (_trial(server.get(f"--{FLAG}", ""), server.get(SINCE, "")) for server in settings)
+    trials = (_parse_trial(server.get(f"--{FLAG}", ""), server.get(SINCE, "")) for server in settings)
     return next(filter(None, trials), None)
 
 
-def _trial(value: str, since: str) -> Trial | None:
-    version = _VALUE.search(value)
+def _parse_trial(value: str, since: str) -> Trial | None:
+    version = _FLAG_VALUE.search(value)
     emulated = parse(version[1]) if version else None
     try:
-        started_at = datetime.strptime(since, _TIME).replace(tzinfo=UTC).timestamp()
+        started_at = datetime.strptime(since, _TIME_FORMAT).replace(tzinfo=UTC).timestamp()
     except ValueError:
         started_at = None
     return Trial(emulated, started_at) if emulated else None
@@ -76,7 +75,7 @@ def _trial(value: str, since: str) -> Trial | None:
 def with_emulation(configuration: str, emulated: str, since: float | None) -> str:
     """Make all components of a ClusterConfiguration emulate a minor version, such as `1.36`; with "", none."""
     loaded = load_configuration(configuration) or {}
-    start = datetime.fromtimestamp(since, UTC).strftime(_TIME) if emulated and since is not None else ""
+    start = datetime.fromtimestamp(since, UTC).strftime(_TIME_FORMAT) if emulated and since is not None else ""
     for name in _SECTIONS:
         section = loaded[name] = loaded.get(name) or {}
         _set_entry(section, "extraArgs", FLAG, emulated)
@@ -102,6 +101,10 @@ def _set_entry(section: dict[str, Any], key: str, name: str, value: str) -> None
         section[key] = entries
 
 
+def _values_named(name: str, listed: Any) -> list[str]:
+    return [str(entry.get("value")) for entry in _entries(listed) if entry.get("name") == name]
+
+
 def _entries(listed: Any) -> list[dict[str, Any]]:
     """Return `extraArgs` or `extraEnvs` as a list of names and values, even if it is v1beta3's mapping."""
     if isinstance(listed, dict):
@@ -116,7 +119,10 @@ class _KubeadmDumper(yaml.SafeDumper):
 def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
     """Put double quotes around text that could be read as a number, a boolean or a time."""
     # Source: go-yaml reads YAML 1.1 more broadly than PyYAML does: `y`, `n` and `1e3` are not strings there.
-    is_ambiguous = re.fullmatch(r"(?i)|~|null|true|false|y|n|yes|no|on|off|[-+.]?\d[\d_.:+eTZ-]*|0[xo][\da-f]+", text)
+    is_keyword = re.fullmatch(r"~|null|true|false|y|n|yes|no|on|off", text, re.IGNORECASE)
+    is_decimal_or_time = re.fullmatch(r"[-+.]?\d[\d_.:+eTZ-]*", text, re.IGNORECASE)  # `1.36`, `2026-03-14T09:30:05Z`
+    is_hex_or_octal = re.fullmatch(r"0[xo][\da-f]+", text, re.IGNORECASE)
+    is_ambiguous = not text or is_keyword or is_decimal_or_time or is_hex_or_octal
     needs_quotes = is_ambiguous and text.count(".") < 2  # versions and IP addresses are never read as numbers
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, '"' if needs_quotes else None)
 

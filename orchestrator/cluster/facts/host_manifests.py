@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from orchestrator.cluster.facts import etcd_config
 from orchestrator.cluster.facts.kubeadm import STATIC
@@ -34,6 +35,14 @@ _FILE_FLAGS = frozenset({
 })  # fmt: skip
 
 
+class _Row(NamedTuple):
+    """A value for scripts, such as `etcd data-dir /var/lib/etcd`."""
+
+    subject: str  # a component, with or without MOVED_PREFIX, or the path of a manifest
+    key: str
+    value: str
+
+
 @dataclass(frozen=True, slots=True)
 class HostManifests:
     """The manifests on one host, in the order of their paths."""
@@ -53,42 +62,48 @@ class HostManifests:
         return tuple(each for each in self.pods if each.pod_name == component and each.path != standard_path)
 
     def script_values(self) -> str:
-        """Return the lines `COMPONENT KEY VALUE` for `manifest_values.sh`."""
-        lines: list[str] = []
+        """Return the lines `SUBJECT KEY VALUE` for `manifest_values.sh`."""
+        rows: list[_Row] = []
         for component in STATIC:
-            lines += [f"{subject} {key} {value}" for subject, key, value in self._values(component) if value]
+            rows += self._component_rows(component)
+            rows += self._moved_by_hand_rows(component)
+        lines = [" ".join(row) for row in rows if row.value]
         return "\n".join(line for line in lines if line.isprintable())
 
-    def _values(self, component: str) -> Iterator[tuple[str, str, str]]:
-        """Yield subject, key and value. `uid` and `similar-pod` let scripts tell the component's pod from others."""
+    def _component_rows(self, component: str) -> Iterator[_Row]:
+        """Describe a component. `uid` and `similar-pod` let scripts tell its pod from others."""
         if manifest := self.of(component):
-            yield from ((component, key, value) for key, value in _values_of(manifest))
+            yield from _manifest_rows(component, manifest)
         for each in (*self.pods, *self.aside):
             if each.path.endswith(f"/{component}.yaml"):
-                yield component, "uid", str(each.metadata.get("uid") or "")
+                yield _Row(component, "uid", str(each.metadata.get("uid") or ""))
                 if component == "etcd":  # by path, because the active manifest and one that is aside may differ
-                    yield each.path, "data-dir", each.data_dir
+                    yield _Row(each.path, "data-dir", each.data_dir)
             elif each.pod_name.startswith(f"{component}-"):
-                yield component, "similar-pod", each.pod_name
+                yield _Row(component, "similar-pod", each.pod_name)
         for each in self.duplicates(component):
-            yield component, "duplicate", each.path
+            yield _Row(component, "duplicate", each.path)
+
+    def _moved_by_hand_rows(self, component: str) -> Iterator[_Row]:
+        """List the files that may be the component's manifest. Their values are only reliable if they all agree."""
+        subject = MOVED_PREFIX + component
         candidates = self.moved.get(component, ())
         for each in candidates:
-            yield MOVED_PREFIX + component, "candidate", each.path
-        # Values from moved files are only reliable if all the candidates are identical.
-        if len({each.text for each in candidates}) == 1:
-            yield from ((MOVED_PREFIX + component, key, value) for key, value in _values_of(candidates[0]))
+            yield _Row(subject, "candidate", each.path)
+        are_identical = len({each.text for each in candidates}) == 1
+        if are_identical:
+            yield from _manifest_rows(subject, candidates[0])
 
 
-def _values_of(manifest: Manifest) -> Iterator[tuple[str, str]]:
-    yield "path", manifest.path
-    yield "image", manifest.image
-    yield "data-dir", manifest.data_dir
+def _manifest_rows(subject: str, manifest: Manifest) -> Iterator[_Row]:
+    yield _Row(subject, "path", manifest.path)
+    yield _Row(subject, "image", manifest.image)
+    yield _Row(subject, "data-dir", manifest.data_dir)
     for name, value in manifest.flags:
         if name in _FLAGS:
-            yield f"--{name}", value
+            yield _Row(subject, f"--{name}", value)
         elif name in _FILE_FLAGS:
-            yield f"--{name}", manifest.host_path(value) or value
+            yield _Row(subject, f"--{name}", manifest.host_path(value) or value)
 
 
 def parse_host_manifests(answer: str) -> HostManifests:

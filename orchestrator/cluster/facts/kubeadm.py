@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 import yaml
@@ -41,7 +41,8 @@ NO_MESSAGE = "kubeadm failed without a message"
 _EXIT_CODE_0 = ("0",)
 _MAX_ERROR_LENGTH = 512
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
-_PREFLIGHT_LINE = re.compile(r"^\s*\[(ERROR|WARNING) (\w[\w-]*)\]: (.*)$")
+#: Such as `[ERROR Port-6443]: Port 6443 is in use`.
+_PREFLIGHT_LINE = re.compile(r"^\s*\[(?P<level>ERROR|WARNING) (?P<check>\w[\w-]*)\]: (?P<text>.*)$")
 _REPLACED = re.compile(
     r'^\[upgrade/staticpods\] Moving new manifest to "([^"]+)" and backing up old manifest to "([^"]+)"'
 )
@@ -75,32 +76,43 @@ class KubeadmBackup:
 def parse_backups(answer: str) -> tuple[KubeadmBackup, ...]:
     """Parse the backups in the answer of `queries.KUBEADM_BACKUPS`, the newest first."""
     parts = sections(answer)
-    directories: dict[str, dict[str, Version]] = {}
+    versions_by_directory: dict[str, dict[str, Version]] = {}
     for section in parts.get("manifest", ()):
         path, directory = section.fields[:2]
         manifest = Manifest(path, section.text)
         if manifest.version:
             without_suffix = replace(manifest.version, vendor="")
-            directories.setdefault(directory, {})[manifest.name] = without_suffix
-    etcd_copies = (section.fields[:2] for section in parts.get("data", ()))
-    data = {_creation_time(backup_dir): data_path for data_path, backup_dir in etcd_copies}
-
-    def data_of(directory: str) -> str:
-        """Return the etcd backup of the same kubeadm run, which is named up to two seconds later."""
-        # Source: kubeadm 1.36, `NewKubeStaticPodPathManagerUsingTempDirs`: each directory gets its own timestamp.
-        month, second = _creation_time(directory)
-        return next((data[month, second + delay_s] for delay_s in range(3) if (month, second + delay_s) in data), "")
-
-    return tuple(KubeadmBackup(d, directories[d], data_of(d)) for d in sorted(directories, reverse=True))
+            versions_by_directory.setdefault(directory, {})[manifest.name] = without_suffix
+    etcd_copies: dict[_CreationTime, str] = {}
+    for section in parts.get("data", ()):
+        path, directory = section.fields[:2]
+        etcd_copies[_creation_time(directory)] = path
+    return tuple(
+        KubeadmBackup(directory, versions_by_directory[directory], _etcd_copy_of_same_run(directory, etcd_copies))
+        for directory in sorted(versions_by_directory, reverse=True)
+    )
 
 
-def _creation_time(directory: str) -> tuple[str, int]:
-    """Return the month and the second in the month at which kubeadm made a directory, from its name."""
+class _CreationTime(NamedTuple):
+    month: str  # such as `2026-03`
+    second_of_month: int
+
+
+def _etcd_copy_of_same_run(manifest_directory: str, etcd_copies: Mapping[_CreationTime, str]) -> str:
+    """Return the path of the etcd copy that was created up to two seconds after the directory, or ""."""
+    # Source: kubeadm 1.36, `NewKubeStaticPodPathManagerUsingTempDirs`: each directory gets its own timestamp.
+    created = _creation_time(manifest_directory)
+    possible_times = [_CreationTime(created.month, created.second_of_month + delay_s) for delay_s in (0, 1, 2)]
+    return next((etcd_copies[time] for time in possible_times if time in etcd_copies), "")
+
+
+def _creation_time(directory: str) -> _CreationTime:
+    """Parse the time in a name such as `kubeadm-backup-etcd-2026-03-14-09-30-05`."""
     match = _TIMESTAMP.search(directory)
     if match is None:
-        return directory, 0  # without a timestamp, it matches no other directory
+        return _CreationTime(directory, 0)  # without a timestamp, it matches no other directory
     day, hour, minute, second = map(int, match.groups()[1:])
-    return match[1], ((day * 24 + hour) * 60 + minute) * 60 + second
+    return _CreationTime(match[1], ((day * 24 + hour) * 60 + minute) * 60 + second)
 
 
 # ---- preflight -------------------------------------------------------------------------------------------------------
@@ -118,7 +130,9 @@ class PreflightError:
 def parse_failed_checks(output: str) -> tuple[PreflightError, ...]:
     """Parse the failed checks in kubeadm's stdout and stderr, without duplicates, errors first."""
     matches = (_PREFLIGHT_LINE.match(_COLOUR.sub("", line)) for line in output.splitlines())
-    errors = dict.fromkeys(PreflightError(check=m[2], fatal=m[1] == "ERROR", text=m[3].strip()) for m in matches if m)
+    errors = dict.fromkeys(
+        PreflightError(check=m["check"], fatal=m["level"] == "ERROR", text=m["text"].strip()) for m in matches if m
+    )
     return tuple(sorted(errors, key=lambda c: (not c.fatal, c.check)))
 
 
@@ -294,8 +308,11 @@ def keep_data(node: str, data: OtherData, configuration: str, directories: Itera
                 f"  sed 's#dataDir: {data.new_dir}$#dataDir: {data.current_dir}#' | {suggest.kubectl('replace -f -')}"
             )
         return f"set etcd.local.dataDir to {data.current_dir}: {suggest.kubectl('edit', *configmap)}"
-    current_dir = data.current_dir
-    new_dir = data.new_dir
+    return _move_data_instructions(node, data.current_dir, data.new_dir)
+
+
+def _move_data_instructions(node: str, current_dir: str, new_dir: str) -> str:
+    """Return commands that stop etcd, move its data, and start it again. They keep what is in the way as `.old`."""
     return (
         f"other control plane nodes use a different directory, so move the data to {new_dir}. As root on {node}:\n"
         "cd /etc/kubernetes && mv manifests/etcd.yaml . &&\n"

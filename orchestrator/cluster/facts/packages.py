@@ -65,10 +65,10 @@ def pattern(version: Version) -> str:
 def parse_installed(stdout: str) -> Mapping[str, Package]:
     """Parse the packages that dpkg-query printed, by name."""
     lines = [line for line in stdout.splitlines() if not line.endswith(_GONE)]
-    return {package.name: package for package in map(_installed, lines)}
+    return {package.name: package for package in map(_parse_package, lines)}
 
 
-def _installed(line: str) -> Package:
+def _parse_package(line: str) -> Package:
     match line.split("\t"):
         case [name, revision, state] if len(state.split()) == 3:
             wanted, error, status = state.split()
@@ -139,31 +139,37 @@ def parse_available(answer: str) -> AvailablePackages:
         raise FactUnreadable("the host reported no package repository", remedy="update the package lists on that host")
     output = update[0].text.strip().splitlines()
     errors = _update_errors(output, exit_code=" ".join(update[0].fields))
-    offered = {name: _offered_without_vendor(listed[0].text, name) for name in KUBERNETES}
-    lacking: dict[Version, tuple[str, ...]] = {}
-    for version in set().union(*offered.values()):
-        lacking[version] = tuple(name for name in KUBERNETES if version not in offered[name])
-    complete = {version: revision for version, revision in offered["kubeadm"].items() if not lacking[version]}
+    complete, incomplete = _split_by_completeness(listed[0].text)
     error = "; ".join(errors)
-    absent = _is_absent(output, errors)
+    not_released = _is_repository_missing(output, errors)
     requested_minor = parts["asked"][0].fields[0] if "asked" in parts else ""
     minor_is_missing = requested_minor and requested_minor not in map(minor, complete)
     if minor_is_missing and not error:  # the update succeeded, so the repository files have to explain it
         sources = parse_sources(parts)
         error = "; ".join(f"{source.path} {_why_no_packages(source, requested_minor)}" for source in sources)
-        absent = bool(error) and all(source.used for source in sources)  # a disabled source may have the minor
+        not_released = bool(error) and all(source.used for source in sources)  # a disabled source may have the minor
     keyrings = {s.fields[0]: parse_keys(base64.b64decode(s.text)) for s in parts.get("key", ())}
     published = parse_keys(base64.b64decode(parts.text("published")))
-    missing = {version: names for version, names in lacking.items() if names}
     return AvailablePackages(
         versions=complete,
         error=error,
-        absent=absent,
-        lacking=missing,
+        absent=not_released,
+        lacking=incomplete,
         keys=key_expiries(keyrings, published),
         keyrings=keyrings,
         published=published,
     )
+
+
+def _split_by_completeness(madison: str) -> tuple[dict[Version, str], dict[Version, tuple[str, ...]]]:
+    """Return the versions that have all packages, with kubeadm's revision, and the others, with what is missing."""
+    offered = {name: _offered_without_vendor(madison, name) for name in KUBERNETES}
+    missing_packages: dict[Version, tuple[str, ...]] = {}
+    for version in set().union(*offered.values()):
+        missing_packages[version] = tuple(name for name in KUBERNETES if version not in offered[name])
+    complete = {version: revision for version, revision in offered["kubeadm"].items() if not missing_packages[version]}
+    incomplete = {version: names for version, names in missing_packages.items() if names}
+    return complete, incomplete
 
 
 def _update_errors(output: list[str], exit_code: str) -> list[str]:
@@ -198,7 +204,7 @@ def _why_no_packages(source: RepositoryFile, minor_version: str) -> str:
     return f"{what} for {minor_version}: {source.entries[0]}"
 
 
-def _is_absent(output: Sequence[str], errors: Sequence[str]) -> bool:
+def _is_repository_missing(output: Sequence[str], errors: Sequence[str]) -> bool:
     """Whether the server reported that the repository does not exist. A failing server proves nothing."""
     # Source: apt 2.6, seen: after a 404 or 403, `E: The repository … does not have a Release file.`, with the reason
     # below `Err:`; if the server is not reached, `W: Failed to fetch …`.
