@@ -23,15 +23,17 @@ ASK_IDENTITY = tuple(command_line(_ASK, [script(__file__, "facts/ca_certificates
 def recognize(session: Session, list_nodes: Callable[[], Sequence[Node]], host: Machine, boot_id: str) -> None:
     """Raise OtherMachine unless the host is the node of its name.
 
-    The host's boot ID differs from the one that the Node had when it was read. The node may have rebooted since, and
+    Called when the host's `boot_id` differs from the one that the Node had. The node may have rebooted since, and
     its kubelet may not have reported yet. In that case, the cluster's CA and the hostname identify the host.
     """
     answer = host.run(ASK_IDENTITY, timeout_s=ASK_S, sudo=False, repeatable=True).text
-    name, _, digests = answer.partition("\n")
+    first_line, _, digests = answer.partition("\n")
+    hostname = first_line.lower()
+    expected_name = host.name
     # A host may have files of an earlier installation, too.
     ca_digests = {line.partition(" ")[0] for line in digests.splitlines()} - {""}
     cluster_ca = session.ca_sha256
-    if name.lower() == host.name and cluster_ca in ca_digests:
+    if hostname == expected_name and cluster_ca in ca_digests:
         return  # without a request to an API server that may have gone down with this host
     try:
         nodes = list_nodes()
@@ -39,22 +41,22 @@ def recognize(session: Session, list_nodes: Callable[[], Sequence[Node]], host: 
     except ApiError:
         nodes = saved_nodes(session)
         api_answers = False
-    node = next((n for n in nodes if n.name == host.name), None)
-    if node and node.boot_id == boot_id:
+    expected_node = next((n for n in nodes if n.name == expected_name), None)
+    if expected_node and expected_node.boot_id == boot_id:
         return
     if ca_digests and cluster_ca:
         in_cluster = cluster_ca in ca_digests
     else:
         # The CAs cannot be compared. The hostname is enough only while the API is down and kubelets cannot report.
-        in_cluster = not api_answers and name.lower() == host.name
-    actual_node = find_node(nodes, name.lower(), boot_id, ours=in_cluster)
-    is_other_node = actual_node and actual_node != host.name
+        in_cluster = not api_answers and hostname == expected_name
+    actual_name = find_node(nodes, hostname, boot_id, ours=in_cluster)
+    is_other_node = actual_name and actual_name != expected_name
     if is_other_node or not in_cluster:
         alternative_hint = f"if the cluster's CA was replaced: rm {path_of(session)}"
         if api_answers:
             check = suggest.kubectl("get node", host.name)
             alternative_hint = f"if {host.name} has just rebooted, wait until its kubelet reports; to check: {check}"
-        raise _other_machine(host, node, actual_node, alternative_hint)
+        raise _other_machine(host, expected_node, actual_name, alternative_hint)
 
 
 def find_node(nodes: Sequence[Node], name: str, boot_id: str, *, ours: bool) -> str:
@@ -66,9 +68,9 @@ def find_node(nodes: Sequence[Node], name: str, boot_id: str, *, ours: bool) -> 
     return next((node.name for node in nodes if node.boot_id == boot_id), "")
 
 
-def _other_machine(host: Machine, node: Node | None, actual_node: str, alternative_hint: str) -> OtherMachine:
+def _other_machine(host: Machine, node: Node | None, actual_name: str, alternative_hint: str) -> OtherMachine:
     route = host.transport.description
-    what = f"it is {actual_node}" if actual_node else "it belongs to a different cluster, or has just rebooted"
+    what = f"it is {actual_name}" if actual_name else "it belongs to a different cluster, or has just rebooted"
     address = route.removeprefix("ssh ")
     addresses = [a.address for a in node.addresses] if node else []
     if route == "this machine":
@@ -80,6 +82,6 @@ def _other_machine(host: Machine, node: Node | None, actual_node: str, alternati
     else:
         expected = addresses[0] if addresses else "unknown"
         remedy = f"check `Host {host.name}` in ~/.ssh/config: the address of {host.name} is {expected}"
-    if not actual_node:
+    if not actual_name:
         remedy += f"\n{alternative_hint}"
     return OtherMachine(f"{address} is not {host.name} of this cluster: {what}", remedy=remedy)

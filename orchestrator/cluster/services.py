@@ -6,7 +6,6 @@ that are not nodes are saved next to the node list, for `resume` and for when th
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -22,6 +21,7 @@ from orchestrator.cluster.facts.services import (
     SystemdService,
     known_units,
     parse_services,
+    parse_unit,
     without_other_etcds,
 )
 from orchestrator.cluster.inventory import save_other_hosts, saved_other_hosts
@@ -59,54 +59,69 @@ def find_services(
     """
     search = _HostSearch(app, nodes)
     configured_hosts = [check_destination(text) for text in app.settings.service_hosts]
-    known_units(app.settings.service_units)  # report a bad setting here, not as a host's failure
-    addresses: tuple[str, ...] = ()
-    with contextlib.suppress(ApiForbidden):
-        addresses = app.reader.api_server_addresses() if api else ()
+    _check_unit_settings(app.settings.service_units)
+    api_addresses = _api_server_addresses(app) if api else ()
+
     search.ask_nodes(node for node in nodes if all_nodes or node.control_plane)
-    search.ask_others(configured_hosts)
+    search.ask_destinations(configured_hosts)
     # A stopped API server does not advertise its address. A host that is permanently gone must not block anything.
     saved = saved_other_hosts(app.session)
     saved_destinations = [destination_of(host) for host in saved if host.name not in search.hosts]
-    search.ask_others(saved_destinations, optional=api)
-    search.ask_addresses(addresses)
-    servers = ClusterServices(search.hosts).etcd_servers
-    etcd_addresses = [_host_of(url) for url in servers if not url.startswith("unix")]
-    search.ask_addresses(etcd_addresses)
-    hosts = {name: without_other_etcds(host, servers) for name, host in search.hosts.items()}
+    search.ask_destinations(saved_destinations, ignore_errors=api)
+    search.ask_addresses(api_addresses)
+    etcd_urls = ClusterServices(search.hosts).etcd_servers
+    search.ask_addresses([_host_of(url) for url in etcd_urls if not url.startswith("unix")])
+
+    reached = {name: without_other_etcds(host, etcd_urls) for name, host in search.hosts.items()}
     # The settings file does not say which cluster it is for, and a saved host may have moved to another cluster.
     # Without the API, there are no advertised addresses to check against, so the saved hosts are assumed to belong.
-    trusted = () if api else [host.name for host in saved]
-    members = _cluster_members(hosts, addresses, app.session.ca_sha256, trusted)
-    hosts = {name: host for name, host in hosts.items() if name in members}
-    known = {node.name: node for node in nodes} | search.non_nodes
+    assumed_members = () if api else [host.name for host in saved]
+    members = _cluster_members(reached, api_addresses, app.session.ca_sha256, assumed_members)
+
+    nodes_by_host = {node.name: node for node in nodes} | search.non_nodes
     if api:
-        unreached_saved = [host for host in saved if host.name not in search.hosts]
-        reached_non_nodes = [search.non_nodes[name] for name, host in hosts.items() if not host.node]
-        save_other_hosts(app.session, [*reached_non_nodes, *unreached_saved])
-    return ClusterServices(hosts, search.unreached, {name: known[name] for name in hosts})
+        unreached_saved = [host for host in saved if host.name not in reached]
+        non_node_members = [search.non_nodes[name] for name, host in members.items() if not host.node]
+        save_other_hosts(app.session, [*non_node_members, *unreached_saved])
+    return ClusterServices(members, search.unreached, {name: nodes_by_host[name] for name in members})
+
+
+def _check_unit_settings(units: Iterable[str]) -> None:
+    """Raise BadUsage for an invalid unit, which would otherwise be reported as a host's failure."""
+    for text in units:
+        parse_unit(text)
+
+
+def _api_server_addresses(app: Connection) -> tuple[str, ...]:
+    try:
+        return app.reader.api_server_addresses()
+    except ApiForbidden:
+        return ()
 
 
 def _cluster_members(
-    hosts: dict[str, HostServices], addresses: Sequence[str], ca_sha256: str, trusted: Sequence[str]
-) -> set[str]:
+    hosts: dict[str, HostServices], api_addresses: Sequence[str], ca_sha256: str, assumed_members: Sequence[str]
+) -> dict[str, HostServices]:
     """Return the hosts that belong to the cluster: nodes, its API servers, their etcd, and the peers of that etcd."""
-    members = {
-        name
-        for name, host in hosts.items()
-        if host.node
-        or name in trusted
-        or any(_serves(host, a) for a in addresses)
-        or (ca_sha256 and host.ca_sha256 == ca_sha256)
-    }
-    for _ in range(2):  # the first round finds etcd, the second its peers
-        urls: set[str] = set()
-        for name in members:
-            urls.update(hosts[name].etcd_servers)
-            if etcd := hosts[name].of(ETCD):
-                urls.update(peer.partition("=")[2] for peer in etcd.urls("initial-cluster"))  # each is `NAME=URL`
-        members |= {name for name, host in hosts.items() if any(_serves(host, _host_of(url)) for url in urls)}
-    return members
+
+    def is_api_server(host: HostServices) -> bool:
+        has_cluster_ca = bool(ca_sha256) and host.ca_sha256 == ca_sha256
+        return any(_owns_address(host, address) for address in api_addresses) or has_cluster_ca
+
+    members = {name for name, host in hosts.items() if host.node or name in assumed_members or is_api_server(host)}
+    with_etcd = members | _etcd_hosts_used_by(members, hosts)
+    with_etcd_peers = with_etcd | _etcd_hosts_used_by(with_etcd, hosts)
+    return {name: host for name, host in hosts.items() if name in with_etcd_peers}
+
+
+def _etcd_hosts_used_by(names: Iterable[str], hosts: dict[str, HostServices]) -> set[str]:
+    """Return the hosts in the `--etcd-servers` and `--initial-cluster` flags of the named hosts."""
+    urls: set[str] = set()
+    for name in names:
+        urls.update(hosts[name].etcd_servers)
+        if etcd := hosts[name].of(ETCD):
+            urls.update(peer.partition("=")[2] for peer in etcd.urls("initial-cluster"))  # each is `NAME=URL`
+    return {name for name, host in hosts.items() if any(_owns_address(host, _host_of(url)) for url in urls)}
 
 
 def _host_of(url: str) -> str:
@@ -114,12 +129,13 @@ def _host_of(url: str) -> str:
     return host
 
 
-def _serves(host: HostServices, address: str) -> bool:
+def _owns_address(host: HostServices, address: str) -> bool:
     """Return whether an address belongs to the host, or is advertised by its API server or etcd."""
     etcd = host.of(ETCD)
     server = host.of(API_SERVER)
     advertised = [_host_of(url) for url in etcd.urls("advertise-client-urls")] if etcd else []
-    advertised += server.urls("advertise-address") if server else ()
+    if server:
+        advertised += server.urls("advertise-address")
     return host.has_address(address) or (address in advertised and not is_loopback(address))
 
 
@@ -157,17 +173,17 @@ class _HostSearch:
         self.ask_nodes(unique_nodes.values())
         others = [address for address in new if address not in node_by_address]
         # An IPv6 address is only a valid destination in brackets, which `format_destination` adds along with a port.
-        self.ask_others(format_destination(address, 22) if ":" in address else address for address in others)
+        self.ask_destinations(format_destination(address, 22) if ":" in address else address for address in others)
 
     def _is_new_address(self, address: str) -> bool:
         if not address or is_loopback(address):
             return False
-        return not any(_serves(host, address) for host in self.hosts.values())
+        return not any(_owns_address(host, address) for host in self.hosts.values())
 
-    def ask_others(self, destinations: Iterable[str], *, optional: bool = False) -> None:
+    def ask_destinations(self, destinations: Iterable[str], *, ignore_errors: bool = False) -> None:
         """Ask hosts by `[USER@]HOST[:PORT]`. Each is named after its hostname, unless that name is taken.
 
-        If they are `optional`, those that do not respond are left out of `unreached`.
+        With `ignore_errors`, those that do not respond are left out of `unreached`.
         """
 
         def ask(destination: str) -> HostServices:
@@ -182,12 +198,12 @@ class _HostSearch:
         for outcome in attempt_all(new, ask):
             destination = outcome.item
             host = outcome.value
-            if outcome.error and not optional:
-                other_name = (
+            if outcome.error and not ignore_errors:
+                hint = (
                     "if SSH knows the host by another name, list that name under services.hosts; see: "
                     f"{suggest.orchestrator('help settings')}"
                 )
-                self.unreached[destination] = (str(outcome.error), f"{outcome.error.remedy}\n{other_name}".strip())
+                self.unreached[destination] = (str(outcome.error), f"{outcome.error.remedy}\n{hint}".strip())
             if host is not None:
                 self._add_host(destination, host)
 

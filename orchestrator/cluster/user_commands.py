@@ -26,29 +26,51 @@ Variables = tuple[tuple[str, str], ...]
 VARIABLE_PREFIX = "ORCHESTRATOR_VAR_"
 #: These describe a machine, so a playbook's value must not replace a host's.
 MACHINE_VARIABLES = frozenset({"PATH", "HOME", "USER", "TMPDIR", "KUBECONFIG"})
-#: The program of a command, with its quotes.
+#: The program of a command, with its quotes: `'/opt/my tools'/check` in `'/opt/my tools'/check --all`.
 FIRST_WORD = re.compile(r"""\s*(?:'[^']*'|"[^"]*"|\\.|[^\s'"])*""")
 
 #: `$NAME`, `${NAME` or `${#NAME`.
 _REFERENCE = re.compile(r"\$(?:\{#?)?(\w+)")
-#: Text in single quotes, text in double quotes (which a shell still expands), or an escaped character.
-_QUOTED = re.compile(r"""'[^']*'|"(?P<expanded>(?:\\.|[^"\\])*)"|\\.""")
-#: Hooks of earlier releases had no shell, so their URLs may lack quotes.
-_URL_QUERY = re.compile(r"://[^\s?|&;<>$`]*\?(?:[^\s|&;<>$`]|&(?=\w))*")
-#: Replaces text whose special characters are not shell syntax.
-_PLAIN_WORD = "x"
-#: An operator, expansion or glob anywhere; or an assignment, subshell or builtin at the start.
-_SHELL_SYNTAX = re.compile(r"[\n|&;<>$`*?~]|^\w+=|^\(|^(?:[!.:]|cd|command|eval|exec|exit|type)(?:\s|$)")
+_QUOTED = re.compile(
+    r"""
+      '[^']*'                                # 'a b'
+    | "(?P<double_quoted>(?:\\.|[^"\\])*)"   # "a \" b"
+    | \\.                                    # \;
+    """,
+    re.VERBOSE,
+)
+#: Hooks of earlier releases had no shell, so their URLs may lack quotes: `curl https://host/path?a=1&b=2`.
+_URL_WITH_QUERY = re.compile(
+    r"""
+    ://[^\s?|&;<>$`]*              # ://host/path
+    \?(?:[^\s|&;<>$`]|&(?=\w))*    # ?a=1&b=2
+    """,
+    re.VERBOSE,
+)
+_SHELL_SYNTAX = re.compile(
+    r"""
+      [\n|&;<>$`*?~]                                     # an operator, expansion or glob: ls *.log
+    | ^\w+=                                              # an assignment: DEBUG=1 check
+    | ^\(                                                # a subshell: (check)
+    | ^(?:[!.:]|cd|command|eval|exec|exit|type)(?:\s|$)  # a builtin: exit 1
+    """,
+    re.VERBOSE,
+)
+#: A newline, a backtick, a comment, `$(` or `$'`. With these, `shlex` may pair quotes differently than a shell.
+_UNSUPPORTED_BY_SHLEX = re.compile(r"[\n`#]|\$[(']")
 
 
 def needs_shell(text: str) -> bool:
     """Return whether a command is more than a program and its arguments."""
-    if any(re.search("[$`]", quoted["expanded"] or "") for quoted in _QUOTED.finditer(text)):
+    double_quoted = "".join(match["double_quoted"] or "" for match in _QUOTED.finditer(text))
+    if "$" in double_quoted or "`" in double_quoted:  # echo "$HOME"
         return True
-    unquoted = _QUOTED.sub(_PLAIN_WORD, text.strip())
-    if "#" in unquoted and "\n" in text.strip():  # an apostrophe in a comment looks like a quote
+    command = text.strip()
+    without_quotes = _QUOTED.sub("x", command)  # grep 'a|b' -> grep x
+    if "#" in without_quotes and "\n" in command:  # an apostrophe in a comment looks like a quote
         return True
-    return bool(_SHELL_SYNTAX.search(_URL_QUERY.sub(_PLAIN_WORD, unquoted)))
+    without_urls = _URL_WITH_QUERY.sub("x", without_quotes)
+    return bool(_SHELL_SYNTAX.search(without_urls))
 
 
 def script_argv(text: str) -> tuple[str, ...]:
@@ -63,10 +85,14 @@ def command_argv(text: str) -> tuple[str, ...]:
     """
     if not needs_shell(text):
         return tuple(shlex.split(text))
-    only_shell_can_pair_quotes = re.search(r"[\n`#]|\$[(']", text.strip())
-    if not only_shell_can_pair_quotes:
-        shlex.split(text)  # raises if a quote is not closed
+    _check_quotes_are_closed(text)
     return ("sh", "-ec", text)
+
+
+def _check_quotes_are_closed(text: str) -> None:
+    """Raise ValueError for an unclosed quote, unless only a shell could tell."""
+    if not _UNSUPPORTED_BY_SHLEX.search(text.strip()):
+        shlex.split(text)
 
 
 def used_variables(text: str, environment: Mapping[str, str] = os.environ) -> Variables:

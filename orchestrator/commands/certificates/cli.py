@@ -158,16 +158,16 @@ def certificates(
         say(line)
     if expires_within is not None and any(row.due for row in rows):
         raise typer.Exit(Refused.exit_code)
-    if output.unread(survey):
+    if output.read_errors(survey):
         raise typer.Exit(HOSTS_UNREACHABLE)
 
 
 def _warn_about_gaps(survey: hosts.Survey) -> None:
-    if output.replacing(survey):
+    if output.cas_being_replaced(survey):
         warn(f"warning: both the old and the new CAs are trusted. To finish the replacement: {hints.replace_ca()}")
     if not survey.listed:
         warn("warning: the API cannot list the nodes, so some may be missing")
-    for why in output.unread(survey):
+    for why in output.read_errors(survey):
         warn(f"warning: not listed: {why}")
     for remedy in dict.fromkeys(err.remedy for err in survey.unreached.values()):
         say(f"hint: {remedy}")
@@ -218,8 +218,8 @@ def renew(
     first = _run(app, prepared, accepted, metadata)
     outcomes = [first]
     if may_miss_nodes and first.run:
-        outcomes += _renew_unseen(app, first, list(survey.nodes), accepted)
-    perform.finish(app, first, common.output, "renewed", table=_describe_renewal(app, outcomes))
+        outcomes += _renew_remaining_nodes(app, first, list(survey.nodes), accepted)
+    perform.finish(app, first, common.output, "renewed", table=_finish_renewal(app, outcomes))
 
 
 def _selected_nodes(survey: hosts.Survey, selection: NodeSelection) -> tuple[str, ...]:
@@ -246,8 +246,8 @@ def _is_dry_run_with_changes(outcome: RunOutcome) -> bool:
     return outcome.exit_code != 0
 
 
-def _describe_renewal(app: App, outcomes: Sequence[RunOutcome]) -> str:
-    """Return the result of a renewal, which can take two runs."""
+def _finish_renewal(app: App, outcomes: Sequence[RunOutcome]) -> str:
+    """Save the node list, and return the result of a renewal, which can take two runs."""
     nodes = [step.node for outcome in outcomes for step in outcome.plan.steps_of(WriteFiles.Params)]
     if _is_dry_run_with_changes(outcomes[0]):
         return "\n".join(f"node/{node} would be renewed{perform.suffix(app)}" for node in nodes)
@@ -256,7 +256,7 @@ def _describe_renewal(app: App, outcomes: Sequence[RunOutcome]) -> str:
     took = elapsed(sum(outcome.took_s for outcome in outcomes))
     lines = [f"node/{node} renewed" for node in nodes]
     lines.append(f"Renewed the certificates on {count(len(nodes), 'node')} in {took}.")
-    _, next_steps, _ = result(app, outcomes[0])
+    next_steps = _save_nodes_and_summarize(app, outcomes[0])
     return "\n".join([*lines, next_steps])
 
 
@@ -265,20 +265,20 @@ def resume_renewal(app: App, run: str, resume_run: Callable[[str], RunOutcome]) 
     outcome = resume_run(run)
     resumed_run = app.origin
     if resumed_run and (seen := resumed_run.meta.get("seen")):
-        _renew_unseen(app, outcome, seen, tuple(resumed_run.meta.get("accept", ())))
+        _renew_remaining_nodes(app, outcome, seen, tuple(resumed_run.meta.get("accept", ())))
     return outcome
 
 
-def _renew_unseen(app: App, outcome: RunOutcome, seen: list[str], accept: tuple[str, ...]) -> list[RunOutcome]:
+def _renew_remaining_nodes(app: App, outcome: RunOutcome, seen: list[str], accept: tuple[str, ...]) -> list[RunOutcome]:
     """Renew the nodes that only the API knows, now that it is back. The user has already confirmed all nodes."""
     source = next(outcome.plan.steps_of(RestartReaders.Params)).params.source
     survey = hosts.Survey(listed=True)
     survey.read(app, [node for node in hosts.list_nodes(app, source) if node.name not in seen], skip=())
-    if only := list(survey.hosts):
+    if new_nodes := list(survey.hosts):
         survey.hosts[source] = read_host(app.reader, source)  # only for its CAs: it is not renewed again
         app.settings = replace(app.settings, yes=True)
         options = commands.Options(detour=False, kubeconfig=False, accept=accept)
-        return [_run(app, prepare_renewal(app, survey, only, options), accept, metadata={})]
+        return [_run(app, prepare_renewal(app, survey, new_nodes, options), accept, metadata={})]
     for warning in commands.describe_skipped(survey):
         warn(f"warning: {warning}")
     return []
@@ -354,7 +354,7 @@ def replace_ca(
     outcome = _run(app, prepare_replacement(app, survey, options), options.accept, metadata={})
     # Without the API, up to two more runs follow: for the nodes that only the API knows, and then for the pods.
     for _ in range(2):
-        if not outcome.run or not _awaits_other_nodes(outcome):
+        if not outcome.run or not _needs_another_run(outcome):
             break
         app.settings = replace(app.settings, yes=True)
         survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), say=discard)
@@ -363,11 +363,11 @@ def replace_ca(
     if _is_dry_run_with_changes(outcome):
         text = f"The CAs would be replaced{perform.suffix(app)}."
     else:
-        _, text, _ = result(app, outcome)
+        text = _save_nodes_and_summarize(app, outcome)
     perform.finish(app, outcome, common.output, _REPLACED, table=text or "There is nothing to do.")
 
 
-def _awaits_other_nodes(outcome: RunOutcome) -> bool:
+def _needs_another_run(outcome: RunOutcome) -> bool:
     """Return whether a replacement has only repaired hosts, so that other nodes or the pods are left."""
     # Without the API, a replacement goes straight to the phase that drops the old CAs.
     return {step.params.phase for step in outcome.plan.steps_of(BeginPhase.Params)} == {Phase.DROP}
@@ -395,16 +395,22 @@ def _run(app: App, prepared: commands.PreparedRun, accepted: Sequence[str], meta
 
 
 def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:  # noqa: ARG001
-    """Return the last lines of a run, with what is left to do: as JSON fields, as text, and the exit code.
+    """Wrap up a run, and return what every kind of run returns: JSON fields, text, and the exit code."""
+    return {}, _save_nodes_and_summarize(app, outcome), 0
 
-    This also saves the node list. All kinds of runs share this signature; here, only the text varies.
-    """
+
+def _save_nodes_and_summarize(app: App, outcome: RunOutcome) -> str:
+    """Save the node list, and return the last lines of a run, with what is left to do; "" if nothing restarted."""
     step = next(outcome.plan.steps_of(RestartReaders.Params), None)
     if not outcome.run or not step:
-        return {}, "", 0
+        return ""
     with contextlib.suppress(OrchestratorError):  # the saved list is keyed by the kubeconfig's CA, which may be new
         if nodes := hosts.list_nodes(app, step.params.source):
             save_nodes(connect(app.settings.kubeconfig, app.settings.context), nodes)
+    return _describe_result(outcome)
+
+
+def _describe_result(outcome: RunOutcome) -> str:
     took = elapsed(outcome.took_s)
     old_files = f"Old files: {BACKUP_DIRECTORY}/certificates-* on each node"
     if any(outcome.plan.steps_of(FinishReplacement.Params)):
@@ -414,7 +420,7 @@ def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[s
             old_files,
             f"Earlier backups use the old CAs. To take a new one: {suggest.orchestrator('etcd backup')}",
         ]
-    elif _awaits_other_nodes(outcome):
+    elif _needs_another_run(outcome):
         lines = [old_files, "The API is back. To continue with the other nodes and the pods:", str(hints.replace_ca())]
     elif any(outcome.plan.steps_of(BeginPhase.Params)):
         lines = [
@@ -426,7 +432,7 @@ def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[s
         ]
     else:
         lines = [old_files, f"To see the new expiry dates: {suggest.orchestrator('certificates')}"]
-    return {}, "\n".join(lines), 0
+    return "\n".join(lines)
 
 
 def _describe_not_restarted(outcome: RunOutcome, *, old_is_trusted: bool) -> list[str]:

@@ -57,11 +57,11 @@ def plan_pod_restarts(
         return PodRestarts()
     began = source.replacement.began  # phase -> its start time
     tokens = parse_tokens(_query_api(app, source, queries.TOKENS))
-    pods = _query_api(app, source, queries.PODS)
-    # Pods from before the `pods` phase (all, if it has not begun) are restarted if possible. Only those that started
-    # before the new CAs were published never loaded them, and are reported if they keep running.
-    stale = find_stale_pods(pods, began.get(Phase.PODS, ""), tokens)
-    without_new_cas = find_stale_pods(pods, trusts_new_cas_since(began), tokens)
+    pods_answer = _query_api(app, source, queries.PODS)
+    # These are restarted if possible: the pods from before the `pods` phase, or all if it has not begun.
+    candidates = find_stale_pods(pods_answer, began.get(Phase.PODS, ""), tokens)
+    # These are reported if they keep running: the pods from before the new CAs were published.
+    without_new_cas = find_stale_pods(pods_answer, trusts_new_cas_since(began), tokens)
     without_rollout = dict.fromkeys(without_new_cas.others, _NO_ROLLOUT)
     warnings = []
     if tokens and CaKind.SERVICE_ACCOUNTS in cas:
@@ -71,20 +71,20 @@ def plan_pod_restarts(
         return PodRestarts(not_restarted=disabled | without_rollout, warnings=tuple(warnings))
     api = read_through(app, source.node)
     all_pods = api.pods()
-    workloads = set(stale.controllers)
-    replaced = [pod for pod in all_pods if _name_of(workload_key_of(pod)) in workloads]
-    forecast = survey_replacements(api, replaced, app.clock.wall(), rollout=True)
+    workloads = set(candidates.controllers)
+    candidate_pods = [pod for pod in all_pods if _name_of(workload_key_of(pod)) in workloads]
+    forecast = survey_replacements(api, candidate_pods, app.clock.wall(), rollout=True)
     if delete_emptydir_data:
         forecast = forecast.accepting(RiskKind.EMPTY_DIR)
     risks = {_name_of(workload): risk for workload, risk in forecast.by_application().items()}
-    at_risk = {name: risks[name] for name in without_new_cas.controllers if name in risks}
-    not_restarted = {name: risk.why for name, risk in at_risk.items()} | without_rollout
+    unsafe_to_restart = {name: risks[name] for name in without_new_cas.controllers if name in risks}
+    not_restarted = {name: risk.why for name, risk in unsafe_to_restart.items()} | without_rollout
     infrastructure = _find_infrastructure(api, all_pods) if not_restarted else set()
     return PodRestarts(
-        rollouts=tuple(name for name in stale.controllers if name not in risks),
+        rollouts=tuple(name for name in candidates.controllers if name not in risks),
         not_restarted=not_restarted,
         infrastructure=tuple(name for name in not_restarted if name in infrastructure),
-        with_empty_dir=tuple(name for name, risk in at_risk.items() if risk.kind is RiskKind.EMPTY_DIR),
+        with_empty_dir=tuple(name for name, risk in unsafe_to_restart.items() if risk.kind is RiskKind.EMPTY_DIR),
         warnings=(*warnings, *forecast.notes),
     )
 

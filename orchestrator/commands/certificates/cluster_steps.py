@@ -94,15 +94,16 @@ class AwaitHeartbeats(Wait):
             return self.Facts(api_error=answer.text("broken") or "no response")
         kubelets = parse_pairs(answer, "kubelets")
         leaders = parse_pairs(answer, "leaders")
-        ready = parse_pairs(answer, "ready")
-        nodes = [node for node in step.params.nodes if node in ready]  # those that the API lists, Ready or not
+        ready_status = parse_pairs(answer, "ready")
+        nodes = [node for node in step.params.nodes if node in ready_status]
         leases = {f"the kubelet of {node}": kubelets.get(node, "") for node in nodes}
         if step.params.leaders:
             leases |= {name: leaders[name] for name in LEADERS if name in leaders}
-        first = self._first_leases.setdefault(step.id, leases)
+        # The first probe records the renewal times. Any other time in a later probe is a heartbeat.
+        baseline = self._first_leases.setdefault(step.id, leases)
         return self.Facts(
-            without_heartbeat=[name for name, renewed in leases.items() if renewed == first.get(name)],
-            unready=[node for node in nodes if ready[node] != "True"],
+            without_heartbeat=[name for name, renewed in leases.items() if renewed == baseline.get(name)],
+            unready=[node for node in nodes if ready_status[node] != "True"],
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -236,21 +237,24 @@ class RestartPods(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         began = read_replacement(reader, step.node).began
         since = began.get(Phase.PODS, "")
-        tokens = sections(reader.ask(step.node, queries.TOKENS))
-        answer = sections(reader.ask(step.node, queries.PODS))
-        if api_error := tokens.text("broken") or answer.text("broken"):
+        tokens_answer = sections(reader.ask(step.node, queries.TOKENS))
+        pods_answer = sections(reader.ask(step.node, queries.PODS))
+        if api_error := tokens_answer.text("broken") or pods_answer.text("broken"):
             return self.Facts(api_error=api_error)
-        stale = find_stale_pods(answer, since, parse_tokens(tokens))
-        clock = answer["clock"][0].fields[0]
-        phase_age_s = (datetime.fromisoformat(clock) - datetime.fromisoformat(since or clock)).total_seconds()
-        has_pods_without_rollout = bool(stale.others)
-        some_keep_running = has_pods_without_rollout or not all(map(step.params.restarts, stale.controllers))
+        token_secrets = parse_tokens(tokens_answer)
+
+        stale = find_stale_pods(pods_answer, since, token_secrets)
+        to_restart = [name for name in stale.controllers if step.params.restarts(name)]
+        some_keep_running = bool(stale.others) or len(to_restart) < len(stale.controllers)
+        now = datetime.fromisoformat(pods_answer["clock"][0].fields[0])
+        phase_age_s = (now - datetime.fromisoformat(since)).total_seconds() if since else 0.0
+
         # Only pods that started before the new CAs were published are reported as not restarted.
-        without_new_cas = find_stale_pods(answer, trusts_new_cas_since(began), parse_tokens(tokens))
+        without_new_cas = find_stale_pods(pods_answer, trusts_new_cas_since(began), token_secrets)
         skipped_workloads = [name for name in without_new_cas.controllers if not step.params.restarts(name)]
         return self.Facts(
             since=since,
-            controllers=[name for name in stale.controllers if step.params.restarts(name)],
+            controllers=to_restart,
             not_restarted=[*skipped_workloads, *without_new_cas.others],
             rereading=some_keep_running and phase_age_s < TOKEN_RELOAD_S,
         )
@@ -258,11 +262,9 @@ class RestartPods(Converge):
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when no rollout is left, and the remaining pods have had time to reload their tokens."""
         if facts.api_error:
-            return (
-                _retry_after_api_error(facts, step)
-                if history.has_started
-                else Needed("those with a service account token")
-            )
+            if history.has_started:
+                return _retry_after_api_error(facts, step)
+            return Needed("those with a service account token")
         if history.has_started and not facts.since:
             return superseded()
         if facts.controllers:
@@ -276,26 +278,28 @@ class RestartPods(Converge):
         if not facts.controllers:
             return
         controller = facts.controllers[0]
-        run.waiting()
+        run.waiting()  # raises if the run was asked to stop
         # Source: kubectl, `polymorphichelpers/objectrestarter.go`. Repeating the same time starts no second rollout.
         template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": facts.since}}}
         _patch(writer, step.node, controller, {"spec": {"template": template}})
+        self._wait_for_rollout(writer, step, controller, run)
 
+    def _wait_for_rollout(self, reader: ClusterReader, step: Step[Params], controller: str, run: StepContext) -> None:
         cause = ""
-        asked_at = run.clock.now()
+        cause_read_at = run.clock.now()
 
-        # Returns what the rollout still waits for; "" once it is done.
-        def check() -> str:
-            nonlocal cause, asked_at
-            latest = self.probe(writer, step)
+        def poll_rollout() -> str:
+            """Refresh `cause` if that is due. Return what the rollout waits for; "" once it is done."""
+            nonlocal cause, cause_read_at
+            latest = self.probe(reader, step)
             if not latest.api_error and controller not in latest.controllers:
                 return ""
-            if run.clock.now() - asked_at >= CAUSE_INTERVAL_S:
-                cause = _why_stuck(writer, controller)
-                asked_at = run.clock.now()
+            if run.clock.now() - cause_read_at >= CAUSE_INTERVAL_S:
+                cause = _why_stuck(reader, controller)
+                cause_read_at = run.clock.now()
             return f"{controller} still has old pods" + (f" ({cause})" if cause else "")
 
-        if why := problem_after_polling(run, check, ROLLOUT_S):
+        if why := problem_after_polling(run, poll_rollout, ROLLOUT_S):
             namespace, name = controller.split("/", 1)
             watch = suggest.kubectl("rollout status", name, "-n", namespace)
             raise GoalNotReached(

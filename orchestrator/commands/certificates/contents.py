@@ -18,6 +18,12 @@ from orchestrator.errors import Refused
 #: Returns the new certificates and the new key for a file, signed by the CA that the change specifies.
 Issue = Callable[[CertificateFile, str], tuple[bytes, bytes]]
 
+#: What precedes the flag's value: `--flag=`, or in a list `--flag", ` (JSON) or `--flag\n  - ` (YAML).
+_SIGNER_FLAG_PREFIX = rf"""--{SIGNER_FLAG}(?:=|["']?[\s,]+(?:- +)?)"""
+_OPTIONAL_QUOTE = r"""["']?"""
+#: A value ends at whitespace, or at a quote, comma or brace in JSON.
+_VALUE = r"""[^\s"',}]+"""
+
 
 def new_contents(  # noqa: C901  a case for each edit
     host: HostCertificates,
@@ -33,16 +39,17 @@ def new_contents(  # noqa: C901  a case for each edit
 
     def replace_value(path: str, prefix_pattern: str, value: bytes) -> None:
         """Replace the value that follows a pattern. The rest of the file stays as it is."""
-        # The value may be quoted. It ends at whitespace, or at a quote, comma or brace in JSON.
-        pattern = rf"""({prefix_pattern}["']?)[^\s"',}}]+""".encode()
-        files[path], matches = re.subn(pattern, lambda match: match[1] + value, files.get(path) or read(path))
+        pattern = f"(?P<prefix>{prefix_pattern}{_OPTIONAL_QUOTE}){_VALUE}".encode()
+        content = files.get(path) or read(path)
+        files[path], matches = re.subn(pattern, lambda match: match["prefix"] + value, content)
         if matches != 1:
             raise Refused(
                 f"{host.node}: cannot edit {path}", remedy="restore kubeadm's format of the file, then resume"
             )
 
     def embed(path: str, name: str, content: bytes) -> None:
-        replace_value(path, rf"""{name}-data["']?: *""", base64.b64encode(content))
+        """Set a kubeconfig field such as `client-key-data: BASE64`."""
+        replace_value(path, f"{name}-data{_OPTIONAL_QUOTE}: *", base64.b64encode(content))
 
     for change in changes:
         path = change.path
@@ -54,8 +61,7 @@ def new_contents(  # noqa: C901  a case for each edit
             case FileEdit.EMBED:  # the value has the CAs for a kubeconfig
                 embed(path, "certificate-authority", change.value.encode())
             case FileEdit.POINT:  # the value is the path of the certificate that the controller manager signs with
-                # The flag's value follows `=`, or is the next item of a YAML or JSON list.
-                replace_value(path, rf"""--{SIGNER_FLAG}(?:=|["']?[\s,]+(?:- +)?)""", change.value.encode())
+                replace_value(path, _SIGNER_FLAG_PREFIX, change.value.encode())
             case FileEdit.REMOVE:
                 if key_path := leaves[path].key:
                     files[key_path] = None

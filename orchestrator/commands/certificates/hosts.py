@@ -58,14 +58,14 @@ class Survey:
         self.nodes |= new
         self.skipped |= new.keys() & set(skip)
         asked = [node for node in new.values() if node.name not in skip]
-        for outcome in attempt_all(asked, lambda node: _read(app, node)):
+        for outcome in attempt_all(asked, lambda node: _read_and_verify(app, node)):
             if outcome.value:
                 self.hosts[outcome.item.name] = outcome.value
             elif outcome.error:
                 self.unreached[outcome.item.name] = outcome.error
 
 
-def _read(app: Connection, node: Node) -> HostCertificates:
+def _read_and_verify(app: Connection, node: Node) -> HostCertificates:
     """Read a host. Without a boot ID or an explicit destination, its kubelet's certificate has to identify it."""
     app.machines.add_nodes([node])
     host = read_host(app.reader, node.name)
@@ -93,7 +93,7 @@ def survey_hosts(app: Connection, via: Sequence[str], skip: Collection[str], say
     else:
         survey.listed = True
         survey.read(app, cluster.nodes, skip)
-        if not _has_only_static_pods(survey):
+        if not _control_plane_runs_on_nodes(survey):
             with contextlib.suppress(ApiError):
                 survey.read(app, cluster.services(all_nodes=False).nodes_by_host.values(), skip)
     if unknown := sorted(set(skip) - survey.skipped):
@@ -103,7 +103,7 @@ def survey_hosts(app: Connection, via: Sequence[str], skip: Collection[str], say
     return survey
 
 
-def _has_only_static_pods(survey: Survey) -> bool:
+def _control_plane_runs_on_nodes(survey: Survey) -> bool:
     """Return whether API servers and etcd are on the nodes, so that no other host has certificates."""
     # `flags` has an entry for each static pod. `rancher` is set on k3s and RKE2, which bring their own control plane.
     return any("etcd" in host.flags or host.rancher for host in survey.hosts.values())
@@ -119,27 +119,32 @@ def _read_without_api(
         api_error.remedy = "to continue over SSH, pass a control plane node with --via [USER@]HOST"
         raise api_error
     say(f"the API is unavailable ({api_error}); continuing over SSH")
-    survey.read(app, [_identify(app, host) for host in _without_boot_ids(cluster.named)], skip)
+    survey.read(app, [_with_node_name(app, host) for host in _without_boot_ids(cluster.named)], skip)
     survey.read(app, (node for node in saved if node.control_plane), skip)
     _refuse_other_cluster(app, survey)  # before these hosts are asked for more hosts
     if nodes := _list_nodes_through_any(app, survey.control_planes):
-        gone = survey.unreached.keys() - {node.name for node in nodes}
-        survey.unreached = {name: err for name, err in survey.unreached.items() if name not in gone}
-        survey.read(app, nodes, skip)
-        for node in nodes:  # those that were read earlier have neither a status nor labels yet
-            survey.nodes[node.name] = replace(survey.nodes[node.name], ready=node.ready, labels=node.labels)
-        survey.listed = True
-    else:
+        _read_listed_nodes(app, survey, nodes, skip)
+    elif saved:
         survey.read(app, saved, skip)
-        if not saved:
-            survey.read(app, _find_etcd_members(app, survey), skip)
+    else:
+        survey.read(app, _find_etcd_members(app, survey), skip)
     survey.read(app, cluster.other_hosts, skip)
     _refuse_other_cluster(app, survey)
 
 
-def _identify(app: Connection, host: Node) -> Node:
+def _read_listed_nodes(app: Connection, survey: Survey, nodes: Sequence[Node], skip: Collection[str]) -> None:
+    """Complete the survey with the nodes that an API server has listed, and forget the errors of all other hosts."""
+    listed_names = {node.name for node in nodes}
+    survey.unreached = {name: err for name, err in survey.unreached.items() if name in listed_names}
+    survey.read(app, nodes, skip)
+    for node in nodes:  # those that were read earlier have neither a status nor labels yet
+        survey.nodes[node.name] = replace(survey.nodes[node.name], ready=node.ready, labels=node.labels)
+    survey.listed = True
+
+
+def _with_node_name(app: Connection, host: Node) -> Node:
     """Return a `--via` host under its node name, which is in its kubelet's certificate."""
-    return replace(host, name=_read(app, host).kubelet_name or host.name)
+    return replace(host, name=_read_and_verify(app, host).kubelet_name or host.name)
 
 
 def list_nodes(app: Connection, control_plane: str) -> tuple[Node, ...]:
@@ -179,6 +184,19 @@ def _find_etcd_members(app: Connection, survey: Survey) -> list[Node]:
 
 def _refuse_other_cluster(app: Connection, survey: Survey) -> None:
     """Raise unless all nodes trust the kubeconfig's CA or, without one, the CA of the first control plane node."""
+    cluster_cas, ca_origin = _expected_cas(app, survey)
+    for host in survey.hosts.values():
+        is_node = host.kubelet_name or host.is_control_plane  # an external etcd host need not trust the cluster CA
+        if cluster_cas and is_node and not host.trusts(cluster_cas):
+            raise Refused(
+                f"{host.node} does not trust the CA of {ca_origin}: it belongs to a different cluster, or the CA was "
+                "replaced",
+                remedy=f"check --context and --via, get a new kubeconfig, or pass --skip-node {host.node}",
+            )
+
+
+def _expected_cas(app: Connection, survey: Survey) -> tuple[tuple[PemCertificate, ...], str]:
+    """Return the CAs that identify the cluster, and the context or node that they come from."""
     cluster_cas: tuple[PemCertificate, ...] = ()
     ca_origin = f"context {app.session.choice.context}"
     with contextlib.suppress(ApiError):
@@ -189,16 +207,8 @@ def _refuse_other_cluster(app: Connection, survey: Survey) -> None:
             cluster_cas = file.chain
             ca_origin = first.node
     for host in survey.control_planes:  # during a replacement, the cluster has two
-        staged_cas = parse_certificates(
-            "".join(host.replacement.public.get(f"cluster.{age}", "") for age in ("old", "new"))
-        )
+        staged_pems = host.replacement.public
+        staged_cas = parse_certificates(staged_pems.get("cluster.old", "") + staged_pems.get("cluster.new", ""))
         if any(certificate.is_among(cluster_cas) for certificate in staged_cas):
             cluster_cas += staged_cas
-    for host in survey.hosts.values():
-        is_node = host.kubelet_name or host.is_control_plane  # an external etcd host need not trust the cluster CA
-        if cluster_cas and is_node and not host.trusts(cluster_cas):
-            raise Refused(
-                f"{host.node} does not trust the CA of {ca_origin}: it belongs to a different cluster, or the CA was "
-                "replaced",
-                remedy=f"check --context and --via, get a new kubeconfig, or pass --skip-node {host.node}",
-            )
+    return cluster_cas, ca_origin

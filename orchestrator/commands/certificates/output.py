@@ -57,7 +57,7 @@ def list_rows(
     return rows
 
 
-def unread(survey: Survey) -> list[str]:
+def read_errors(survey: Survey) -> list[str]:
     """Return why hosts or files are missing from the list."""
     damaged = (
         f"{node}: {path} contains no certificate" for node, host in survey.hosts.items() for path in host.damaged
@@ -65,7 +65,7 @@ def unread(survey: Survey) -> list[str]:
     return [*map(str, survey.unreached.values()), *damaged]
 
 
-def replacing(survey: Survey) -> list[str]:
+def cas_being_replaced(survey: Survey) -> list[str]:
     """Return the CAs whose replacement is in progress."""
     return list(dict.fromkeys(str(ca) for host in survey.control_planes for ca in host.replacement.cas))
 
@@ -150,7 +150,9 @@ def document(survey: Survey, rows: Sequence[ListedCertificate]) -> CertificateLi
         }
         for row in rows
     ]
-    return bodies.build(CertificateList, certificates=certificates, unread=unread(survey), replacing=replacing(survey))
+    return bodies.build(
+        CertificateList, certificates=certificates, unread=read_errors(survey), replacing=cas_being_replaced(survey)
+    )
 
 
 def metrics(survey: Survey, rows: Sequence[ListedCertificate], context: str, now: float) -> str:
@@ -165,6 +167,6 @@ def metrics(survey: Survey, rows: Sequence[ListedCertificate], context: str, now
     samples = [(cluster | dict(zip(labels, values, strict=True)), end) for values, end in sorted(expires.items())]
     return (
         gauge(f"{PREFIX}timestamp_seconds", "When the certificates were read.", [(cluster, now)])
-        + gauge(f"{PREFIX}unread", "How many hosts and files could not be read.", [(cluster, len(unread(survey)))])
+        + gauge(f"{PREFIX}unread", "How many hosts and files could not be read.", [(cluster, len(read_errors(survey)))])
         + gauge(f"{PREFIX}expiration_timestamp_seconds", "When the certificate expires.", samples)
     )

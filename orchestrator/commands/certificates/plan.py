@@ -1,7 +1,7 @@
 """The plans for a renewal and for a CA replacement. Pure.
 
 A replacement has four phases: TRUST adds the new CAs next to the old ones, SWITCH reissues all certificates from them,
-PODS restarts workloads, and DROP removes the old CAs. "Readers" are the components that read a changed file.
+PODS restarts workloads, and DROP removes the old CAs.
 """
 
 from __future__ import annotations
@@ -66,12 +66,12 @@ def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, veri
     control_planes = [node for node in nodes if node in rollout.servers]
     files = {node: WriteFiles.Params(renewals=renewals[node]) for node in nodes}
     # etcd rereads certificates by itself, and restarting its leader would fail the reads in flight.
-    _change_hosts(build, rollout, files, keep_etcd=[rollout.leader])
+    _add_writes_and_restarts(build, rollout, files, keep_etcd=[rollout.leader])
     if control_planes and rollout.kubeconfig:
         build.add(control_planes[0], rollout.kubeconfig, FILES_S)
     if nodes and verify:
-        _wait_for_nodes(build, rollout, nodes)
-    _tidy(build)
+        _add_heartbeat_wait(build, rollout, nodes)
+    _add_cleanup(build)
     return build.plan(RENEW, "renew certificates")
 
 
@@ -105,23 +105,33 @@ def replace_cas(
         if others:
             build.wave(*([build.step(node, BeginPhase.Params(phase=phase), FILES_S)] for node in others))
         if phase is Phase.PODS:
-            if CaKind.SERVICE_ACCOUNTS in cas:
-                build.add(source, RenewTokens.Params(), GATE_S)
-            if _affects_pods(cas):
-                build.add(source, pods, None)  # no timeout: each workload's rollout has its own
-            continue
-        control_planes = list(rollout.servers)
-        if phase is Phase.DROP and Phase.TRUST in phases:
-            # The etcd leader comes last each time, and the restarts of the trust phase have moved it.
-            # Source: etcd, `longestConnected`: a leader that stops hands over to the member that restarted first.
-            control_planes = [*control_planes[1:], control_planes[0]]
-        _add_host_phase(build, rollout, cas, phase, control_planes)
+            _add_pod_phase(build, source, cas, pods)
+        else:
+            _add_host_phase(build, rollout, cas, phase, _restart_order(rollout, phase, phases))
     completes_replacement = Phase.DROP in phases and Phase.PODS in phases
     if completes_replacement:
         for node in (*others, source):
             build.add(node, FinishReplacement.Params(), FILES_S)
-    _tidy(build)
+    _add_cleanup(build)
     return build.plan(REPLACE, "replace CAs")
+
+
+def _restart_order(rollout: Rollout, phase: Phase, phases: Collection[Phase]) -> list[str]:
+    """Return the control plane nodes, with the one that will be the etcd leader in this phase last."""
+    nodes = list(rollout.servers)
+    if phase is Phase.DROP and Phase.TRUST in phases:
+        # The restarts of the trust phase have moved the leader.
+        # Source: etcd, `longestConnected`: a leader that stops hands over to the member that restarted first.
+        new_leader, *followers = nodes
+        return [*followers, new_leader]
+    return nodes
+
+
+def _add_pod_phase(build: PlanBuilder, source: str, cas: Collection[CaKind], pods: RestartPods.Params) -> None:
+    if CaKind.SERVICE_ACCOUNTS in cas:
+        build.add(source, RenewTokens.Params(), GATE_S)
+    if _affects_pods(cas):
+        build.add(source, pods, None)  # no timeout: each workload's rollout has its own
 
 
 def _affects_pods(cas: Collection[CaKind]) -> bool:
@@ -139,13 +149,13 @@ def _add_host_phase(
     # etcd only needs a restart when the set of trusted CAs changes, and SWITCH does not change it.
     restarts_etcd = CaKind.ETCD in cas and phase is not Phase.SWITCH
     files = dict.fromkeys(nodes, WriteFiles.Params(phase=phase))
-    _change_hosts(build, rollout, files, keep_etcd=() if restarts_etcd else control_planes)
+    _add_writes_and_restarts(build, rollout, files, keep_etcd=() if restarts_etcd else control_planes)
     if rollout.kubeconfig and CaKind.CLUSTER in cas:
         # The user keeps the old client certificate until all servers trust the new CA.
         # `fingerprint` selects the certificate to replace, and "" selects none.
         fingerprint = "" if phase is Phase.TRUST else rollout.kubeconfig.fingerprint
         build.add(rollout.source, replace(rollout.kubeconfig, phase=phase, fingerprint=fingerprint), FILES_S)
-    _wait_for_nodes(build, rollout, nodes)
+    _add_heartbeat_wait(build, rollout, nodes)
     build.add(rollout.source, PublishCas.Params(), GATE_S)
 
 
@@ -160,10 +170,10 @@ def _builder(rollout: Rollout) -> PlanBuilder:
     )
 
 
-def _change_hosts(
+def _add_writes_and_restarts(
     build: PlanBuilder, rollout: Rollout, files: Mapping[str, WriteFiles.Params], *, keep_etcd: Collection[str]
 ) -> None:
-    """Write the files and restart their readers: control plane nodes one at a time, then the workers in waves.
+    """Write the files and restart components: control plane nodes one at a time, then the workers in waves.
 
     In a rolling restart, etcd keeps running on the `keep_etcd` nodes.
     """
@@ -186,20 +196,26 @@ def _change_hosts(
 
     control_planes = [node for node in files if node in rollout.servers]
     workers = [node for node in files if node not in rollout.servers]
-    for group, max_waves in ((control_planes, len(control_planes)), (workers, WORKER_WAVES)):
-        waves = min(len(group), 1 if rollout.at_once else max_waves)
-        for first in range(waves):
-            build.wave(*map(lane, group[first::waves]))
+    control_plane_waves = _split(control_planes, max_waves=1 if rollout.at_once else len(control_planes))
+    worker_waves = _split(workers, max_waves=1 if rollout.at_once else WORKER_WAVES)
+    for nodes in (*control_plane_waves, *worker_waves):
+        build.wave(*map(lane, nodes))
 
 
-def _tidy(build: PlanBuilder) -> None:
+def _split(nodes: list[str], *, max_waves: int) -> list[list[str]]:
+    """Distribute nodes round-robin: a, b and c in two waves are [a, c] and [b]."""
+    waves = min(len(nodes), max_waves)
+    return [nodes[first::waves] for first in range(waves)]
+
+
+def _add_cleanup(build: PlanBuilder) -> None:
     """Clean up the temporary files of the restarts."""
     steps = (step for wave in build.waves for lane in wave.lanes for step in lane.steps)
     if nodes := dict.fromkeys(step.node for step in steps if step.action == RestartReaders.name):
         build.wave(*([build.step(node, TidyHost.Params(), FILES_S)] for node in nodes))
 
 
-def _wait_for_nodes(build: PlanBuilder, rollout: Rollout, nodes: Sequence[str]) -> None:
+def _add_heartbeat_wait(build: PlanBuilder, rollout: Rollout, nodes: Sequence[str]) -> None:
     ready = tuple(node for node in nodes if node not in rollout.unready)
     leaders = any(node in rollout.servers for node in nodes)
     build.add(rollout.source, AwaitHeartbeats.Params(nodes=ready, leaders=leaders), GATE_S)

@@ -49,14 +49,16 @@ from orchestrator.text import names
 def prepare_renewal(app: Connection, survey: Survey, only: Collection[str], options: Options) -> PreparedRun:
     """Plan the renewal on the nodes in `only`, or on all nodes if it is empty."""
     source = choose_source(survey)
-    required = only or [name for name in survey.unreached if survey.nodes[name].control_plane]
-    refuse_unreached(survey, [name for name in survey.unreached if name in required])
+    if only:
+        refuse_unreached(survey, [name for name in survey.unreached if name in only])
+    else:  # unreachable workers do not block the renewal
+        refuse_unreached(survey, [name for name in survey.unreached if survey.nodes[name].control_plane])
     refuse_wrong_clocks(app, survey)
     now = app.clock.wall()
     notes = PlanNotes(warnings=list(describe_skipped(survey)))
     _refuse_invalid_or_external_ca(source, now)
     hosts = [host for host in survey.hosts.values() if not only or host.node in only]
-    renewals = {host.node: _find_renewals(host, source, now, notes) for host in hosts}
+    renewals = {host.node: _plan_host_renewals(host, source, now, notes) for host in hosts}
     renewals = {node: files for node, files in sorted(renewals.items()) if files}
     if renewals:
         total = count(sum(map(len, renewals.values())), "certificate")
@@ -70,13 +72,8 @@ def prepare_renewal(app: Connection, survey: Survey, only: Collection[str], opti
     if control_plane_paths:
         rollout = with_settings(rollout, read_settings(app, survey, notes), survey, control_plane_paths, notes)
         if options.kubeconfig:
-            rollout = _with_renewed_kubeconfig(app, rollout, source, notes)
-    notes.warnings += [
-        f"{source.short_path(file.path)} expires on {day(file.first.expires)}, and so will the new certificates. "
-        f"To replace it: {hints.replace_ca()}"
-        for file in source.signers
-        if file.first.expires < now + (rollout.policy.validity_s or YEAR_S)
-    ]
+            rollout = _plan_kubeconfig_update(app, rollout, source, notes)
+    notes.warnings += _describe_expiring_cas(source, before=now + (rollout.policy.validity_s or YEAR_S))
     verify = preflight.UNVERIFIED not in options.accept
     plan = planner.renew(rollout, renewals, verify=verify)
     if renewals and verify:
@@ -86,7 +83,16 @@ def prepare_renewal(app: Connection, survey: Survey, only: Collection[str], opti
     return PreparedRun(plan, tuple(notes.summary), tuple(notes.warnings))
 
 
-def _find_renewals(
+def _describe_expiring_cas(source: HostCertificates, *, before: float) -> list[str]:
+    return [
+        f"{source.short_path(file.path)} expires on {day(file.first.expires)}, and so will the new certificates. "
+        f"To replace it: {hints.replace_ca()}"
+        for file in source.signers
+        if file.first.expires < before
+    ]
+
+
+def _plan_host_renewals(
     host: HostCertificates, source: HostCertificates, now: float, notes: PlanNotes
 ) -> tuple[Renewal, ...]:
     """Return the certificates to renew on a host, and warn about those that are due but not kubeadm's."""
@@ -132,7 +138,7 @@ def _why_invalid(file: CertificateFile, now: float) -> str:
     return f"expired on {day(file.first.expires)}"
 
 
-def _with_renewed_kubeconfig(
+def _plan_kubeconfig_update(
     app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: PlanNotes
 ) -> planner.Rollout:
     """Add the step for the user's kubeconfig, if that is a copy of admin.conf."""

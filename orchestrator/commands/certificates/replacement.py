@@ -60,23 +60,18 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
     """Plan a replacement, or the rest of the one that is in progress."""
     source = choose_source(survey)
     refuse_unreached(survey, list(survey.unreached))
-    staged = source.replacement
-    is_new = not staged.cas
+    is_new = not source.replacement.cas
     notes = PlanNotes(warnings=list(describe_skipped(survey)))
-    cas = staged.cas or options.only or default_cas(source)
-    if options.only and set(options.only) != set(cas):
-        raise BadUsage(f"a replacement of {', '.join(cas)} is in progress", remedy="omit --only to finish it")
-    if is_new:
-        refuse_unreplaceable(survey.hosts.values(), source, cas)
+    cas = _choose_cas(survey, source, options.only)
     refuse_wrong_clocks(app, survey)
     rollout = plan_rollout(app, survey, source, planner.REPLACE, options, notes, restarts_servers=True)
     phases = _choose_phases(app, survey, source, rollout, keep_old=options.keep_old)
     # If invalid CAs have taken the API down, this run only repairs the hosts. Clients are checked in the next one.
     only_repairs_hosts = phases == (Phase.DROP,)
     api_is_down = rollout.at_once
-    repairs = only_repairs_hosts or api_is_down
-    preflight.check_heartbeats(app.reader, source, repairs=repairs, optional=False)
-    if not repairs and is_new:
+    repairs_api = only_repairs_hosts or api_is_down
+    preflight.check_heartbeats(app.reader, source, repairs=repairs_api, optional=False)
+    if not repairs_api and is_new:
         preflight.check_leaders(app.reader, source)
     settings = read_settings(app, survey, notes)
     if settings.policy.ca_validity_s and is_new:
@@ -89,23 +84,40 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
             notes.summary.append("Workloads with an emptyDir are only restarted with --delete-emptydir-data")
     else:
         if CaKind.CLUSTER in cas:
-            rollout = _with_own_kubeconfig(app, rollout, source, notes, wanted=options.kubeconfig)
-        pods = _check_clients(app, source, cas, options, notes)
+            rollout = _plan_kubeconfig_update(app, rollout, source, notes, wanted=options.kubeconfig)
+        pods = _plan_restarts_and_warn(app, source, cas, options, notes)
     restarts = RestartPods.Params(restart=options.restart_pods, workloads=pods.rollouts)
     plan = planner.replace_cas(rollout, cas, phases, restarts, create=is_new)
     preflight.check_restarts(app.reader, plan)
     lines = [
-        f"CAs{' (in progress)' if staged.cas else ''}: {', '.join(cas)}",
+        f"CAs{'' if is_new else ' (in progress)'}: {', '.join(cas)}",
         f"Hosts: {names([*rollout.servers, *rollout.workers])}",
         *(f"{number}. {_PHASES[phase]}" for number, phase in enumerate(phases, start=1)),
     ]
     return PreparedRun(plan, (*lines, *notes.summary), tuple(notes.warnings), pods.not_restarted)
 
 
+def _choose_cas(survey: Survey, source: HostCertificates, only: tuple[CaKind, ...]) -> tuple[CaKind, ...]:
+    """Return the CAs to replace. Raise if they cannot be replaced, or if `--only` contradicts an earlier run."""
+    if in_progress := source.replacement.cas:
+        if only and set(only) != set(in_progress):
+            raise BadUsage(
+                f"a replacement of {', '.join(in_progress)} is in progress", remedy="omit --only to finish it"
+            )
+        return in_progress
+    cas = only or default_cas(source)
+    refuse_unreplaceable(survey.hosts.values(), source, cas)
+    return cas
+
+
 def _choose_phases(
     app: Connection, survey: Survey, source: HostCertificates, rollout: planner.Rollout, *, keep_old: bool
 ) -> tuple[Phase, ...]:
-    """Return the phases of this run. If hosts drop the old CAs before the pods restart, that is a separate run."""
+    """Return the phases of this run, or raise Refused.
+
+    The usual order is TRUST, SWITCH, PODS, DROP. If invalid CAs have taken the API down, it is DROP, PODS instead, and
+    DROP first gets a run of its own.
+    """
     staged = source.replacement
     has_invalid_ca = not all(file.first.is_valid(app.clock.wall()) for file in source.signers)
     api_is_down = rollout.at_once
@@ -126,15 +138,19 @@ def _choose_phases(
     api_lists_nodes = survey.listed
     if not api_is_down and not api_lists_nodes:
         raise Refused(f"{source.node}: admin.conf cannot list the nodes", remedy=hints.renew())
-    if phases[0] is Phase.DROP:
-        # Pods are left for a later run until the API and all nodes work: only then can their return be predicted.
-        hosts = (survey.hosts[node] for node in (*rollout.servers, *rollout.workers))
-        old_cas_are_gone = Phase.DROP in staged.began and not any(
-            replacement_changes(host, staged, Phase.DROP) for host in hosts
-        )
-        if not (old_cas_are_gone and api_lists_nodes):
-            return (Phase.DROP,)
-    return phases
+    if phases[0] is not Phase.DROP:
+        return phases
+    # Pods are left for a later run until the API and all nodes work: only then can their return be predicted.
+    can_restart_pods = _hosts_have_dropped_old_cas(survey, source, rollout) and api_lists_nodes
+    return phases if can_restart_pods else (Phase.DROP,)
+
+
+def _hosts_have_dropped_old_cas(survey: Survey, source: HostCertificates, rollout: planner.Rollout) -> bool:
+    staged = source.replacement
+    if Phase.DROP not in staged.began:
+        return False
+    nodes = (*rollout.servers, *rollout.workers)
+    return not any(replacement_changes(survey.hosts[node], staged, Phase.DROP) for node in nodes)
 
 
 def _find_reissued(survey: Survey, source: HostCertificates, cas: Collection[CaKind]) -> dict[str, list[str]]:
@@ -146,7 +162,7 @@ def _find_reissued(survey: Survey, source: HostCertificates, cas: Collection[CaK
     }
 
 
-def _with_own_kubeconfig(
+def _plan_kubeconfig_update(
     app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: PlanNotes, *, wanted: bool
 ) -> planner.Rollout:
     """Add the steps for the user's kubeconfig, or a warning if the user will be locked out."""
@@ -164,7 +180,7 @@ def _with_own_kubeconfig(
     return rollout
 
 
-def _check_clients(
+def _plan_restarts_and_warn(
     app: Connection,
     source: HostCertificates,
     cas: Sequence[CaKind],

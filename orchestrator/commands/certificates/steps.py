@@ -33,6 +33,7 @@ from orchestrator.commands.certificates.facts import (
     FileChange,
     FileEdit,
     HostCertificates,
+    PemCertificate,
     Phase,
     StagedReplacement,
     parse_certificates,
@@ -132,7 +133,7 @@ def _read_file(writer: ClusterWriter, node: str, path: str) -> bytes:
     return writer.host(node).read(path, timeout_s=FILES_S)
 
 
-def _is_current(replacement: StagedReplacement, phase: Phase) -> bool:
+def _is_current_phase(replacement: StagedReplacement, phase: Phase) -> bool:
     """Return whether the phase is the latest that has begun. Steps of an earlier one would revert the hosts."""
     begun = [each for each in Phase if each in replacement.began]
     return bool(begun) and begun[-1] == phase
@@ -141,15 +142,22 @@ def _is_current(replacement: StagedReplacement, phase: Phase) -> bool:
 def _read_issuer(writer: ClusterWriter, source: str, name: str) -> issuing.Issuer:
     """Read a CA with its key. `name` is the path of a current CA's certificate, or the `CaKind` of a staged CA."""
     if name.startswith("/"):
-        certificates = parse_certificates(_read_file(writer, source, name).decode(errors="replace"))
-        if not certificates:
-            raise Refused(f"{source}: {name} contains no certificate", remedy="restore the file, then resume")
-        certificate = certificates[0]
-        key = re.sub(r"\.crt$", ".key", name)
-    else:
-        certificate = read_replacement(writer, source).certificate(CaKind(name), "new")
-        key = f"{STAGE_DIRECTORY}/{name}.key"
-    return issuing.load_issuer(certificate, _read_file(writer, source, key), f"{key} on {source}")
+        return _read_current_ca(writer, source, name)
+    return _read_staged_ca(writer, source, CaKind(name))
+
+
+def _read_current_ca(writer: ClusterWriter, source: str, path: str) -> issuing.Issuer:
+    certificates = parse_certificates(_read_file(writer, source, path).decode(errors="replace"))
+    if not certificates:
+        raise Refused(f"{source}: {path} contains no certificate", remedy="restore the file, then resume")
+    key_path = re.sub(r"\.crt$", ".key", path)
+    return issuing.load_issuer(certificates[0], _read_file(writer, source, key_path), f"{key_path} on {source}")
+
+
+def _read_staged_ca(writer: ClusterWriter, source: str, ca: CaKind) -> issuing.Issuer:
+    certificate = read_replacement(writer, source).certificate(ca, "new")
+    key_path = f"{STAGE_DIRECTORY}/{ca}.key"
+    return issuing.load_issuer(certificate, _read_file(writer, source, key_path), f"{key_path} on {source}")
 
 
 class BeginPhase(Converge):
@@ -199,7 +207,7 @@ class BeginPhase(Converge):
             if not step.params.create:
                 blocked = superseded()
                 raise Refused(blocked.why, remedy=blocked.remedy)
-            files = self._create(writer, step.params, run.clock.wall())
+            files = self._create_cas(writer, step.params, run.clock.wall())
         elif not facts.began:  # this node's first phase: copy the CAs from the source
             staged = read_replacement(writer, source)
             files = {name: text.encode() for name, text in staged.public.items()}
@@ -207,14 +215,14 @@ class BeginPhase(Converge):
         lines = (f"{name} {base64.b64encode(content).decode()}" for name, content in files.items())
         run_script(writer, step.node, "create_stage.sh", phase=str(step.params.phase), lines=lines)
 
-    def _create(self, writer: ClusterWriter, params: BeginPhase.Params, now: float) -> dict[str, bytes]:
+    def _create_cas(self, writer: ClusterWriter, params: BeginPhase.Params, now: float) -> dict[str, bytes]:
         source = read_host(writer, params.source)
         files: dict[str, bytes] = {}
         for ca in params.create:
             if ca is CaKind.SERVICE_ACCOUNTS:
                 files |= issuing.next_token_key(source.token_keys, params.policy)
             else:
-                old = _read_issuer(writer, source.node, source.in_pki(ca.public))
+                old = _read_current_ca(writer, source.node, source.in_pki(ca.public))
                 files |= issuing.next_ca(ca, old, now, params.policy)
         return files
 
@@ -248,7 +256,7 @@ class WriteFiles(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = read_host(reader, step.node)
-        changes = self._changes(reader, step, host)
+        changes = self._remaining_changes(reader, step, host)
         if changes is None:
             return self.Facts(files=None)
         return self.Facts(files=list(dict.fromkeys(host.short_path(change.path) for change in changes)))
@@ -265,7 +273,7 @@ class WriteFiles(Converge):
         source = step.params.source
         phase = step.params.phase
         host = read_host(writer, step.node)
-        issuer = cache(partial(_read_issuer, writer, source))
+        read_issuer = cache(partial(_read_issuer, writer, source))
         # The new cluster CA, signed by the old one.
         cross_signed = read_replacement(writer, source).public.get("cluster.cross", "") if phase is Phase.SWITCH else ""
 
@@ -273,7 +281,7 @@ class WriteFiles(Converge):
             # kubeadm's settings do not apply to the certificates that the controller manager signs for kubelets.
             policy = IssuingPolicy() if file.rotates else step.params.policy
             added = dict(step.params.added_names).get(file.path, ())
-            certificate, key = issuer(ca).reissue(file.first, run.clock.wall(), policy, names=added)
+            certificate, key = read_issuer(ca).reissue(file.first, run.clock.wall(), policy, names=added)
             if phase is None:  # a renewal keeps the CA, and so the rest of the chain
                 return certificate + "".join(link.pem for link in file.chain[1:]).encode(), key
             if ca == CaKind.CLUSTER and file.first.is_serving:  # for clients that only trust the old CA
@@ -282,7 +290,7 @@ class WriteFiles(Converge):
 
         files = new_contents(
             host,
-            self._changes(writer, step, host) or (),
+            self._remaining_changes(writer, step, host) or (),
             issue=issue,
             read=partial(_read_file, writer, step.node),
             read_key=partial(_read_file, writer, source),
@@ -291,13 +299,13 @@ class WriteFiles(Converge):
         run.guard()
         run_script(writer, step.node, "install_files.sh", plan=step.params.plan, lines=lines)
 
-    def _changes(
+    def _remaining_changes(
         self, reader: ClusterReader, step: Step[Params], host: HostCertificates
     ) -> Sequence[FileChange] | None:
         """Return what is left to change; None if the replacement is not in the step's phase."""
         if phase := step.params.phase:
             replacement = read_replacement(reader, step.params.source)
-            return replacement_changes(host, replacement, phase) if _is_current(replacement, phase) else None
+            return replacement_changes(host, replacement, phase) if _is_current_phase(replacement, phase) else None
         changes = []
         for renewal in step.params.renewals:
             file = host.file(renewal.path)
@@ -347,24 +355,39 @@ class RestartReaders(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         params = step.params
         is_restarting = facts.job_state == "running"  # an interrupted run has left the job running
-        peer = ""
+        peer_address = ""
         if params.peers and not is_restarting:
-            if serves(writer, step.node):  # otherwise no client is affected, and the restart may be the repair
-                if not params.spare_etcd:
-                    wait_for_quorum_without(writer, step, facts.job_state, run)
-                peer = self._wait_for_peer(writer, step, run)
-            else:
-                peer = _serving_peer(writer, params)
+            peer_address = self._wait_until_safe_to_restart(writer, step, facts, run)
         run.guard()
-        steady_s = KUBELET_STEADY_S
-        if step.node in params.control_planes or params.peers:
+        is_control_plane = step.node in params.control_planes or bool(params.peers)
+        if is_control_plane:
             steady_s = API_SERVER_STEADY_S if params.peers else 0  # only a rolling restart waits for load balancers
             run.emit("step.progress", doing="restarting the control plane", api_down=True)
-        # A resumed run finds the job by its arguments. The peer and the pods may change, so they go into a file.
+        else:
+            steady_s = KUBELET_STEADY_S
         if not is_restarting:
-            readers = certificate_readers(read_pods(writer, step.node), writer.layout(step.node).pki)
-            pods = " ".join(f"{pod.namespace}_{pod.pod_name}" for pod in readers)
-            run_script(writer, step.node, "note_peer.sh", peer=peer if params.detour else "", site_pods=pods)
+            self._write_job_input(writer, step.node, redirect_to=peer_address if params.detour else "")
+        self._run_restart_job(writer, step, run, steady_s)
+
+    def _wait_until_safe_to_restart(
+        self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext
+    ) -> str:
+        """Wait until other nodes can take over. Return the address of another API server that is up, or ""."""
+        if not serves(writer, step.node):  # no client is affected, and the restart may be the repair
+            return _serving_peer(writer, step.params)
+        if not step.params.spare_etcd:
+            wait_for_quorum_without(writer, step, facts.job_state, run)
+        return self._wait_for_peer(writer, step, run)
+
+    def _write_job_input(self, writer: ClusterWriter, node: str, *, redirect_to: str) -> None:
+        """Write the peer and the pods to a file. They may change, and a resumed run finds the job by its arguments."""
+        pods = certificate_readers(read_pods(writer, node), writer.layout(node).pki)
+        pod_names = " ".join(f"{pod.namespace}_{pod.pod_name}" for pod in pods)
+        run_script(writer, node, "note_peer.sh", peer=redirect_to, site_pods=pod_names)
+
+    def _run_restart_job(self, writer: ClusterWriter, step: Step[Params], run: StepContext, steady_s: int) -> None:
+        """Start the job, or wait for the one that is already running."""
+        params = step.params
         spare_etcd = ["spare"] if params.spare_etcd else []
         restart = script(__file__, "restart.sh")
         argv = invocation(restart, service=params.service, steady_s=str(steady_s), spare_etcd=spare_etcd)
@@ -442,18 +465,7 @@ class UpdateKubeconfig(Converge):
         user_config = read_context(params.files, params.context)
         new: dict[Credential, bytes] = {user_config.ca: facts.new_cas.encode()} if facts.new_cas else {}
         if facts.has_old_certificate and user_config.client:
-            admin = read_host(writer, step.node).file(ADMIN_CONF)
-            is_admin = user_config.client.name == ADMIN
-            if is_admin and admin and admin.embedded and admin.first.name == ADMIN:  # copy from the new admin.conf
-                certificate = admin.first.pem.encode()
-                key = embedded_key(_read_file(writer, step.node, ADMIN_CONF))
-            else:  # any other user keeps their identity, and in a replacement also their expiry date
-                is_replacement = params.phase is not None
-                current_ca_path = read_host(writer, params.source).in_pki(CaKind.CLUSTER.public)
-                issuer = _read_issuer(writer, params.source, CaKind.CLUSTER if is_replacement else current_ca_path)
-                client = user_config.client
-                expires = client.expires if is_replacement and client.expires > run.clock.wall() else None
-                certificate, key = issuer.reissue(client, run.clock.wall(), params.policy, expires=expires)
+            certificate, key = self._new_certificate_and_key(writer, step, user_config.client, run)
             if user_config.key == user_config.certificate:  # one file contains both
                 new[user_config.certificate] = certificate + key
             else:
@@ -461,6 +473,23 @@ class UpdateKubeconfig(Converge):
                 new[user_config.certificate] = certificate
         run.guard()
         replace_credentials(new, params.plan)
+
+    def _new_certificate_and_key(
+        self, writer: ClusterWriter, step: Step[Params], old: PemCertificate, run: StepContext
+    ) -> tuple[bytes, bytes]:
+        """Copy them from the new admin.conf for kubeadm's admin. Reissue them for any other user."""
+        params = step.params
+        admin_conf = read_host(writer, step.node).file(ADMIN_CONF)
+        if old.name == ADMIN and admin_conf and admin_conf.embedded and admin_conf.first.name == ADMIN:
+            return admin_conf.first.pem.encode(), embedded_key(_read_file(writer, step.node, ADMIN_CONF))
+        source = read_host(writer, params.source)
+        if params.phase is None:  # a renewal
+            issuer = _read_current_ca(writer, params.source, source.in_pki(CaKind.CLUSTER.public))
+            return issuer.reissue(old, run.clock.wall(), params.policy)
+        # A CA replacement keeps the user's expiry date, unless it has passed.
+        issuer = _read_staged_ca(writer, params.source, CaKind.CLUSTER)
+        expires = old.expires if old.expires > run.clock.wall() else None
+        return issuer.reissue(old, run.clock.wall(), params.policy, expires=expires)
 
     def _new_cas(self, reader: ClusterReader, params: UpdateKubeconfig.Params, user_config: OwnKubeconfig) -> str:
         """Return the CAs that the context has to trust; "" if it already trusts them."""

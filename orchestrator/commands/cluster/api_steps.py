@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
@@ -77,8 +77,8 @@ class ApiProbe:
         self._failed_at = -math.inf
         self._error = ""
 
-    def error(self, reader: ClusterReader, clock: Clock) -> str:
-        """Return why the API is unreachable; "" if it responds."""
+    def ping(self, reader: ClusterReader, clock: Clock) -> str:
+        """Ping the API, unless that has just failed. Return the error; "" if it responds."""
         if clock.now() - self._failed_at < API_RETRY_S:
             return self._error
         try:
@@ -148,12 +148,12 @@ class DeletePods(Converge):
     def _remaining_pods(self, reader: ClusterReader, params: DeletePods.Params) -> dict[StagedApplication, list[Pod]]:
         """Return the pods of each application that still run or terminate on the stopping nodes."""
 
-        def occupies(pod: Pod) -> bool:
+        def is_still_on_node(pod: Pod) -> bool:
             # `kept_s` is set once the pod has terminated, and only finalizers keep its object.
             terminating = pod.deleting_since is not None and pod.kept_s(self.clock.wall()) is None
             return pod.node in params.nodes and (terminating or not pod.finished)
 
-        groups = order.group_pods(filter(occupies, reader.pods()), reader.workloads())
+        groups = order.group_pods(filter(is_still_on_node, reader.pods()), reader.workloads())
         return {each: groups[each.key] for each in params.applications if each.key in groups}
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
@@ -187,7 +187,8 @@ class DeletePods(Converge):
             decision = self.decide(self.probe(writer, step), step, History())
             return decision.why if isinstance(decision, Needed) else ""
 
-        problem_after_polling(run, delete_next, math.inf if run.deadline is None else run.deadline - run.clock.now())
+        time_left_s = math.inf if run.deadline is None else run.deadline - run.clock.now()
+        problem_after_polling(run, delete_next, time_left_s)  # the runner reports a timeout
 
 
 class Resign(RunOnce):
@@ -263,7 +264,7 @@ class AwaitNodes(Wait):
         return f"{name} has not yet updated the status of {names(outdated, 1)}" if outdated else ""
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        if why := self.tools.shared(ApiProbe).error(reader, self.clock):
+        if why := self.tools.shared(ApiProbe).ping(reader, self.clock):
             return self.Facts(problems=[why], api_down=True, late=[])
         problems = run_all(step.params.nodes, partial(self._problem, reader, step.params))
         late = [name for name, problem in problems.items() if problem]
@@ -275,15 +276,18 @@ class AwaitNodes(Wait):
         return Needed(_NO_API if facts.api_down and not history.has_started else names(facts.problems, 2))
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        def problems() -> str:
-            nonlocal facts
-            facts = self.probe(reader, step)
-            return names(facts.problems, 2)
+        unready_nodes = facts.late
 
-        problem = problem_after_polling(run, problems, step.timeout_s or math.inf)
-        only_some_are_late = 0 < len(facts.late) < len(step.params.nodes)
-        if only_some_are_late:  # this timeout gets its own error, because the user can skip these nodes
-            without_them = start_command([*step.params.absent, *facts.late])
+        def refresh_unready_nodes() -> str:
+            nonlocal unready_nodes
+            latest = self.probe(reader, step)
+            unready_nodes = latest.late
+            return names(latest.problems, 2)
+
+        problem = problem_after_polling(run, refresh_unready_nodes, step.timeout_s or math.inf)
+        # The runner reports other timeouts. This one gets its own error, because the user can skip these nodes.
+        if unready_nodes and len(unready_nodes) < len(step.params.nodes):
+            without_them = start_command([*step.params.absent, *unready_nodes])
             raise GoalNotReached(
                 f"some nodes are not Ready after {elapsed(step.timeout_s or 0)}: {problem}",
                 remedy=f"fix these nodes, then resume\nor start the applications on the other nodes: {without_them}",
@@ -334,7 +338,7 @@ class AwaitApplications(Wait):
         api_down: bool = msgspec.field(name="silent")
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
-        if why := self.tools.shared(ApiProbe).error(reader, self.clock):
+        if why := self.tools.shared(ApiProbe).ping(reader, self.clock):
             return self.Facts(problem=why, api_down=True)
         degraded = [each for each in read_application_states(reader, step.params) if not each.is_ready]
         problem = names([str(state) for state in degraded])
@@ -382,7 +386,7 @@ class Admit(RunOnce):
         self._taint_skipped_nodes(writer, step.params.nodes)
 
         def admit_next() -> str:
-            refusal = self._admit(writer, applications, run.waiting, in_order=True)
+            refusal = self._add_tolerations(writer, applications, run, in_order=True)
             problem = self.probe(writer, step).problem
             if problem and refusal:  # the refusal is a better explanation than the cause that the probe found
                 unready, _, _ = problem.partition("; ")
@@ -390,7 +394,7 @@ class Admit(RunOnce):
             return problem
 
         if problem := problem_after_polling(run, admit_next, step.params.wait_limit_s):
-            self._admit(writer, applications, run.waiting, in_order=False)  # time is up: admit all the rest
+            self._add_tolerations(writer, applications, run, in_order=False)  # time is up: admit all the rest
             run.emit("power.late", level="warning", why=problem)
 
     def result(self, facts: AwaitApplications.Facts, step: Step[Params]) -> str:
@@ -406,11 +410,11 @@ class Admit(RunOnce):
             if not any((taint.key, taint.value) == (wanted.key, wanted.value) for taint in node.taints):
                 writer.add_taint(node, wanted)
 
-    def _admit(
+    def _add_tolerations(
         self,
         writer: ClusterWriter,
         applications: Sequence[StagedApplication],
-        guard: Callable[[], None],
+        run: StepContext,
         *,
         in_order: bool,
     ) -> str:
@@ -429,8 +433,9 @@ class Admit(RunOnce):
         for application in applications:
             pods = groups.get(application.key, ())
             due += order.next_to_admit(pods, ordered=in_order and application.ordered)
-        guard()
-        return next((str(outcome.error) for outcome in attempt_all(due, tolerate) if outcome.error), "")
+        run.waiting()
+        outcomes = attempt_all(due, tolerate)
+        return next((str(outcome.error) for outcome in outcomes if outcome.error), "")
 
 
 class UntaintNodes(Converge):
@@ -451,7 +456,7 @@ class UntaintNodes(Converge):
         tainted: list[str] | None  # None while the API is down
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        if self.tools.shared(ApiProbe).error(reader, self.clock):
+        if self.tools.shared(ApiProbe).ping(reader, self.clock):
             return self.Facts(tainted=None)
         return self.Facts(
             tainted=[node.name for node in reader.nodes() if _is_tainted(node) and node.name not in step.params.absent]
@@ -464,8 +469,14 @@ class UntaintNodes(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        # The stop could not release its lock. The next run would otherwise wait for it to expire.
-        lease = (writer.objects().found(_RUN_LOCK) or {}).get("metadata", {})
-        if lease.get("annotations", {}).get(RUN_ANNOTATION, "").startswith(STOP):
-            writer.objects().remove(_RUN_LOCK, lease["uid"])
+        _release_lock_of_stop(writer)
         run_all(facts.tainted or (), lambda name: writer.remove_taint(writer.node(name), STOPPED))
+
+
+def _release_lock_of_stop(writer: ClusterWriter) -> None:
+    """Delete the lock that the stop could not release. The next run would otherwise wait for it to expire."""
+    lease = writer.objects().found(_RUN_LOCK) or {}
+    metadata = lease.get("metadata", {})
+    holding_run = metadata.get("annotations", {}).get(RUN_ANNOTATION, "")
+    if holding_run.startswith(STOP):
+        writer.objects().remove(_RUN_LOCK, metadata["uid"])

@@ -82,18 +82,7 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
         checks.check_stoppable(app.reader, survey.hosts, running)
         for note in running.forecast.notes:
             warn(f"warning: {note}")
-        applications = order.stage_applications(
-            running, options.stages, delete_emptydir_data=options.delete_emptydir_data
-        )
-        applications = order.with_earlier_ready_pods(applications, survey.record.applications if survey.record else ())
-        record = StopRecord(
-            plan=name,
-            owner=app.owner,
-            at=min(notes.clock for notes in survey.notes.values()),
-            ca_sha256=app.session.ca_sha256,
-            hosts=survey.hosts,
-            applications=applications,
-        )
+        record = _new_record(app, name, survey, running, options)
         if app.reader.autoscaled():
             warn("warning: the Cluster Autoscaler may add nodes for the pending pods; scale it to 0 first")
         for text in _boot_warnings(app, [node for node in survey.nodes if node.name not in options.without]):
@@ -113,6 +102,21 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
         poweroff=options.poweroff,
         here=here,
         timeout_s=options.timeout_s,
+    )
+
+
+def _new_record(
+    app: Connection, name: str, survey: PowerSurvey, running: RunningCluster, options: StopOptions
+) -> StopRecord:
+    applications = order.stage_applications(running, options.stages, delete_emptydir_data=options.delete_emptydir_data)
+    applications = order.with_earlier_ready_pods(applications, survey.record.applications if survey.record else ())
+    return StopRecord(
+        plan=name,
+        owner=app.owner,
+        at=min(notes.clock for notes in survey.notes.values()),
+        ca_sha256=app.session.ca_sha256,
+        hosts=survey.hosts,
+        applications=applications,
     )
 
 
@@ -192,7 +196,8 @@ def prepare_start(
     for text in _data_warnings(record, without):
         warn(f"warning: {text}")
     now = app.clock.wall()
-    if skewed := sorted(name for name, each in _read_clocks(app, survey).items() if abs(each - now) > MAX_CLOCK_SKEW_S):
+    clocks = _read_clocks(app, survey)
+    if skewed := sorted(host for host, clock in clocks.items() if abs(clock - now) > MAX_CLOCK_SKEW_S):
         warn(f"warning: the clock on {names(skewed)} differs from this machine's by more than {MAX_CLOCK_SKEW_S:g}s")
     expiry = _first_expiry(survey)
     # An obstacle is why the API cannot come up. The services start anyway, because a repair needs them.
@@ -253,15 +258,14 @@ def _lack_of_quorum(hosts: Sequence[ClusterHost], without: Sequence[str]) -> Blo
 def check_not_superseded(app: Connection, run: str) -> None:
     """Refuse to resume a stop after a start, or a start after a stop: its finished steps have been undone."""
     run_journal = journal.read(runs.directory(run))
-    written = [step for step in run_journal.plan.steps_of(WriteRecord.Params) if step.id in run_journal.done]
-    removes_record = any(step.id in run_journal.history for step in run_journal.plan.steps_of(ForgetRecord.Params))
-    if run_journal.ended:
+    finished_writes = [step for step in run_journal.plan.steps_of(WriteRecord.Params) if step.id in run_journal.done]
+    removal_has_started = any(step.id in run_journal.history for step in run_journal.plan.steps_of(ForgetRecord.Params))
+    expects_own_record = bool(finished_writes) and not removal_has_started
+    if run_journal.ended or not expects_own_record:
         return
-    # A later run shows in a changed record. That proves nothing before this run writes it, or once it removes it.
-    if not written or removes_record:
-        return
+    # Only a later run would have removed or replaced this run's record.
     app.use_cluster_of_run(run_journal)
-    step = min(written, key=lambda each: each.node)
+    step = min(finished_writes, key=lambda each: each.node)
     record = read_notes(app.reader, step.node).record
     if record is None or record.plan != step.params.plan:
         is_stop = run_journal.plan.kind == STOP

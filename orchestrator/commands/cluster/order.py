@@ -99,7 +99,7 @@ def group_pods(pods: Iterable[Pod], workloads: Iterable[Workload]) -> dict[Appli
 
 def parse_stages(texts: Iterable[str]) -> dict[str, str]:
     """Parse the values of `--stage`."""
-    chosen = {}
+    overrides = {}
     for text in texts:
         what, _, stage = text.strip().lower().partition("=")
         if not what or stage not in STAGES:
@@ -107,17 +107,17 @@ def parse_stages(texts: Iterable[str]) -> dict[str, str]:
                 f'invalid --stage "{text}": must be NAMESPACE=STAGE or NAMESPACE/NAME=STAGE',
                 remedy=f"the stages are {', '.join(STAGES)}; for example, --stage shop/mysql={DATABASES}",
             )
-        chosen[what] = stage
-    return chosen
+        overrides[what] = stage
+    return overrides
 
 
 def stage_applications(
-    cluster: RunningCluster, chosen: Mapping[str, str], *, delete_emptydir_data: bool
+    cluster: RunningCluster, overrides: Mapping[str, str], *, delete_emptydir_data: bool
 ) -> tuple[StagedApplication, ...]:
-    """Return all applications that have pods, in the order in which they stop. `chosen` is `--stage`."""
+    """Return all applications that have pods, in the order in which they stop. `overrides` is `--stage`."""
     groups = group_pods((pod for pod in cluster.pods if not pod.finished), cluster.workloads)
     known = {name for key in groups for name in (key.namespace, f"{key.namespace}/{key.name}")}
-    if unknown := sorted(chosen.keys() - known):
+    if unknown := sorted(overrides.keys() - known):
         listing = suggest.orchestrator("cluster stop --dry-run").keeping_options(without=("--stage",))
         raise BadUsage(
             f"invalid --stage: no application with pods matches {names(unknown)}",
@@ -125,14 +125,14 @@ def stage_applications(
         )
     forecast = cluster.forecast.accepting(RiskKind.EMPTY_DIR) if delete_emptydir_data else cluster.forecast
     risks = forecast.by_pod()
-    with_data = {risk.pod.key for risk in forecast.risks if risk.kind in _LOCAL_DATA}
+    pods_with_local_data = {risk.pod.key for risk in forecast.risks if risk.kind in _LOCAL_DATA}
     nodes = {node.name: node for node in cluster.nodes}
-    drivers = csi_namespaces(cluster.pods)
+    csi_driver_namespaces = csi_namespaces(cluster.pods)
     ordered = {ApplicationKey(w.namespace, w.kind, w.name) for w in cluster.workloads if w.ordered}
     applications = []
     for key, pods in groups.items():
-        stage = chosen.get(f"{key.namespace}/{key.name}") or chosen.get(key.namespace)
-        stage = stage or _default_stage(key, pods, cluster.webhooks, drivers)
+        stage = overrides.get(f"{key.namespace}/{key.name}") or overrides.get(key.namespace)
+        stage = stage or _default_stage(key, pods, cluster.webhooks, csi_driver_namespaces)
         is_needed_by_others = stage in (STORAGE, SYSTEM)
         stay_reason, risk = (NEEDED, "") if is_needed_by_others else _why_pods_stay(pods, risks, nodes)
         applications.append(
@@ -141,19 +141,22 @@ def stage_applications(
                 key.kind,
                 key.name,
                 stage,
-                ready_on=tuple(pod.node for pod in pods if _serves(pod)),
+                ready_on=tuple(pod.node for pod in pods if _is_serving(pod)),
                 stay_reason=stay_reason,
                 ordered=key in ordered,
                 risk=risk,
                 bound=all(pod.key in forecast.bound for pod in pods),
-                data_on=tuple(sorted({pod.node for pod in pods if pod.key in with_data})),
+                data_on=tuple(sorted({pod.node for pod in pods if pod.key in pods_with_local_data})),
             )
         )
     return _keep_later_stages_in_place(sorted(applications, key=lambda application: STAGES.index(application.stage)))
 
 
 def _keep_later_stages_in_place(applications: Iterable[StagedApplication]) -> tuple[StagedApplication, ...]:
-    """Keep a namespace's later stages in place if an earlier one stays, because deleted pods stop first."""
+    """Keep the stop order within a namespace. `applications` are sorted by stage.
+
+    All deleted pods stop before any pod that stays. So if a client's pods stay, its database's pods must stay too.
+    """
     first_staying: dict[str, StagedApplication] = {}  # by namespace
     adjusted = []
     for application in applications:
@@ -169,10 +172,10 @@ def _keep_later_stages_in_place(applications: Iterable[StagedApplication]) -> tu
 
 
 def _default_stage(
-    key: ApplicationKey, pods: Sequence[Pod], webhooks: Sequence[Service], drivers: Collection[str]
+    key: ApplicationKey, pods: Sequence[Pod], webhooks: Sequence[Service], csi_driver_namespaces: Collection[str]
 ) -> str:
-    """Derive the stage of an application. `drivers` are the namespaces of CSI drivers."""
-    if key.namespace in drivers and key.namespace != SYSTEM_NAMESPACE:
+    """Derive the stage of an application."""
+    if key.namespace in csi_driver_namespaces and key.namespace != SYSTEM_NAMESPACE:
         return STORAGE
     if any(is_webhook(pod, webhooks) for pod in pods):
         return SYSTEM
@@ -188,15 +191,15 @@ def _why_pods_stay(pods: Sequence[Pod], risks: Mapping[str, Risk], nodes: Mappin
     """Return why an application's pods are not deleted, as a summary and in full; "" if they are deleted."""
     pod_risks = (risks[pod.key] for pod in pods if pod.key in risks)
     risk = min(pod_risks, key=lambda each: each.kind.value, default=None)  # EMPTY_DIR sorts last
-    reasons = (_why_taint_fails(pod, nodes.get(pod.node)) for pod in pods)
-    taint_problem = next(filter(None, reasons), "")
-    # Reporting an emptyDir suggests `--delete-emptydir-data`, which would not help if the taint fails too.
-    if risk is None or (taint_problem and risk.kind is RiskKind.EMPTY_DIR):
-        return taint_problem, ""
+    reasons = (_why_not_reschedulable(pod, nodes.get(pod.node)) for pod in pods)
+    scheduling_problem = next(filter(None, reasons), "")
+    # Reporting an emptyDir suggests `--delete-emptydir-data`, which would not help if there is another reason.
+    if risk is None or (scheduling_problem and risk.kind is RiskKind.EMPTY_DIR):
+        return scheduling_problem, ""
     return risk.summary, risk.why
 
 
-def _why_taint_fails(pod: Pod, node: Node | None) -> str:
+def _why_not_reschedulable(pod: Pod, node: Node | None) -> str:
     """Return why the pod's replacement would not wait for the start, or might find no node then; otherwise ""."""
     if of_daemon_set(pod):
         return "run by a DaemonSet"
@@ -207,8 +210,8 @@ def _why_taint_fails(pod: Pod, node: Node | None) -> str:
         return "ignores taints"
     if node is None:
         return ""
-    repelling = [taint for taint in node.taints if taint.effect == "NoSchedule" and taint.key != STOPPED.key]
-    tolerated = all(any(toleration.covers(taint) for toleration in tolerations) for taint in repelling)
+    other_taints = [taint for taint in node.taints if taint.effect == "NoSchedule" and taint.key != STOPPED.key]
+    tolerated = all(any(toleration.covers(taint) for toleration in tolerations) for taint in other_taints)
     return "" if tolerated and node.ready and not node.unschedulable else f"{node.name} takes no new pods"
 
 
@@ -285,18 +288,25 @@ def application_states(
     states = []
     for application in applications:
         application_pods = groups.get(application.key, [])
-        can_move = not application.stay_reason and not application.bound
-        expected = len([node for node in application.ready_on if can_move or node in nodes])
-        # An application may have been scaled down or deleted since, and a Job or a pod may have finished.
         workload = controllers.get(application.key)
-        if workload is None or workload.wanted is None:
-            expected = min(expected, len(application_pods))
-        elif application.kind != "DaemonSet":  # the taint reduces a DaemonSet's desired number of pods to 0
-            expected = min(expected, workload.wanted)
-        ready = [pod for pod in application_pods if _serves(pod)]
+        expected = _expected_ready_pods(application, workload, len(application_pods), nodes)
+        ready = [pod for pod in application_pods if _is_serving(pod)]
         unready = tuple(pod for pod in application_pods if not pod.ready)
         states.append(ApplicationState(application, len(ready), expected, unready, workload))
     return tuple(states)
+
+
+def _expected_ready_pods(
+    application: StagedApplication, workload: Workload | None, existing_pods: int, started_nodes: Collection[str]
+) -> int:
+    """Return how many of the pods that were ready before the stop should be ready again."""
+    can_change_node = not application.stay_reason and not application.bound
+    returning_pods = len([node for node in application.ready_on if can_change_node or node in started_nodes])
+    if workload is None or workload.wanted is None:  # it may have been deleted, and a Job or a pod may have finished
+        return min(returning_pods, existing_pods)
+    if application.kind == "DaemonSet":  # the taint reduces its desired number of pods to 0
+        return returning_pods
+    return min(returning_pods, workload.wanted)  # it may have been scaled down
 
 
 def desired_applications(workloads: Iterable[Workload], absent: Collection[str]) -> tuple[StagedApplication, ...]:
@@ -318,5 +328,5 @@ def desired_applications(workloads: Iterable[Workload], absent: Collection[str])
     return tuple(applications)
 
 
-def _serves(pod: Pod) -> bool:
+def _is_serving(pod: Pod) -> bool:
     return pod.ready and pod.deleting_since is None
