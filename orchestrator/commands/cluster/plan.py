@@ -1,7 +1,7 @@
 """The plans that stop a cluster and start it again. All hosts finish a wave before the next one begins.
 
 Applications stop in `STAGES`. Their pods are deleted, unless they have a `stay_reason`: those pods stay in the API, and
-their containers are halted on the hosts. A `mark` distinguishes steps of one kind, in their IDs and on the screen.
+their containers are halted on the hosts.
 """
 
 from __future__ import annotations
@@ -61,6 +61,61 @@ class StartRequest:
     of_run: str = ""  # the stop that `undo` reverts; "" for `cluster start`
 
 
+class _PowerBuilder(PlanBuilder):
+    """Builds waves in which all hosts run the same step. The run's lock is on the first control plane node."""
+
+    def __init__(self, name: str, hosts: Sequence[ClusterHost], timeout_s: float | None, **common: str) -> None:
+        self.control_plane_hosts = [host for host in hosts if host.control_plane]
+        self.workers = [host for host in hosts if not host.control_plane]
+        self.nodes = [host for host in hosts if host.node]
+        self.node_names = tuple(host.name for host in self.nodes)
+        self._timeout_s = timeout_s
+        super().__init__(
+            plan=name, without_api=True, lock=min(host.name for host in self.control_plane_hosts), **common
+        )
+
+    def on_hosts(
+        self,
+        hosts: Iterable[ClusterHost],
+        params: StepParams | Callable[[ClusterHost], StepParams | None],
+        id_suffix: str = "",
+    ) -> None:
+        """Add a wave with a step for each host. If `params` is a function, it returns None to leave a host out."""
+        lanes = []
+        for host in hosts:
+            host_params = params(host) if callable(params) else params
+            if host_params is not None:
+                lanes.append(self._lane(host.name, host_params, id_suffix, _longest_grace(host_params)))
+        if lanes:
+            self.wave(*lanes)
+
+    def halt_pods(self, pods: Sequence[Pod], stage: str) -> None:
+        """Add a wave that stops the containers of these pods."""
+        hosts = [host for host in self.nodes if _grace_periods(host, pods)]
+        self.on_hosts(hosts, lambda host: Halt.Params(pods=_grace_periods(host, pods)), id_suffix=stage)
+
+    def start_units(self, hosts: Iterable[ClusterHost], components: Sequence[str], id_suffix: str) -> None:
+        """Add a wave that starts the systemd units of these components."""
+        with_units = [host for host in hosts if host.units_of(*components)]
+        self.on_hosts(with_units, lambda host: Wake.Params(units=host.units_of(*components)), id_suffix)
+
+    def on_cluster(self, params: StepParams, id_suffix: str = "", *, extra_s: float = 0.0) -> None:
+        """Add a step that concerns all nodes."""
+        self.wave(self._lane(CLUSTER, params, id_suffix, extra_s))
+
+    def _lane(self, node: str, params: StepParams, id_suffix: str, extra_s: float) -> list[Step[Any]]:
+        """Return a lane with one step. `extra_s` is added to its timeout."""
+        timeout_s = self._timeout_s + extra_s if self._timeout_s else None
+        return [self.step(node, params, timeout_s, f":{id_suffix}" if id_suffix else "")]
+
+
+def _longest_grace(params: StepParams) -> float:
+    if not isinstance(params, Halt.Params):
+        return 0.0
+    grace_by_pod = dict(params.pods)
+    return max([params.wait_limit_s, *grace_by_pod.values()])
+
+
 def stop(request: StopRequest) -> Plan:
     """Stop applications before their databases and storage, then workers, control plane nodes, and etcd."""
     record = request.record
@@ -72,11 +127,16 @@ def stop(request: StopRequest) -> Plan:
     staying: dict[str, list[Pod]] = {stage: [] for stage in STAGES}
     if request.running:
         build.on_cluster(api_steps.TaintNodes.Params())
-        staying = _delete_pods(build, record.applications, request.running)
+        pods = _ApplicationPods(request.running)
+        _add_pod_deletions(build, record.applications, pods)
+        for stage in STAGES:
+            staying[stage] = pods.of(each for each in record.applications if each.stage == stage and each.stay_reason)
 
     # From here on nothing starts a container again, marks a node as lost, or evicts its pods.
     build.on_hosts(
-        request.hosts, lambda host: _halt_components(host, KUBELET, CONTROLLER_MANAGER, SCHEDULER), mark="controllers"
+        request.hosts,
+        lambda host: _halt_components(host, KUBELET, CONTROLLER_MANAGER, SCHEDULER),
+        id_suffix="controllers",
     )
     if request.running:
         build.on_cluster(api_steps.Resign.Params())  # releases the controller manager's leader lease
@@ -84,14 +144,16 @@ def stop(request: StopRequest) -> Plan:
         build.halt_pods(staying[stage], stage)
     build.on_hosts(build.nodes, host_steps.Unmount.Params())
     build.halt_pods(staying[STORAGE], STORAGE)
-    build.on_hosts(build.workers, lambda host: _halt_remaining_pods(host, staying[SYSTEM]), mark=SYSTEM)
-    build.on_hosts(build.control_plane_hosts, lambda host: _halt_remaining_pods(host, staying[SYSTEM]), mark=SYSTEM)
+    build.on_hosts(build.workers, lambda host: _halt_remaining_pods(host, staying[SYSTEM]), id_suffix=SYSTEM)
+    build.on_hosts(
+        build.control_plane_hosts, lambda host: _halt_remaining_pods(host, staying[SYSTEM]), id_suffix=SYSTEM
+    )
     build.on_hosts(
         build.control_plane_hosts,
         lambda host: _halt_components(host, API_SERVER, wait_limit_s=API_SERVER_GRACE_S),
-        mark=API_SERVER,
+        id_suffix=API_SERVER,
     )
-    build.on_hosts(build.control_plane_hosts, lambda host: _halt_components(host, ETCD), mark=ETCD)
+    build.on_hosts(build.control_plane_hosts, lambda host: _halt_components(host, ETCD), id_suffix=ETCD)
 
     # The run needs this machine, and the control plane node with its lock, until the end.
     first = [host for host in build.workers if host.name != request.here]
@@ -101,28 +163,31 @@ def stop(request: StopRequest) -> Plan:
     return build.plan(STOP, f"stop the cluster {request.cluster_name}")
 
 
-def _delete_pods(
-    build: _PowerBuilder, applications: Sequence[StagedApplication], running: RunningCluster
-) -> dict[str, list[Pod]]:
-    """Add the steps that delete pods, stage by stage. Return the pods of each stage that stay."""
-    groups = group_pods((pod for pod in running.pods if not pod.finished), running.workloads)
+class _ApplicationPods:
+    """Looks up the unfinished pods of applications, and their volumes."""
 
-    def pods_of(selected: Iterable[StagedApplication]) -> list[Pod]:
-        return [pod for each in selected for pod in groups[each.key]]
+    def __init__(self, running: RunningCluster) -> None:
+        self._by_application = group_pods((pod for pod in running.pods if not pod.finished), running.workloads)
+        self._volume_by_pvc = running.volumes
 
-    def volumes_of(selected: Iterable[StagedApplication]) -> set[str]:
-        claims = {f"{pod.namespace}/{claim}" for pod in pods_of(selected) for claim in pod.claims}
-        return {volume for claim, volume in running.volumes.items() if claim in claims}
+    def of(self, applications: Iterable[StagedApplication]) -> list[Pod]:
+        return [pod for each in applications for pod in self._by_application[each.key]]
 
+    def volumes_of(self, applications: Iterable[StagedApplication]) -> set[str]:
+        pvcs = {f"{pod.namespace}/{pvc}" for pod in self.of(applications) for pvc in pod.claims}
+        return {volume for pvc, volume in self._volume_by_pvc.items() if pvc in pvcs}
+
+
+def _add_pod_deletions(build: _PowerBuilder, applications: Sequence[StagedApplication], pods: _ApplicationPods) -> None:
+    """Add the steps that delete pods, stage by stage."""
     remaining = list(applications)
     for stage in STAGES:
         deleted = tuple(each for each in remaining if each.stage == stage and not each.stay_reason)
         remaining = [each for each in remaining if each.stage != stage or each.stay_reason]
         if deleted:
-            volumes = tuple(sorted(volumes_of(deleted) - volumes_of(remaining)))
-            params = api_steps.DeletePods.Params(applications=deleted, nodes=build.node_names, volumes=volumes)
-            build.on_cluster(params, stage, extra_s=max(pod.grace_s for pod in pods_of(deleted)))
-    return {stage: pods_of(each for each in remaining if each.stage == stage) for stage in STAGES}
+            freed_volumes = tuple(sorted(pods.volumes_of(deleted) - pods.volumes_of(remaining)))
+            params = api_steps.DeletePods.Params(applications=deleted, nodes=build.node_names, volumes=freed_volumes)
+            build.on_cluster(params, id_suffix=stage, extra_s=max(pod.grace_s for pod in pods.of(deleted)))
 
 
 def _static_pod(host: ClusterHost, component: str) -> str:
@@ -159,13 +224,15 @@ def start(request: StartRequest) -> Plan:
         build.on_hosts(build.control_plane_hosts, host_steps.WriteRecord.Params(record=new_record))
 
     # A kubelet starts its static pods together. The API server then waits for etcd, and the others for the API server.
-    build.start_units(build.control_plane_hosts, [ETCD], mark=ETCD)
+    build.start_units(build.control_plane_hosts, [ETCD], id_suffix=ETCD)
     build.start_units(
-        build.control_plane_hosts, [API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY], mark="control plane"
+        build.control_plane_hosts,
+        [API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY],
+        id_suffix="control plane",
     )
     if not request.obstacle:
         build.on_hosts(servers, lambda host: host_steps.AwaitServer.Params(units=host.all_units))
-    build.start_units(build.workers, [CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY], mark="worker")
+    build.start_units(build.workers, [CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY], id_suffix="worker")
     if request.obstacle:
         return build.plan(START, "start the services of the cluster")
 
@@ -184,7 +251,7 @@ def start(request: StartRequest) -> Plan:
         in_stage = tuple(each for each in applications or () if each.stage == stage)
         if in_stage:
             admit = api_steps.Admit.Params(applications=in_stage, nodes=build.node_names, wait_limit_s=request.stage_s)
-            build.on_cluster(admit, stage, extra_s=request.stage_s)
+            build.on_cluster(admit, id_suffix=stage, extra_s=request.stage_s)
     build.on_cluster(api_steps.UntaintNodes.Params(absent=request.absent))
     build.on_cluster(api_steps.AwaitApplications.Params(applications=applications, nodes=build.node_names))
     if record:
@@ -201,55 +268,3 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         return backups.undo(run, plan, history)
     record = written[0].params.record
     return start(StartRequest(f"release-{run}", record.hosts, record, of_run=run))
-
-
-class _PowerBuilder(PlanBuilder):
-    """Builds waves in which all hosts run the same step. The run's lock is on the first control plane node."""
-
-    def __init__(self, name: str, hosts: Sequence[ClusterHost], timeout_s: float | None, **common: str) -> None:
-        self.control_plane_hosts = [host for host in hosts if host.control_plane]
-        self.workers = [host for host in hosts if not host.control_plane]
-        self.nodes = [host for host in hosts if host.node]
-        self.node_names = tuple(host.name for host in self.nodes)
-        self._timeout_s = timeout_s
-        super().__init__(
-            plan=name, without_api=True, lock=min(host.name for host in self.control_plane_hosts), **common
-        )
-
-    def on_hosts(
-        self,
-        hosts: Iterable[ClusterHost],
-        params: StepParams | Callable[[ClusterHost], StepParams | None],
-        mark: str = "",
-    ) -> None:
-        """Add a wave with a step for each host. If `params` is a function, it returns None to leave a host out."""
-        lanes = []
-        for host in hosts:
-            host_params = params(host) if callable(params) else params
-            if host_params is not None:
-                lanes.append(self._lane(host.name, host_params, mark, _longest_grace(host_params)))
-        if lanes:
-            self.wave(*lanes)
-
-    def halt_pods(self, pods: Sequence[Pod], stage: str) -> None:
-        """Add a wave that stops the containers of these pods."""
-        hosts = [host for host in self.nodes if _grace_periods(host, pods)]
-        self.on_hosts(hosts, lambda host: Halt.Params(pods=_grace_periods(host, pods)), stage)
-
-    def start_units(self, hosts: Iterable[ClusterHost], components: Sequence[str], mark: str) -> None:
-        """Add a wave that starts the systemd units of these components."""
-        with_units = [host for host in hosts if host.units_of(*components)]
-        self.on_hosts(with_units, lambda host: Wake.Params(units=host.units_of(*components)), mark)
-
-    def on_cluster(self, params: StepParams, mark: str = "", *, extra_s: float = 0.0) -> None:
-        """Add a step that concerns all nodes."""
-        self.wave(self._lane(CLUSTER, params, mark, extra_s))
-
-    def _lane(self, node: str, params: StepParams, mark: str, extra_s: float) -> list[Step[Any]]:
-        """Return a lane with one step. `mark` is added to its ID, and `extra_s` to its timeout."""
-        timeout_s = self._timeout_s + extra_s if self._timeout_s else None
-        return [self.step(node, params, timeout_s, f":{mark}" if mark else "")]
-
-
-def _longest_grace(params: StepParams) -> float:
-    return max([params.wait_limit_s, *dict(params.pods).values()]) if isinstance(params, Halt.Params) else 0.0

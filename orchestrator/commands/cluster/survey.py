@@ -1,7 +1,7 @@
 """Find the hosts of a cluster and the record of its stop, with or without the API.
 
 The record lists all hosts, so it replaces the API while that is down. A host's "notes" are its copy of the record, its
-clock and its certificates' expiry dates. `via` is the host of `--via`, and `without` lists those of `--skip-node`.
+clock and its certificates' expiry dates.
 """
 
 from __future__ import annotations
@@ -43,30 +43,22 @@ class PowerSurvey:
     record: StopRecord | None
 
 
-def survey_hosts(app: Connection, via: str, without: Sequence[str], wait_s: float | None) -> PowerSurvey:
-    """Query all hosts except `without`, and wait up to `wait_s` for those that are off."""
-    cluster = _discover(app, via)
+def survey_hosts(app: Connection, via: str, skipped: Sequence[str], wait_s: float | None) -> PowerSurvey:
+    """Query all hosts except `skipped`, and wait up to `wait_s` for those that are off."""
+    cluster = _discover_topology(app, via)
     api_error = cluster.api_error
-    known = cluster.hosts
     nodes = cluster.nodes if cluster.api_answers else ()
-    if via_hosts := cluster.named:  # the other hosts are not known yet, so `without` cannot be checked
-        known = {host.name: host for host in via_hosts}
-    elif api_error and not known:
-        api_error.remedy += "\nif the cluster is stopped, pass one of its control plane nodes with --via [USER@]HOST"
-        raise api_error
-    else:
-        _check_skipped_hosts(without, [*known])
-    notes = _wait_for_hosts(app, known, without, wait_s, by_record=bool(api_error))
+    notes = _wait_for_hosts(app, _hosts_to_ask(cluster, skipped), skipped, wait_s, api_is_down=bool(api_error))
     record = _newest_record(app, notes)
     if api_error and record:
-        hosts = tuple(host for host in record.hosts if host.name not in without)
+        hosts = tuple(host for host in record.hosts if host.name not in skipped)
     elif api_error and via:
         raise Refused(
             f"{via} has no record of a stop, and the API is unreachable: {api_error}",
             remedy="pass a control plane node of this cluster with --via; after a power outage, wait for the API",
         )
     else:
-        hosts = _find_hosts(cluster, without)
+        hosts = _read_host_services(cluster, skipped)
         notes |= {host.name: read_notes(app.reader, host.name) for host in hosts if host.name not in notes}
     if not any(host.has(API_SERVER) for host in hosts):
         raise Refused(
@@ -77,21 +69,37 @@ def survey_hosts(app: Connection, via: str, without: Sequence[str], wait_s: floa
     return PowerSurvey(nodes, api_error, hosts, notes, _newest_record(app, notes))
 
 
+def _hosts_to_ask(cluster: Topology, skipped: Sequence[str]) -> Mapping[str, Node]:
+    """Return the host of --via, or else all discovered hosts. Refuse an unknown --skip-node."""
+    discovered = cluster.hosts
+    if via_hosts := cluster.named:  # the other hosts are not known yet, so `skipped` cannot be checked
+        return {host.name: host for host in via_hosts}
+    api_error = cluster.api_error
+    if api_error and not discovered:
+        api_error.remedy += "\nif the cluster is stopped, pass one of its control plane nodes with --via [USER@]HOST"
+        raise api_error
+    _check_skipped_hosts(skipped, [*discovered])
+    return discovered
+
+
 def _wait_for_hosts(
-    app: Connection, known: Mapping[str, Node], without: Sequence[str], wait_s: float | None, *, by_record: bool
+    app: Connection, hosts: Mapping[str, Node], skipped: Sequence[str], wait_s: float | None, *, api_is_down: bool
 ) -> dict[str, HostNotes]:
-    """Return the notes of all hosts. With `by_record`, the hosts are those of the first record that is found."""
+    """Return the notes of all hosts. If the API is down, switch to the hosts in the first record that is found."""
     deadline = app.clock.now() + (math.inf if wait_s is None else wait_s)
+    host_list_is_final = not api_is_down
     notes: dict[str, HostNotes] = {}
     while True:
-        unreachable = _collect_notes(app, [host for name, host in known.items() if name not in without], notes)
+        pending = [host for name, host in hosts.items() if name not in skipped and host.name not in notes]
+        new_notes, unreachable = _ask_hosts(app, pending)
+        notes |= new_notes
         record = _newest_record(app, notes)
-        if record and by_record:
-            recorded = {host.name: host.as_node for host in record.hosts}
-            _check_skipped_hosts(without, [*known, *(name for name in recorded if name not in known)])
-            known = recorded
-            notes = {name: notes[name] for name in recorded if name in notes}
-            by_record = False  # start over with the recorded hosts, but only once
+        if record and not host_list_is_final:
+            recorded_hosts = {host.name: host.as_node for host in record.hosts}
+            _check_skipped_hosts(skipped, known=list({**hosts, **recorded_hosts}))
+            hosts = recorded_hosts
+            host_list_is_final = True
+            notes = {name: notes[name] for name in hosts if name in notes}
             continue
         problems = unreachable | _not_ready_to_start(notes, record)
         if not problems:
@@ -104,7 +112,7 @@ def _wait_for_hosts(
         notes = {name: each for name, each in notes.items() if name not in problems}  # ask problem hosts again
 
 
-def _discover(app: Connection, via: str) -> Topology:
+def _discover_topology(app: Connection, via: str) -> Topology:
     """Find the hosts, without waiting for the API of a stopped cluster."""
     check_named([via] if via else [])
     _ = app.reader  # raises without a kubeconfig, which is needed even with --via to identify the cluster
@@ -119,28 +127,29 @@ def _discover(app: Connection, via: str) -> Topology:
     return cluster
 
 
-def _collect_notes(app: Connection, hosts: Sequence[Node], notes: dict[str, HostNotes]) -> dict[str, str]:
-    """Add the notes of the hosts that have not responded yet. Return the errors of those that are unreachable."""
+def _ask_hosts(app: Connection, hosts: Sequence[Node]) -> tuple[dict[str, HostNotes], dict[str, str]]:
+    """Return the notes of the hosts that respond, and the errors of those that are unreachable."""
 
     def ask(name: str) -> HostNotes:
         if not (answer := app.reader.ask_whether_up(name)).alive:  # a query would try for half a minute
             raise HostUnreachable(answer.text, remedy="")
         return read_notes(app.reader, name)
 
-    new = [host for host in hosts if host.name not in notes]
-    app.machines.add_nodes(new)
+    app.machines.add_nodes(hosts)
+    notes = {}
     unreachable = {}
-    for outcome in attempt_all([host.name for host in new], ask):
+    for outcome in attempt_all([host.name for host in hosts], ask):
         if outcome.value:
             notes[outcome.item] = outcome.value
         elif isinstance(outcome.error, HostUnreachable):
             unreachable[outcome.item] = str(outcome.error)
         elif outcome.error:
             raise outcome.error
-    return unreachable
+    return notes, unreachable
 
 
 def _newest_record(app: Connection, notes: Mapping[str, HostNotes]) -> StopRecord | None:
+    """Return the record of the latest stop. Refuse a host whose record is from a different cluster."""
     records = {name: each.record for name, each in notes.items() if each.record}
     context_ca = app.session.ca_sha256
     for name, record in records.items():
@@ -152,9 +161,9 @@ def _newest_record(app: Connection, notes: Mapping[str, HostNotes]) -> StopRecor
     return max(records.values(), key=lambda record: record.at, default=None)
 
 
-def _check_skipped_hosts(without: Sequence[str], known: Sequence[str]) -> None:
+def _check_skipped_hosts(skipped: Sequence[str], known: Sequence[str]) -> None:
     """Refuse unknown hosts. A host that is not a node may be known only by its address or DNS name."""
-    if unknown := [name for name in without if name not in known and "." not in name and ":" not in name]:
+    if unknown := [name for name in skipped if name not in known and "." not in name and ":" not in name]:
         raise BadUsage(
             f"invalid --skip-node: host {names(unknown)} not found", remedy=f"the hosts are {names(known, 20)}"
         )
@@ -183,15 +192,15 @@ def _unavailable_error(problems: Mapping[str, str], *, all_hosts: bool) -> HostU
     return HostUnreachable(message, remedy="fix that, or continue without these hosts", with_flags=flags)
 
 
-def _find_hosts(cluster: Topology, without: Sequence[str]) -> tuple[ClusterHost, ...]:
+def _read_host_services(cluster: Topology, skipped: Sequence[str]) -> tuple[ClusterHost, ...]:
     """Ask the hosts what they run. This also finds API server and etcd hosts that are not nodes."""
     services = cluster.services()
     # A host that is not a node may be listed by its SSH destination instead of its name.
-    left_out = {*without, *(destination_of(host) for host in cluster.other_hosts if host.name in without)}
+    left_out = {*skipped, *(destination_of(host) for host in cluster.other_hosts if host.name in skipped)}
     for name, (why, remedy) in services.unreached.items():
         if name not in left_out:
             raise HostUnreachable(
                 why, remedy=f"{remedy}\nor continue without this host", with_flags=[f"--skip-node {name}"]
             )
     hosts = (ClusterHost.of(services.nodes_by_host[name], host) for name, host in sorted(services.hosts.items()))
-    return tuple(host for host in hosts if host.name not in without)
+    return tuple(host for host in hosts if host.name not in skipped)

@@ -171,18 +171,21 @@ def _check_expiry(app: Connection, version: str) -> Iterator[Finding]:
 
 def _check_permissions(info: ServerInfo, commands: Sequence[str]) -> Iterator[Finding]:
     try:
-        # One command may always need what another needs only with a flag. Drop the flags, to ask only once.
-        distinct = dict.fromkeys(replace(rule, flag="") for rule in permissions.of(commands))
-        missing = {rule for rule in distinct if info.denied(rule)}
-        denied = {rule for rule in permissions.of(commands) if replace(rule, flag="") in missing}
+        distinct = dict.fromkeys(_without_flag(rule) for rule in permissions.of(commands))
+        denied = {rule for rule in distinct if info.denied(rule)}
     except OrchestratorError as err:
         yield _failure("permissions", err)
         return
     lacking = {}
     for command in commands:
         rules = features.permissions()[command]
-        lacking[command] = {str(rule): _when_needed(rule) for rule in rules if rule in denied}
+        lacking[command] = {str(rule): _when_needed(rule) for rule in rules if _without_flag(rule) in denied}
     yield from checks.permissions(lacking)
+
+
+def _without_flag(rule: features.Rule) -> features.Rule:
+    """Return the bare permission. One command may always need what another needs only with a flag."""
+    return replace(rule, flag="")
 
 
 def _when_needed(rule: features.Rule) -> str:

@@ -1,7 +1,6 @@
 """The result of `etcd status`, as text and as JSON.
 
-A "stray" is a member at whose address a different etcd cluster responds. A host's `start_method` is `static pod`,
-`service`, `process` or `stopped`, and is empty if the host has no etcd.
+A "stray" is a member at whose address a different etcd cluster responds.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
         problems = [problem for problem in problems if not _is_alarm(problem)]
     if attention := [*_unreached(etcd), *alarms, *problems, *_duplicate_manifests(etcd)]:
         lines += ["", "ATTENTION", *bullets(attention)]
-    hosts = [host for host in etcd.hosts.values() if host.start_method]
+    hosts = [host for host in etcd.hosts.values() if host.has_etcd]
     not_responding = [host for host in hosts if not host.status]
     shown = hosts if verbose or len(hosts) == 1 else not_responding
     for host in shown:
@@ -259,7 +258,7 @@ def document(etcd: Etcd) -> EtcdStatus:
         alarms=etcd.facts.alarms,
         troubles=[*_unreached(etcd), *_troubles(etcd)],
         members=[_member_shape(etcd, m) for m in etcd.facts.members],
-        hosts=[_host_shape(host) for host in etcd.hosts.values() if host.start_method],
+        hosts=[_host_shape(host) for host in etcd.hosts.values() if host.has_etcd],
     )
 
 

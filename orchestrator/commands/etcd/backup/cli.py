@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from dataclasses import replace
 from typing import Annotated, Any
 
 import typer
@@ -141,28 +140,27 @@ def backup(
     if metrics_file and not is_dry_run:
         attempt = monitoring.Attempt(metrics_file.absolute(), urls, app.clock.wall())
 
-    def start() -> RunOutcome:
-        nonlocal attempt
+    def plan_and_run() -> RunOutcome:
         began = app.clock.wall()
         plan = backups.prepare(app, request, discard if quiet else say)
         if attempt:
-            attempt = replace(attempt, node=plan.nodes()[0], began=began)
+            attempt.record_start(plan.nodes()[0], began)
         return perform.run_plan(app, plan, metadata={runs.METRICS: str(attempt.path)} if attempt else {})
 
     try:
         with interrupted_by_sigterm():  # so that the metrics record the failure
-            outcome = when_unlocked(app, None if is_dry_run else wait, start, needs_api=False)
+            outcome = when_unlocked(app, None if is_dry_run else wait, plan_and_run, needs_api=False)
     except (OrchestratorError, KeyboardInterrupt) as err:
         if attempt:
             monitoring.write_failure(app, attempt, err)
         raise
-    plan = outcome.plan  # its first node is the one that takes the snapshot
+    snapshot_node = outcome.plan.nodes()[0]
     dry_run_found_work = outcome.exit_code != 0
     if dry_run_found_work or not outcome.run:
-        summary = f"Would back up etcd from {plan.nodes()[0]} to {', '.join(urls)}{perform.suffix(app)}."
+        summary = f"Would back up etcd from {snapshot_node} to {', '.join(urls)}{perform.suffix(app)}."
         perform.finish(app, outcome, common.output, "backed up", table=summary if dry_run_found_work else "")
         return
-    result = backups.result_of_run(app, urls, outcome.run, plan.nodes()[0])
+    result = backups.result_of_run(app, urls, outcome.run, snapshot_node)
     if attempt:
         monitoring.write_metrics(app, attempt, outcome.run)
     if not quiet or not common.output.for_people:
@@ -281,15 +279,18 @@ def prune(
     repository = _repository(source, common)
     now = repository.now()
     is_dry_run = dry_run is not DryRunChoice.NONE
-    # The `automatic` snapshots, from before upgrades and restores, are spared only if the user typed --from.
-    # `source` does not show that: it may also come from the environment or the settings.
-    line = command_line.process.line
-    has_from = line is not None and any(arg.partition("=")[0] == "--from" for arg in line.args)
-    results = backups.prune(repository, policy, now, dry_run=is_dry_run, automatic=not has_from)
+    # The automatic snapshots, from before upgrades and restores, are spared only if the user typed --from.
+    results = backups.prune(repository, policy, now, dry_run=is_dry_run, automatic=not _is_on_command_line("--from"))
     text = "\n\n".join(
         report.format_pruned(url, decisions, now, dry_run=is_dry_run, wide=common.wide) for url, decisions in results
     )
     show(common.output, report.pruned_document(results, dry_run=is_dry_run), text)
+
+
+def _is_on_command_line(flag: str) -> bool:
+    """Return whether the user typed a flag. Its value may also come from the environment or the settings."""
+    line = command_line.process.line
+    return line is not None and any(arg.partition("=")[0] == flag for arg in line.args)
 
 
 @command(

@@ -35,10 +35,10 @@ OF_DESTINATION = (
 )
 #: Metrics of the last good snapshot, which a new success replaces as a group.
 _SNAPSHOT_METRICS = ("size_bytes", "stored_size_bytes", "duration_seconds", "revision", "verified", "keys")
-#: The series of a cluster's last success. The group is the cluster's label, still escaped.
-_SUCCESS_SERIES = re.compile(
-    rf'^{PREFIX}last_success_timestamp_seconds\{{cluster="((?:[^"\\\n]|\\.)*)"\}} ', re.MULTILINE
-)
+#: The text between the quotes of a label: plain characters and backslash escapes.
+_LABEL_VALUE = r'(?:[^"\\\n]|\\.)*'
+#: Captures `prod`, still escaped, in `…last_success_timestamp_seconds{cluster="prod"} 1700000000`.
+_SUCCESS_SERIES = re.compile(rf'^{PREFIX}last_success_timestamp_seconds\{{cluster="({_LABEL_VALUE})"\}} ', re.MULTILINE)
 
 
 class CopyMetrics(msgspec.Struct, frozen=True, kw_only=True):
@@ -136,14 +136,15 @@ def merge(previous: str, new: Metrics) -> str:
     return prometheus.merge(previous, render(new), without=outdated_series)
 
 
-def _without_failure(previous: str, placeholder: str, new: Metrics) -> str:
+def _without_placeholder_failure(previous: str, placeholder: str, new: Metrics) -> str:
     """Drop the failure that was recorded before the cluster's name was known. Otherwise, its alert would never end."""
-    copies = tuple(CopyMetrics(destination=copy.destination, ok=False) for copy in new.copies)
-    # A dummy failure is rendered only to get the names of its series.
-    failure = series_in(render(Metrics(cluster=placeholder, attempt_at=0.0, attempt_ok=False, copies=copies)))
-    if placeholder in clusters_with_success(previous):  # it is the real name of a cluster
+    is_real_cluster = placeholder in clusters_with_success(previous)
+    if is_real_cluster:
         return previous
-    return prometheus.merge(previous, "", without=failure)
+    failed_copies = tuple(CopyMetrics(destination=copy.destination, ok=False) for copy in new.copies)
+    sample_failure = Metrics(cluster=placeholder, attempt_at=0.0, attempt_ok=False, copies=failed_copies)
+    failure_series = series_in(render(sample_failure))
+    return prometheus.merge(previous, "", without=failure_series)
 
 
 def update(path: Path, new: Metrics, *, placeholder: str = "") -> None:
@@ -156,7 +157,7 @@ def update(path: Path, new: Metrics, *, placeholder: str = "") -> None:
     except OSError:
         previous = ""
     if placeholder and new.attempt_ok:
-        previous = _without_failure(previous, placeholder, new)
+        previous = _without_placeholder_failure(previous, placeholder, new)
     write(path, merge(previous, new))
 
 

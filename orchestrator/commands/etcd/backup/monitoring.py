@@ -24,7 +24,7 @@ from orchestrator.text import elapsed
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Attempt:
     """A backup with a metrics file."""
 
@@ -32,6 +32,11 @@ class Attempt:
     destinations: tuple[str, ...]
     began: float  # seconds since the epoch
     node: str = ""  # the node whose member is read; "" if none was chosen yet
+
+    def record_start(self, node: str, began: float) -> None:
+        """Record the chosen node and the actual start, which may follow a wait for the lock."""
+        self.node = node
+        self.began = began
 
 
 def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:

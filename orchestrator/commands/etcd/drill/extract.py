@@ -10,12 +10,12 @@ import difflib
 import json
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.errors import BackupError, BadUsage, FactUnreadable
 from orchestrator.kube.manifests import applicable, created_again, in_order
 from orchestrator.maintenance.backups.drill import temporary_server as server
@@ -31,13 +31,54 @@ _GET_OBJECT = script(__file__, "get_object.sh")
 #: Gets all objects in a namespace except events and leases. kubectl prints the kinds that it can read, and errors for
 #: others. Source: kubectl 1.36, `pkg/cmd/get`, printGeneric.
 _GET_NAMESPACE = script(__file__, "get_namespace.sh")
+#: The number of similar objects in an error.
+_MAX_SUGGESTIONS = 5
+#: The number of names that are compared with a misspelled name.
+_MAX_COMPARED_NAMES = 20_000
+_KIND = re.compile(r"[A-Za-z][A-Za-z0-9.-]{0,316}")
+_NAME = re.compile(r"[^/%\s,]{1,253}")
+#: Captures the resource and the name in `Error from server (NotFound): deployments.apps "web" not found`.
+_NOT_FOUND = re.compile(r'\(NotFound\): (\S+) "([^"]*)" not found')
+_NO_KIND = re.compile(r"the server doesn't have a resource type")
+#: The script's argument for an object without a namespace. No namespace has this name (RFC 1123 labels).
+NO_NAMESPACE = "-"
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """One object, or the objects of a namespace."""
+
+    kind: str  # a kind as kubectl accepts it: `deployment`, `deploy`, `deployments.apps`, `widgets.example.com`
+    namespace: str  # "" for kinds without namespaces
+    name: str  # "" for all objects of the namespace, of this kind if there is one
+
+    @property
+    def text(self) -> str:
+        return f"{self.kind} {self.namespace}{'/' if self.namespace else ''}{self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class NotFound:
+    """The API server's answer for a missing object."""
+
+    kind: str  # as the server spells it, if it does: `deployments.apps` for `deploy`
+
+
+@dataclass(frozen=True, slots=True)
+class Extracted:
+    """Objects, and notes for the person who applies them."""
+
+    manifests: tuple[Mapping[str, Any], ...]
+    notes: tuple[str, ...] = ()
+    unread: str = ""  # kubectl's errors about objects of a namespace that it could not read
+    resources: Mapping[tuple[str, str], str] = field(default_factory=dict)  # apiVersion and kind -> `deployments`
 
 
 def extract(
     app: Connection,
     repository: Repository,
     name: str,
-    wanted: ObjectRef,
+    wanted: Selection,
     location: server.ServerLocation,
     say: Callable[[str], None],
     *,
@@ -53,8 +94,8 @@ def extract(
         # Start no server for an object that cannot exist.
         if whole_namespace:
             _check_namespace(copy, wanted.namespace)
-        elif not (similar := _find_similar(copy, wanted)).exists:
-            raise _not_found(copy, wanted, similar)
+        else:
+            _check_name(copy, wanted)
         location = server.resolve_location(app, location, copy, say)
         say(f"starting a temporary API server on {location.where}")
         job = _GET_NAMESPACE if whole_namespace else _GET_OBJECT
@@ -68,8 +109,9 @@ def extract(
             extracted = parse_namespace(output, wanted, location.where)
             return extracted if keep_server_fields else _clean_namespace(extracted)
         stored = parse_object(output, wanted, location.where)
-        if isinstance(stored, ObjectRef):  # a reference instead of a manifest: the object is missing
-            raise _not_found(copy, stored, _find_similar(copy, stored))
+        if isinstance(stored, NotFound):
+            missing = replace(wanted, kind=stored.kind)
+            raise _not_found_error(copy, missing, _search_snapshot(copy, missing))
     if keep_server_fields:
         return Extracted((stored,))
     clean = applicable(stored)
@@ -95,49 +137,34 @@ def _check_namespace(copy: VerifiedSnapshot, namespace: str) -> None:
         raise BadUsage(f"{copy.where} has no namespace {namespace!r}", remedy=hint)
 
 
-def _find_similar(copy: VerifiedSnapshot, wanted: ObjectRef) -> SimilarObjects:
+def _check_name(copy: VerifiedSnapshot, wanted: Selection) -> None:
+    """Refuse a name that no object has. The kind is left to the API server, which knows short names."""
+    search = _search_snapshot(copy, wanted)
+    if not search.name_found:
+        raise _not_found_error(copy, wanted, search)
+
+
+def _search_snapshot(copy: VerifiedSnapshot, wanted: Selection) -> NameSearch:
     return find_similar(object_keys(copy.path, trailer=copy.trailer), wanted)
 
 
-def _not_found(copy: VerifiedSnapshot, wanted: ObjectRef, similar: SimilarObjects) -> BadUsage:
+def _not_found_error(copy: VerifiedSnapshot, wanted: Selection, search: NameSearch) -> BadUsage:
     snapshot = copy.stored.record.name if copy.stored else copy.location
     return BadUsage(
-        f"{copy.where} has no {wanted.text}; {similar.text}",
+        f"{copy.where} has no {wanted.text}; {search.text}",
         remedy=f"to count its objects by kind: {suggest.orchestrator('etcd verify', snapshot, '--deep')}",
     )
 
 
 # ---- references and output ------------------------------------------------------------------------------------
 
-#: The number of similar objects in an error.
-_MAX_SUGGESTIONS = 5
-#: The number of names that are compared with a misspelled name.
-_MAX_COMPARED_NAMES = 20_000
-_KIND = re.compile(r"[A-Za-z][A-Za-z0-9.-]{0,316}")
-_NAME = re.compile(r"[^/%\s,]{1,253}")
-_NOT_FOUND = re.compile(r'\(NotFound\): (\S+) "([^"]*)" not found')
-_NO_KIND = re.compile(r"the server doesn't have a resource type")
-#: The script's argument for an object without a namespace. No namespace has this name (RFC 1123 labels).
-NO_NAMESPACE = "-"
 
-
-@dataclass(frozen=True, slots=True)
-class ObjectRef:
-    kind: str  # a kind as kubectl accepts it: `deployment`, `deploy`, `deployments.apps`, `widgets.example.com`
-    namespace: str  # "" for kinds without namespaces
-    name: str  # "" for all objects of the namespace, of this kind if there is one
-
-    @property
-    def text(self) -> str:
-        return f"{self.kind} {self.namespace}{'/' if self.namespace else ''}{self.name}"
-
-
-def parse_reference(kind: str, path: str, namespace: str = "") -> ObjectRef:
+def parse_reference(kind: str, path: str, namespace: str = "") -> Selection:
     """Parse a kind and `NAMESPACE/NAME` or `NAME`."""
     if namespace and not path:
         if not _NAME.fullmatch(namespace) or (kind and not _KIND.fullmatch(kind)):
             raise BadUsage(f"invalid --namespace={namespace} {kind}", remedy="pass a valid namespace name")
-        return ObjectRef(kind, namespace, "")
+        return Selection(kind, namespace, "")
     if namespace and "/" in path:
         raise BadUsage(f"--namespace={namespace} and {path} both specify a namespace", remedy="use only one of them")
     full_path = f"{namespace}/{path}" if namespace else path
@@ -148,52 +175,52 @@ def parse_reference(kind: str, path: str, namespace: str = "") -> ObjectRef:
             f"invalid object {f'{kind} {path}'!r}",
             remedy="pass KIND NAMESPACE/NAME, such as `deployment shop/web`, or KIND NAME if cluster-scoped",
         )
-    return ObjectRef(kind, object_namespace, name)
+    return Selection(kind, object_namespace, name)
 
 
 @dataclass(frozen=True, slots=True)
-class SimilarObjects:
-    """The objects in a snapshot that are similar to a reference."""
+class NameSearch:
+    """The result of looking for an object's name in a snapshot."""
 
-    exists: bool  # the snapshot has an object of this namespace and name, of any kind
-    same: tuple[str, ...]  # objects of the same name elsewhere, such as `Deployment shop/web`
-    near: tuple[str, ...]  # objects of the same kind and namespace with nearly the same name
+    name_found: bool  # the snapshot has an object of this namespace and name, of any kind
+    same_name: tuple[str, ...]  # objects of the same name elsewhere, such as `Deployment shop/web`
+    similar_name: tuple[str, ...]  # objects of the same kind and namespace with nearly the same name
 
     @property
     def text(self) -> str:
-        if self.same or self.near:
-            return f"similar objects: {', '.join(dict.fromkeys((*self.near, *self.same)))}"
+        if self.same_name or self.similar_name:
+            return f"similar objects: {', '.join(dict.fromkeys((*self.similar_name, *self.same_name)))}"
         return "no similar names found"
 
 
 @dataclass(slots=True)
 class _Candidates:
-    """Objects that the user may have meant, as `ObjectRef.text`."""
+    """Objects that the user may have meant, as `Selection.text`."""
 
     same_name: list[str] = field(default_factory=list)
     same_namespace: dict[str, str] = field(default_factory=dict)  # by name
 
 
-def find_similar(keys: Iterable[Key], wanted: ObjectRef) -> SimilarObjects:
+def find_similar(keys: Iterable[Key], wanted: Selection) -> NameSearch:
     """Find objects that are similar to a reference: of the same kind, unless the keys do not have this kind."""
-    exists = False
+    name_found = False
     same_kind = _Candidates()
     other_kinds = _Candidates()
     for key in keys:
         candidates = same_kind if has_kind(key, wanted.kind) else other_kinds
-        text = ObjectRef(key.kind, key.namespace, key.name).text
+        text = Selection(key.kind, key.namespace, key.name).text
         if key.name == wanted.name:
-            exists = exists or key.namespace == wanted.namespace
+            name_found = name_found or key.namespace == wanted.namespace
             if len(candidates.same_name) < _MAX_SUGGESTIONS:
                 candidates.same_name.append(text)
         elif key.namespace == wanted.namespace and len(candidates.same_namespace) < _MAX_COMPARED_NAMES:
             candidates.same_namespace.setdefault(key.name, text)
     best = same_kind if same_kind.same_name or same_kind.same_namespace else other_kinds
     close_names = difflib.get_close_matches(wanted.name, best.same_namespace, _MAX_SUGGESTIONS)
-    return SimilarObjects(
-        exists,
-        same=tuple(same_kind.same_name or other_kinds.same_name),
-        near=tuple(best.same_namespace[name] for name in close_names),
+    return NameSearch(
+        name_found,
+        same_name=tuple(same_kind.same_name or other_kinds.same_name),
+        similar_name=tuple(best.same_namespace[name] for name in close_names),
     )
 
 
@@ -207,7 +234,7 @@ def has_kind(key: Key, kind: str) -> bool:
     return not qualifier or key.group in (qualifier, group)
 
 
-def _unknown_kind(kind: str, api_resources: str) -> BadUsage:
+def _unknown_kind_error(kind: str, api_resources: str) -> BadUsage:
     """Return the error for a kind that is not served, with suggestions from the output of `kubectl api-resources`."""
     resources = [line.split()[0] for line in api_resources.splitlines()]
     similar = [resource for resource in resources if resource.startswith(kind.lower())]
@@ -220,13 +247,29 @@ def _unknown_kind(kind: str, api_resources: str) -> BadUsage:
     return BadUsage(f"the snapshot has no kind {kind!r}", remedy=remedy)
 
 
-def parse_object(output: str, wanted: ObjectRef, where: str) -> dict[str, Any] | ObjectRef:
-    """Parse the output of `get_object.sh`. If the object is missing, return a reference with the server's kind."""
+def parse_object(output: str, wanted: Selection, where: str) -> dict[str, Any] | NotFound:
+    """Parse the output of `get_object.sh` into the object's manifest."""
     parts = sections(output)
-    require_binaries(parts, where)
-    check_decryption(parts, where)
+    _check_binaries_and_keys(parts, where)
     if "object" in parts:
         return _decode(parts["object"][0].text, wanted)
+    _raise_errors_except_not_found(parts, wanted, where)
+    resource, name = _NOT_FOUND.findall(_kubectl_error(parts))[0]
+    namespace_is_missing = resource == "namespaces" and name != wanted.name
+    return NotFound(wanted.kind if namespace_is_missing else resource)
+
+
+def _check_binaries_and_keys(parts: Sections, where: str) -> None:
+    require_binaries(parts, where)
+    check_decryption(parts, where)
+
+
+def _kubectl_error(parts: Sections) -> str:
+    return " ".join(parts["said"][0].text.split())
+
+
+def _raise_errors_except_not_found(parts: Sections, wanted: Selection, where: str) -> None:
+    """Raise the reason why a script printed no objects, unless kubectl reported NotFound."""
     if "failed" in parts:
         raise BackupError(
             f"on {where}: {describe_failure(parts['failed'][0])}",
@@ -234,35 +277,24 @@ def parse_object(output: str, wanted: ObjectRef, where: str) -> dict[str, Any] |
         )
     if "said" not in parts:
         raise BackupError(f"on {where}: the API server did not finish", remedy="try again")
-    error = " ".join(parts["said"][0].text.split())
-    if absent := _NOT_FOUND.search(error):
-        resource, name = absent.groups()
-        namespace_is_missing = resource == "namespaces" and name != wanted.name
-        return ObjectRef(wanted.kind if namespace_is_missing else resource, wanted.namespace, wanted.name)
+    error = _kubectl_error(parts)
+    if _NOT_FOUND.search(error):
+        return
     if _NO_KIND.search(error):
-        raise _unknown_kind(wanted.kind, parts["served"][0].text)
+        raise _unknown_kind_error(wanted.kind, parts["served"][0].text)
     raise BackupError(
         f"cannot read {wanted.text} on {where}: {error[-300:]}",
         remedy=f"if the object is encrypted at rest with keys that this host lacks, {PASS_KEYS_HINT}",
     )
 
 
-@dataclass(frozen=True, slots=True)
-class Extracted:
-    """Objects, and notes for the person who applies them."""
-
-    manifests: tuple[Mapping[str, Any], ...]
-    notes: tuple[str, ...] = ()
-    unread: str = ""  # kubectl's errors about objects of a namespace that it could not read
-    resources: Mapping[tuple[str, str], str] = field(default_factory=dict)  # apiVersion and kind -> `deployments`
-
-
-def parse_namespace(output: str, wanted: ObjectRef, where: str) -> Extracted:
-    """Parse the output of `get_namespace.sh`. Its section `said` has kubectl's errors."""
+def parse_namespace(output: str, wanted: Selection, where: str) -> Extracted:
+    """Parse the output of `get_namespace.sh`."""
     parts = sections(output)
     if "objects" not in parts or not parts["objects"][0].text.strip():
-        parse_object(output, wanted, where)  # called only to raise the error: both scripts report it alike
-    error = " ".join(parts["said"][0].text.split())
+        _check_binaries_and_keys(parts, where)
+        _raise_errors_except_not_found(parts, wanted, where)
+    error = _kubectl_error(parts)
     try:
         items = json.loads(parts["objects"][0].text)["items"]
         # The Namespace object itself is included, unless only one kind is wanted.
@@ -279,7 +311,7 @@ def parse_namespace(output: str, wanted: ObjectRef, where: str) -> Extracted:
     return Extracted((*namespace, *items), notes, error[:300], resources)
 
 
-def _decode(text: str, wanted: ObjectRef) -> dict[str, Any]:
+def _decode(text: str, wanted: Selection) -> dict[str, Any]:
     try:
         stored = json.loads(text)
         namespace = stored["metadata"].get("namespace", "")

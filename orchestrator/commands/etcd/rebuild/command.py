@@ -55,7 +55,7 @@ _OTHER_CA = (
 
 
 @dataclass(frozen=True, slots=True)
-class _Source:
+class _LocalSnapshot:
     """A verified snapshot on this machine, as it is stored."""
 
     file: str  # its path, relative to `default_directory()` or absolute
@@ -85,36 +85,25 @@ def prepare(
         say("Verifying the snapshot and the recovery set")
         identities = tuple(path.expanduser().absolute() for path in repository.identities)
         source = _read_snapshot(repository, snapshot, plan_name, identities)
-        file, recovery = _read_recovery_set(repository, recovery_set, source, plan_name, identities)
+        recovery_file, recovery = _read_recovery_set(repository, recovery_set, source, plan_name, identities)
         members = _members(source, onto)
-        control_planes = [
-            ControlPlane(
-                name=member.name,
-                member=member.name,
-                peer=member.peer,
-                data=recovery.info.data,
-                address=member.address,
-                provider=provider_id_for(recovery.info, member.name),
-            )
-            for member in members
-        ]
-        _refuse_two_clusters(recovery, source.record)
+        control_planes = [_control_plane(member, recovery) for member in members]
+        _refuse_different_cas(recovery, source.record)
         warnings = _warnings(source, recovery, members)
         kubeconfig_ca = app.session.ca_sha256
         if kubeconfig_ca and kubeconfig_ca != _ca_digest(recovery):
             warnings += (_OTHER_CA,)
         if decryption.ACCEPT not in accept:
-            with _opened(default_directory() / source.file, source.record, identities) as path:
+            with _decrypted(default_directory() / source.file, source.record, identities) as path:
                 warnings += require_keys_in_set(recovery, path, trailer=repository.trailer)
-        for member in members:  # only a test, which raises if a file cannot be rewritten for this node
-            recovery_archive.pack_for_node(recovery, member, members, aside="/tmp")  # noqa: S108
+        _check_files_can_be_rewritten(recovery, members)
         app.machines.add_nodes([Node.at(p.name, p.address, p.provider) for p in control_planes])
         say(f"Checking {count(len(members), 'machine')}")
         _check_machines(app, recovery, source, members, plan_name)
         upload = BringFiles.Params(
             plan=plan_name,
             cluster_name=source.record.cluster if source.record else cluster_name(recovery.info.configuration),
-            set=file,
+            set=recovery_file,
             snapshot=source.file,
             identities=tuple(str(path) for path in identities),
             members=tuple((member.name, member.peer, member.address) for member in members),
@@ -153,7 +142,7 @@ def _refuse_if_api_is_up(app: Connection, say: Callable[[str], None]) -> None:
 # ---- the snapshot and the recovery set --------------------------------------------------------------------------
 
 
-def _read_snapshot(repository: Repository, wanted: str, plan_name: str, identities: Sequence[Path]) -> _Source:
+def _read_snapshot(repository: Repository, wanted: str, plan_name: str, identities: Sequence[Path]) -> _LocalSnapshot:
     """Verify the snapshot. Download it first if it is at a destination."""
     path = Path(wanted)
     if "/" in wanted or path.is_file():
@@ -178,15 +167,15 @@ def _read_snapshot(repository: Repository, wanted: str, plan_name: str, identiti
         stored = default_directory() / file
         stored.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         repository.fetch(found.url, record.data, stored)
-    with _opened(stored, record, identities) as plain:
+    with _decrypted(stored, record, identities) as plain:
         snapshot = examine(plain, trailer=repository.trailer)
     if record and record.sha256 != snapshot.sha256:
         raise SnapshotInvalid(f"{wanted} differs from its record", remedy="use another snapshot")
-    return _Source(file, display_name, record, snapshot)
+    return _LocalSnapshot(file, display_name, record, snapshot)
 
 
 @contextmanager
-def _opened(stored: Path, record: Record | None, identities: Sequence[Path]) -> Iterator[Path]:
+def _decrypted(stored: Path, record: Record | None, identities: Sequence[Path]) -> Iterator[Path]:
     """Yield the path of a stored snapshot, or of a decrypted copy in memory."""
     if is_plain(stored):
         yield stored
@@ -197,7 +186,7 @@ def _opened(stored: Path, record: Record | None, identities: Sequence[Path]) -> 
 
 
 def _read_recovery_set(
-    repository: Repository, given: Path | None, source: _Source, plan_name: str, identities: Sequence[Path]
+    repository: Repository, given: Path | None, source: _LocalSnapshot, plan_name: str, identities: Sequence[Path]
 ) -> tuple[str, RecoverySet]:
     """Return the recovery set, and its file on this machine. Download it first if it is at a destination."""
     record = source.record
@@ -228,7 +217,7 @@ def _read_recovery_set(
         return file, recovery_archive.read(memory, stored.name)
 
 
-def _members(source: _Source, onto: Sequence[str]) -> tuple[NewMember, ...]:
+def _members(source: _LocalSnapshot, onto: Sequence[str]) -> tuple[NewMember, ...]:
     """Return the members to rebuild, with their names and addresses in the snapshot."""
     known = {member.name: member for member in source.snapshot.members if member.peer_urls}
     for name in onto:
@@ -241,6 +230,17 @@ def _members(source: _Source, onto: Sequence[str]) -> tuple[NewMember, ...]:
     return tuple(NewMember(name, url, urlsplit(url).hostname or "") for name, url in peer_urls.items())
 
 
+def _control_plane(member: NewMember, recovery: RecoverySet) -> ControlPlane:
+    return ControlPlane(
+        name=member.name,
+        member=member.name,
+        peer=member.peer,
+        data=recovery.info.data,
+        address=member.address,
+        provider=provider_id_for(recovery.info, member.name),
+    )
+
+
 # ---- safety checks ----------------------------------------------------------------------------------------------
 
 
@@ -248,7 +248,7 @@ def _ca_digest(recovery: RecoverySet) -> str:
     return hashlib.sha256(recovery.files[f"{PKI}/ca.crt"].content).hexdigest()
 
 
-def _refuse_two_clusters(recovery: RecoverySet, record: Record | None) -> None:
+def _refuse_different_cas(recovery: RecoverySet, record: Record | None) -> None:
     ca = _ca_digest(recovery)
     if record and record.ca_sha256 and record.ca_sha256 != ca:
         raise Refused(
@@ -257,8 +257,14 @@ def _refuse_two_clusters(recovery: RecoverySet, record: Record | None) -> None:
         )
 
 
+def _check_files_can_be_rewritten(recovery: RecoverySet, members: Sequence[NewMember]) -> None:
+    """Pack each node's files as the run will, so that an error comes before any change."""
+    for member in members:
+        recovery_archive.pack_for_node(recovery, member, members, aside="/tmp")  # noqa: S108
+
+
 def _check_machines(
-    app: Connection, recovery: RecoverySet, source: _Source, members: Sequence[NewMember], plan: str
+    app: Connection, recovery: RecoverySet, source: _LocalSnapshot, members: Sequence[NewMember], plan: str
 ) -> None:
     """Refuse if a machine is in use, or does not match the recovery set."""
     data = recovery.info.data
@@ -283,7 +289,7 @@ def _check_machines(
         run_all(list(machines), lambda node: restore_tool.require_for_image(reader, node, image))
 
 
-def _warnings(source: _Source, recovery: RecoverySet, members: Sequence[NewMember]) -> tuple[str, ...]:
+def _warnings(source: _LocalSnapshot, recovery: RecoverySet, members: Sequence[NewMember]) -> tuple[str, ...]:
     names = {member.name for member in members}
     warnings = [f"all control plane nodes get the manifests and settings of {recovery.info.node}"]
     warnings += [

@@ -1,9 +1,6 @@
 """Prepare the replacement of a lost etcd member: check the other members and the host, and build the plan.
 
-A stray is an etcd that responds at a member's address, but serves a different cluster. `SERVERS` are the API server,
-the controller manager and the scheduler. Only hosts with an API server have `etcd_servers`, its flag. A host is
-`stacked` if it has both etcd's static pod and an API server. A member is `managed` if it is a static pod or a systemd
-service.
+A stray is an etcd that responds at a member's address, but serves a different cluster.
 """
 
 from __future__ import annotations
@@ -78,7 +75,7 @@ class ClusterState:
 
     node: str  # the node whose member is lost
     host: EtcdHost
-    hosts: Mapping[str, EtcdHost]  # the hosts of the other members, by node
+    other_hosts: Mapping[str, EtcdHost]  # those of the other members, by node
     facts: EtcdFacts  # the members, as one of the others lists them
     own_members: tuple[Member, ...]  # members that are listed as the node's
 
@@ -89,7 +86,7 @@ class ClusterState:
     @property
     def responding_nodes(self) -> tuple[str, ...]:
         """The nodes of the other members that respond."""
-        return tuple(name for name, host in self.hosts.items() if host.status and host.problem != STRAY)
+        return tuple(name for name, host in self.other_hosts.items() if host.status and host.problem != STRAY)
 
     @property
     def is_stray(self) -> bool:
@@ -114,70 +111,65 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     nodes = etcds.read_nodes(app)
     etcds.refuse_embedded(nodes)  # k3s and RKE2 manage their own datastore
     app.machines.add_nodes(nodes)
-    control_planes = [n.name for n in nodes if n.control_plane]
-    say(f"Checking {', '.join(control_planes) or 'the API server and etcd hosts'}")
-    hosts, unreachable = etcds.add_service_hosts(
-        Topology(app, nodes), *read_hosts(reader, control_planes, all_may_be_off=True)
-    )
+    hosts, unreachable = _read_all_hosts(app, nodes, say)
     node = _find_host(node, hosts, unreachable)
     refuse_unfinished(reader, "etcd replace-member", [node])
-    state = _read_state(reader, node, hosts, unreachable)
-    stacked = any(host.stacked for host in hosts.values())
-    servers_to_stop = SERVERS if stacked else _dependent_servers(state.host)
-    if servers_to_stop:
-        known = next((n for n in nodes if n.name == node), None)
-        addresses = tuple(NodeAddress("InternalIP", address) for address in state.host.addresses)
-        host = known or replace(Node.at(node, ""), addresses=addresses)
-        refuse_own_api_server(app, host, "which is stopped during the replacement")
+    state = _read_and_check_state(reader, node, hosts, unreachable)
+
+    etcd_is_stacked = any(host.stacked for host in hosts.values())
+    components_to_stop = SERVERS if etcd_is_stacked else _dependent_components(state.host)
+    if components_to_stop:
+        refuse_own_api_server(app, _as_node(state, nodes), "which is stopped during the replacement")
     _check_others(state, accept)
     _refuse_different_keys(reader, state)
-    status = _own_status(state)
-    # A learner that has already started only needs promoting.
-    joined = bool(status and status.learner and len(state.own_members) == 1 and state.own_members[0].started)
-    if not joined:
+    only_needs_promotion = _is_started_learner(state)
+    if not only_needs_promotion:
         _refuse_healthy_member(reader, state, accept)
         _check_host(state)
-    name = runs.new_id(planner.KIND, app.clock.wall())
+
+    plan_name = runs.new_id(planner.KIND, app.clock.wall())
     member = MemberParams(
-        plan=name,
+        plan=plan_name,
         data=_data_directory(state.host),
         member=state.host.name,
         peers=state.host.peer_urls,
         others=state.responding_nodes,
-        old=() if joined else state.own_ids,
+        old=() if only_needs_promotion else state.own_ids,
         # Behind a load balancer, requests may go to a stray's API server, which does not have the Lease.
         without_api=bool(state.facts.alarms) or state.is_stray,
         units=state.host.unit_args,
     )
-    _refuse_missing_files(reader, node, member, servers_to_stop)
+    _refuse_missing_files(reader, node, member, components_to_stop)
     # This run will not take the Lease, so check here that no other run holds it.
     if member.without_api:
         with contextlib.suppress(ApiError):  # no other run can continue without the API either
             app.check_not_locked()
-    # An API server does not respond if its only member is lost as well.
-    with_member = (node, *state.responding_nodes)
-    api_hosts = [name for name in hosts if hosts[name].etcd_servers]
-    servers = tuple(name for name in api_hosts if name in with_member or not _uses_only_own_member(hosts[name]))
+    api_hosts = _usable_api_hosts(state, hosts)
     if preflight.ACCEPT not in accept:
-        checked = {name: hosts[name] for name in (node, *servers)}
-        members = len(state.hosts) + 1
-        obstacles = preflight.find_obstacles(reader, checked, restarted=[node], members=members, now=app.clock.wall())
+        checked = {name: hosts[name] for name in (node, *api_hosts)}
+        member_count = len(state.other_hosts) + 1
+        obstacles = preflight.find_obstacles(
+            reader, checked, restarted=[node], members=member_count, now=app.clock.wall()
+        )
         refuse_unaccepted(obstacles, accepted=(), what="the replacement")
+
     plan = planner.replace(
         node,
         member,
         _snapshot_source(state),
-        joined=joined,
+        joined=only_needs_promotion,
         lost=state.other_lost_ids,
         stray=state.is_stray,
         alarms=bool(state.facts.alarms),
-        stops=servers_to_stop,
-        servers=None if stacked else servers,  # None: the same hosts as etcd
+        stops=components_to_stop,
+        servers=None if etcd_is_stacked else api_hosts,  # None: the same hosts as etcd
         hosts=recorded_hosts(app, hosts, unreachable),
     )
-    warnings = (f"the member on {node} is a learner that only needs promoting",) if joined else _warnings(state)
-    exposed = exposed_workloads(reader, node) if servers_to_stop and stacked else ()
-    return PreparedPlan(name, plan, warnings, summary(plan, accept, exposed))
+    warnings = (
+        (f"the member on {node} is a learner that only needs promoting",) if only_needs_promotion else _warnings(state)
+    )
+    exposed = exposed_workloads(reader, node) if components_to_stop and etcd_is_stacked else ()
+    return PreparedPlan(plan_name, plan, warnings, summary(plan, accept, exposed))
 
 
 def settle(app: Connection, plan: Plan, say: Callable[[str], None]) -> str | None:
@@ -186,14 +178,45 @@ def settle(app: Connection, plan: Plan, say: Callable[[str], None]) -> str | Non
     return wait_for_pods(app.read_only, restarted[0], app.clock, say) if restarted else None
 
 
+def _read_all_hosts(
+    app: Connection, nodes: tuple[Node, ...], say: Callable[[str], None]
+) -> tuple[Mapping[str, EtcdHost], Mapping[str, str]]:
+    """Return the API server and etcd hosts that respond, and the errors of those that are unreachable."""
+    control_planes = [node.name for node in nodes if node.control_plane]
+    say(f"Checking {', '.join(control_planes) or 'the API server and etcd hosts'}")
+    topology = Topology(app, nodes)
+    hosts, unreachable = read_hosts(app.reader, control_planes, all_may_be_off=True)
+    return etcds.add_service_hosts(topology, hosts, unreachable)
+
+
+def _as_node(state: ClusterState, nodes: Sequence[Node]) -> Node:
+    """Return the Node of the lost member's host. If it is not a node, make one with its addresses."""
+    registered = next((node for node in nodes if node.name == state.node), None)
+    addresses = tuple(NodeAddress("InternalIP", address) for address in state.host.addresses)
+    return registered or replace(Node.at(state.node, ""), addresses=addresses)
+
+
+def _is_started_learner(state: ClusterState) -> bool:
+    status = _own_status(state)
+    if status is None or len(state.own_members) != 1:
+        return False
+    return status.learner and state.own_members[0].started
+
+
+def _usable_api_hosts(state: ClusterState, hosts: Mapping[str, EtcdHost]) -> tuple[str, ...]:
+    """Return the API server hosts, except those whose only member is lost as well."""
+    with_api_server = [name for name, host in hosts.items() if host.etcd_servers]
+    with_member = (state.node, *state.responding_nodes)
+    return tuple(name for name in with_api_server if name in with_member or not _uses_only_own_member(hosts[name]))
+
+
 def _uses_only_own_member(host: EtcdHost) -> bool:
     """Return whether the host's API server uses only the host's own member."""
-    has_member = bool(host.start_method)
     has_one_endpoint = bool(host.etcd_servers) and "," not in host.etcd_servers
-    return has_member and has_one_endpoint
+    return host.has_etcd and has_one_endpoint
 
 
-def _dependent_servers(host: EtcdHost) -> tuple[str, ...]:
+def _dependent_components(host: EtcdHost) -> tuple[str, ...]:
     """Return the components that have to stop with the host's member. An API server that uses others keeps running."""
     # Source: systemd.unit(5): with `Requires=`, a unit stops with etcd, and does not start with it.
     api_service_is_down = API_SERVER in host.units and host.kubernetes is None
@@ -245,20 +268,46 @@ def _status_or_restore_hint() -> str:
     )
 
 
-def _read_state(
+def _read_and_check_state(
     reader: ClusterReader, node: str, found: Mapping[str, EtcdHost], unreachable: Mapping[str, str]
 ) -> ClusterState:
     etcd_is_service = any(host.service for host in found.values())
     if node in unreachable:
         remedy = _SET_UP_AGAIN if etcd_is_service else _replace_machine_hint(node)
         raise Refused(f"{node} is unreachable: {unreachable[node]}", remedy=remedy)
-    hosts = etcds.mark_strays(found)
-    host = hosts.pop(node)
+    other_hosts = etcds.mark_strays(found)
+    host = other_hosts.pop(node)
+    _check_member_setup(node, host, other_hosts, etcd_is_service=etcd_is_service)
+    other_hosts = {name: other for name, other in other_hosts.items() if other.has_etcd}
+    reachable = (host, *other_hosts.values())
+    _require_etcdctl(reachable)
+    _, facts = ask_members(reader, [name for name, other in other_hosts.items() if other.problem != STRAY])
+    # A service's member may not be named after its host, so it is matched by its peer URL.
+    working_members_are_reachable = etcd_is_service and _all_working_members_are_on(reachable, facts)
+    if not working_members_are_reachable:
+        _refuse_unreachable_hosts(unreachable, facts)
+    if not facts.members:
+        raise Refused(
+            "cannot list the etcd members: no other member responds, or quorum is lost",
+            remedy=_status_or_restore_hint(),
+        )
+    # A control plane node whose member was removed, and not yet replaced, does not count.
+    other_hosts = {
+        name: h for name, h in other_hosts.items() if membership.members_of_node(facts.members, h.name, h.peer_urls)
+    }
+    own = membership.members_of_node(facts.members, host.name, host.peer_urls)
+    return ClusterState(node=node, host=host, other_hosts=other_hosts, facts=facts, own_members=own)
+
+
+def _check_member_setup(
+    node: str, host: EtcdHost, other_hosts: Mapping[str, EtcdHost], *, etcd_is_service: bool
+) -> None:
+    """Refuse unless the node's member is a static pod or a systemd service, with known settings."""
     refuse_services(host)  # only those that cannot be stopped, or would not start with new data
     refuse_foreign_data(host)
     if etcd_is_service and not host.managed:
-        others = ", ".join(name for name, other in hosts.items() if other.managed)
-        what = "its etcd is not a systemd service" if host.start_method else "it has no etcd member"
+        others = ", ".join(name for name, other in other_hosts.items() if other.managed)
+        what = "its etcd is not a systemd service" if host.has_etcd else "it has no etcd member"
         raise Refused(f"{node}: {what}", remedy=f"the members are on {others}: {suggest.orchestrator('etcd status')}")
     if not host.managed:
         where = f"runs on other machines ({host.etcd_servers})" if host.external else "is not a static pod there"
@@ -267,35 +316,30 @@ def _read_state(
         raise Refused(
             f"{node}: etcd's name, peer URL or data directory is unknown", remedy=f"check {host.settings} on {node}"
         )
-    hosts = {name: other for name, other in hosts.items() if other.start_method}  # those that have an etcd
-    for other in (host, *hosts.values()):
-        if other.service and "etcdctl" not in other.tools:
-            raise Refused(
-                f"{other.node} has no etcdctl, which a replacement needs", remedy=other.install_hint("etcdctl")
-            )
-    _, facts = ask_members(reader, [name for name, other in hosts.items() if other.problem != STRAY])
-    unresponsive = {m.name for m in facts.members if m.started and m.id not in facts.status_by_id}
-    # An unreachable host cannot report the name of its member, so every responding member must have a known host.
-    urls = {url for other in (host, *hosts.values()) for url in other.peer_urls}
-    all_hosts_known = etcd_is_service and all(
-        urls & set(m.peer_urls) for m in facts.members if m.id in facts.status_by_id
-    )
+
+
+def _require_etcdctl(reachable: Sequence[EtcdHost]) -> None:
+    for host in reachable:
+        if host.service and "etcdctl" not in host.tools:
+            raise Refused(f"{host.node} has no etcdctl, which a replacement needs", remedy=host.install_hint("etcdctl"))
+
+
+def _all_working_members_are_on(reachable: Sequence[EtcdHost], facts: EtcdFacts) -> bool:
+    urls = {url for host in reachable for url in host.peer_urls}
+    working = [member for member in facts.members if member.id in facts.status_by_id]
+    return all(urls.intersection(member.peer_urls) for member in working)
+
+
+def _refuse_unreachable_hosts(unreachable: Mapping[str, str], facts: EtcdFacts) -> None:
+    """Refuse an unreachable host, unless the member with its name is down too."""
+    down_members = {m.name for m in facts.members if m.started and m.id not in facts.status_by_id}
     for name, error in unreachable.items():
-        if name not in unresponsive and not all_hosts_known:
+        if name not in down_members:
             raise Refused(
                 f"{name} is unreachable: {error}",
                 remedy="the hosts of all working members must be reachable: "
                 f"{suggest.orchestrator('hosts check', name)}",
             )
-    if not facts.members:
-        raise Refused(
-            "cannot list the etcd members: no other member responds, or quorum is lost",
-            remedy=_status_or_restore_hint(),
-        )
-    # A control plane node whose member was removed, and not yet replaced, does not count.
-    hosts = {name: h for name, h in hosts.items() if membership.members_of_node(facts.members, h.name, h.peer_urls)}
-    own = membership.members_of_node(facts.members, host.name, host.peer_urls)
-    return ClusterState(node=node, host=host, hosts=hosts, facts=facts, own_members=own)
 
 
 def _data_directory(host: EtcdHost) -> str:
@@ -305,7 +349,7 @@ def _data_directory(host: EtcdHost) -> str:
 
 def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
     """Refuse unless the others have a quorum without this member, and keep it if the new member fails."""
-    for name, host in state.hosts.items():
+    for name, host in state.other_hosts.items():
         for member in state.own_members:
             if member.name == host.name or set(member.peer_urls) & set(host.peer_urls):
                 raise Refused(
@@ -338,9 +382,9 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
 
 def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
     """Refuse unless the others have the same keys: the new member copies them from one of the others."""
-    known = hashes(reader, state.responding_nodes, min(s.revision for s in state.other_statuses))
-    answered = {name: each for name, each in known.items() if each}
-    if without_hash := [name for name in known if name not in answered]:
+    hash_by_node = hashes(reader, state.responding_nodes, min(s.revision for s in state.other_statuses))
+    answered = {name: each for name, each in hash_by_node.items() if each}
+    if without_hash := [name for name in hash_by_node if name not in answered]:
         raise Refused(
             f"cannot compare the keys of the other members: no hash from {', '.join(without_hash)}",
             remedy=f"try again; if this persists, check the members: {suggest.orchestrator('etcd status')}",
@@ -357,8 +401,10 @@ def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
 def _own_status(state: ClusterState) -> MemberStatus | None:
     """Return the status of the node's member if it is in this cluster: a wiped member may have formed its own."""
     status = state.host.status
-    ours = status and f"{status.id:x}" in state.own_ids and status.cluster in {s.cluster for s in state.other_statuses}
-    return status if ours else None
+    if status is None or f"{status.id:x}" not in state.own_ids:
+        return None
+    in_same_cluster = any(other.cluster == status.cluster for other in state.other_statuses)
+    return status if in_same_cluster else None
 
 
 def _refuse_healthy_member(reader: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
@@ -371,13 +417,13 @@ def _refuse_healthy_member(reader: ClusterReader, state: ClusterState, accept: S
     facts = state.facts
     ignored_ids = [f"{m.id:x}" for m in facts.members if m not in state.own_members]
     own_problems = membership.unhealthy_members(facts, ignored_ids)
-    revision = min(s.revision for s in (*state.other_statuses, status))
     if own_problems:
         return
-    known = hashes(reader, (state.node, *state.responding_nodes), revision)
-    if keys_differ(filter(None, known.values())):
+    revision = min(s.revision for s in (*state.other_statuses, status))
+    hash_by_node = hashes(reader, (state.node, *state.responding_nodes), revision)
+    if keys_differ(filter(None, hash_by_node.values())):
         return
-    keys = "has the same keys as the others" if all(known.values()) else "its keys could not be compared"
+    keys = "has the same keys as the others" if all(hash_by_node.values()) else "its keys could not be compared"
     raise Refused(
         f"the member on {state.node} is healthy: it responds, votes, and {keys}",
         remedy=f"to find the broken member: {suggest.orchestrator('etcd status')}\nto replace this one anyway, run:",
@@ -388,10 +434,10 @@ def _refuse_healthy_member(reader: ClusterReader, state: ClusterState, accept: S
 def _check_host(state: ClusterState) -> None:
     node = state.node
     host = state.host
-    text = host.manifest.text if host.manifest else ""
-    if host.flags.get("wal-dir") or "--wal-dir" in text:
+    manifest_text = host.manifest.text if host.manifest else ""
+    if host.flags.get("wal-dir") or "--wal-dir" in manifest_text:
         raise Refused(f"{node}: etcd has a separate --wal-dir", remedy="replace the member by hand")
-    if f"--{membership.FORCED}" in text:
+    if f"--{membership.FORCED}" in manifest_text:
         raise Refused(
             f"{node}: etcd.yaml has --{membership.FORCED}: the member would start as a cluster of its own",
             remedy=f"remove that flag from /etc/kubernetes/manifests/etcd.yaml on {node}",
@@ -399,7 +445,14 @@ def _check_host(state: ClusterState) -> None:
     if host.service:
         _check_service(host, host.service)
     else:
-        membership.manifest_for_join(text, node)  # refuses now if it cannot edit the manifest
+        membership.manifest_for_join(manifest_text, node)  # refuses now if it cannot edit the manifest
+    _check_etcd_version(state)
+    _check_free_space(state)
+
+
+def _check_etcd_version(state: ClusterState) -> None:
+    node = state.node
+    host = state.host
     version = host.manifest.version if host.manifest else host.binary_version
     for storage in [parse(s.storage_version or _DEFAULT_STORAGE_VERSION) for s in state.other_statuses]:
         if storage and version and version.line < storage.line:
@@ -411,13 +464,16 @@ def _check_host(state: ClusterState) -> None:
             raise Refused(
                 f"{node}: etcd {version} in {where} cannot read the other members' data ({storage})", remedy=remedy
             )
-    needed = 2 * max(s.db_size_bytes for s in state.other_statuses) + _LOG_BYTES
-    if host.data_directory and host.data_directory.disk.free_bytes < needed:
+
+
+def _check_free_space(state: ClusterState) -> None:
+    directory = state.host.data_directory
+    needed_bytes = 2 * max(s.db_size_bytes for s in state.other_statuses) + _LOG_BYTES
+    if directory and directory.disk.free_bytes < needed_bytes:
         raise Refused(
-            f"{node}: {host.data_directory.path} has {size(host.data_directory.disk.free_bytes)} free, "
-            "but the new data needs "
-            f"{size(needed)}",
-            remedy=f"free some space on {node}",
+            f"{state.node}: {directory.path} has {size(directory.disk.free_bytes)} free, "
+            f"but the new data needs {size(needed_bytes)}",
+            remedy=f"free some space on {state.node}",
         )
 
 
@@ -440,10 +496,10 @@ def _check_service(host: EtcdHost, service: EtcdService) -> None:
 
 
 def _refuse_missing_files(
-    reader: ClusterReader, node: str, member: MemberParams, servers_to_stop: Sequence[str]
+    reader: ClusterReader, node: str, member: MemberParams, components_to_stop: Sequence[str]
 ) -> None:
     output = sections(reader.ask(node, MEMBER_HOST, *query_args(member)))
-    if servers_to_stop and API_SERVER not in parse_static_pods(output).manifests:
+    if components_to_stop and API_SERVER not in parse_static_pods(output).manifests:
         raise Refused(f"{node} has no {API_SERVER}.yaml", remedy=_moved_manifest_hint(node))
     missing = [section.fields[0] for section in output.get("lacks", ())]
     if missing:
@@ -458,7 +514,7 @@ def _snapshot_source(state: ClusterState) -> str:
     leaders = {s.leader for s in state.other_statuses} & {s.id for s in state.other_statuses}
 
     def leads(node: str) -> bool:
-        host = state.hosts[node]
+        host = state.other_hosts[node]
         return any(m.id in leaders for m in membership.members_of_node(state.facts.members, host.name, host.peer_urls))
 
     return min(state.responding_nodes, key=lambda node: (leads(node), node))

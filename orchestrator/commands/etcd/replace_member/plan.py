@@ -1,7 +1,7 @@
 """Plans that replace an etcd member, undo the replacement while that is possible, and delete the old data.
 
 `SERVERS` are the API server, the controller manager and the scheduler. Journals store an undo as the kind `release`,
-and a cleanup as `confirm`. `build.add` returns the step's ID, by which later steps refer to it.
+and a cleanup as `confirm`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 #: Only etcd waits for a step that sets its data aside.
-_HAS_NO_DATA = ""
+_NO_STEP_ID = ""
 KIND = "replace-member"
 #: Seconds. etcd changes its members only after the others have been connected for five seconds.
 CHANGE_S = 120.0
@@ -43,7 +43,7 @@ SYNC_S = 3600.0
 def replace(  # noqa: PLR0913  keyword arguments with defaults
     node: str,
     member: MemberParams,
-    source: str,
+    snapshot_node: str,
     *,
     joined: bool = False,
     stray: bool = False,
@@ -55,7 +55,7 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
 ) -> Plan:
     """Replace the member. Members change only after etcd has stopped on the node, so no two have the same address.
 
-    The snapshot is taken on the node `source`. A member that has `joined` is a learner that only needs promoting.
+    A member that has `joined` is a learner that only needs promoting.
     `lost` are the hex IDs of other members that do not respond either, and are not waited for. `stops` are the node's
     components that stop with its member. `servers` are the API server hosts, if they differ from the etcd hosts.
     `hosts` go into the snapshot's record. A `stray` serves a different cluster. With `alarms`, etcd rejects writes.
@@ -64,31 +64,32 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
     # "Learner": a learner counts for no quorum until it is promoted.
     build = _MemberPlanBuilder(member)
     etcd_hosts = (*member.others, node)
-    servers = etcd_hosts if servers is None else servers
+    api_hosts = etcd_hosts if servers is None else servers
     is_service = any(unit.startswith("etcd=") for unit in member.units)
     backup = TakeSnapshot.Params(
         file=f"{member.plan}-before.db",
         reason="pre-replace",
         hosts=hosts,
-        # The snapshot is checked against an API server host, which `source` may not be.
-        control_planes=() if source in servers else servers,
+        # The snapshot is checked against an API server host, which `snapshot_node` may not be.
+        control_planes=() if snapshot_node in api_hosts else api_hosts,
     )
-    if not stray:
-        build.add(source, backup, STAGE_S)
+    stop_before_backup = stray  # every write that a stray accepts is lost
+    if not stop_before_backup:
+        build.add(snapshot_node, backup, STAGE_S)
     if not joined:
-        stopped = _stop(build, node, stops)
-        if stray:  # it was stopped first, because every write that it accepts is lost
-            build.add(source, backup, STAGE_S)
-        aside = build.add(node, steps.SetDataAside.Params(stopped=stopped), SWAP_S)
-        removed = build.add(node, steps.RemoveMember.Params(stopped=stopped), CHANGE_S)
+        stop_step_id = _add_stop_steps(build, node, stops)
+        if stop_before_backup:
+            build.add(snapshot_node, backup, STAGE_S)
+        set_aside_step_id = build.add(node, steps.SetDataAside.Params(stopped=stop_step_id), SWAP_S)
+        remove_step_id = build.add(node, steps.RemoveMember.Params(stopped=stop_step_id), CHANGE_S)
         if alarms:  # until the old member's alarm is cleared, the API server rejects writes
-            build.add(source, DisarmAlarms.Params(members=member.others, after=removed), CHANGE_S)
-        added = build.add(node, steps.AddLearner.Params(removed=removed), CHANGE_S)
+            build.add(snapshot_node, DisarmAlarms.Params(members=member.others, after=remove_step_id), CHANGE_S)
+        add_step_id = build.add(node, steps.AddLearner.Params(removed=remove_step_id), CHANGE_S)
         if is_service:
-            build.add(node, steps.JoinByUnit.Params(added=added), FILE_S)
+            build.add(node, steps.JoinByUnit.Params(added=add_step_id), FILE_S)
         else:
-            build.add(node, steps.UpdateManifest.Params(stopped=stopped, added=added), FILE_S)
-        build.add(node, steps.StartMember.Params(names=("etcd",), aside=aside), START_S)
+            build.add(node, steps.UpdateManifest.Params(stopped=stop_step_id, added=add_step_id), FILE_S)
+        build.add(node, steps.StartMember.Params(names=("etcd",), aside=set_aside_step_id), START_S)
     build.add(node, steps.PromoteLearner.Params(), SYNC_S)
     if is_service:
         build.add(node, steps.RemoveJoinFiles.Params(), FILE_S)
@@ -99,19 +100,19 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
     )
     api_server, api_clients = stops[:1], stops[1:]
     if api_server:
-        build.add(node, steps.StartMember.Params(names=api_server, aside=_HAS_NO_DATA), START_S)
-        build.add(node, gate(servers, "api"), GATE_S)
+        build.add(node, steps.StartMember.Params(names=api_server, aside=_NO_STEP_ID), START_S)
+        build.add(node, gate(api_hosts, "api"), GATE_S)
     if api_clients:
-        build.add(node, steps.StartMember.Params(names=api_clients, aside=_HAS_NO_DATA), START_S)
+        build.add(node, steps.StartMember.Params(names=api_clients, aside=_NO_STEP_ID), START_S)
     # etcd's health check cannot pass while another member is lost.
-    final_checks = (gate(servers, "api"),) if lost else last_gates(servers, etcd_hosts)
+    final_checks = (gate(api_hosts, "api"),) if lost else last_gates(api_hosts, etcd_hosts)
     for check in final_checks:
         build.add(node, check, GATE_S)
-    build.add(source, TidyHost.Params(), FILE_S)
+    build.add(snapshot_node, TidyHost.Params(), FILE_S)
     return build.plan(KIND, f"replace the etcd member on {node}")
 
 
-def _stop(build: PlanBuilder, node: str, clients: tuple[str, ...]) -> str:
+def _add_stop_steps(build: PlanBuilder, node: str, clients: tuple[str, ...]) -> str:
     """Stop etcd's clients on the node, then etcd. Return the ID of the step that stops etcd."""
     if clients:
         build.add(node, steps.StopMember.Params(names=clients), STOP_S)
@@ -127,7 +128,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     names = tuple(dict.fromkeys(name for step in stopped for name in step.params.names))
     if not names:
         return Plan("release", f"release {run}", waves=())
-    node, member = _member(plan)
+    node, member = _node_and_member(plan)
     if _has_changed_members(plan, history):
         raise Refused(
             f"the old data on {node} belongs to a member that was removed, so it cannot be used again",
@@ -144,21 +145,22 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
 
 def _has_changed_members(plan: Plan, history: History) -> bool:
     """Return whether a step has started that follows the removal of the old member, or the addition of the new one."""
-    # `old` lists the members to remove. It is empty if the node had none.
-    was_removed = any(step.id in history and step.params.old for step in plan.steps_of(steps.AddLearner.Params))
-    return was_removed or any(step.id in history for step in plan.steps_of(steps.StartMember.Params))
+    had_old_member = any(step.params.old for step in plan.steps_of(steps.AddLearner.Params))
+    old_was_removed = had_old_member and any(step.id in history for step in plan.steps_of(steps.AddLearner.Params))
+    new_was_added = any(step.id in history for step in plan.steps_of(steps.StartMember.Params))
+    return old_was_removed or new_was_added
 
 
 def confirm(run: str, plan: Plan) -> Plan:
     """Delete the old data, once the operator is satisfied with the new member."""
-    node, member = _member(plan)
+    node, member = _node_and_member(plan)
     build = _MemberPlanBuilder(member)
     if any(plan.steps_of(steps.SetDataAside.Params)):
         build.add(node, steps.ForgetMemberData.Params(), SWAP_S)
     return build.plan("confirm", f"delete the old data of {run}")
 
 
-def _member(plan: Plan) -> tuple[str, MemberParams]:
+def _node_and_member(plan: Plan) -> tuple[str, MemberParams]:
     step = next(plan.steps_of(steps.PromoteLearner.Params))
     return step.node, step.params
 

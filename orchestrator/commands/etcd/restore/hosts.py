@@ -1,9 +1,6 @@
 """Find the hosts of a restore, with or without the API, and refuse if a member's host is unknown.
 
-A snapshot's record is the .json file next to it, which describes its cluster. `SERVERS` are the API server, the
-controller manager and the scheduler. A host is `stacked` if it has both etcd's static pod and an API server. `dead` are
-the names from --skip-node, and `known` the names that it accepts. `host.name` is the name of the host's member, and
-`host.listed` has the members in its --initial-cluster.
+A snapshot's record is the .json file next to it, which describes its cluster.
 """
 
 from __future__ import annotations
@@ -41,9 +38,9 @@ _INCLUDE_MOVED = "moved"
 
 
 def read_hosts(
-    app: Connection, verified: VerifiedSnapshot, dead: Sequence[str], say: Callable[[str], None]
+    app: Connection, verified: VerifiedSnapshot, skipped: Sequence[str], say: Callable[[str], None]
 ) -> tuple[Mapping[str, EtcdHost], bool]:
-    """Return the remaining API server and etcd hosts, and whether the API responds."""
+    """Return the API server and etcd hosts except those of --skip-node, and whether the API responds."""
     record = verified.record
     try:
         cluster = Topology(app, app.read_only.nodes())
@@ -54,31 +51,45 @@ def read_hosts(
     etcds.refuse_embedded(cluster.nodes)  # k3s and RKE2 manage their own datastore
     # With the API, hosts that are not nodes are looked up again below.
     control_planes = [node for node in cluster.nodes if node.control_plane] if api_answers else cluster.control_planes
-    known = [node.name for node in control_planes]
+    skippable = [node.name for node in control_planes]
     if api_answers:
         with contextlib.suppress(ApiError):  # no other run can continue without the API either
             app.check_not_locked()
-    names = [name for name in known if name not in dead]
-    app.machines.add_nodes([node for node in control_planes if node.name in names])
-    say(f"Checking {', '.join(names) or 'the API server and etcd hosts'}")
-    hosts = run_all(names, lambda node: _read_host(app.reader, node))
-    all_skipped = bool(known) and not names
-    if not all_skipped and not any(host.stacked for host in hosts.values()):
-        hosts, service_hosts = _add_service_hosts(cluster, hosts, dead)
-        # --skip-node also accepts recorded members whose hosts were not found.
-        recorded = {member.name for member in record.members} if record else set()
-        recorded -= {host.name for host in hosts.values()}
-        known = list(dict.fromkeys((*known, *service_hosts, *sorted(recorded))))
+    remaining = [name for name in skippable if name not in skipped]
+    app.machines.add_nodes([node for node in control_planes if node.name in remaining])
+    say(f"Checking {', '.join(remaining) or 'the API server and etcd hosts'}")
+    hosts = run_all(remaining, lambda node: _read_host(app.reader, node))
+
+    all_skipped = bool(skippable) and not remaining
+    etcd_is_stacked = any(host.stacked for host in hosts.values())
+    if not all_skipped and not etcd_is_stacked:
+        hosts, more_skippable = _add_service_hosts(cluster, hosts, skipped)
+        skippable += [*more_skippable, *_recorded_members_without_host(record, hosts)]
+        skippable = list(dict.fromkeys(skippable))
+
     if api_answers:
-        _refuse_unknown_dead(dead, known)
+        _check_skipped_names(skipped, skippable)
     if not hosts:
         raise Refused("no control plane node is left to restore on", remedy="rebuild one on a new machine with --onto")
     if not api_answers:
         if record:
-            _refuse_later_members(hosts, known, record, dead)
+            _refuse_later_members(hosts, skippable, record, skipped)
         else:
-            _refuse_unknown_members(app.reader, hosts, known, verified.snapshot, dead)
+            _refuse_unknown_members(app.reader, hosts, skippable, verified.snapshot, skipped)
     return hosts, api_answers
+
+
+def _member_names(hosts: Mapping[str, EtcdHost]) -> set[str]:
+    return {host.name for host in hosts.values()}
+
+
+def _peer_urls(hosts: Mapping[str, EtcdHost]) -> set[str]:
+    return {url for host in hosts.values() for url in host.peer_urls}
+
+
+def _recorded_members_without_host(record: Record | None, hosts: Mapping[str, EtcdHost]) -> list[str]:
+    recorded = {member.name for member in record.members} if record else set()
+    return sorted(recorded - _member_names(hosts))
 
 
 def _discover_offline(app: Connection, verified: VerifiedSnapshot, err: ApiError) -> Topology:
@@ -96,18 +107,18 @@ def _discover_offline(app: Connection, verified: VerifiedSnapshot, err: ApiError
 
 
 def _add_service_hosts(
-    cluster: Topology, labelled: dict[str, EtcdHost], dead: Sequence[str]
+    cluster: Topology, labelled: dict[str, EtcdHost], skipped: Sequence[str]
 ) -> tuple[dict[str, EtcdHost], Sequence[str]]:
     """Add the hosts without a control plane label. Also return the host and member names that --skip-node accepts."""
     hosts, unreachable = etcds.add_service_hosts(cluster, labelled, unreached={})
     if not hosts:
         raise etcds.no_control_plane(unreachable)
     for name in unreachable:
-        if name in dead:
+        if name in skipped:
             continue
         remedy = f"test the connection: {suggest.orchestrator('hosts check', name)}\n{skip_hint(name)}"
         raise HostUnreachable(f"{name} is unreachable: {unreachable[name]}", remedy=remedy)
-    remaining = {name: host for name, host in hosts.items() if name not in dead}
+    remaining = {name: host for name, host in hosts.items() if name not in skipped}
     return remaining, (*hosts, *unreachable, *members_without_host(cluster.app.reader, remaining))
 
 
@@ -117,12 +128,13 @@ def skip_hint(name: str) -> str:
 
 
 def members_without_host(reader: ClusterReader, hosts: Mapping[str, EtcdHost]) -> dict[str, str]:
-    """Return name -> peer URL of the members on none of these hosts. Without quorum, read the hosts' settings."""
+    """Return name -> peer URL of the members on none of these hosts. Without quorum, use --initial-cluster."""
     serving = [name for name, host in hosts.items() if host.status and serves_reads_despite(host.problem)]
     members = {member.label: member.peer_urls for member in read_members(reader, serving).members}
-    members = members or {name: (url,) for host in hosts.values() for name, url in host.listed}
-    urls = {url for host in hosts.values() for url in host.peer_urls}
-    names = {host.name for host in hosts.values()}
+    if not members:
+        members = {name: (url,) for host in hosts.values() for name, url in host.listed}
+    urls = _peer_urls(hosts)
+    names = _member_names(hosts)
     return {name: peers[0] for name, peers in members.items() if name not in names and not urls & set(peers)}
 
 
@@ -143,11 +155,10 @@ def control_plane(host: EtcdHost, location: tuple[str, str], *, api_serves: bool
     has_no_api_server = not is_stacked and not host.etcd_servers
     if api_server_is_service or has_no_api_server:
         servers = tuple(name for name in SERVERS if name in host.units)
-    configured = host.manifest.data_dir if host.manifest else host.data
+    configured_data_dir = host.manifest.data_dir if host.manifest else host.data
     address, provider = location
     destination = destination_of(Node.at(host.node, address, provider))
-    has_member = bool(host.start_method)
-    is_symlink = configured != host.data
+    is_symlink = configured_data_dir != host.data
     return ControlPlane(
         name=host.node,
         member=host.name,
@@ -156,35 +167,35 @@ def control_plane(host: EtcdHost, location: tuple[str, str], *, api_serves: bool
         address=address or destination,  # `resume` finds hosts by the addresses in the steps
         provider=provider,
         api_serves=api_serves,
-        components=("etcd", *servers) if has_member else servers,
+        components=("etcd", *servers) if host.has_etcd else servers,
         units=host.unit_args,
-        link=configured if is_symlink else "",
+        link=configured_data_dir if is_symlink else "",
     )
 
 
-def _refuse_unknown_dead(dead: Sequence[str], known: Sequence[str]) -> None:
-    for name in dead:
-        if name not in known:
+def _check_skipped_names(skipped: Sequence[str], skippable: Sequence[str]) -> None:
+    for name in skipped:
+        if name not in skippable:
             raise BadUsage(
-                f'invalid --skip-node "{name}": not a control plane node', remedy=f"use one of: {', '.join(known)}"
+                f'invalid --skip-node "{name}": not a control plane node', remedy=f"use one of: {', '.join(skippable)}"
             )
 
 
 def _refuse_later_members(
-    hosts: Mapping[str, EtcdHost], known: Sequence[str], record: Record, dead: Sequence[str]
+    hosts: Mapping[str, EtcdHost], skippable: Sequence[str], record: Record, skipped: Sequence[str]
 ) -> None:
     """Refuse if a member joined after the snapshot and the API cannot list it: it would keep its old data."""
     members = record.members
-    names = {m.name for m in members} | {host.name for host in hosts.values()}
-    urls = {url for m in members for url in m.peer_urls} | {url for host in hosts.values() for url in host.peer_urls}
-    later = {}
+    names = {m.name for m in members} | _member_names(hosts)
+    urls = {url for m in members for url in m.peer_urls} | _peer_urls(hosts)
+    joined_later = {}
     for node, host in hosts.items():
         for name, url in host.listed:
             if name not in names and url not in urls:
-                later[name] = (node, url)
-    _refuse_unknown_dead(dead, [*known, *later])
-    for name, (node, url) in later.items():
-        if name not in dead:
+                joined_later[name] = (node, url)
+    _check_skipped_names(skipped, [*skippable, *joined_later])
+    for name, (node, url) in joined_later.items():
+        if name not in skipped:
             raise Refused(
                 f"etcd member {name} ({url}) is listed in {hosts[node].settings} on {node}, but not in the snapshot's "
                 "record, so it would keep its old data",
@@ -195,20 +206,20 @@ def _refuse_later_members(
 def _refuse_unknown_members(
     reader: ClusterReader,
     hosts: Mapping[str, EtcdHost],
-    known: Sequence[str],
+    skippable: Sequence[str],
     snapshot: Snapshot,
-    dead: Sequence[str],
+    skipped: Sequence[str],
 ) -> None:
     """Without the API and a record, refuse if etcd or the snapshot lists a member that is on none of the hosts."""
-    names = {host.name for host in hosts.values()}
-    urls = {url for host in hosts.values() for url in host.peer_urls}
-    others = [m.name or m.id for m in snapshot.members if m.name not in names and not urls & set(m.peer_urls)]
-    if len(others) == len(snapshot.members):  # a snapshot of a different cluster has its own check
-        others = []
-    others += members_without_host(reader, hosts)
-    _refuse_unknown_dead(dead, [*known, *others])
-    for name in others:
-        if name not in dead:
+    names = _member_names(hosts)
+    urls = _peer_urls(hosts)
+    without_host = [m.name or m.id for m in snapshot.members if m.name not in names and not urls & set(m.peer_urls)]
+    if len(without_host) == len(snapshot.members):  # a snapshot of a different cluster has its own check
+        without_host = []
+    without_host += members_without_host(reader, hosts)
+    _check_skipped_names(skipped, [*skippable, *without_host])
+    for name in without_host:
+        if name not in skipped:
             raise Refused(
                 f"the host of etcd member {name} is unknown while the API is down, so it would keep its old data",
                 remedy=f"use a snapshot with a record: {suggest.orchestrator('etcd list')}\n{skip_hint(name)}",

@@ -47,7 +47,7 @@ def origin_findings(
                 yield other_cluster(name, different, remedy, both_cas)
     # Control plane nodes may have been replaced since the snapshot: one common name or peer URL is enough.
     # etcd's cluster ID does not help, because each restore creates a new one.
-    members = [host for host in hosts.values() if host.start_method]  # the hosts that have an etcd
+    members = [host for host in hosts.values() if host.has_etcd]
     names = {host.name for host in members} | set(dead)
     shares_a_name = any(member.name in names for member in snapshot.members)
     if snapshot.members and not shares_a_name and not _shares_an_address(snapshot, hosts):

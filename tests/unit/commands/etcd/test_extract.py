@@ -5,7 +5,8 @@ import json
 import pytest
 
 from orchestrator.commands.etcd.drill.extract import (
-    ObjectRef,
+    NotFound,
+    Selection,
     find_similar,
     has_kind,
     parse_namespace,
@@ -40,10 +41,10 @@ def failed(said):
 @pytest.mark.parametrize(
     ("kind", "path", "found"),
     [
-        ("deployment", "shop/web", ObjectRef("deployment", "shop", "web")),
-        ("deployments.v1.apps", "shop/web", ObjectRef("deployments.v1.apps", "shop", "web")),
-        ("node", "node-1", ObjectRef("node", "", "node-1")),
-        ("clusterrole", "system:node", ObjectRef("clusterrole", "", "system:node")),
+        ("deployment", "shop/web", Selection("deployment", "shop", "web")),
+        ("deployments.v1.apps", "shop/web", Selection("deployments.v1.apps", "shop", "web")),
+        ("node", "node-1", Selection("node", "", "node-1")),
+        ("clusterrole", "system:node", Selection("clusterrole", "", "system:node")),
     ],
 )
 def test_object_reference_is_parsed(kind, path, found):
@@ -82,47 +83,47 @@ def test_custom_resources_are_known_by_their_resource(kind):
 
 
 def test_object_exists_regardless_of_the_kinds_spelling():
-    assert find_similar(KEYS, ObjectRef("deploy", "shop", "web")).exists
-    assert find_similar(KEYS, ObjectRef("no", "", "node-1")).exists
+    assert find_similar(KEYS, Selection("deploy", "shop", "web")).name_found
+    assert find_similar(KEYS, Selection("no", "", "node-1")).name_found
 
 
 def test_similar_name_of_the_same_kind_is_suggested():
-    found = find_similar(KEYS, ObjectRef("deployment", "shop", "wbe"))
+    found = find_similar(KEYS, Selection("deployment", "shop", "wbe"))
 
-    assert (found.exists, found.same, found.near) == (False, (), ("Deployment shop/web",))
+    assert (found.name_found, found.same_name, found.similar_name) == (False, (), ("Deployment shop/web",))
     assert found.text.endswith(" Deployment shop/web")
 
 
 def test_same_name_in_another_namespace_is_suggested():
-    found = find_similar(KEYS, ObjectRef("deployment", "prod", "web"))
+    found = find_similar(KEYS, Selection("deployment", "prod", "web"))
 
     assert found.text.endswith(" Deployment shop/web, Deployment stage/web")
 
 
 def test_all_kinds_are_suggested_for_a_short_name():
-    found = find_similar(KEYS, ObjectRef("deploy", "", "web"))
+    found = find_similar(KEYS, Selection("deploy", "", "web"))
 
-    assert found.same == ("Deployment shop/web", "Service shop/web", "Deployment stage/web")
+    assert found.same_name == ("Deployment shop/web", "Service shop/web", "Deployment stage/web")
 
 
 def test_other_kinds_are_suggested_if_the_kind_has_no_match():
-    assert find_similar(KEYS, ObjectRef("secret", "shop", "web")).same[0] == "Deployment shop/web"
+    assert find_similar(KEYS, Selection("secret", "shop", "web")).same_name[0] == "Deployment shop/web"
 
 
 def test_no_similar_names():
-    assert "no similar" in find_similar(KEYS, ObjectRef("deployment", "shop", "zzzzzz")).text
+    assert "no similar" in find_similar(KEYS, Selection("deployment", "shop", "zzzzzz")).text
 
 
 def test_suggestions_are_limited():
     keys = [parse_key(f"/registry/pods/ns{n}/web".encode()) for n in range(50)]
 
-    assert len(find_similar(keys, ObjectRef("pod", "x", "web")).same) == 5
+    assert len(find_similar(keys, Selection("pod", "x", "web")).same_name) == 5
 
 
 # ---- answers --------------------------------------------------------------------------------------------------
 
 WEB = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"namespace": "shop", "name": "web"}}
-WANTED = ObjectRef("deploy", "shop", "web")
+WANTED = Selection("deploy", "shop", "web")
 
 
 def answer(body):
@@ -151,7 +152,7 @@ def test_cluster_scoped_kind_takes_no_namespace():
     node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node-1"}}
 
     with pytest.raises(BadUsage, match=r"Node node-1 .*cluster-scoped") as caught:
-        parse_object(answer(json.dumps(node)), ObjectRef("no", "shop", "node-1"), "cp-1")
+        parse_object(answer(json.dumps(node)), Selection("no", "shop", "node-1"), "cp-1")
     assert "no node-1" in caught.value.remedy
 
 
@@ -170,17 +171,17 @@ def test_a_server_that_did_not_start_is_a_failure_of_the_backup():
 def test_missing_object_uses_the_servers_resource_name():
     said = 'Error from server (NotFound): deployments.apps "web" not found'
 
-    assert parse_object(failed(said), WANTED, "cp-1") == ObjectRef("deployments.apps", "shop", "web")
+    assert parse_object(failed(said), WANTED, "cp-1") == NotFound("deployments.apps")
 
 
 def test_a_namespace_that_is_missing_is_not_taken_for_the_object():
     said = 'Error from server (NotFound): namespaces "-" not found'
 
-    assert parse_object(failed(said), ObjectRef("deploy", "", "web"), "cp-1") == ObjectRef("deploy", "", "web")
+    assert parse_object(failed(said), Selection("deploy", "", "web"), "cp-1") == NotFound("deploy")
     missing = parse_object(
-        failed('Error from server (NotFound): namespaces "x" not found'), ObjectRef("ns", "", "x"), "cp-1"
+        failed('Error from server (NotFound): namespaces "x" not found'), Selection("ns", "", "x"), "cp-1"
     )
-    assert missing == ObjectRef("namespaces", "", "x")
+    assert missing == NotFound("namespaces")
 
 
 @pytest.mark.parametrize(("kind", "offered"), [("depl", "deployments"), ("wigdets", "widgets"), ("zzz", "verify")])
@@ -188,7 +189,7 @@ def test_unknown_kind_is_a_usage_error(kind, offered):
     said = f'error: the server doesn\'t have a resource type "{kind}"'
 
     with pytest.raises(BadUsage, match=f"no kind '{kind}'") as caught:
-        parse_object(failed(said), ObjectRef(kind, "shop", "web"), "cp-1")
+        parse_object(failed(said), Selection(kind, "shop", "web"), "cp-1")
     assert offered in caught.value.remedy
 
 
@@ -196,7 +197,7 @@ def test_decryption_failure_suggests_encryption_config():
     said = "Error from server (InternalError): Internal error occurred: no matching prefix found"
 
     with pytest.raises(BackupError, match="no matching prefix") as caught:
-        parse_object(failed(said), ObjectRef("secret", "shop", "db"), "cp-1")
+        parse_object(failed(said), Selection("secret", "shop", "db"), "cp-1")
     assert "--encryption-config" in caught.value.remedy
 
 
@@ -206,9 +207,9 @@ def test_decryption_failure_suggests_encryption_config():
 @pytest.mark.parametrize(
     ("words", "found"),
     [
-        (("", "", "shop"), ObjectRef("", "shop", "")),
-        (("secrets", "", "shop"), ObjectRef("secrets", "shop", "")),
-        (("secret", "db", "shop"), ObjectRef("secret", "shop", "db")),
+        (("", "", "shop"), Selection("", "shop", "")),
+        (("secrets", "", "shop"), Selection("secrets", "shop", "")),
+        (("secret", "db", "shop"), Selection("secret", "shop", "db")),
     ],
 )
 def test_namespace_flag_works_as_in_kubectl(words, found):
@@ -223,7 +224,7 @@ def whole(*objects, said="", namespace=True):
 
 
 def test_a_namespace_comes_with_all_its_objects_itself_first():
-    found = parse_namespace(whole(WEB, said="error: a webhook"), ObjectRef("", "shop", ""), "cp-1")
+    found = parse_namespace(whole(WEB, said="error: a webhook"), Selection("", "shop", ""), "cp-1")
 
     assert ([each["kind"] for each in found.manifests], found.unread) == (
         ["Namespace", WEB["kind"]],
@@ -233,11 +234,11 @@ def test_a_namespace_comes_with_all_its_objects_itself_first():
 
 
 def test_namespace_object_is_omitted_for_a_single_kind():
-    assert parse_namespace(whole(WEB), ObjectRef("deploy", "shop", ""), "cp-1").manifests == (WEB,)
+    assert parse_namespace(whole(WEB), Selection("deploy", "shop", ""), "cp-1").manifests == (WEB,)
 
 
 def test_a_namespace_of_which_nothing_can_be_read_says_why():
     with pytest.raises(BackupError, match="did not finish"):
-        parse_namespace("@@ready\n 1.0\n", ObjectRef("", "shop", ""), "cp-1")
+        parse_namespace("@@ready\n 1.0\n", Selection("", "shop", ""), "cp-1")
     with pytest.raises(FactUnreadable, match="namespace shop"):
-        parse_namespace("@@objects\n {\n@@served\n@@said\n", ObjectRef("", "shop", ""), "cp-1")
+        parse_namespace("@@objects\n {\n@@served\n@@said\n", Selection("", "shop", ""), "cp-1")
