@@ -87,16 +87,19 @@ def _read_stdin() -> Export:
 def _read_source(saved: SavedObjects, export: Export) -> None:
     skipped = []
 
-    def wanted(path: str) -> bool:
-        readable = path.lower().removesuffix(".gz").endswith(_SUFFIXES)
-        if not readable and not path.endswith(_IRRELEVANT):
+    def select_or_skip(path: str) -> bool:
+        if path.lower().removesuffix(".gz").endswith(_SUFFIXES):
+            return True
+        if not path.endswith(_IRRELEVANT):
             skipped.append(path)
-        return readable
+        return False
 
-    for path, content in export.files(wanted):
+    for path, content in export.files(select_or_skip):
         name = export.name_of(path)
         try:
-            documents = _parse(saved, name, content)
+            documents, kubectl_error = _parse(name, content)
+            if kubectl_error:
+                saved.problems.append(f"Objects may be missing, because {name} contains an error: {kubectl_error}")
             if export.is_single_file or any(map(_is_from_kubernetes, documents)):
                 _add_file(saved, name, documents)
             else:
@@ -108,6 +111,11 @@ def _read_source(saved: SavedObjects, export: Export) -> None:
             f"Skipped files in {export.title} that are empty, have an unknown extension or contain no objects: "
             f"{names(sorted(skipped), 5)}. To read one of them, pass it with --from."
         )
+    _record_export_scope(saved, export)
+
+
+def _record_export_scope(saved: SavedObjects, export: Export) -> None:
+    """Record how much of the cluster an export covers, according to its index."""
     if not export.index.get("complete", True):
         saved.problems.append(f"The export {export.title} is incomplete, so objects may be missing.")
     if any(export.index.get("selection", {}).get(option) for option in ("namespaces", "selector")):
@@ -116,22 +124,24 @@ def _read_source(saved: SavedObjects, export: Export) -> None:
         saved.cluster_wide.update(_NAMESPACED)
 
 
-def _parse(saved: SavedObjects, name: str, content: bytes) -> list[Any]:
+def _parse(name: str, content: bytes) -> tuple[list[Any], str]:
+    """Return the documents in a file, and the first error that kubectl wrote into it, or ""."""
     # Only annotations and messages contain non-ASCII text, so a wrong encoding cannot change the forecast.
     text = as_text(name, content, guess_encoding=True).replace("\ufeff", "")
     if "==== START logs for " in text:
         text = _LOGS.sub("", text)
-    if errors := _ERRORS.findall(text):
-        saved.problems.append(f"Objects may be missing, because {name} contains an error: {errors[0].strip()[:200]}")
+    kubectl_error = ""
+    if match := _ERRORS.search(text):
+        kubectl_error = match[0].strip()[:200]
         text = _ERRORS.sub("", text)
     text = _WARNINGS.sub("", text)
     for description, pattern in _NOT_OBJECTS.items():
         if pattern.match(text):
             raise BadUsage(f"{name} is {description}, not JSON or YAML objects", remedy=save_hint())
     documents = parse_documents(name, text, text_fields=TEXT_FIELDS, split_appended=True)
-    if not documents and errors:
-        raise BadUsage(f"{name} contains only an error: {errors[0].strip()[:200]}", remedy=save_hint())
-    return documents
+    if not documents and kubectl_error:
+        raise BadUsage(f"{name} contains only an error: {kubectl_error}", remedy=save_hint())
+    return documents, kubectl_error
 
 
 def _is_from_kubernetes(document: Any) -> bool:
@@ -151,8 +161,10 @@ def _add_file(saved: SavedObjects, name: str, documents: list[Any]) -> None:
     outside_lists = []
     for document in _flatten(documents):
         if is_list(document):
-            _check_list(saved, name, document)
-            _record_scope(saved, [_add(saved, name, item) for item in list_items([document])])
+            _refuse_other_responses(name, document)
+            _record_completeness(saved, name, document)
+            added = [_add(saved, name, item) for item in list_items([document])]
+            _record_scope(saved, added)
         elif not _is_watch_event(document):
             outside_lists.append(_add(saved, name, document))
         elif document["type"] == "DELETED":
@@ -172,9 +184,8 @@ def _flatten(documents: list[Any]) -> Iterable[Any]:
             yield document
 
 
-def _check_list(saved: SavedObjects, name: str, document: dict[str, Any]) -> None:
+def _record_completeness(saved: SavedObjects, name: str, document: dict[str, Any]) -> None:
     """Record what a list shows about its own completeness."""
-    _refuse_other_responses(name, document)
     if typed := item_type(document):  # such as a PodList, unlike kubectl's generic List
         saved.typed_lists.add(kind_of(typed))
     metadata = document.get("metadata")

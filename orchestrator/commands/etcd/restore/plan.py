@@ -169,20 +169,20 @@ class ControlPlaneBuilder(PlanBuilder):
         """Create a step, and fill in the parameters that describe its control plane node."""
         if isinstance(params, HostParams):
             host = self._control_planes[node]
-            own: dict[str, Any] = {
+            if_declared: dict[str, Any] = {
                 "name": host.member,
                 "peer": host.peer,
                 "data": host.data,
                 "link": host.link,
                 "by_kubelet": host.api_serves,
             }
-            known = {name: value for name, value in own.items() if name in params.__struct_fields__}
-            known |= {
+            fields = {name: value for name, value in if_declared.items() if name in params.__struct_fields__}
+            fields |= {
                 "address": host.address,
                 "provider": host.provider,
                 "units": host.units,
             }
-            params = msgspec.structs.replace(params, **known)
+            params = msgspec.structs.replace(params, **fields)
         return super().step(node, params, timeout_s, mark or _components_mark(params))
 
 
@@ -219,8 +219,8 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """Put the old data back, and start the control plane on it."""
     if not any(step.id in history for step in plan.steps() if step.action.startswith("restore.")):
         return Plan("release", f"release {run}", waves=())
-    control_planes, first = _read_restore_plan(plan)
-    build = ControlPlaneBuilder(first.plan, control_planes, target=first.target, of_run=run)
+    control_planes, restored = _read_restore_plan(plan)
+    build = ControlPlaneBuilder(restored.plan, control_planes, target=restored.target, of_run=run)
     source = next((step.node for step in plan.steps_of(TakeSnapshot.Params)), "")
     etcd_was_started = begun(plan, history)
     # If no member responded before the restore, the old data may be damaged, so its revision is not raised.
@@ -229,17 +229,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     if etcd_was_started:  # until then nobody could delete the old data
         build.on_members(steps.RequireKeptData.Params(snapshot=bool(source)), FILE_S)
     if raises_revision:  # above any that clients have seen since; prepared while the restored cluster is still up
-        # All copies come from one database: the databases of several members would not form one cluster.
-        staging_dir = first.file.rpartition("/")[0]
-        file = f"{staging_dir}/{first.plan}.old.db"
-        build.add(source, steps.FetchOldData.Params(file=file), STAGE_S)
-        # If the last revision was unknown, the restored data began that far above their snapshot.
-        bump = RAISED + (first.bump if first.bump >= RAISED else 0)
-        # Unlike a snapshot, a database file has no trailer with a checksum.
-        copy = steps.RaiseRevision.Params(
-            file=file, cluster=first.cluster, token=f"{first.token}-back", bump=bump, trailer=False
-        )
-        build.on_members(copy, STAGE_S)
+        _copy_old_data(build, restored, source)
     if etcd_was_started:
         build.stop_all(back=True)
     build.on_members(
@@ -249,16 +239,32 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         SWAP_S,
     )
     build.start_all(ANY_REVISION)
-    if first.target:  # kubeadm-config in the old data has the old path, unless the path was changed later
-        build.on_first(steps.UpdateKubeadmDataDir.Params(path=first.link or first.data), FILE_S)
+    if restored.target:  # kubeadm-config in the old data has the old path, unless the path was changed later
+        build.on_first(steps.UpdateKubeadmDataDir.Params(path=restored.link or restored.data), FILE_S)
     build.clean_up()
     return build.plan("release", f"release {run}")
 
 
+def _copy_old_data(build: ControlPlaneBuilder, restored: steps.StageData.Params, source: str) -> None:
+    """Add the steps that give every member a copy of the old database of `source`, with a higher revision."""
+    # All copies come from one database: the databases of several members would not form one cluster.
+    staging_dir = restored.file.rpartition("/")[0]
+    file = f"{staging_dir}/{restored.plan}.old.db"
+    build.add(source, steps.FetchOldData.Params(file=file), STAGE_S)
+    # The copy must overtake the restored data, even if the restore has already added the large margin.
+    restore_added_margin = restored.bump >= RAISED
+    bump = restored.bump + RAISED if restore_added_margin else RAISED
+    # Unlike a snapshot, a database file has no trailer with a checksum.
+    copy = steps.RaiseRevision.Params(
+        file=file, cluster=restored.cluster, token=f"{restored.token}-back", bump=bump, trailer=False
+    )
+    build.on_members(copy, STAGE_S)
+
+
 def confirm(run: str, plan: Plan) -> Plan:
     """Delete the old data, once the operator is satisfied with the restore."""
-    control_planes, first = _read_restore_plan(plan)
-    build = ControlPlaneBuilder(first.plan, control_planes, target=first.target)
+    control_planes, restored = _read_restore_plan(plan)
+    build = ControlPlaneBuilder(restored.plan, control_planes, target=restored.target)
     build.on_members(steps.ForgetOldData.Params(), SWAP_S)
     return build.plan("confirm", f"delete the old data of {run}")
 

@@ -1,6 +1,6 @@
 """Inspect a cluster after a restore: which objects changed, and which problems remain.
 
-`dead` are the nodes from --skip-node. In a trial, new binaries run with the previous minor version `emulated`.
+In a trial, new binaries run with the previous minor version `emulated`.
 """
 
 from __future__ import annotations
@@ -40,18 +40,30 @@ PAUSE_S = 1.0
 
 def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], None]) -> RestoreReportShape:
     """Report the state after a completed restore. First wait for temporary problems to resolve themselves."""
-    step = next(plan.steps_of(CompareStates.Params), None)
     changes = diff.RestoreDiff(unknown="there is no comparison, or `etcd cleanup` has deleted it")
-    if step and (path := comparison_path(app.read_only, step.params.plan)).is_file():
-        changes = diff.decode(path.read_bytes(), str(path))
-    diff_args = step.params.shown if step else ()
-    # `before` is the backup of the previous state. If it is encrypted, `etcd diff` needs a key (-i).
-    if step and diff_args and "-i" not in diff_args and encrypted_snapshot(app.read_only, step.params.before):
-        diff_args = (*diff_args, "-i", KEY_FILE)
-    command = str(suggest.orchestrator("etcd diff", changes.before, *diff_args)) if changes.before and diff_args else ""
-    problems = _wait_for_findings(app, run, changes, step.params.dead if step else (), say)
+    snapshot = ""
+    diff_command = ""
+    skipped_nodes: tuple[str, ...] = ()
+    if step := next(plan.steps_of(CompareStates.Params), None):
+        path = comparison_path(app.read_only, step.params.plan)
+        if path.is_file():
+            changes = diff.decode(path.read_bytes(), str(path))
+        snapshot = step.params.snapshot
+        diff_command = _diff_command(app.read_only, step.params, backup_name=changes.before)
+        skipped_nodes = step.params.dead
+    problems = _wait_for_findings(app, run, changes, skipped_nodes, say)
     problems += _outdated_addons(app.read_only, plan)
-    return report(run, step.params.snapshot if step else "", changes, command, problems, _old_data(app, plan))
+    return report(run, snapshot, changes, diff_command, problems, _old_data(app, plan))
+
+
+def _diff_command(reader: ClusterReader, comparison: CompareStates.Params, backup_name: str) -> str:
+    """Return the command that compares the pre-restore backup with the restored snapshot; "" if one is unknown."""
+    snapshot_args = comparison.shown
+    if not snapshot_args:
+        return ""
+    needs_key = "-i" not in snapshot_args and encrypted_snapshot(reader, comparison.before)
+    key_args = ("-i", KEY_FILE) if needs_key else ()
+    return str(suggest.orchestrator("etcd diff", backup_name, *snapshot_args, *key_args)) if backup_name else ""
 
 
 def forget(app: Connection, plan: Plan) -> None:
@@ -72,17 +84,17 @@ def _outdated_addons(reader: ClusterReader, plan: Plan) -> tuple[Finding, ...]:
 
 
 def _wait_for_findings(
-    app: Connection, run: str, changes: diff.RestoreDiff, dead: tuple[str, ...], say: Callable[[str], None]
+    app: Connection, run: str, changes: diff.RestoreDiff, skipped_nodes: tuple[str, ...], say: Callable[[str], None]
 ) -> tuple[Finding, ...]:
     """Return the problems that remain after `SETTLE_S`, or earlier if none of them is temporary."""
-    probe = _ClusterProbe(app.read_only, changes, dead)
+    probe = _ClusterProbe(app.read_only, changes, skipped_nodes)
     clock = app.clock
     deadline = clock.now() + SETTLE_S
     stable_since = clock.now()
     last_reported = ""
     while True:
         try:
-            current = findings(probe())
+            current = findings(probe.read())
         except ApiError as err:
             remedy = f"to print this report again: {suggest.orchestrator('resume', run)}"
             text = f"the cluster could not be read: {err}"
@@ -104,44 +116,45 @@ class _LeaseRenewals:
 
     def __init__(self, read: Callable[[str], LeaseRenewal | None]) -> None:
         self._read = read
-        self._renewed: frozenset[str] = frozenset()
+        self.renewed: frozenset[str] = frozenset()
         self.first_times: dict[str, float | None] = {}  # each Lease's renewal time at its first reading
 
-    def not_renewed(self, names: Iterable[str]) -> list[str]:
-        leases = {name: self._read(name) for name in names if name not in self._renewed}
+    def poll(self, names: Iterable[str]) -> None:
+        leases = {name: self._read(name) for name in names if name not in self.renewed}
         times = {name: lease.at if lease else None for name, lease in leases.items()}
         self.first_times = times | self.first_times
-        self._renewed |= renewed_leases(self.first_times, times)
-        return [name for name in leases if name not in self._renewed]
+        self.renewed |= renewed_leases(self.first_times, times)
 
 
 class _ClusterProbe:
     """Reads the cluster repeatedly."""
 
-    def __init__(self, reader: ClusterReader, changes: diff.RestoreDiff, dead: tuple[str, ...]) -> None:
+    def __init__(self, reader: ClusterReader, changes: diff.RestoreDiff, skipped_nodes: tuple[str, ...]) -> None:
         self._reader = reader
         self._changes = changes
-        self._dead = dead
+        self._skipped_nodes = skipped_nodes
         self._kubelets = _LeaseRenewals(reader.kubelet_lease)
         self._leaders = _LeaseRenewals(reader.leader_lease)
 
-    def __call__(self) -> RestoredCluster:
+    def read(self) -> RestoredCluster:
         reader = self._reader
         nodes = self._changes.nodes
         volumes = self._changes.volumes
         current = reader.nodes()
-        unresponsive = self._kubelets.not_renewed(node.name for node in current if node.name not in self._dead)
+        kubelets = [node.name for node in current if node.name not in self._skipped_nodes]
+        self._kubelets.poll(kubelets)
+        self._leaders.poll(LEADERS)
+        unresponsive = [name for name in kubelets if name not in self._kubelets.renewed]
         # A component that runs without leader election has no Lease.
-        leaderless = [
-            name for name in self._leaders.not_renewed(LEADERS) if self._leaders.first_times[name] is not None
-        ]
+        with_lease = [name for name in LEADERS if self._leaders.first_times[name] is not None]
+        leaderless = [name for name in with_lease if name not in self._leaders.renewed]
         return RestoredCluster(
             nodes=current,
             pods=reader.pods(),
             workloads=reader.workloads(),
             unresponsive=frozenset(unresponsive),
             leaderless=tuple(leaderless),
-            dead=self._dead,
+            dead=self._skipped_nodes,
             nodes_lost=nodes.get(diff.LOST, ()),
             nodes_back=nodes.get(diff.BACK, ()),
             volumes_lost=volumes.get(diff.LOST, ()),

@@ -15,6 +15,8 @@ from orchestrator.maintenance.packages.files.checksums import digest
 
 _BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _HEAD_BYTES = 256
+#: A character that needs no shell, and that no command can contain.
+_MASK = "\0"
 #: Matches `./NAME`, unless it is the end of a longer path.
 _RELATIVE = re.compile(r"(?<![\w./])\./([\w.-]+)")
 
@@ -24,21 +26,24 @@ def read_command(text: str, variables: Variables) -> tuple[tuple[str, ...], tupl
 
     Raise ValueError if a quote is not closed.
     """
-    # Replace the playbook's variables, `$NAME` and `${NAME}`, with NUL, to see whether anything else needs a shell.
-    masked = text
-    for name, _ in variables:
-        masked = re.sub(rf"\$\{{{name}\}}|\${name}\b", "\0", masked)
     argv = command_argv(text)
-    uses_variables = masked != text
-    # A program whose arguments only need a shell for a playbook's variables is still copied.
-    if uses_variables and not needs_shell(masked):
+    masked = _mask_variables(text, variables)
+    only_variables_need_shell = masked != text and not needs_shell(masked)
+    if only_variables_need_shell:
+        # In `bin/install.sh $version`, the script is still copied. The host's shell gets `./install.sh $version`.
         masked_argv = command_argv(masked)
-        is_program_literal = "\0" not in masked_argv[0]
-        if is_program_literal:
+        if _MASK not in masked_argv[0]:
             executable = shlex.quote(on_host(masked_argv)[0])
             arguments = FIRST_WORD.sub("", text, count=1)
             return masked_argv, command_argv(executable + arguments)
     return argv, on_host(argv)
+
+
+def _mask_variables(text: str, variables: Variables) -> str:
+    """Replace `${NAME}` and `$NAME` with `_MASK`, for each variable of the playbook."""
+    for name, _ in variables:
+        text = re.sub(rf"\$\{{{name}\}}|\${name}\b", _MASK, text)
+    return text
 
 
 def files_of(commands: Sequence[Sequence[str]], others: Iterable[Path]) -> tuple[LocalFile, ...]:

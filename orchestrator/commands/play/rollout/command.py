@@ -2,7 +2,7 @@
 
 A rollout takes many calls of the same command. Between them, each cluster's progress is kept in a "record": in a
 local file, and in the cluster itself (`shared`). The "standing" is what one round through the stages has found.
-To "plan" a cluster is to give it a dry run. Its "identity" is the UID of its kube-system namespace.
+A cluster's "identity" is the UID of its kube-system namespace.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ def roll_out(request: RolloutRequest, common: Common, ports: RolloutPorts) -> in
 def _check_request(fleet: Fleet, request: RolloutRequest) -> None:
     if not fleet.stages:
         raise BadUsage(f"{request.fleet} has no `stages`", remedy=f"see: {suggest.orchestrator('help fleets')}")
-    intake.parse_accepted(request.accept)
+    intake.validate_accepted(request.accept)
     if request.metrics_file:
         check_output_file(request.metrics_file)
     gated = [stage.name for stage in fleet.stages if stage.approval]
@@ -120,7 +120,8 @@ def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tupl
     fleet_file = request.fleet.resolve()
     path = playbooks.playbook_path(playbook).resolve()
     # A built-in playbook has another path after each installation.
-    name = playbook if playbook in playbooks.built_in_playbooks() and not Path(playbook).is_file() else str(path)
+    is_built_in = playbook in playbooks.built_in_playbooks() and not Path(playbook).is_file()
+    name = playbook if is_built_in else str(path)
     clusters, commands = prepare.read_clusters(path, fleet, variables, request.on)
     assignments = playbooks.as_assignments(variables)
     line = command_line.process.line
@@ -148,7 +149,7 @@ def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tupl
         on=request.on,
         # Without directories, so that it is the same in every checkout.
         request=rollout_key(path.name, Path(fleet_file.name), variables, request.label),
-        is_built_in=name != str(path),
+        is_built_in=is_built_in,
     )
     return rollout, describe_risks(commands)
 
@@ -187,7 +188,7 @@ class _RolloutCall:
             unfinished = reported_runs.get(for_run(cluster, record).run_name, ClusterRun(RunState.PENDING))
             standing.runs[name] = ClusterRun(RunState.FINISHED, record.run) if record.finished else unfinished
         pending = [name for name, run in standing.runs.items() if run.state is RunState.PENDING]
-        prepare.refuse_duplicates(self._plan(pending, verbose=True))
+        prepare.refuse_duplicates(self._dry_run_clusters(pending, verbose=True))
         say(output.plan_text(self.rollout, risks))
         if (hold := self.shared.hold()) and hold.stops:  # it has not been lifted
             say(f"The rollout was {hold}")
@@ -210,7 +211,7 @@ class _RolloutCall:
         retried_unreadable = self.shared.errors.keys() & self.request.retry
         planned = intake.planned_identities(record, rollout, retried_unreadable)
         if new := [name for name in rollout.clusters if name not in planned]:
-            intake.record_plans(record, rollout, self._confirmed_plans(new, planned, risks))
+            intake.record_plans(record, rollout, self._dry_run_and_confirm(new, planned, risks))
         record.on = rollout.on
         intake.approve(record, rollout, self.request.approve, self._owner)
         intake.accept(record, rollout, intake.parse_accepted(self.request.accept))
@@ -222,21 +223,22 @@ class _RolloutCall:
 
     def _refuse_other_executor(self) -> None:
         record = self.file.record
-        begun = [name for name, each in record.clusters.items() if each.started and not each.finished]
+        in_progress = [name for name, each in record.clusters.items() if each.started and not each.finished]
         ran_on_this_machine = bool(record.run)
-        if record.on != self.rollout.on and begun and ran_on_this_machine:
+        if record.on != self.rollout.on and in_progress and ran_on_this_machine:
             how = f"with --on {record.on}" if record.on else "without --on"
             raise Refused(
-                f"the run of {begun[0]} was started {how}, and its journal is there", remedy=f"continue {how}"
+                f"the run of {in_progress[0]} was started {how}, and its journal is there", remedy=f"continue {how}"
             )
 
-    def _confirmed_plans(self, new: list[str], planned: dict[str, str], risks: str) -> dict[str, str]:
+    def _dry_run_and_confirm(self, new: list[str], planned: dict[str, str], risks: str) -> dict[str, str]:
+        """Return the identities of the `new` clusters, once confirmed. `planned` has those of the other clusters."""
         if not self.common.yes and not has_terminal():
             raise Refused(
                 f"{self.rollout.title}: confirmation is required, but there is no terminal to ask on",
                 remedy="pass --yes, or --dry-run to see what would be done",
             )
-        identities = self._plan(new, verbose=self.common.verbose)
+        identities = self._dry_run_clusters(new, verbose=self.common.verbose)
         prepare.refuse_duplicates(planned | identities)
         # With no record here and an unreadable one there, another machine may already have run the playbook.
         for name in self.shared.errors.keys() - self.file.record.clusters.keys():
@@ -250,7 +252,6 @@ class _RolloutCall:
     def carry_out(self) -> int:
         """Advance the rollout, and again for up to `--wait` while it only has to wait or is unhealthy."""
         clock = self.ports.clock
-        wait_s = self.request.wait_s
         meta = {
             "owner": self._owner,
             "command": self.rollout.command,
@@ -264,14 +265,23 @@ class _RolloutCall:
             detach(rollout_journal.run, self.common.output)  # does nothing without --detach
             began = clock.now()
             standing, result = self._advance(rollout_journal, stop, self.request.retry)
-            while result.state in ("waiting", "unhealthy") and (waited_s := clock.now() - began) < wait_s:
-                pause_s = min(max(_MIN_PAUSE_S, _PAUSE_SHARE * waited_s), _MAX_PAUSE_S)
-                end = clock.now() + min(pause_s, wait_s - waited_s)
-                while clock.now() < end and not stop.soft:
-                    clock.sleep(_STOP_POLL_S)
+            while result.state in ("waiting", "unhealthy"):
+                waited_s = clock.now() - began
+                if waited_s >= self.request.wait_s:
+                    break
+                self._pause(waited_s, stop)
                 standing, result = self._advance(rollout_journal, stop, retried=())
         self._show_result(standing, result, rollout_journal.run)
         return result.exit_code
+
+    def _pause(self, waited_s: float, stop: Stop) -> None:
+        """Sleep until the next round, the end of `--wait`, or a request to stop."""
+        clock = self.ports.clock
+        backoff_s = max(_MIN_PAUSE_S, _PAUSE_SHARE * waited_s)
+        remaining_s = self.request.wait_s - waited_s
+        end = clock.now() + min(backoff_s, _MAX_PAUSE_S, remaining_s)
+        while clock.now() < end and not stop.soft:
+            clock.sleep(_STOP_POLL_S)
 
     def _show_result(self, standing: Standing, result: output.RolloutVerdict, run: str) -> None:
         has_failed = result.exit_code not in (0, Paused.exit_code)
@@ -337,7 +347,7 @@ class _RolloutCall:
     def _owner(self) -> str:
         return self.common.owner or default_owner()
 
-    def _plan(self, new: list[str], *, verbose: bool) -> dict[str, str]:
+    def _dry_run_clusters(self, new: list[str], *, verbose: bool) -> dict[str, str]:
         if new and not self.request.quiet:
             say(f"Planning {count(len(new), 'cluster')}")
         with stopping(lambda _: None) as stop:

@@ -71,17 +71,17 @@ class HealthSample:
         failing_before = set(self.still_known(known))
         failures = []
         for key, text in self.problems.items():
-            is_node = key.startswith("node/")
-            subject = key.removeprefix("node/").partition(": ")[0]
-            is_alert = subject in self.watchdogs
+            node_or_check = key.removeprefix("node/").partition(": ")[0]
             is_new = key not in failing_before
-            is_accepted = subject in accepted
-            counts_if_new = is_alert or not is_accepted
-            is_excused_if_known = is_node or ignores_known or is_accepted
-            if is_new and counts_if_new:
+            if node_or_check in accepted:
+                is_alert = node_or_check in self.watchdogs
+                if is_new and is_alert:
+                    failures.append(text)
+            elif is_new:
                 failures.append(text)
-            elif not is_excused_if_known:
-                failures.append(f"{text} (already before its run; to ignore that: {accept_flag(UNHEALTHY, subject)})")
+            elif not ignores_known and not key.startswith("node/"):
+                flag = accept_flag(UNHEALTHY, node_or_check)
+                failures.append(f"{text} (already before its run; to ignore that: {flag})")
         for check, firing in self.watchdogs.items():
             if not firing and _watchdog_key(check) in failing_before:
                 failures.append(f"{check}: {NO_WATCHDOG}")

@@ -34,6 +34,11 @@ def parse_accepted(values: Sequence[str]) -> list[str]:
     return accepted
 
 
+def validate_accepted(values: Sequence[str]) -> None:
+    """Raise BadUsage if a value of `--accept` is invalid."""
+    parse_accepted(values)
+
+
 def migrate(records: RolloutRecord, rollout: FleetRollout, home: str, owner: str) -> None:
     """Fill in the fields that earlier releases did not record. `home` identifies where the journals are."""
     for name, cluster in rollout.clusters.items():

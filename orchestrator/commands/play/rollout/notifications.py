@@ -28,7 +28,7 @@ def notify_state(
     state = digest_of(result.state, stored, sorted(held))
     was_refused = records.refusal or any(records.clusters[name].notified_refusal for name in rollout.clusters)
     has_news = first.notified_state != state or was_refused
-    if has_news and _notify(rollout, records.run, result, rows):
+    if has_news and _run_hook(rollout, records.run, result, rows):
         first.notified_state = state
         _remember_refusal(records, refusal="")
 
@@ -38,7 +38,7 @@ def notify_refusal(rollout: FleetRollout, records: RolloutRecord, result: Rollou
     refusal = digest_of(result.message.partition("\n")[0])
     # A fresh machine only has the copies in the clusters' records.
     known = {records.refusal} if records.refusal else {record.notified_refusal for record in records.clusters.values()}
-    if refusal not in known and _notify(rollout, run="", result=result, rows=()):
+    if refusal not in known and _run_hook(rollout, run="", result=result, rows=()):
         _remember_refusal(records, refusal)
 
 
@@ -48,7 +48,7 @@ def _remember_refusal(records: RolloutRecord, refusal: str) -> None:
         record.notified_refusal = refusal
 
 
-def _notify(rollout: FleetRollout, run: str, result: RolloutVerdict, rows: Sequence[RolloutRow]) -> bool:
+def _run_hook(rollout: FleetRollout, run: str, result: RolloutVerdict, rows: Sequence[RolloutRow]) -> bool:
     """Run the hook, and return whether there is one and it succeeded."""
     affected = [row for row in rows if row.why]
     details = "; ".join([result.message, *(f"{row.name}: {row.why}" for row in affected)])

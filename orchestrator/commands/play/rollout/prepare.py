@@ -131,7 +131,8 @@ def plan_clusters(
         if stop.soft:
             return ""  # never used: Interrupted is raised below
         sample = sample_health(by_name[name])
-        identity = _usable_identity(sample)
+        _refuse_unreadable(sample)
+        identity = sample.identity
         if sample.problems:
             log(name, f"warning: already failing: {names(list(sample.problems.values()))}")
         code, lines = _dry_run(executor, by_name[name], identity, stop, log)
@@ -171,12 +172,11 @@ def _dry_run(
     return code, lines
 
 
-def _usable_identity(sample: health.HealthSample) -> str:
+def _refuse_unreadable(sample: health.HealthSample) -> None:
     if sample.errors:
         is_reachable = bool(sample.identity)  # then it is a health check that cannot run
         why = f"its soak could never end: {sample.errors[0]}" if is_reachable else sample.errors[0]
         raise Refused(why, remedy="fix that")
-    return sample.identity
 
 
 def refuse_duplicates(identities: Mapping[str, str]) -> None:

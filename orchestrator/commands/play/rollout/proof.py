@@ -19,8 +19,7 @@ from orchestrator.commands.play.rollout.record import ClusterRecord
 from orchestrator.kube import versions
 from orchestrator.kube.versions import Version
 
-#: The clusters that have finished.
-Evidence = Sequence[tuple[RolloutCluster, ClusterRecord]]
+FinishedClusters = Sequence[tuple[RolloutCluster, ClusterRecord]]
 OUTDATED = "its steps or variables have changed since its run"
 _MINOR_VERSION = re.compile(r"v?\d+\.\d+")
 
@@ -42,7 +41,9 @@ def why_version_lost(cluster: RolloutCluster, record: ClusterRecord, sample: Hea
     proven = versions.parse(record.version or record.target)
     # After an upgrade, a newer version is also not the one that was tried.
     must_be_equal = bool(cluster.upgrades and record.version)
-    if server and proven and (server < proven or (must_be_equal and server != proven)):
+    is_older = server and proven and server < proven
+    is_different = server and proven and server != proven
+    if is_older or (must_be_equal and is_different):
         return f"it runs {server}, not {record.version or record.target}"
     kubelet = oldest_kubelet(sample, record.version_at or 0.0)
     proven_kubelet = versions.parse(record.kubelet)
@@ -51,20 +52,22 @@ def why_version_lost(cluster: RolloutCluster, record: ClusterRecord, sample: Hea
     return ""
 
 
-def why_variable_unproven(cluster: RolloutCluster, record: ClusterRecord, evidence: Evidence, key: str) -> str:
+def why_variable_unproven(cluster: RolloutCluster, record: ClusterRecord, finished: FinishedClusters, key: str) -> str:
     """Return why an edit gives the cluster a value that no other has tried. Differences from the start are intended."""
     accepted = accepted_subjects(record.accepted, VARIABLE_CHANGED)
+    if not finished:
+        return ""
     for name, digest in variable_digests(cluster, key).items():
         if name in accepted:
             continue
-        is_proven = any(other.environment.get(name) == cluster.environment[name] for other, _ in evidence)
+        is_proven = any(other.environment.get(name) == cluster.environment[name] for other, _ in finished)
         if is_proven:
             continue
         original = record.first_variables.get(name)
-        was_edited = digest != original
-        # If a finished cluster began with the same value, then that cluster's value was edited.
-        was_shared = any(other.first_variables.get(name) == original for _, other in evidence)
-        if evidence and (was_edited or was_shared):
+        was_edited_here = digest != original
+        # No finished cluster has this value now, so one that began with it has been edited since.
+        was_edited_elsewhere = any(other.first_variables.get(name) == original for _, other in finished)
+        if was_edited_here or was_edited_elsewhere:
             flag = accept_flag(VARIABLE_CHANGED, name)
             return f"no finished cluster has its value of `{name}`; if that is intended: {flag}"
     return ""
@@ -75,9 +78,9 @@ def requested_version(cluster: RolloutCluster) -> str:
     return cluster.upgrades[max(cluster.upgrades)] if cluster.upgrades else ""
 
 
-def proven_version(cluster: RolloutCluster, current: str, evidence: Evidence) -> Version | None:
+def proven_version(cluster: RolloutCluster, current: str, finished: FinishedClusters) -> Version | None:
     """Return the exact version for the cluster's upgrade, as a finished cluster runs it; None if none fits."""
-    proven = sorted(filter(None, (versions.parse(record.version) for _, record in evidence)))
+    proven = sorted(filter(None, (versions.parse(record.version) for _, record in finished)))
     requested = requested_version(cluster)
     wanted = versions.parse(requested)
     running = versions.parse(current)
@@ -96,11 +99,13 @@ def proven_version(cluster: RolloutCluster, current: str, evidence: Evidence) ->
     return None
 
 
-def why_version_unproven(cluster: RolloutCluster, record: ClusterRecord, current: str, evidence: Evidence) -> str:
+def why_version_unproven(
+    cluster: RolloutCluster, record: ClusterRecord, current: str, finished: FinishedClusters
+) -> str:
     """Return why the cluster would get a version that no earlier stage runs; "" if it would not."""
-    if not cluster.upgrades or not evidence or UNPROVEN_VERSION in record.accepted:
+    if not cluster.upgrades or not finished or UNPROVEN_VERSION in record.accepted:
         return ""
-    if proven_version(cluster, current, evidence):
+    if proven_version(cluster, current, finished):
         return ""
     wanted = requested_version(cluster) or f"the version after {current}"
     return f"no earlier stage runs {wanted}; if that is intended: {accept_flag(UNPROVEN_VERSION)}"
@@ -124,5 +129,6 @@ def for_run(cluster: RolloutCluster, record: ClusterRecord) -> RolloutCluster:
         steps = [number for number, to in cluster.upgrades.items() if to == requested]
     else:
         steps = list(cluster.upgrades)[-1:]  # each upgrade goes one minor version further, so pin only the last
-    pins = {f"step{number}.to": record.target for number in steps if record.target not in ("", requested)}
+    needs_pin = record.target and record.target != requested
+    pins = {f"step{number}.to": record.target for number in steps} if needs_pin else {}
     return replace(cluster, variables={**cluster.variables, **pins}, attempt=record.attempt)

@@ -15,6 +15,7 @@ import zlib
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from functools import partial
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -101,6 +102,12 @@ def merge(base: ClusterRecord | None, ours: ClusterRecord, theirs: ClusterRecord
     return merged
 
 
+class _MergeResult(NamedTuple):
+    theirs: ClusterRecord | None  # what the cluster had stored
+    merged: ClusterRecord | None  # None if neither side has a record
+    to_store: Records  # all of the cluster's records, with `merged` and the latest hold
+
+
 class SharedRecords:
     """Exchanges the records of a rollout with its clusters. Thread-safe."""
 
@@ -177,19 +184,7 @@ class SharedRecords:
     def _exchange(self, name: str, *, writes: bool) -> None:
         """Merge this machine's record of a cluster (`ours`) with the one that the cluster stores (`theirs`)."""
         record = self._file.record
-        ours = merged = copy.copy(record.clusters.get(name))
-        theirs = None
-
-        def merge_into(identity: str, records: Records) -> Records:
-            nonlocal merged, theirs
-            self.seen[name] = records
-            marks = (mark for mark in marks_in(records) if (mark.key, mark.identity) == (self._rollout.key, identity))
-            theirs = next(map(record_in, marks), None)
-            merged = merge(record.shared.get(name), ours, theirs) if ours else theirs
-            if hold := self.hold():
-                records = with_hold(hold, records)
-            return with_mark(self._mark(merged), records) if merged and merged != theirs else records
-
+        ours = copy.copy(record.clusters.get(name))
         with self._open_cluster(self._rollout.clusters[name].entry) as (identity, store):
             if ours and ours.identity != identity:
                 why = "its context leads to another cluster than at the start"
@@ -197,17 +192,48 @@ class SharedRecords:
                     why if ours.started else f"{why}; if it was rebuilt: --retry {name}", remedy="check its context"
                 )
             if writes:
-                self.seen[name] = store.update(partial(merge_into, identity))
+                result = self._merge_and_store(name, identity, ours, store)
             else:
-                merge_into(identity, store.read())
-        if merged:
-            # Update it in place, because callers hold references to it.
-            live = record.clusters.setdefault(name, copy.copy(merged))
-            for field, value in _changes(ours or merged, merged).items():
+                self.seen[name] = store.read()
+                result = self._merge_with_seen(name, identity, ours)
+        merged = result.merged
+        if merged is None:
+            return
+        # Update it in place, because callers hold references to it.
+        live = record.clusters.setdefault(name, copy.copy(merged))
+        if ours:
+            for field, value in _changes(ours, merged).items():
                 setattr(live, field, value)
-            stored = merged if writes else theirs
-            if stored:
-                record.shared[name] = stored
+        now_in_cluster = merged if writes else result.theirs
+        if now_in_cluster:
+            record.shared[name] = now_in_cluster
+
+    def _merge_and_store(
+        self, name: str, identity: str, ours: ClusterRecord | None, store: RecordStore
+    ) -> _MergeResult:
+        attempts: list[_MergeResult] = []  # the store tries again after a conflict
+
+        def attempt(current: Records) -> Records:
+            self.seen[name] = current
+            result = self._merge_with_seen(name, identity, ours)
+            attempts.append(result)
+            return result.to_store
+
+        self.seen[name] = store.update(attempt)
+        return attempts[-1]
+
+    def _merge_with_seen(self, name: str, identity: str, ours: ClusterRecord | None) -> _MergeResult:
+        """Return the merge of `ours` with what was last read from the cluster."""
+        records = self.seen[name]
+        marks = (mark for mark in marks_in(records) if mark.key == self._rollout.key and mark.identity == identity)
+        theirs = next(map(record_in, marks), None)
+        base = self._file.record.shared.get(name)
+        merged = merge(base, ours, theirs) if ours else theirs
+        if hold := self.hold():
+            records = with_hold(hold, records)
+        if merged and merged != theirs:
+            records = with_mark(self._mark(merged), records)
+        return _MergeResult(theirs, merged, to_store=records)
 
     def _mark(self, record: ClusterRecord) -> RolloutMark:
         packed = zlib.compress(msgspec.json.encode(record))

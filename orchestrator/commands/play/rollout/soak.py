@@ -1,8 +1,4 @@
-"""Sample the finished clusters of a rollout: they must still have the change, and stay healthy with it.
-
-The "change" is what the playbook did. A cluster that has lost it, or got an outdated one, is "unproven". One that has
-it and is healthy is "sound". "Known" problems existed before the cluster's run.
-"""
+"""Sample the finished clusters of a rollout: they must keep the playbook's change, and stay healthy with it."""
 
 from __future__ import annotations
 
@@ -60,36 +56,47 @@ class SoakWatch:
     _sampled_at: dict[str, float] = field(default_factory=dict)
 
     def forget_samples(self) -> None:
-        """Make the next check look again."""
+        """Make the next `take_samples` read every cluster again."""
         self._sampled_at.clear()
 
-    def are_sound(self, clusters: Iterable[str]) -> bool:
-        """Return whether the finished ones of these clusters still have the change, and are healthy."""
-        records = self.record.clusters
+    def take_samples(self, clusters: Iterable[str]) -> None:
+        """Sample the finished ones of these clusters, unless they have a recent sample, and record the results."""
         now = self.clock.now()
-        finished = [name for name in clusters if records[name].finished]
-        # A cluster that has soaked only matters while others still have to get the change.
-        watched = [name for name in finished if self._has_unfinished_clusters() or not records[name].soaked]
-        stale = [
-            name for name in watched if name not in self._sampled_at or now - self._sampled_at[name] > MAX_SAMPLE_AGE_S
-        ]
+        recent = {name for name, at in self._sampled_at.items() if now - at <= MAX_SAMPLE_AGE_S}
+        stale = [name for name in self._watched(clusters) if name not in recent]
         for name, sample in run_all(stale, self._confirmed_sample).items():
             self._sampled_at[name] = self.clock.now()
-            self._evaluate(name, sample)
-        return not any(name in self.standing.unhealthy or name in self.standing.unproven for name in watched)
+            self._record_sample(name, sample)
 
-    def is_proven(self, stage: FleetStage) -> bool:
-        """Return whether all clusters of the stage are finished and sound, and have soaked."""
-        is_sound = self.are_sound(stage.clusters)
+    def sample_stage(self, stage: FleetStage) -> None:
+        """Sample the stage's clusters. If all of them have finished, note when their soaks end."""
+        self.take_samples(stage.clusters)
         records = {name: self.record.clusters[name] for name in stage.clusters}
         if not all(record.finished for record in records.values()):
-            return False
+            return
         for name, record in records.items():
             self.standing.waiting.pop(name, None)
             if record.healthy_since is not None and not has_soaked(record, stage):
                 end = datetime.fromtimestamp(record.healthy_since + stage.soak_s, UTC)
                 self.standing.waiting[name] = f"soaks until {end:%a %Y-%m-%d %H:%M} UTC"
-        return is_sound and all(has_soaked(record, stage) for record in records.values())
+
+    def has_problems(self, stage: FleetStage) -> bool:
+        """Return whether a finished cluster was unhealthy in its latest sample, or lacked the current change."""
+        standing = self.standing
+        return any(name in standing.unhealthy or name in standing.unproven for name in self._watched(stage.clusters))
+
+    def is_complete(self, stage: FleetStage) -> bool:
+        """Return whether all clusters of the stage have finished and soaked, and have no problems."""
+        records = (self.record.clusters[name] for name in stage.clusters)
+        return all(record.finished and has_soaked(record, stage) for record in records) and not self.has_problems(stage)
+
+    def _watched(self, clusters: Iterable[str]) -> list[str]:
+        """Return the finished clusters. One that has soaked only matters while others still have to get the change."""
+        records = self.record.clusters
+        finished = [name for name in clusters if records[name].finished]
+        if self._has_unfinished_clusters():
+            return finished
+        return [name for name in finished if not records[name].soaked]
 
     def _has_unfinished_clusters(self) -> bool:
         return not all(self.record.clusters[name].finished for name in self.rollout.clusters)
@@ -97,6 +104,7 @@ class SoakWatch:
     def _failures(self, record: ClusterRecord, sample: HealthSample) -> tuple[str, str]:
         """Return what is wrong with the nodes and checks, and with the workloads."""
         accepted = accepted_subjects(record.accepted, UNHEALTHY)
+        # Whether to excuse the checks that were already failing before the run.
         ignores_known = record.ignores_known or not self._has_unfinished_clusters()
         workloads = sample.regressions(record.baseline, accepted)
         # The baseline may have been too large to share with this machine, or this user may not read workloads.
@@ -118,7 +126,7 @@ class SoakWatch:
         self.clock.sleep(RECHECK_DELAY_S)
         return self.sample_health(cluster)
 
-    def _evaluate(self, name: str, sample: HealthSample) -> None:
+    def _record_sample(self, name: str, sample: HealthSample) -> None:
         record = self.record.clusters[name]
         cluster = self.rollout.clusters[name]
         standing = self.standing
@@ -142,19 +150,24 @@ class SoakWatch:
             standing.unhealthy[name] = failure
         if not sample.errors:
             record.known = sample.still_known(record.known)
-        if not record.soaked:
-            _count_sample(record, self.clock.wall(), is_good=not (why_lost or failure))
+        if record.soaked:
+            return
+        if why_lost or failure:
+            _restart_soak(record)
+        else:
+            _count_healthy_sample(record, self.clock.wall())
 
 
-def _count_sample(record: ClusterRecord, now: float, *, is_good: bool) -> None:
-    if not is_good:
-        if record.healthy_since is not None:
-            record.soak_restarts += 1
-        record.healthy_since = None
-        record.sampled_at = None
-        record.samples = 0
-        record.longest_gap_s = 0.0
-        return
+def _restart_soak(record: ClusterRecord) -> None:
+    if record.healthy_since is not None:
+        record.soak_restarts += 1
+    record.healthy_since = None
+    record.sampled_at = None
+    record.samples = 0
+    record.longest_gap_s = 0.0
+
+
+def _count_healthy_sample(record: ClusterRecord, now: float) -> None:
     if record.healthy_since is None:
         record.healthy_since = now
     record.longest_gap_s = max(record.longest_gap_s, now - (record.sampled_at or record.healthy_since))

@@ -1,11 +1,10 @@
 """Move a rollout forward: resume and start the runs that are due.
 
-A stage is due once all earlier ones are "proven": their clusters have finished the playbook, still have its change,
+A stage is due once all earlier ones are complete: their clusters have finished the playbook, still have its change,
 and have stayed healthy for the stage's soak time.
 
-A cluster's "record" outlives this process, and `shared` syncs it with a copy in the cluster. In it, `started` means
-that a start was attempted, `begun` that the run is known to exist, and `attempt` counts how often it was started over.
-The "standing" is what this round has found; its `elsewhere` has the clusters whose runs belong to another process.
+Each cluster's record outlives this process, and is synced with a copy in that cluster. What only this round has found,
+such as why a cluster has to wait, is noted in a `Standing`.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import OrchestratorError
 from orchestrator.maintenance.fleet.model import FleetStage
-from orchestrator.maintenance.holds.model import CLUSTER, HoldState, abandoned_playbook, in_force
+from orchestrator.maintenance.holds.model import CLUSTER, Hold, HoldState, abandoned_playbook, in_force
 from orchestrator.maintenance.verification.facts import with_earlier
 
 
@@ -73,9 +72,9 @@ class StageRunner:
         for stage in self.rollout.stages:
             self._run_stage(stage)
         if not self.stop.soft:
-            # A list, because `is_proven` also samples each stage and updates the standing.
-            proven = [self._soak.is_proven(stage) for stage in self.rollout.stages]
-            standing.finished = all(proven)
+            for stage in self.rollout.stages:
+                self._soak.sample_stage(stage)
+            standing.finished = all(self._soak.is_complete(stage) for stage in self.rollout.stages)
         if standing.finished:
             for name in self.rollout.clusters:
                 self._record(name).soaked = True
@@ -108,25 +107,26 @@ class StageRunner:
         clusters = self.rollout.clusters
         if not all(self._record(name).soaked for name in clusters):
             self.shared.exchange(clusters)
-        self._read_hold()
+        self._refresh_hold()
         self._soak.forget_samples()
         reported_runs = self.executor.states()
         for name, cluster in clusters.items():
             # An unfinished run that this round has tried keeps the result that it returned.
             if name not in standing.tried or self._record(name).finished:
                 run_name = proof.for_run(cluster, self._record(name)).run_name
-                standing.runs[name] = self._known_run(name, reported_runs.get(run_name))
+                standing.runs[name] = self._reconcile_run(name, reported_runs.get(run_name))
         self._save()
 
-    def _read_hold(self) -> None:
+    def _refresh_hold(self) -> None:
         hold = self.shared.hold()
         self._standing.hold = hold if hold and hold.stops else None  # a lifted hold stops nothing
 
-    def _known_run(self, name: str, reported: ClusterRun | None) -> ClusterRun:
-        """Return the state of a cluster's run, from its records and from what the executor has `reported`."""
+    def _reconcile_run(self, name: str, reported: ClusterRun | None) -> ClusterRun:
+        """Update the cluster's record with what the executor has `reported`, and return the state of its run."""
         record = self._record(name)
         self._standing.elsewhere.discard(name)
-        if record.started and record.home != self.home and not record.finished:
+        started_elsewhere = record.started and record.home != self.home
+        if started_elsewhere and not record.finished:
             self._standing.elsewhere.add(name)
             self._standing.waiting[name] = f"{record.started_by} has its journal; if that is gone: --retry {name}"
             return ClusterRun(RunState.FAILED if record.state in FAILURES else RunState.RUNNING, record.run, record.why)
@@ -137,36 +137,43 @@ class StageRunner:
             # `lost` says why the cluster no longer has the change.
             record.lost = record.lost or self.shared.why_reverted(name) or undone
             return ClusterRun(RunState.FINISHED, record.run)
-        records = self.shared.seen.get(name, {})
-        run_hold = in_force(records, reported.id if reported else record.run)
-        if self.rollout.on and reported and reported.state is RunState.REFUSED:  # a Job does not tell the ID of its run
-            run_hold = abandoned_playbook(records, record.started_at)
-        if run_hold:
-            return ClusterRun(RunState.FAILED, id=run_hold.subject, why=f"its run was {run_hold}", undone=True)
+        if abandoned := self._find_abandonment(name, reported):
+            return ClusterRun(RunState.FAILED, id=abandoned.subject, why=f"its run was {abandoned}", undone=True)
         if reported is None and record.state == RunState.FAILED:
             return ClusterRun(RunState.FAILED, record.run, "its Job or its journal no longer exists")
         if record.refused and (reported is None or reported.state is RunState.REFUSED):
-            reported = ClusterRun(RunState.REFUSED, record.run, record.refused)
-        self._note_beginning(name, reported or ClusterRun(RunState.PENDING))
-        return reported or ClusterRun(RunState.PENDING)
+            run = ClusterRun(RunState.REFUSED, record.run, record.refused)
+        else:
+            run = reported or ClusterRun(RunState.PENDING)
+        self._record_start(name, run)
+        return run
 
-    def _note_beginning(self, name: str, run: ClusterRun) -> None:
-        """End the soak of the earlier stages once a cluster really has a run. A refused start changes nothing."""
+    def _find_abandonment(self, name: str, reported: ClusterRun | None) -> Hold | None:
+        """Return the entry in the cluster that says that an operator has given up its run."""
+        record = self._record(name)
+        in_cluster = self.shared.seen.get(name, {})
+        by_run_id = in_force(in_cluster, reported.id if reported else record.run)
+        is_refused_job = self.rollout.on and reported and reported.state is RunState.REFUSED
+        # A Job does not report the ID of its run, so search by the time of its start.
+        return abandoned_playbook(in_cluster, record.started_at) if is_refused_job else by_run_id
+
+    def _record_start(self, name: str, run: ClusterRun) -> None:
+        """End the soak of the earlier stages once a cluster really has a run. A refused start does not count."""
         record = self._record(name)
         if record.begun:
             return
-        was_refused = run.state is RunState.REFUSED
-        record.begun = bool(run.id) and not was_refused
-        record.started = record.begun or (record.started and not was_refused)
-        if not record.begun:
-            return
-        for stage in self._stages_before(name):
-            for earlier in map(self._record, stage.clusters):
-                earlier.soaked = has_soaked(earlier, stage)
+        if run.state is RunState.REFUSED:
+            record.started = False
+        elif run.id:
+            record.begun = True
+            record.started = True
+            for stage in self._stages_before(name):
+                for earlier in map(self._record, stage.clusters):
+                    earlier.soaked = has_soaked(earlier, stage)
 
     def _record_result(self, name: str, run: ClusterRun) -> None:
         record = self._record(name)
-        self._note_beginning(name, run)
+        self._record_start(name, run)
         record.run = run.id or record.run
         record.finished = run.state is RunState.FINISHED
         record.refused = "its last start was refused" if run.state is RunState.REFUSED else ""
@@ -176,10 +183,9 @@ class StageRunner:
     def _start_over_if_needed(self, name: str) -> None:
         """Make a cluster pending again, if it lacks the change and has no run that could be resumed."""
         standing = self._standing
-        # Both checks are only called to update `standing.unproven`.
-        self._soak.are_sound([name])
+        self._soak.take_samples([name])
         if self._record(name).begun and not self._record(name).finished:
-            self._is_still_proven(name)
+            self._resample_earlier_stages(name)
         if name in standing.unproven or name in standing.elsewhere or standing.runs[name].undone:
             self.file.record.clusters[name] = next_attempt(self._record(name), self.rollout.clusters[name])
             for reasons in (standing.unproven, standing.unhealthy, standing.waiting):
@@ -192,45 +198,49 @@ class StageRunner:
     def _run_stage(self, stage: FleetStage) -> None:
         standing = self._standing
 
-        def run_if_allowed(name: str) -> None:
-            with self._mutex:
-                may_run = self._may_resume(name) or self._may_start(stage, name)
-                if not may_run or not self._claim(name):
-                    return
-                attempt = self._record(name).attempt
-            run = standing.runs[name] = self._run(name)
-            with self._mutex:
-                if run.state is RunState.RUNNING:  # it continues in a Job, or in another process
-                    standing.elsewhere.add(name)
-                if self._record(name).attempt == attempt:  # nobody has started the cluster over meanwhile
-                    self._record_result(name, run)
-                self._refresh()
-
         # Again after each round: meanwhile, a window may have opened, or a failure may have been resolved.
         while True:
             tried_before = len(standing.tried)
             untried = [name for name in stage.clusters if name not in standing.tried]
             # Existing runs go before pending ones.
             untried.sort(key=lambda name: standing.runs[name].state is RunState.PENDING)
-            run_all(untried, run_if_allowed, at_once=stage.parallel)
+            run_all(untried, lambda name: self._run_if_allowed(stage, name), at_once=stage.parallel)
             if len(standing.tried) == tried_before:
                 return
 
-    def _may_resume(self, name: str) -> bool:
-        """Return whether an interrupted run continues. It skips the queue, as a node may be out of service."""
-        standing = self._standing
+    def _run_if_allowed(self, stage: FleetStage, name: str) -> None:
+        with self._mutex:
+            is_admitted = self._admit_resume(name) or self._admit_start(stage, name)
+            if not is_admitted or not self._claim(name):
+                return
+            attempt = self._record(name).attempt
+        run = self._run(name)
+        self._standing.runs[name] = run
+        with self._mutex:
+            if run.state is RunState.RUNNING:  # it continues in a Job, or in another process
+                self._standing.elsewhere.add(name)
+            if self._record(name).attempt == attempt:  # nobody has started the cluster over meanwhile
+                self._record_result(name, run)
+            self._refresh()
+
+    def _admit_resume(self, name: str) -> bool:
+        """Let an interrupted run continue, or note why not. It skips the queue, as a node may be out of service."""
         run = self._standing.runs[name]
-        if self._is_held(name) or name in standing.elsewhere or run.undone:
+        self._note_cluster_hold(name)
+        if self._is_stopped_by_operator(name) or name in self._standing.elsewhere or run.undone:
             return False
         if run.state is RunState.STOPPED or (run.state is RunState.FAILED and name in self.retried):
-            return self._is_still_proven(name)
+            return self._resample_earlier_stages(name)
         return run.state is RunState.RUNNING
 
-    def _is_still_proven(self, name: str) -> bool:
-        """Return whether the earlier stages still have the change of a run that has begun. A run keeps its playbook."""
+    def _resample_earlier_stages(self, name: str) -> bool:
+        """Sample the stages before an existing run. If it must not continue, note why and return False.
+
+        A run keeps its playbook, so they must still have the playbook and the version that they had at its start.
+        """
         standing = self._standing
         for stage in self._stages_before(name):
-            self._soak.are_sound(stage.clusters)  # updates `standing.unhealthy`
+            self._soak.take_samples(stage.clusters)
             for other in stage.clusters:
                 record = self._record(other)
                 if not record.finished and record.attempt == 0:  # it was added to the fleet file later
@@ -238,23 +248,24 @@ class StageRunner:
                 if not has_soaked(record, stage) or other in standing.unhealthy:
                     standing.waiting[name] = f"waits for {other}"
                     return False
-                # A "proof" is the playbook and the version that a cluster received.
-                proof_at_start = self._record(name).proven_by.get(other, record.proof)
-                if proof_at_start != record.proof:
+                received_at_start = self._record(name).proven_by.get(other, record.proof)
+                if received_at_start != record.proof:
                     standing.unproven[name] = f"its run has another playbook or version than {other} has now"
                     return False
-        return self._are_earlier_records_readable(name)
-
-    def _are_earlier_records_readable(self, name: str) -> bool:
-        """Return whether the earlier stages could be asked for undos and holds."""
-        for other in self._clusters_before(name):
-            if error := self.shared.errors.get(other):
-                self._standing.blocked[name] = f"cannot read the records in {other}: {error}"
-                return False
+        if why := self._why_earlier_records_unreadable(name):
+            standing.blocked[name] = why
+            return False
         return True
 
-    def _may_start(self, stage: FleetStage, name: str) -> bool:
-        """Return whether the cluster's run may start now. Note in the standing what it waits for."""
+    def _why_earlier_records_unreadable(self, name: str) -> str:
+        """Return why an undo or a hold in the earlier stages would go unnoticed, or ""."""
+        for other in self._clusters_before(name):
+            if error := self.shared.errors.get(other):
+                return f"cannot read the records in {other}: {error}"
+        return ""
+
+    def _admit_start(self, stage: FleetStage, name: str) -> bool:
+        """Prepare the start of the cluster's run. If it must not start now, note why and return False."""
         standing = self._standing
         record = self._record(name)
         cluster = self.rollout.clusters[name]
@@ -262,8 +273,12 @@ class StageRunner:
             return False
         standing.waiting.pop(name, None)
         standing.blocked.pop(name, None)
-        if self._is_held(name) or self._is_blocked_by_other_run(stage, name) or not self._is_due(stage, name):
+        self._note_cluster_hold(name)
+        if self._is_stopped_by_operator(name) or self._is_blocked_by_other_run(stage, name):
             return False
+        if not self._sample_predecessors(stage, name):
+            return False
+        peers = {peer: self._record(peer) for peer in stage.clusters}
         if stage.approval and not record.approved_by:
             standing.waiting[name] = "waits for approval"
             standing.to_approve = stage.name
@@ -271,22 +286,24 @@ class StageRunner:
             standing.waiting[name] = closed
         elif not record.begun and (why := self._prepare_start(stage, name)):
             standing.blocked[name] = why
-        elif chooser := proof.peer_choosing_patch(
-            cluster, record, {peer: self._record(peer) for peer in stage.clusters}
-        ):
+        elif chooser := proof.peer_choosing_patch(cluster, record, peers):
             standing.waiting[name] = f"waits for {chooser}, to get the same patch release"
         else:
             return not self._is_blocked_by_other_run(stage, name)  # again: one may have failed during the samples
         return False
 
-    def _is_held(self, name: str) -> bool:
-        """Return whether an operator keeps the cluster from starting."""
-        if hold := in_force(self.shared.seen.get(name, {}), CLUSTER):
-            if not self._record(name).finished:
-                self._standing.waiting[name] = f"its maintenance was {hold}"
-                self._standing.held.add(name)
-            return True
-        return self.stop.soft or self._standing.hold is not None
+    def _cluster_hold(self, name: str) -> Hold | None:
+        return in_force(self.shared.seen.get(name, {}), CLUSTER)
+
+    def _note_cluster_hold(self, name: str) -> None:
+        hold = self._cluster_hold(name)
+        if hold and not self._record(name).finished:
+            self._standing.waiting[name] = f"its maintenance was {hold}"
+            self._standing.held.add(name)
+
+    def _is_stopped_by_operator(self, name: str) -> bool:
+        """Return whether the cluster or the rollout is on hold, or this process was asked to stop."""
+        return bool(self._cluster_hold(name)) or self.stop.soft or self._standing.hold is not None
 
     def _is_blocked_by_other_run(self, stage: FleetStage, name: str) -> bool:
         """Return whether the run of another cluster keeps this one from starting."""
@@ -300,12 +317,21 @@ class StageRunner:
         # `standing.failed` includes refused and stopped runs, which only block new runs in their own stage.
         return runs[name].state is RunState.PENDING and any(other in stage.clusters for other in standing.failed)
 
-    def _is_due(self, stage: FleetStage, name: str) -> bool:
-        """Return whether the earlier stages are proven, and the finished clusters of this one are still healthy."""
-        earlier = self._stages_before(name)
-        if not all(map(self._soak.is_proven, earlier)) or not self._soak.are_sound(stage.clusters):
+    def _sample_predecessors(self, stage: FleetStage, name: str) -> bool:
+        """Sample the earlier stages, and the finished clusters of this one. Return False at the first obstacle."""
+        for earlier in self._stages_before(name):
+            self._soak.sample_stage(earlier)
+            if not self._soak.is_complete(earlier):
+                return False
+        self._soak.take_samples(stage.clusters)
+        if self._soak.has_problems(stage):
             return False
-        return self._is_still_proven(name) if self._record(name).begun else self._are_earlier_records_readable(name)
+        if self._record(name).begun:
+            return self._resample_earlier_stages(name)
+        if why := self._why_earlier_records_unreadable(name):
+            self._standing.blocked[name] = why
+            return False
+        return True
 
     def _why_window_closed(self, cluster: RolloutCluster) -> str:
         if not cluster.window:
@@ -365,22 +391,19 @@ class StageRunner:
         self.file.save()
         # During the health samples, somebody may have held the rollout, undone a run, or claimed this cluster.
         earlier = self._clusters_before(name)
-        proving = [other for other in earlier if self._record(other).finished]
+        had_finished = [other for other in earlier if self._record(other).finished]
         self.shared.exchange([name, *earlier])  # updates the records in place
-        self._read_hold()
-        is_proof_lost = any(not self._record(other).finished or self.shared.why_reverted(other) for other in proving)
+        self._refresh_hold()
+        is_earlier_reverted = any(
+            not self._record(other).finished or self.shared.why_reverted(other) for other in had_finished
+        )
         is_claimed_elsewhere = (record.home, record.attempt) != (self.home, attempt)
         if is_claimed_elsewhere:
-            standing.runs[name] = self._known_run(name, reported=None)
+            standing.runs[name] = self._reconcile_run(name, reported=None)
             return False
         if name in self.shared.errors and not record.begun:  # a run that has begun may be what repairs the API
             standing.blocked[name] = self.shared.errors[name]
-        if (
-            is_proof_lost
-            or not self._are_earlier_records_readable(name)
-            or name in standing.blocked
-            or self._is_held(name)
-        ):
+        if is_earlier_reverted or not self._confirm_claim(name):
             record.started = record.begun  # withdraw the claim, unless a run exists
             return False
         standing.tried.add(name)
@@ -389,6 +412,15 @@ class StageRunner:
             standing.runs[name] = ClusterRun(RunState.RUNNING)
         self._save()
         return True
+
+    def _confirm_claim(self, name: str) -> bool:
+        """Look for errors and holds in the records that were just read. If there is one, note it and return False."""
+        if why := self._why_earlier_records_unreadable(name):
+            self._standing.blocked[name] = why
+        if name in self._standing.blocked:
+            return False
+        self._note_cluster_hold(name)
+        return not self._is_stopped_by_operator(name)
 
     def _run(self, name: str) -> ClusterRun:
         record = self._record(name)
