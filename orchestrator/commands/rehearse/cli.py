@@ -25,7 +25,7 @@ from orchestrator.commands.rehearse import output, production
 from orchestrator.commands.rehearse.command import REPOSITORY, Rehearsal, Settings, check_upgrades
 from orchestrator.commands.rehearse.copy import read_production
 from orchestrator.commands.rehearse.production import Production
-from orchestrator.commands.rehearse.steps import BINARIES, steps_for_copy
+from orchestrator.commands.rehearse.steps import BINARY_PATH_FLAGS, steps_for_copy
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import BadUsage, Refused
@@ -136,7 +136,7 @@ def rehearse(
     original = _read_cluster(common, saved)
     check_upgrades(original, tasks)
     # An upgrade from binaries (--files) is for hosts without packages, so the copy then gets no repository.
-    uses_binaries = any(task.command.startswith("upgrade ") and task.flags.keys() & BINARIES for task in tasks)
+    uses_binaries = any(task.command.startswith("upgrade ") and task.flags.keys() & BINARY_PATH_FLAGS for task in tasks)
     repository = "" if uses_binaries else package_repo
     settings = Settings(max_nodes=max_nodes, image=node_image, repository=repository, keep=keep_cluster)
     rehearsal = Rehearsal(original, settings, SystemClock(), say)

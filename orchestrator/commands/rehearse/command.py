@@ -36,7 +36,7 @@ from orchestrator.kube.managed import check_kubeadm_upgrades
 from orchestrator.kube.model import Node
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.session import Session
-from orchestrator.maintenance.custom_checks import settings as roll
+from orchestrator.maintenance.custom_checks import settings as check_settings
 from orchestrator.maintenance.playbooks.file import Task
 from orchestrator.maintenance.reports.availability import availability, unwatched_s
 from orchestrator.maintenance.reports.recorder import AvailabilityRecorder
@@ -50,9 +50,12 @@ from orchestrator.text import elapsed
 NAME = "rehearsal"
 _VERSION = re.compile(r"\d+\.\d+\.\d+", re.ASCII)
 #: Suggestions that need the run's journal or the copy, which are both gone after a rehearsal.
-_NEEDS_COPY = re.compile(r"(?!error:).*: +(kubectl )?orchestrator (resume|undo|runs show|upgrade rollback)\b")
+#: Matches `To continue: orchestrator resume RUN`, but no line that starts with `error:`.
+_SUGGESTION_NEEDING_COPY = re.compile(
+    r"(?!error:).*: +(kubectl )?orchestrator (resume|undo|runs show|upgrade rollback)\b"
+)
 #: Environment variables that point to the real cluster, its backups and its CI reports.
-_NOT_FOR_COPY = ("ORCHESTRATOR_", "KUBECONFIG", "GITHUB_STEP_SUMMARY")
+_REAL_CLUSTER_VARIABLES = ("ORCHESTRATOR_", "KUBECONFIG", "GITHUB_STEP_SUMMARY")
 REPOSITORY = "https://pkgs.k8s.io/core:/stable:/v{minor}/deb/"
 
 
@@ -145,8 +148,8 @@ class Rehearsal:
         self._match_versions(copy)
         copy.set_flags()
         self._say(f"Starting {count(len(self.plan.applications), 'workload')} (up to {elapsed(READY_S)})")
-        copy.fill()  # labels, taints, PDBs and workloads
-        unready_workloads = copy.wait()
+        copy.copy_objects()
+        unready_workloads = copy.wait_for_workloads()
         for name in unready_workloads:
             self._say(f"warning: {name} is not ready on the copy after {elapsed(READY_S)}")
         return connected
@@ -204,11 +207,11 @@ class Rehearsal:
         errors: list[str] = []
         process: ChildProcess[str]
         with ChildProcess(
-            argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=self._environment(), encoding="utf-8"
+            argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=self._prepare_environment(), encoding="utf-8"
         ) as process:
             try:
                 for line in process.stdout or ():
-                    if not self._settings.keep and _NEEDS_COPY.match(line):
+                    if not self._settings.keep and _SUGGESTION_NEEDING_COPY.match(line):
                         continue
                     if errors or line.startswith("error:"):
                         errors.append(line)
@@ -225,7 +228,7 @@ class Rehearsal:
         """Return the runs of the playbook's commands, without IDs, because they cannot be resumed."""
         # The ID prefix `play-` selects the copy's only playbook run. `last` would select its newest command.
         argv = own_command("runs", "show", "play-", "--output=json")
-        shown = child_process.run(argv, capture_output=True, env=self._environment())
+        shown = child_process.run(argv, capture_output=True, env=self._prepare_environment())
         if shown.returncode:
             return []
         run = convert(msgspec.json.decode(shown.stdout)["run"], RunDetails)
@@ -233,11 +236,11 @@ class Rehearsal:
             each.id = ""
         return run.runs
 
-    def _environment(self) -> dict[str, str]:
-        """Return an environment without this user's settings, which point to the real hosts and destinations."""
+    def _prepare_environment(self) -> dict[str, str]:
+        """Write the copy's settings, and return an environment that uses them. The user's point to real hosts."""
         settings = self.directory / "settings.yaml"
         # The copy has neither real storage nor load balancers.
-        checks = [{"name": check.name, "enabled": False} for check in roll.defaults().checks]
-        settings.write_bytes(msgspec.json.encode({roll.CHECKS: checks, "load-balancer-delay": "0"}))
-        inherited = {name: value for name, value in os.environ.items() if not name.startswith(_NOT_FOR_COPY)}
+        checks = [{"name": check.name, "enabled": False} for check in check_settings.defaults().checks]
+        settings.write_bytes(msgspec.json.encode({check_settings.CHECKS: checks, "load-balancer-delay": "0"}))
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith(_REAL_CLUSTER_VARIABLES)}
         return {**inherited, "ORCHESTRATOR_CONFIG": str(settings), "XDG_STATE_HOME": str(self.directory)}

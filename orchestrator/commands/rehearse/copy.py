@@ -58,11 +58,11 @@ class ClusterCopy:
         `repository` is the URL of the packages, with `{minor}` in it.
         """
 
-        def install(name: str) -> None:
+        def install_on(name: str) -> None:
             version = self._plan.nodes[name].version
             self._cluster.install(name, repository.replace("{minor}", version.rpartition(".")[0]), version)
 
-        run_all(self._plan.nodes, install)
+        run_all(self._plan.nodes, install_on)
 
     def mismatched_versions(self) -> dict[str, str]:
         """Return the control plane nodes whose API server does not have production's version, with the version."""
@@ -99,10 +99,10 @@ class ClusterCopy:
                 new = production.with_flags(manifest, flags)
                 if new != manifest:
                     self._cluster.write(name, path, new)
-                    restarted = partial(self._runs_with, name, component, flags)
-                    self._wait(f"{component} on {name} (with the flags of {node.name})", restarted)
+                    restarted = partial(self._is_ready_with_flags, name, component, flags)
+                    self._wait_until(f"{component} on {name} (with the flags of {node.name})", restarted)
 
-    def _runs_with(self, node: str, component: str, flags: Mapping[str, str]) -> bool:
+    def _is_ready_with_flags(self, node: str, component: str, flags: Mapping[str, str]) -> bool:
         pod = self._api.found(f"/api/v1/namespaces/kube-system/pods/{component}-{node}") or {}
         conditions = pod.get("status", {}).get("conditions", [])
         if not any(each["type"] == "Ready" and each["status"] == "True" for each in conditions):
@@ -111,7 +111,7 @@ class ClusterCopy:
             f"--{name}={value}" in pod["spec"]["containers"][0].get("command", []) for name, value in flags.items()
         )
 
-    def fill(self) -> None:
+    def copy_objects(self) -> None:
         """Give nodes their labels and taints, and create the PDBs and workloads."""
         for name, node in self._plan.nodes.items():
             spec = {"taints": node.taints, "unschedulable": node.cordoned}
@@ -128,10 +128,10 @@ class ClusterCopy:
             plural = f"{each['kind'].lower()}s"
             self._api.created(f"/apis/{each['apiVersion']}/namespaces/{namespace}/{plural}", each)
 
-    def wait(self) -> list[str]:
+    def wait_for_workloads(self) -> list[str]:
         """Wait until all workloads are ready. Return those that do not become ready on the copy."""
         try:
-            self._wait("the workloads", lambda: not self._unready_workloads())
+            self._wait_until("the workloads", lambda: not self._unready_workloads())
         except GoalNotReached:
             return self._unready_workloads()
         return []
@@ -150,7 +150,7 @@ class ClusterCopy:
         images = [name for each in node["status"].get("images", []) for name in each.get("names", [])]
         return next((name for name in images if "/pause" in name and "@" not in name), "registry.k8s.io/pause:3.10")
 
-    def _wait(self, what: str, ready: Callable[[], bool]) -> None:
+    def _wait_until(self, what: str, ready: Callable[[], bool]) -> None:
         deadline = self._clock.now() + READY_S
         while not ready():
             if self._clock.now() > deadline:

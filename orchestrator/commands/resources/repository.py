@@ -146,20 +146,11 @@ def _read_store(store: ReadOnlyStore) -> ExportCatalogue:
 def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
     """Find an export by its name, a prefix of its name, or `last` for the newest complete one of this cluster."""
     catalogue = read(repository)
-    exports = list(catalogue.exports)
     if name == "last":
-        this_cluster = cluster_id(app)
-        now = app.clock.wall()  # an export that is dated later was made with a wrong clock
-        exports = [
-            export
-            for export in exports
-            if export.record.cluster_id == this_cluster and export.record.at <= now and not export.problem
-        ]
-        complete = [export for export in exports if export.record.complete]
-        exports = (complete or exports)[:1]  # the newest
+        exports = _candidates_for_last(catalogue, cluster_id(app), app.clock.wall())[:1]
     else:
-        exact = [export for export in exports if export.record.name == name]
-        exports = exact or [export for export in exports if export.record.name.startswith(name)]
+        exact = [export for export in catalogue.exports if export.record.name == name]
+        exports = exact or [export for export in catalogue.exports if export.record.name.startswith(name)]
     names = list(dict.fromkeys(export.record.name for export in exports))
     if not names:
         unread = "".join(f"; {err}" for _, err in catalogue.failed)
@@ -172,6 +163,15 @@ def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
         raise BadUsage(f"several exports begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
     # These are copies of one export at several destinations. Prefer an intact one.
     return next((export for export in exports if not export.problem), exports[0])
+
+
+def _candidates_for_last(catalogue: ExportCatalogue, cluster_uid: str, now: float) -> list[StoredExport]:
+    """Return a cluster's intact exports, newest first. Incomplete ones only count if there is no complete one."""
+    of_cluster = [export for export in catalogue.exports if export.record.cluster_id == cluster_uid]
+    # An export that is dated in the future was made with a wrong clock.
+    intact = [export for export in of_cluster if export.record.at <= now and not export.problem]
+    complete = [export for export in intact if export.record.complete]
+    return complete or intact
 
 
 @contextlib.contextmanager

@@ -46,14 +46,14 @@ def _follow_log(path: Path) -> None:
     decode = codecs.getincrementaldecoder("utf-8")(errors="replace").decode
     with path.open("rb") as log:
         while True:
-            has_ended = _is_unlocked(log)
+            has_ended = _try_lock(log)
             write(decode(log.read()))
             if has_ended:
                 return
             time.sleep(_POLL_S)
 
 
-def _is_unlocked(log: BinaryIO) -> bool:
+def _try_lock(log: BinaryIO) -> bool:
     try:
         fcntl.flock(log, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -18,15 +18,16 @@ from orchestrator.errors import BadUsage, Refused
 
 #: The end of each of our lines; the shell treats it as a comment.
 _MARK = " # scheduled by orchestrator: "
-#: One of our lines, whose times the user may have edited. The groups are the times and the playbook.
 #: Source: crontab(5): five fields, or a nickname such as `@daily`.
-_SCHEDULE_LINE = re.compile(rf"\s*(@\w+|[^#@\s]\S*(?:\s+\S+){{4}})\s.*{_MARK}(.+)")
+_FIVE_FIELDS = r"[^#@\s]\S*(?:\s+\S+){4}"
+_NICKNAME = r"@\w+"
+#: One of our lines, whose times the user may have edited: `0 3 * * * COMMAND # scheduled by orchestrator: PLAYBOOK`.
+_SCHEDULE_LINE = re.compile(rf"\s*(?P<times>{_NICKNAME}|{_FIVE_FIELDS})\s.*{_MARK}(?P<playbook>.+)")
 #: What `crontab -l` prints if there is no crontab: on Debian and Red Hat, and with BusyBox.
 _NO_CRONTAB = re.compile(r"no crontab for|No such file or directory")
-
-
+#: `CRON_TZ=Europe/Berlin`, with optional quotes.
 #: Source: crontab(5) of cronie, the cron of Fedora, Red Hat and Arch: the zone of all lines below. Others ignore it.
-_ZONE = re.compile(r"\s*CRON_TZ\s*=\s*[\"']?([^\"'\s]*)[\"']?\s*")
+_CRON_TZ_LINE = re.compile(r"\s*CRON_TZ\s*=\s*[\"']?([^\"'\s]*)[\"']?\s*")
 #: Debian's cron rejects longer commands: "command too long".
 _MAX_BYTES = 998
 
@@ -64,22 +65,23 @@ class Cron:
         """Write the line of a schedule into the crontab, replacing any older one for the same playbook."""
         lines = [line for line in self._lines() if not line.endswith(_line_suffix(job.playbook))]
         # The line uses the machine's time zone, so it goes above any CRON_TZ setting.
-        position = next((index for index, line in enumerate(lines) if _ZONE.fullmatch(line.rstrip("\n"))), len(lines))
-        check("crontab", "-", stdin="".join([*lines[:position], *self.files(job).values(), *lines[position:]]))
+        zone_positions = (index for index, line in enumerate(lines) if _CRON_TZ_LINE.fullmatch(line.rstrip("\n")))
+        lines.insert(next(zone_positions, len(lines)), self.files(job)["crontab"])
+        check("crontab", "-", stdin="".join(lines))
 
     def scheduled(self) -> tuple[Scheduled, ...]:
         """Return the schedules that are installed."""
         schedules = []
         zone = _zone(name="")  # the machine's, until a CRON_TZ line changes it
         for line in (self._read() or "").split("\n"):
-            if zone_setting := _ZONE.fullmatch(line):
+            if zone_setting := _CRON_TZ_LINE.fullmatch(line):
                 zone = _zone(zone_setting[1])
             if ours := _SCHEDULE_LINE.fullmatch(line):
                 schedules.append(self._parse_schedule(ours, zone))
         return tuple(schedules)
 
     def _parse_schedule(self, line: re.Match[str], zone: tzinfo | None) -> Scheduled:
-        fields, playbook = line.groups()
+        fields, playbook = line.group("times", "playbook")
         at = " ".join(fields.split())
         next_run = ""
         if local_times := weekly(at):

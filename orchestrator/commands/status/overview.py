@@ -206,35 +206,35 @@ def overview(
     all_pods = tuple(pods)
     all_workloads = tuple(workloads)
     owners = Owners(all_workloads)
-    live = [p for p in all_pods if not p.finished]
+    active_pods = [p for p in all_pods if not p.finished]
     by_node: dict[str, list[Pod]] = defaultdict(list)
-    for pod in live:
+    for pod in active_pods:
         by_node[pod.node].append(pod)
-    ordered = sorted(nodes, key=lambda n: n.name)
-    all_applications = applications(live, all_workloads, owners)
-    missing = {}
+    sorted_nodes = sorted(nodes, key=lambda n: n.name)
+    all_applications = applications(active_pods, all_workloads, owners)
+    missing_counts = {}
     for application in all_applications:
         if count := application.missing(now):
-            missing[application.identity] = count
-    under_replicated = [pod for pod in live if owners.identity(pod) in missing]
-    blocking_budgets, overlapping = _budgets(tuple(budgets), live, under_replicated)
+            missing_counts[application.identity] = count
+    under_replicated = [pod for pod in active_pods if owners.identity(pod) in missing_counts]
+    blocking_budgets, overlapping = _pdb_problems(tuple(budgets), active_pods, under_replicated)
     return Overview(
         server_version=server_version,
-        nodes=tuple(_node(n, by_node.get(n.name, []), owners, server_version, now) for n in ordered),
+        nodes=tuple(_node(n, by_node.get(n.name, []), owners, server_version, now) for n in sorted_nodes),
         applications=all_applications,
-        static_pods=sum(p.mirror for p in live),
-        finished_pods=len(all_pods) - len(live),
-        blocking_budgets=_with_operators(
+        static_pods=sum(p.mirror for p in active_pods),
+        finished_pods=len(all_pods) - len(active_pods),
+        blocking_budgets=_mark_opened_by_operator(
             blocking_budgets, ClusterFacts(nodes=(), pods=all_pods, workloads=all_workloads)
         ),
         overlapping=overlapping,
-        unready=tuple(sorted((p for p in live if not p.ready), key=lambda p: p.key)),
-        etcd=_etcd(live, ordered, answers=etcd_answers),
-        left_behind=tuple(p for p in live if p.move and now - p.move.at > _MAX_MOVE_S),
+        unready=tuple(sorted((p for p in active_pods if not p.ready), key=lambda p: p.key)),
+        etcd=_etcd(active_pods, sorted_nodes, answers=etcd_answers),
+        left_behind=tuple(p for p in active_pods if p.move and now - p.move.at > _MAX_MOVE_S),
         missing=tuple(
-            MissingPods(each, missing[each.identity], each.workload.failure if each.workload else "")
+            MissingPods(each, missing_counts[each.identity], each.workload.failure if each.workload else "")
             for each in all_applications
-            if each.identity in missing
+            if each.identity in missing_counts
         ),
     )
 
@@ -290,34 +290,34 @@ def _why_here(pod: Pod, taints: Sequence[Taint]) -> PlacementReason:
     return PlacementReason.DAEMON_SET if _of_daemon_set(pod) else PlacementReason.TOLERATES
 
 
-def _budgets(
+def _pdb_problems(
     budgets: Sequence[Budget], pods: Iterable[Pod], under_replicated: Sequence[Pod]
 ) -> tuple[tuple[BlockingBudget, ...], tuple[Overlap, ...]]:
     """Find PDBs that allow no eviction, and pods with several PDBs.
 
     `under_replicated` are the existing pods of the workloads that have fewer pods than desired.
     """
-    index = _by_label(budgets)
+    index = _index_by_label(budgets)
     unready: dict[str, list[str]] = defaultdict(list)
     pods_by_overlap: dict[tuple[str, tuple[str, ...]], list[str]] = defaultdict(list)
     for pod in pods:
-        covering = _covering(pod, index)
+        covering = _pdbs_selecting(pod, index)
         if len(covering) > 1:
             pods_by_overlap[pod.namespace, tuple(sorted(b.name for b in covering))].append(pod.key)
         if not pod.ready:
             for budget in covering:
                 unready[budget.key].append(pod.key)
-    incomplete = {budget.key for pod in under_replicated for budget in _covering(pod, index)}
+    pdbs_lacking_pods = {budget.key for pod in under_replicated for budget in _pdbs_selecting(pod, index)}
     blocking_budgets = []
     for budget in sorted(budgets, key=lambda budget: budget.key):
         unready_pods = tuple(sorted(unready[budget.key]))
-        if blocking := _blocking(budget, unready_pods, lacks_pods=budget.key in incomplete):
+        if blocking := _explain_blocking(budget, unready_pods, lacks_pods=budget.key in pdbs_lacking_pods):
             blocking_budgets.append(blocking)
     overlapping = (Overlap(ns, names, tuple(sorted(keys))) for (ns, names), keys in sorted(pods_by_overlap.items()))
     return tuple(blocking_budgets), tuple(overlapping)
 
 
-def _with_operators(blocking: Sequence[BlockingBudget], facts: ClusterFacts) -> tuple[BlockingBudget, ...]:
+def _mark_opened_by_operator(blocking: Sequence[BlockingBudget], facts: ClusterFacts) -> tuple[BlockingBudget, ...]:
     """Mark the PDBs that an operator keeps closed (allowing no eviction) until a drain begins."""
     if not blocking:
         return ()
@@ -334,7 +334,7 @@ _Label = tuple[str, str, str]
 _NO_LABEL = ("", "")
 
 
-def _by_label(budgets: Iterable[Budget]) -> Mapping[_Label, list[Budget]]:
+def _index_by_label(budgets: Iterable[Budget]) -> Mapping[_Label, list[Budget]]:
     """Index PDBs by namespace and one of their labels, so that each pod is compared with only a few."""
     index: dict[_Label, list[Budget]] = defaultdict(list)
     for budget in budgets:
@@ -344,7 +344,7 @@ def _by_label(budgets: Iterable[Budget]) -> Mapping[_Label, list[Budget]]:
     return dict(index)
 
 
-def _covering(pod: Pod, index: Mapping[_Label, list[Budget]]) -> list[Budget]:
+def _pdbs_selecting(pod: Pod, index: Mapping[_Label, list[Budget]]) -> list[Budget]:
     """Return the PDBs that select a pod."""
     candidates: list[Budget] = []
     for key, value in [_NO_LABEL, *pod.labels.items()]:
@@ -352,14 +352,16 @@ def _covering(pod: Pod, index: Mapping[_Label, list[Budget]]) -> list[Budget]:
     return [budget for budget in candidates if budget.covers(pod)]
 
 
-def _blocking(budget: Budget, unready: tuple[str, ...], *, lacks_pods: bool) -> BlockingBudget | None:
+def _explain_blocking(budget: Budget, unready: tuple[str, ...], *, lacks_pods: bool) -> BlockingBudget | None:
     """Explain why the PDB allows no eviction; None if it allows one, or has no pods."""
     closed_budget = why_closed(budget)
     if closed_budget is None:
         return None
     # A PDB can look permanently closed only because pods are missing. Then say so, and do not report it as `never`.
-    if lacks_pods and (corrected := with_missing_pods(closed_budget.why)) != closed_budget.why:
-        closed_budget = ClosedBudget(corrected)
+    corrected_why = with_missing_pods(closed_budget.why) if lacks_pods else closed_budget.why
+    is_due_to_missing_pods = corrected_why != closed_budget.why
+    if is_due_to_missing_pods:
+        closed_budget = ClosedBudget(corrected_why)
     can_evict_unready = budget.always_allow_unhealthy and unready
     why = f"{closed_budget.why}; unready pods can still be evicted" if can_evict_unready else closed_budget.why
     return BlockingBudget(budget, why, never=closed_budget.never, unready=unready)

@@ -90,14 +90,15 @@ def _line_diff(before: str, after: str) -> Iterator[str]:
     """Yield the removed and added lines. A line and its replacement are both shown from where they differ."""
     compared = difflib.ndiff(before.split("\n") if before else [], after.split("\n") if after else [])
     lines = [line for line in compared if line[0] in "+-"]  # each is a sign, a space and the text
-    common_length = 0
-    for line, following in pairwise([*lines[:_MAX_LINES], " "]):  # padded, so that the last line is also in a pair
+    shown = lines[:_MAX_LINES]
+    common_lengths = [0] * len(shown)
+    for index, (line, following) in enumerate(pairwise(shown)):
         is_replaced = line.startswith("-") and following.startswith("+")
         if is_replaced:
-            common_length = len(commonprefix([line[2:], following[2:]]))  # noqa: RUF071  not paths
+            common = commonprefix([line[2:], following[2:]])  # noqa: RUF071  not paths
+            common_lengths[index] = common_lengths[index + 1] = len(common)
+    for line, common_length in zip(shown, common_lengths, strict=True):
         yield f"    {line[0]} {_truncate(line[2:], common_length)}"
-        if not is_replaced:  # otherwise, the next line is the replacement, and is cut at the same place
-            common_length = 0
     if len(lines) > _MAX_LINES:
         yield f"    ... and {count(len(lines) - _MAX_LINES, 'more line')}"
 

@@ -75,20 +75,16 @@ def export(
 
     Without DIR, the command stores one archive at each destination, encrypted if you pass --recipient.
     """
-    parse_selector("--selector", selector)
-    for flag in ("--to", "--keep"):
-        if target and _is_on_command_line(flag):
-            raise BadUsage(
-                f"{flag} cannot be combined with a directory or file", remedy=f"omit either {flag} or {target}"
-            )
-    encrypted = secrets is exports.SecretValues.ENCRYPTED
-    uses_recipients = encrypted or not target  # without a target, they encrypt the stored archive
-    recipients = check_recipients(recipient or ()) if uses_recipients else ()
-    if encrypted and not recipients:
+    _check_flags(target, selector)
+    encrypts_secrets = secrets is exports.SecretValues.ENCRYPTED
+    stores_archive = target is None
+    recipients = check_recipients(recipient or ()) if encrypts_secrets or stores_archive else ()
+    if encrypts_secrets and not recipients:
         raise BadUsage(
             "--secrets=encrypted requires --recipient", remedy="add --recipient with an age or SSH public key"
         )
-    default_secrets = exports.SecretValues.ENCRYPTED if recipients and not target else exports.SecretValues.OMIT
+    encrypts_archive = stores_archive and bool(recipients)
+    default_secrets = exports.SecretValues.ENCRYPTED if encrypts_archive else exports.SecretValues.OMIT
     options = exports.ExportOptions(
         target=target or Path(),  # without one, `export_to` sets the path
         selection=ExportSelection(split(namespace), split(kind), split(exclude), selector),
@@ -104,12 +100,23 @@ def export(
     else:
         result, failures = export_to(app, options, to or (), recipients, keep)
     show(common.output, texts.export_document(result), texts.export(result))
-    for other in failures[1:]:
-        failures[0].add_note(str(other))
     if failures:
-        raise failures[0]
+        first, *others = failures
+        for other in others:
+            first.add_note(str(other))
+        raise first
     if result.unread:
         raise typer.Exit(PARTIAL)
+
+
+def _check_flags(target: Path | None, selector: str) -> None:
+    """Raise BadUsage for an invalid selector, or for flags that do not apply to a directory or file."""
+    parse_selector("--selector", selector)
+    for flag in ("--to", "--keep"):
+        if target and _is_on_command_line(flag):
+            raise BadUsage(
+                f"{flag} cannot be combined with a directory or file", remedy=f"omit either {flag} or {target}"
+            )
 
 
 def _is_on_command_line(option: str) -> bool:

@@ -80,6 +80,21 @@ class _Tally:
     encrypted: dict[str, str] = field(default_factory=dict)  # path -> a fingerprint of the encryption's inputs
 
 
+@dataclass(frozen=True, slots=True)
+class _Coverage:
+    """Which kinds an export could read, and which it could not."""
+
+    read_kinds: set[str]  # such as `deployments.apps`
+    failed_kinds: set[str]
+    failed_groups: set[str]  # API groups with a version whose discovery failed
+
+    def is_unread(self, resource: str, group: str) -> bool:
+        kind = f"{resource}.{group}" if group else resource
+        if kind in self.read_kinds:
+            return False
+        return kind in self.failed_kinds or group in self.failed_groups
+
+
 def export(app: Connection, options: ExportOptions) -> Exported:
     """Write the selected objects to files. Nothing is written if the selection or the target cannot be used."""
     reader = ApiObjects(app.session, app.clock, app.sink, retry_timeout_s=app.settings.retry_timeout_s)
@@ -88,27 +103,24 @@ def export(app: Connection, options: ExportOptions) -> Exported:
         discovery = discover(reader)
         types = choose_types(discovery, options.selection)
         _check_namespaces(reader, options.selection.namespaces)
-        tallies, failures = _Export(reader, writer, options).run(types)
-        # The keys are API versions (`apps/v1`) and kinds (`deployments.apps`).
-        unread = {**relevant_failures(discovery.failed, options.selection), **failures}
-        unread_groups = {version.partition("/")[0] for version in unread if "/" in version}
-
-        read_kinds = {tally.resource_type.full_name for tally in tallies}
-
-        def is_unread(resource: str, group: str) -> bool:
-            name = f"{resource}.{group}".removesuffix(".")  # the core group is ""
-            return name not in read_kinds and (group in unread_groups or name in unread)
-
-        # A kind that cannot be read now keeps its files from the previous export.
+        tallies, failed_kinds = _Exporter(reader, writer, options).run(types)
+        failed_apis = relevant_failures(discovery.failed, options.selection)
+        unread = {**failed_apis, **failed_kinds}
+        coverage = _Coverage(
+            read_kinds={tally.resource_type.full_name for tally in tallies},
+            failed_kinds=set(failed_kinds),
+            failed_groups={api_version.partition("/")[0] for api_version in failed_apis if "/" in api_version},
+        )
+        # A kind that cannot be read now keeps its index entry and its files from the previous export.
         retained_kinds = [
             kind
             for kind in writer.former.get("kinds", ())
-            if is_unread(kind["resource"], kind["apiVersion"].rpartition("/")[0])
+            if coverage.is_unread(kind["resource"], group=kind["apiVersion"].rpartition("/")[0])
         ]
         index = _index(options, tallies, unread, retained_kinds)
         with suppress(ApiForbidden):
             index["cluster"] = reader.identity()
-        writer.finish(index, keeps=lambda ref: is_unread(ref.resource, ref.group))
+        writer.finish(index, keeps=lambda ref: coverage.is_unread(ref.resource, ref.group))
     return Exported(
         target=options.target,
         secrets=options.secrets,
@@ -194,7 +206,7 @@ def _index(
     }
 
 
-class _Export:
+class _Exporter:
     """One export, with a thread for each kind that is read."""
 
     def __init__(self, reader: ApiObjects, writer: ExportWriter, options: ExportOptions) -> None:
@@ -210,7 +222,7 @@ class _Export:
         with Workers(AT_ONCE) as workers:
             try:
                 for resource_type in types:
-                    workers.submit(resource_type.full_name, partial(self._export, resource_type))
+                    workers.submit(resource_type.full_name, partial(self._export_kind, resource_type))
                 while len(tallies) + len(failures) < len(types):
                     match workers.take(timeout_s=1.0):
                         case _Tally() as tally:
@@ -228,7 +240,7 @@ class _Export:
         tallies.sort(key=lambda tally: tally.resource_type.full_name)
         return tallies, {name: str(err) for name, err in sorted(failures.items())}
 
-    def _export(self, resource_type: ResourceType) -> _Tally:
+    def _export_kind(self, resource_type: ResourceType) -> _Tally:
         tally = _Tally(resource_type)
         for page in self._pages(resource_type):
             for item in page:
@@ -250,25 +262,25 @@ class _Export:
             elif namespace := self._reader.found(resource_type.path(name=name)):
                 yield [namespace]
 
-    def _write(self, stored: dict[str, Any], tally: _Tally) -> None:
+    def _write(self, live_object: dict[str, Any], tally: _Tally) -> None:
         """Write the file of an object, unless Kubernetes recreates the object."""
         resource_type = tally.resource_type
-        metadata = stored["metadata"]
+        metadata = live_object["metadata"]
         options = self._options
-        if not options.raw and created_again(stored):
+        if not options.raw and created_again(live_object):
             tally.created_again += 1
             return
         ref = ObjectPath(metadata.get("namespace", ""), resource_type.name, resource_type.group, metadata["name"])
         tally.written += 1
         if resource_type.full_name == "secrets" and options.secrets is SecretValues.OMIT:
             tally.secrets_left_out += 1
-            secret_type = json.dumps(stored.get("type", ""))
-            keys = json.dumps(sorted(stored.get("data") or ()))
+            secret_type = json.dumps(live_object.get("type", ""))
+            keys = json.dumps(sorted(live_object.get("data") or ()))
             self._writer.add(path_of(ref, LEFT_OUT), f"type: {secret_type}\nkeys: {keys}\n".encode())
         elif resource_type.full_name == "secrets" and options.secrets is SecretValues.ENCRYPTED:
-            self._write_encrypted(stored, path_of(ref, ENCRYPTED), tally)
+            self._write_encrypted(live_object, path_of(ref, ENCRYPTED), tally)
         else:
-            self._writer.add(path_of(ref), self._content(stored))
+            self._writer.add(path_of(ref), self._content(live_object))
 
     def _write_encrypted(self, secret: dict[str, Any], path: str, tally: _Tally) -> None:
         """Write an encrypted Secret. Ciphertext differs each time, so the old file stays until an input changes."""
@@ -280,8 +292,8 @@ class _Export:
         old_ciphertext = self._writer.former_content(path) if is_unchanged else None
         self._writer.add(path, old_ciphertext or self._options.encrypt(self._content(secret)))
 
-    def _content(self, stored: dict[str, Any]) -> bytes:
+    def _content(self, live_object: dict[str, Any]) -> bytes:
         if self._options.raw:
-            return as_file(stored, facts={})
-        cleaned = applicable(stored)
+            return as_file(live_object, facts={})
+        cleaned = applicable(live_object)
         return as_file(cleaned.manifest, cleaned.facts)

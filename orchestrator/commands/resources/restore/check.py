@@ -15,12 +15,12 @@ from orchestrator.commands.resources.restore.steps import MANAGER, describe_refu
 from orchestrator.errors import ApiError
 from orchestrator.kube.objects import ApiObjects, is_refusal
 
-#: A name for checks. Nothing is stored under it.
-_CHECK_NAME = "orchestrator-restore-check"
+#: Only used in dry runs: nothing is stored under it.
+_SUBSTITUTE_NAME = "orchestrator-restore-check"
 #: Refusals that can depend on the name or the namespace.
-_BY_ADMISSION = re.compile("admission webhook|ValidatingAdmissionPolicy")
+_ADMISSION_ERROR = re.compile("admission webhook|ValidatingAdmissionPolicy")
 #: Refusals of a name, such as that of an IPAddress; a CRD validation rule that reads the name has no path.
-_BY_NAME = re.compile(r"metadata\.name|<nil>")
+_NAME_ERROR = re.compile(r"metadata\.name|<nil>")
 #: Source: Kubernetes, `apiserver/pkg/admission/plugin/webhook/errors`, NewDryRunUnsupportedErr.
 _NO_DRY_RUN = "does not support dry run"
 _FORBIDDEN = 403
@@ -49,21 +49,27 @@ def validate(api: ApiObjects, cluster: TargetCluster, entry: Entry, existing: st
         return _INCONCLUSIVE
     if problem := cluster.why_not_served(manifest):
         return Validation(problem)
-    metadata = dict(manifest["metadata"])
-    namespace = metadata.get("namespace", "")
-    is_namespace_missing = namespace and namespace not in cluster.namespaces
-    exists = bool(entry.uid)
-    is_recreated = exists and existing == "recreate"
+    namespace = manifest["metadata"].get("namespace", "")
+    is_namespace_missing = bool(namespace) and namespace not in cluster.namespaces
+    is_recreated = entry.existed and existing == "recreate"
     if not is_namespace_missing and not is_recreated:
-        return _dry_run(api, entry.path, manifest, exists=exists)
+        return _dry_run(api, entry.path, manifest, exists=entry.existed)
+    return _dry_run_substitute(api, cluster, entry, in_default_namespace=is_namespace_missing)
 
+
+def _dry_run_substitute(
+    api: ApiObjects, cluster: TargetCluster, entry: Entry, *, in_default_namespace: bool
+) -> Validation:
+    """Validate a copy of the object that does not collide with anything in the cluster."""
+    manifest = entry.manifest
+    metadata = dict(manifest["metadata"])
     resource = cluster.kind_of(manifest)
-    if is_namespace_missing:
+    if in_default_namespace:
         metadata["namespace"] = "default"
     if metadata["name"] in cluster.existing_metadata(resource, metadata.get("namespace", "")):
-        metadata["name"] = _CHECK_NAME
+        metadata["name"] = _SUBSTITUTE_NAME
     manifest = {**manifest, "metadata": metadata}
-    if exists and resource.full_name == "services":
+    if entry.existed and resource.full_name == "services":
         # The existing Service still holds its cluster IP and node ports, so the substitute cannot have them.
         with suppress(AttributeError, TypeError):  # a malformed spec is left for the API server to reject
             manifest = without_cluster_ip(without_node_ports(manifest))
@@ -82,13 +88,16 @@ def _dry_run(
         if not is_refusal(err):
             raise
         text = str(err)
-        renamed = manifest["metadata"]["name"] == _CHECK_NAME
+        renamed = manifest["metadata"]["name"] == _SUBSTITUTE_NAME
         # Permissions and quotas may differ for a substitute.
         # A Pod can need a ServiceAccount or a priority class that is restored before it.
         if err.status == _FORBIDDEN and (substitute or manifest["kind"] == "Pod"):
             return _INCONCLUSIVE
-        may_be_due_to_substitute = (substitute and _BY_ADMISSION.search(text)) or (renamed and _BY_NAME.search(text))
-        if may_be_due_to_substitute or _NO_DRY_RUN in text:
+        if substitute and _ADMISSION_ERROR.search(text):
+            return _INCONCLUSIVE
+        if renamed and _NAME_ERROR.search(text):
+            return _INCONCLUSIVE
+        if _NO_DRY_RUN in text:
             return _INCONCLUSIVE
         return Validation(describe_refusal(err))
     return Validation()

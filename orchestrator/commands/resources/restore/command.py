@@ -62,7 +62,7 @@ _CLUSTER_IP_ERROR = re.compile(r"spec\.clusterIPs?\b")
 #: The same for a health check node port, which also cannot be changed in an existing Service.
 _HEALTH_CHECK_PORT_ERROR = re.compile(r"spec\.healthCheckNodePort|HealthCheck NodePort")
 _VOLUMES = "persistentvolumes"
-_CLASSES = "storageclasses.storage.k8s.io"
+_STORAGE_CLASSES = "storageclasses.storage.k8s.io"
 _SELECT_HINT = "select them with --namespace or --kind, or use --all"
 _BATCH = 64
 _DAY_S = 86400.0
@@ -165,8 +165,8 @@ class _Preparation:
     file_by_title: dict[str, str] = field(default_factory=dict)
     objects_per_wave: Counter[str] = field(default_factory=Counter)
     new_namespaces: set[str] = field(default_factory=set)
-    claims: list[Entry] = field(default_factory=list)  # PVCs, which wait until all volumes are known
-    storage: dict[str, dict[str, Mapping[str, Any]]] = field(default_factory=dict)  # PVs and classes, by kind and name
+    volumes: dict[str, Mapping[str, Any]] = field(default_factory=dict)  # by name
+    storage_classes: dict[str, Mapping[str, Any]] = field(default_factory=dict)  # by name
     class_users: dict[ClassReference, str] = field(default_factory=dict)  # class -> an object that needs it
 
     # What the user is told.
@@ -180,7 +180,7 @@ class _Preparation:
     def run(self, name: str) -> Prepared:
         options = self.options
         self._scan_files()
-        self._validate_all(entry for entry in self._entries() if not self._skip_if_existing(entry))
+        self._validate_all(self._skip_existing(self._collect_entries()))
         if self.refusals:
             number = count(len(self.refusals), "object")
             recreate = ", or replace them with --existing recreate" if options.existing is Existing.UPDATE else ""
@@ -198,7 +198,7 @@ class _Preparation:
             title=title,
             created=sorted(self.new_namespaces),
         )
-        return Prepared(plan, self.records, tuple(self._notes()), self.records.results())
+        return Prepared(plan, self.records, tuple(self._note_lines()), self.records.results())
 
     def _validate_all(self, entries: Iterator[Entry]) -> None:
         """Validate the objects in batches, and store a copy of each for the run."""
@@ -213,7 +213,7 @@ class _Preparation:
     def _add_to_wave(self, entry: Entry, validation: Validation) -> None:
         resource = self.cluster.kind_of(entry.manifest)
         if resource.full_name == "services":
-            entry, validation = self._without_rejected_allocations(entry, validation)
+            entry, validation = self._drop_rejected_allocations(entry, validation)
         if validation.problem:
             self.refusals.append(f"  {entry.title}: {validation.problem}")
         if not validation.is_conclusive:
@@ -222,7 +222,7 @@ class _Preparation:
         self.records.add(wave, entry)
         self.objects_per_wave[wave] += 1
 
-    def _without_rejected_allocations(self, entry: Entry, validation: Validation) -> tuple[Entry, Validation]:
+    def _drop_rejected_allocations(self, entry: Entry, validation: Validation) -> tuple[Entry, Validation]:
         """Drop a Service's cluster IP or health check port if the API server rejected it, and validate again."""
         for refusal, drop_field, change in (
             (_CLUSTER_IP_ERROR, without_cluster_ip, "a new cluster IP"),
@@ -234,7 +234,7 @@ class _Preparation:
                 validation = self._validate(entry)
         return entry, validation
 
-    def _notes(self) -> Iterator[str]:
+    def _note_lines(self) -> Iterator[str]:
         if not self.export.index.get("complete", True):
             lacks = (
                 ", ".join(self.export.index.get("unread", ())) or "everything after the point where it was interrupted"
@@ -285,9 +285,9 @@ class _Preparation:
                         self.cluster.add_kinds(exported.manifest, self.export.index, restored=restored)
             is_encrypted_or_omitted_secret = path.endswith((ENCRYPTED, LEFT_OUT))
             if is_encrypted_or_omitted_secret and (ref := parse_path(path)):
-                self._check_secret(path, ref)
+                self._register_secret_file(path, ref)
 
-    def _check_secret(self, path: str, ref: ObjectPath) -> None:
+    def _register_secret_file(self, path: str, ref: ObjectPath) -> None:
         resource = self.cluster.kinds["", "Secret"]
         self.export_namespaces.add(ref.namespace)
         self.export_kinds[resource.full_name] = resource
@@ -305,8 +305,8 @@ class _Preparation:
         selection = self.options.selection
         return is_selected(selection, resource, namespace) and not opt_in_category(selection, resource, namespace)
 
-    def _selected(self) -> Iterator[_SelectedObject]:
-        """Yield each selected object, with the new names of namespaces."""
+    def _select_objects(self) -> Iterator[_SelectedObject]:
+        """Yield each selected object, with the new names of namespaces. Record what the export contains."""
         selection = self.options.selection
         for exported in self.export.objects(self.options.decrypt):
             with self._reporting_type_errors(exported):
@@ -316,20 +316,17 @@ class _Preparation:
                     continue
                 cleaned = applicable(exported.manifest)
                 origin = self._origin(exported.manifest)
-            manifest = dict(cleaned.manifest)
             facts = {**cleaned.facts, **exported.facts, "origin": origin}
-            resource = self.cluster.kind_of(manifest)
-            metadata = dict(manifest["metadata"])
-            stated_or_default = metadata.pop("namespace", "") or self.default_namespace
-            manifest["metadata"] = {"namespace": stated_or_default, **metadata} if resource.namespaced else metadata
+            resource = self.cluster.kind_of(cleaned.manifest)
+            manifest = self._with_default_namespace(resource, cleaned.manifest)
             namespace = _namespace_of(resource, manifest)
             if namespace:
                 self.export_namespaces.add(namespace)
             self.export_kinds[resource.full_name] = resource
             if resource.full_name == "namespaces":
                 with self._reporting_type_errors(exported):
-                    new_name = self.options.names.get(namespace, namespace)
-                    self.namespace_manifests[new_name] = rename(manifest, self.options.names)
+                    self._remember_namespace(namespace, manifest)
+
             if not is_selected(selection, resource, namespace):
                 continue
             if category := opt_in_category(selection, resource, namespace):
@@ -339,6 +336,19 @@ class _Preparation:
             with self._reporting_type_errors(exported):
                 manifest = rename(manifest, self.options.names)
             yield _SelectedObject(resource, manifest, facts, exported.path)
+
+    def _with_default_namespace(self, resource: ResourceType, manifest: Mapping[str, Any]) -> dict[str, Any]:
+        """Return a manifest that has a namespace if, and only if, its kind is namespaced."""
+        metadata = dict(manifest["metadata"])
+        stated_namespace = metadata.pop("namespace", "")
+        if resource.namespaced:
+            metadata = {"namespace": stated_namespace or self.default_namespace, **metadata}
+        return {**manifest, "metadata": metadata}
+
+    def _remember_namespace(self, name: str, manifest: Mapping[str, Any]) -> None:
+        """Keep the manifest of a Namespace. Even if it is not selected, objects in it may be."""
+        new_name = self.options.names.get(name, name)
+        self.namespace_manifests[new_name] = rename(manifest, self.options.names)
 
     def _origin(self, manifest: Mapping[str, Any]) -> str | None:
         """Return `same` or `other` for the cluster that an object comes from; None if it is handwritten."""
@@ -361,43 +371,63 @@ class _Preparation:
 
     # ---- entries -----------------------------------------------------------------------------------------------------
 
-    def _entries(self) -> Iterator[Entry]:
-        """Yield what to restore. Namespaces that are missing are created, whatever is selected."""
-        for resource, manifest, facts, file in self._selected():
+    def _collect_entries(self) -> Iterator[Entry]:
+        """Yield what to restore. PVCs and missing namespaces come last, because they depend on all other objects."""
+        claims: list[Entry] = []
+        for resource, manifest, facts, file in self._select_objects():
             namespace = _namespace_of(resource, manifest)
-            if "deletionTimestamp" in self.cluster.namespaces.get(namespace, ()):
-                wait = suggest.kubectl("wait --for=delete", f"namespace/{namespace}", "--timeout=5m")
-                raise Refused(
-                    f"namespace {namespace} is being deleted; nothing was changed",
-                    remedy=f"wait until it is gone: {wait}",
-                )
-            entry = self._entry(resource, manifest, facts, file)
-            if self._skip_if_harmful(resource, entry, facts):
+            self._refuse_if_terminating(namespace)
+            entry = self._register_entry(resource, manifest, facts, file)
+            if why := self._why_harmful(resource, entry, facts):
+                self.notes.leave_out(entry.title, why)
                 continue
             if namespace and namespace not in self.cluster.namespaces:
                 self.new_namespaces.add(namespace)
-            if resource.full_name in (_VOLUMES, _CLASSES):
-                self.storage.setdefault(resource.full_name, {})[manifest["metadata"]["name"]] = manifest
+            self._remember_storage(resource, manifest)
             if not entry.existed:
                 self.class_users |= dict.fromkeys(needed_classes(manifest), entry.title)
             if resource.full_name == CLAIMS:
-                self.claims.append(entry)
+                claims.append(entry)
             else:
                 yield entry
-        yield from self._claim_entries()
+        yield from self._assign_volumes(claims)
         self._report_missing_classes()
-        options = self.options
-        kinds = tuple(self.export_kinds.values())
-        check_names(options.selection, options.names, self.export_namespaces, kinds, tuple(self.cluster.kinds.values()))
-        for name in sorted(self.new_namespaces):
-            lacks_entry = f"namespaces {name}" not in self.file_by_title
-            if lacks_entry:
-                bare = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}
-                yield self._entry(
-                    self.cluster.kinds["", "Namespace"], self.namespace_manifests.get(name, bare), facts={}, file=""
-                )
+        check_names(
+            self.options.selection,
+            renamed=self.options.names,
+            namespaces=self.export_namespaces,
+            kinds=tuple(self.export_kinds.values()),
+            served=tuple(self.cluster.kinds.values()),
+        )
+        yield from self._register_missing_namespaces()
 
-    def _entry(self, resource: ResourceType, manifest: dict[str, Any], facts: Mapping[str, Any], file: str) -> Entry:
+    def _refuse_if_terminating(self, namespace: str) -> None:
+        if "deletionTimestamp" in self.cluster.namespaces.get(namespace, ()):
+            wait = suggest.kubectl("wait --for=delete", f"namespace/{namespace}", "--timeout=5m")
+            raise Refused(
+                f"namespace {namespace} is being deleted; nothing was changed",
+                remedy=f"wait until it is gone: {wait}",
+            )
+
+    def _remember_storage(self, resource: ResourceType, manifest: Mapping[str, Any]) -> None:
+        if resource.full_name == _VOLUMES:
+            self.volumes[manifest["metadata"]["name"]] = manifest
+        elif resource.full_name == _STORAGE_CLASSES:
+            self.storage_classes[manifest["metadata"]["name"]] = manifest
+
+    def _register_missing_namespaces(self) -> Iterator[Entry]:
+        """Yield the Namespaces that are not selected, but that restored objects need."""
+        for name in sorted(self.new_namespaces):
+            is_registered = f"namespaces {name}" in self.file_by_title
+            if not is_registered:
+                bare = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}
+                manifest = self.namespace_manifests.get(name, bare)
+                yield self._register_entry(self.cluster.kinds["", "Namespace"], manifest, facts={}, file="")
+
+    def _register_entry(
+        self, resource: ResourceType, manifest: dict[str, Any], facts: Mapping[str, Any], file: str
+    ) -> Entry:
+        """Build the entry of an object, in an API version that the cluster serves. Refuse duplicates."""
         version = manifest["apiVersion"].rpartition("/")[2]
         metadata = manifest["metadata"]
         if version in resource.versions:
@@ -412,8 +442,8 @@ class _Preparation:
             files = " and ".join(map(self.export.name_of, (self.file_by_title[title], file)))
             raise BadUsage(f"{title} would be restored twice, from {files}", remedy=remedy)
         self.file_by_title[title] = file
-        stored = self.cluster.existing_metadata(resource, namespace).get(metadata["name"], {})
-        if "deletionTimestamp" in stored:
+        live_metadata = self.cluster.existing_metadata(resource, namespace).get(metadata["name"], {})
+        if "deletionTimestamp" in live_metadata:
             self.refusals.append(f"  {title}: it is being deleted; wait until it is gone")
         if "lastApplied" in facts:
             annotations = {**(metadata.get("annotations") or {}), LAST_APPLIED: facts["lastApplied"]}
@@ -423,7 +453,7 @@ class _Preparation:
             title=title,
             path=resource.path(namespace, metadata["name"]),
             manifest=manifest,
-            uid=stored.get("uid", ""),
+            uid=live_metadata.get("uid", ""),
             owners=owners,
             managers=tuple(facts.get("managedFields", ())),
         )
@@ -434,46 +464,51 @@ class _Preparation:
         version = resource.api_version if resource else owner["apiVersion"]
         return Owner(version, owner["kind"], owner["name"], path, owner.get("controller", False))
 
-    def _skip_if_existing(self, entry: Entry) -> bool:
-        """Skip an existing object that must stay unchanged, and record that. Return whether it was skipped."""
-        stays = entry.existed and self.options.existing is Existing.SKIP
-        if entry.existed and self.options.existing is Existing.RECREATE:
-            resource = self.cluster.kind_of(entry.manifest)
-            metadata = entry.manifest["metadata"]
-            namespace = metadata.get("namespace", "")
-            stored = self.cluster.existing_metadata(resource, namespace)[metadata["name"]]
-            if why := why_not_recreated(resource, stored, lambda: self.cluster.dependents(namespace)):
+    def _skip_existing(self, entries: Iterator[Entry]) -> Iterator[Entry]:
+        """Report the existing objects that must stay unchanged, and yield all other entries."""
+        action = self.options.existing
+        for entry in entries:
+            if not entry.existed:
+                yield entry
+            elif action is Existing.SKIP:
+                self._report_unchanged(entry)
+            elif action is Existing.RECREATE and (why := self._why_not_recreated(entry)):
                 self.notes.add(f"not recreated, because {why} (see --existing update)", entry.title)
-                stays = True
-        if stays:
-            self.records.report(Result(BEFORE_RUN, entry.title, "existing"))
-            self.unchanged_count += 1
-        return stays
+                self._report_unchanged(entry)
+            else:
+                yield entry
 
-    def _skip_if_harmful(self, resource: ResourceType, entry: Entry, facts: Mapping[str, Any]) -> bool:
-        """Skip an object that would do harm, unless --kind selects it. Return whether it was skipped."""
-        if entry.existed and self.options.existing is Existing.SKIP:
-            return False  # `_skip_if_existing` reports it
-        if is_named(resource, self.options.selection.kinds):
-            return False
-        harm = why_left_out(resource, entry.manifest, facts)
-        if harm:
-            self.notes.leave_out(entry.title, harm)
-        return bool(harm)
+    def _report_unchanged(self, entry: Entry) -> None:
+        self.records.report(Result(BEFORE_RUN, entry.title, "existing"))
+        self.unchanged_count += 1
+
+    def _why_not_recreated(self, entry: Entry) -> str:
+        resource = self.cluster.kind_of(entry.manifest)
+        metadata = entry.manifest["metadata"]
+        namespace = metadata.get("namespace", "")
+        live_metadata = self.cluster.existing_metadata(resource, namespace)[metadata["name"]]
+        return why_not_recreated(resource, live_metadata, lambda: self.cluster.dependents(namespace))
+
+    def _why_harmful(self, resource: ResourceType, entry: Entry, facts: Mapping[str, Any]) -> str:
+        """Return the harm that restoring an object would do, or "". Selecting it with --kind accepts the harm."""
+        stays_unchanged = entry.existed and self.options.existing is Existing.SKIP
+        if stays_unchanged or is_named(resource, self.options.selection.kinds):
+            return ""
+        return why_left_out(resource, entry.manifest, facts)
 
     # ---- what objects need -------------------------------------------------------------------------------------------
 
-    def _claim_entries(self) -> Iterator[Entry]:
+    def _assign_volumes(self, claims: list[Entry]) -> Iterator[Entry]:
         """Yield the PVCs; new ones with the volume that they will get."""
-        if not self.claims:
+        if not claims:
             return
         try:
-            volumes = {**self.cluster.full_objects("", "PersistentVolume"), **self.storage.get(_VOLUMES, {})}
-            classes = {**self.cluster.full_objects("storage.k8s.io", "StorageClass"), **self.storage.get(_CLASSES, {})}
+            volumes = {**self.cluster.full_objects("", "PersistentVolume"), **self.volumes}
+            classes = {**self.cluster.full_objects("storage.k8s.io", "StorageClass"), **self.storage_classes}
             storage = Storage(volumes, classes)
         except ApiForbidden:  # a user of a single namespace
             storage = None
-        for entry in self.claims:
+        for entry in claims:
             if entry.existed:
                 if why := why_unbound(self.api.found(entry.path) or {}, storage):
                     self.notes.add("existing PVCs without a volume", f"{entry.title} ({why})")
@@ -484,9 +519,9 @@ class _Preparation:
             if not outcome.volume and any(owner.controller for owner in entry.owners):
                 self.notes.leave_out(entry.title, RECREATED_BY_OWNER)
             else:
-                yield self._with_volume(entry, outcome)
+                yield self._assign_volume(entry, outcome)
 
-    def _with_volume(self, claim: Entry, outcome: ClaimOutcome) -> Entry:
+    def _assign_volume(self, claim: Entry, outcome: ClaimOutcome) -> Entry:
         """Return a new PVC with its old volume or without any, and add a note about it."""
         manifest = claim.manifest
         if outcome.volume:

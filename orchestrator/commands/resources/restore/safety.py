@@ -15,14 +15,14 @@ from orchestrator.kube.manifests import is_runtime_state
 
 # Reasons for skipping objects. Each completes the sentence "skipping 3 objects ...".
 FINISHED = "that had finished and would run again"
-STATE = "with outdated state of pods, nodes or IP addresses"
-DISK = "whose disks may be in use by another cluster"
-NO_DISK = "whose disks were deleted with them"
-SNAPSHOT = "that would take snapshots of today's data"
-OUTSIDE = "whose deletion here would delete what another cluster uses"
+OUTDATED_STATE = "with outdated state of pods, nodes or IP addresses"
+DISK_IN_USE = "whose disks may be in use by another cluster"
+DISK_DELETED = "whose disks were deleted with them"
+TAKES_SNAPSHOT = "that would take snapshots of today's data"
+SHARED_EXTERNAL_RESOURCE = "whose deletion here would delete what another cluster uses"
 RECREATED_BY_OWNER = "whose volume is gone, and that their owner recreates"
 #: Kinds that hold others, or data.
-_HOLDERS = {"customresourcedefinitions.apiextensions.k8s.io", "namespaces", "persistentvolumes"}
+_KINDS_WITH_CONTENTS = {"customresourcedefinitions.apiextensions.k8s.io", "namespaces", "persistentvolumes"}
 CLAIMS = "persistentvolumeclaims"
 
 
@@ -38,9 +38,9 @@ def why_left_out(resource: ResourceType, manifest: Mapping[str, Any], facts: Map
         return FINISHED
     if resource.full_name == "persistentvolumes" and origin:
         if origin == "other":
-            return DISK
+            return DISK_IN_USE
         was_reclaimed = facts.get("reclaimPolicy")  # only recorded if the policy was not Retain
-        return NO_DISK if was_reclaimed else ""
+        return DISK_DELETED if was_reclaimed else ""
     if origin and is_custom(resource.group) and isinstance(spec, dict):
         return _harm_of_custom_resource(resource, manifest, facts)
     return ""
@@ -55,12 +55,12 @@ def _harm_of_custom_resource(resource: ResourceType, manifest: Mapping[str, Any]
         "persistentVolumeClaimName" in source or "selector" in source
     )
     if takes_snapshot:
-        return SNAPSHOT
+        return TAKES_SNAPSHOT
     # Source: external-snapshotter, VolumeSnapshotContent; Crossplane, managed resources.
     deletes_external = spec.get("deletionPolicy") == "Delete" or "*" in policies or "Delete" in policies
     if deletes_external and facts["origin"] == "other":
-        return OUTSIDE
-    return STATE if is_runtime_state(manifest, facts.get("ownerReferences", ())) else ""
+        return SHARED_EXTERNAL_RESOURCE
+    return OUTDATED_STATE if is_runtime_state(manifest, facts.get("ownerReferences", ())) else ""
 
 
 def why_not_recreated(
@@ -71,7 +71,7 @@ def why_not_recreated(
     `metadata` is that of the live object. `dependents` returns UID -> an object that the garbage collector deletes
     with the object of that UID, and that nothing recreates.
     """
-    if resource.full_name in (*_HOLDERS, CLAIMS):
+    if resource.full_name in (*_KINDS_WITH_CONTENTS, CLAIMS):
         return "its contents would be deleted with it"
     if is_custom(resource.group):
         return "its operator may delete what belongs to it"

@@ -7,9 +7,9 @@ safely be interrupted.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.resources.restore.records import Entry, Records, Result
@@ -37,7 +37,8 @@ RETRY_S = 60.0
 _PAUSE_S = 1.0
 #: The API server's controllers bind a claim to a volume that is there within seconds.
 _BIND_S = 30.0
-#: The part of the API server's error that repeats the object's name.
+#: The part of the API server's error that repeats the object's name, such as `Service "web" is invalid: ` or
+#: `failed to create typed patch object (shop/web; /v1, Kind=Service): `.
 _OBJECT_PREFIX = re.compile(r'failed to [\w ]+ \([^)]*\)( to proper version)?: |[\w.]+ "[^"]*" is invalid: ')
 #: The part of a type error that quotes the value.
 _QUOTED_VALUE = re.compile(r", got .*", re.DOTALL)
@@ -83,41 +84,68 @@ class ApplyObjects(Converge):
         records = Records(writer, step.params.plan)
         api = writer.objects()
         finished = {result.title for result in records.results() if result.wave == step.node}
-        applied = len(finished)
-        throttle = Throttle()
-
-        def restore(entry: Entry) -> None:
-            outcome = restore_object(api, entry, step.params.existing)
-            records.report(Result(step.node, entry.title, outcome))
-
-        def attempt(entries: Iterable[Entry]) -> Iterator[tuple[Entry, ApiError]]:
-            """Restore the objects, and yield those that the API server rejects."""
-            nonlocal applied
-            waiting = iter(entries)
-            while batch := list(islice(waiting, _BATCH)):
-                run.waiting()
-                for outcome in throttle.attempt_all(batch, restore):
-                    if isinstance(outcome.error, ApiError) and is_refusal(outcome.error):
-                        yield outcome.item, outcome.error
-                    elif outcome.error:
-                        raise outcome.error
-                    else:
-                        applied += 1
-                run.emit("step.waiting", why=f"{applied} of {count(step.params.objects, 'object')}")
-
-        refused = list(attempt(entry for entry in records.entries(step.node) if entry.title not in finished))
-        deadline = run.clock.now() + RETRY_S
-        while refused and run.clock.now() < deadline:
-            entry, error = refused[0]
-            refused_count = len(refused)
-            why = f"{entry.title} was rejected: {describe_refusal(error)}"
-            run.emit("gate.waiting", why=f"{count(refused_count, 'object')} left; {why}")
-            run.clock.sleep(_PAUSE_S)
-            refused = list(attempt([entry for entry, _ in refused]))
-            if len(refused) < refused_count:
-                deadline = run.clock.now() + RETRY_S
-        for entry, error in refused:
+        remaining = (entry for entry in records.entries(step.node) if entry.title not in finished)
+        applier = _WaveApplier(api, records, step, run, applied_count=len(finished))
+        rejections = applier.apply_once(remaining)
+        final_rejections = applier.retry(rejections)
+        for entry, error in final_rejections:
             records.report(Result(step.node, entry.title, "failed", describe_refusal(error)))
+
+
+class _Rejection(NamedTuple):
+    """An object that the API server did not accept."""
+
+    entry: Entry
+    error: ApiError
+
+
+class _WaveApplier:
+    """Sends the objects of one wave to the API server, and reports the progress."""
+
+    def __init__(
+        self, api: ApiObjects, records: Records, step: Step[ApplyObjects.Params], run: StepContext, applied_count: int
+    ) -> None:
+        self._api = api
+        self._records = records
+        self._wave = step.node
+        self._params = step.params
+        self._run = run
+        self._applied_count = applied_count
+        self._throttle = Throttle()
+
+    def apply_once(self, entries: Iterator[Entry]) -> list[_Rejection]:
+        """Restore the objects in batches, and return those that are rejected."""
+        rejections = []
+        while batch := list(islice(entries, _BATCH)):
+            self._run.waiting()
+            for outcome in self._throttle.attempt_all(batch, self._restore):
+                if isinstance(outcome.error, ApiError) and is_refusal(outcome.error):
+                    rejections.append(_Rejection(outcome.item, outcome.error))
+                elif outcome.error:
+                    raise outcome.error
+                else:
+                    self._applied_count += 1
+            self._run.emit("step.waiting", why=f"{self._applied_count} of {count(self._params.objects, 'object')}")
+        return rejections
+
+    def retry(self, rejections: list[_Rejection]) -> list[_Rejection]:
+        """Retry until no object has been accepted for `RETRY_S`, and return those that are still rejected."""
+        clock = self._run.clock
+        deadline = clock.now() + RETRY_S
+        while rejections and clock.now() < deadline:
+            first = rejections[0]
+            why = f"{first.entry.title} was rejected: {describe_refusal(first.error)}"
+            self._run.emit("gate.waiting", why=f"{count(len(rejections), 'object')} left; {why}")
+            clock.sleep(_PAUSE_S)
+            still_rejected = self.apply_once(rejection.entry for rejection in rejections)
+            if len(still_rejected) < len(rejections):
+                deadline = clock.now() + RETRY_S
+            rejections = still_rejected
+        return rejections
+
+    def _restore(self, entry: Entry) -> None:
+        outcome = restore_object(self._api, entry, self._params.existing)
+        self._records.report(Result(self._wave, entry.title, outcome))
 
 
 def describe_refusal(err: ApiError) -> str:
@@ -225,7 +253,8 @@ class FinishRestore(_CopiesStep):
                 # Only PVCs have these: the path of the volume that they get back, or why they get none.
                 if entry.volume or entry.pending:
                     claims.append(entry)
-        for entry in _wait_for_binding(api, claims, run):
+        unbound_claims = _wait_for_binding(api, claims, run)
+        for entry in unbound_claims:
             why = entry.pending or f"it was not bound to its volume {entry.volume.rpartition('/')[2]}"
             records.report(Result(step.node, entry.title, "failed", f"the PVC is Pending: {why}"))
         records.delete_copies()

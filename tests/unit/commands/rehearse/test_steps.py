@@ -8,7 +8,7 @@ from typer.main import get_command
 from orchestrator.cli.command_line import find_command, option_names
 from orchestrator.cli.main import app
 from orchestrator.commands.rehearse.cli import with_canonical_flags
-from orchestrator.commands.rehearse.steps import DESTINATIONS, ENTRY_POINTS, LEFT_OUT, steps_for_copy
+from orchestrator.commands.rehearse.steps import DESTINATION_FLAGS, DROPPED_FLAGS, HOST_FLAGS, steps_for_copy
 from orchestrator.maintenance.playbooks.commands import NOT_STEPS, command_line_of
 from orchestrator.maintenance.playbooks.file import parse
 
@@ -87,7 +87,7 @@ def test_a_step_for_real_hosts_or_real_snapshots_is_left_out(step):
 @pytest.mark.parametrize(("host", "passed"), [("cp-1", [["copy-control-plane"]]), ("10.0.0.5", [])])
 def test_entry_point_is_a_node_of_the_copy_or_is_left_out(command, flag, host, passed):
     steps, left_out = steps_of(f"steps:\n- {command}: {{{flag}: {host}}}\n", **{"cp-1": "copy-control-plane"})
-    assert [value for key, value in steps[0][command].items() if key not in DESTINATIONS] == passed
+    assert [value for key, value in steps[0][command].items() if key not in DESTINATION_FLAGS] == passed
     assert len(left_out) == 1 - len(passed)
 
 
@@ -133,7 +133,7 @@ def test_every_flag_that_takes_a_host_command_or_destination_is_handled():
     for _, options in commands():
         for option in options:
             primary.setdefault(option.opts[0].removeprefix("--"), set()).add(option.metavar or "")
-    handled = {*LEFT_OUT, *ENTRY_POINTS, *DESTINATIONS, "onto"}
+    handled = {*DROPPED_FLAGS, *HOST_FLAGS, *DESTINATION_FLAGS, "onto"}
     risky = {name for name, metavars in primary.items() if re.search("HOST|COMMAND|DEST", " ".join(metavars))}
 
     assert handled <= primary.keys()
@@ -143,7 +143,7 @@ def test_every_flag_that_takes_a_host_command_or_destination_is_handled():
 def test_no_handled_flag_is_only_an_alias_of_another():
     aliases = {(name, alias[2:]) for name, options in commands() for option in options for alias in option.opts[1:]}
 
-    assert {pair for pair in aliases if pair[1] in {*LEFT_OUT, *ENTRY_POINTS, *DESTINATIONS, "onto"}} == set()
+    assert {pair for pair in aliases if pair[1] in {*DROPPED_FLAGS, *HOST_FLAGS, *DESTINATION_FLAGS, "onto"}} == set()
 
 
 def test_a_snapshot_of_the_copy_can_be_restored():
