@@ -51,11 +51,11 @@ def prepare(
     check_kubeadm_upgrades(nodes)
     node_names = tuple(node.name for node in nodes)
     control_planes = [node.name for node in nodes if node.control_plane]
-    selection = _select_nodes(options, node_names, control_planes)
-    if options.files and selection:  # the other names may be hosts that are not nodes, which are discovered later
-        selected = tuple(name for name in node_names if name in selection)
+    requested = _requested_hosts(options, node_names, control_planes)
+    if options.files and requested:  # the other names may be hosts that are not nodes, which are discovered later
+        selected = tuple(name for name in node_names if name in requested)
     else:
-        selected = select_hosts(node_names, selection)
+        selected = select_hosts(node_names, requested)
     app.machines.add_nodes(nodes)
     refuse_unfinished(app.reader, _COMMANDS[options.trial], control_planes, nodes, as_findings=_REPORTED_AS_FINDINGS)
 
@@ -73,15 +73,18 @@ def prepare(
     inputs = UpgradeInputs(
         app=app, survey=survey, services=cluster_services, host_findings=host_findings, log=say, confirm_key=confirm_key
     )
-    resolved = replace(
-        options, nodes=(*selection, *_other_hosts(options, node_names, cluster_services)), safeguards=safeguards
-    )
+    if options.skipped:
+        non_nodes = _non_node_hosts(cluster_services, node_names)
+        _check_hosts_exist(options.skipped, known=(*node_names, *non_nodes))
+        if not options.nodes:  # --skip-node alone means all other hosts, even those that are not nodes
+            requested += tuple(name for name in non_nodes if name not in options.skipped)
+    resolved = replace(options, nodes=requested, safeguards=safeguards)
     if cluster_services.of(API_SERVER):
         return _prepare_services(inputs, resolved)
     return prepare_kubeadm(inputs, resolved, selected)
 
 
-def _select_nodes(options: UpgradeOptions, known: Sequence[str], control_planes: Sequence[str]) -> tuple[str, ...]:
+def _requested_hosts(options: UpgradeOptions, known: Sequence[str], control_planes: Sequence[str]) -> tuple[str, ...]:
     """Apply `--skip-node`, and add the control plane nodes that `upgrade finish` always includes. () means all."""
     if not options.nodes and not options.skipped:
         return ()
@@ -98,18 +101,17 @@ def _select_nodes(options: UpgradeOptions, known: Sequence[str], control_planes:
     return tuple(dict.fromkeys(nodes))
 
 
-def _other_hosts(options: UpgradeOptions, nodes: tuple[str, ...], cluster_services: ClusterServices) -> list[str]:
-    """Check the names of `--skip-node`. If it is the only selection, return the remaining hosts that are not nodes."""
-    if not options.skipped:
-        return []
-    hosts = (
-        (*cluster_services.hosts, *cluster_services.unreached)
-        if cluster_services.of(API_SERVER)
-        else tuple(cluster_services.of(ETCD))
-    )
-    others = [name for name in dict.fromkeys(hosts) if name not in nodes]
-    select_hosts((*nodes, *others), options.skipped)
-    return [] if options.nodes else [name for name in others if name not in options.skipped]
+def _check_hosts_exist(names: Sequence[str], *, known: tuple[str, ...]) -> None:
+    select_hosts(known, names)  # raises BadUsage for an unknown name
+
+
+def _non_node_hosts(cluster_services: ClusterServices, node_names: Sequence[str]) -> list[str]:
+    """Return the hosts that the upgrade covers although they are not nodes, such as those of an external etcd."""
+    if cluster_services.of(API_SERVER):
+        hosts = [*cluster_services.hosts, *cluster_services.unreached]
+    else:
+        hosts = list(cluster_services.of(ETCD))
+    return [name for name in dict.fromkeys(hosts) if name not in node_names]
 
 
 def _prepare_services(inputs: UpgradeInputs, options: UpgradeOptions) -> PreparedUpgrade:

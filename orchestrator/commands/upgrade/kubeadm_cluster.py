@@ -140,20 +140,26 @@ def find_path(
         wanted = cluster.current  # upgrade to the newest patch of the current minor version
     # The current version is a valid target even if it is no longer offered.
     candidates = offered | {wanted} if wanted == cluster.current else offered
+    requested = options.to or minor(wanted)
     try:
-        to = target(options.to or minor(wanted), candidates)
+        to = target(requested, candidates)
     except Refused as err:
         if options.files:
-            available = ", ".join(map(str, sorted(offered)))
-            text = f"{', '.join(options.files)} does not contain Kubernetes {options.to or minor(wanted)}"
-            remedy = "if neither a path nor stable-MINOR.txt shows the version, pass it in full, such as --to 1.37.2"
-            raise Refused(text, remedy=f"available versions: {available}" if available else remedy) from err
+            raise _not_in_files(options.files, requested, offered) from err
         errors = (offer.error for by_minor in packages.values() for offer in by_minor.values())
         for text in dict.fromkeys(filter(None, errors)):
             err.add_note(f"the package manager reported: {text}")
         raise
     path = upgrade_path(cluster.current, to, offered | {to}, workers=options.workers, kubelet=_oldest_kubelet(cluster))
     return path, missing_minor
+
+
+def _not_in_files(locations: Sequence[str], requested: str, offered: set[Version]) -> Refused:
+    if offered:
+        remedy = f"available versions: {', '.join(map(str, sorted(offered)))}"
+    else:
+        remedy = "if neither a path nor stable-MINOR.txt shows the version, pass it in full, such as --to 1.37.2"
+    return Refused(f"{', '.join(locations)} does not contain Kubernetes {requested}", remedy=remedy)
 
 
 def _offered_versions(packages: NodePackages, wanted: Version) -> set[Version]:

@@ -42,7 +42,7 @@ class UpgradeScope:
     missing_minor: str  # the next minor version, if no repository offers it
     files: ReleaseFiles
     keys: signing_key.KeyRenewals
-    etcd: services.EtcdUpgrade
+    etcd: services.ServiceUpgrade
     addons: OutdatedAddons | None
     replacements: tuple[Replacement, ...]
 
@@ -64,7 +64,7 @@ def find_scope(inputs: UpgradeInputs, options: UpgradeOptions, cluster: KubeadmC
     kubernetes_options = replace(options, files=()) if files_are_for_etcd else options
     offers.check_files_given(hosts, kubernetes_options.files)
     files = ReleaseFiles(options.files, inputs.log)
-    etcd = services.read_etcd(app.reader, inputs.services, options, files)
+    etcd = services.read_services(app.reader, inputs.services, options, files)
     packages = kubeadm_cluster.read_packages(app.reader, cluster, files, options.to, installing)
     keys = signing_key.find_renewals(app.reader, packages, options.trusted_keys, inputs.confirm_key, app.clock.wall())
 
@@ -72,30 +72,35 @@ def find_scope(inputs: UpgradeInputs, options: UpgradeOptions, cluster: KubeadmC
     missing_minor = ""
     if cluster.selected:
         path, missing_minor = kubeadm_cluster.find_path(cluster, kubernetes_options, wanted, keys.packages)
-    addons = None if options.trial else kubeadm_cluster.find_outdated_addons(app.reader, cluster)
-    selected_control_planes = tuple(name for name in cluster.selected if name in cluster.control_planes)
+    outdated_addons = None if options.trial else kubeadm_cluster.find_outdated_addons(app.reader, cluster)
     if options.trial is TrialPhase.BEGIN:
         path = trials.remaining_path(path, cluster.control_plane_hosts, cluster.configuration)
         etcd = replace(etcd, path=())  # etcd keeps its version during a trial
     elif options.trial is TrialPhase.FINISH and not path:  # the emulation still has to end
         path = (Stage(cluster.current, workers=True),)
-    elif addons and not path:  # `kubeadm upgrade apply` on one node brings them up to date
+    elif outdated_addons and not path:  # `kubeadm upgrade apply` on one node brings them up to date
         path = (Stage(cluster.current, workers=False),)
-        selected_control_planes = selected_control_planes[:1]
-        cluster = replace(cluster, selected=selected_control_planes)
+        cluster = replace(cluster, selected=_selected_control_planes(cluster)[:1])
+
+    replacements = _find_replacements(app, options, cluster, path, files) if replaces_workers and path else ()
+    upgraded_in_place = _selected_control_planes(cluster) if replaces_workers else cluster.selected
     return UpgradeScope(
-        cluster=replace(cluster, selected=selected_control_planes) if replaces_workers else cluster,
+        cluster=replace(cluster, selected=upgraded_in_place),
         path=path,
         missing_minor=missing_minor,
         files=files,
         keys=keys,
         etcd=etcd,
-        addons=addons,
-        replacements=_replacements(app, options, cluster, path, files) if replaces_workers and path else (),
+        addons=outdated_addons,
+        replacements=replacements,
     )
 
 
-def _replacements(
+def _selected_control_planes(cluster: KubeadmCluster) -> tuple[str, ...]:
+    return tuple(name for name in cluster.selected if name in cluster.control_planes)
+
+
+def _find_replacements(
     app: Connection, options: UpgradeOptions, cluster: KubeadmCluster, path: UpgradePath, files: ReleaseFiles
 ) -> tuple[Replacement, ...]:
     """Find a new machine for each selected worker that is older than the target version."""

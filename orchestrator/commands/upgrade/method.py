@@ -71,16 +71,19 @@ class UpgradeMethod(ABC):
 
     def batches(self, workers: Sequence[str]) -> list[WorkerBatch]:
         """Split workers into batches of `--max-unavailable`. The canaries have batches of their own."""
+        canaries = workers[: self.options.canary]
+        others = workers[self.options.canary :]
+        canary_batches = self._split(canaries)
+        if canaries and others:
+            canary_batches[-1] = replace(canary_batches[-1], soaking=canaries)
+        return canary_batches + self._split(others)
+
+    def _split(self, workers: Sequence[str]) -> list[WorkerBatch]:
         size = self.options.max_unavailable
-        canary = self.options.canary
-        batches: list[WorkerBatch] = []
-        for group in (workers[:canary], workers[canary:]):
-            follows_canaries = bool(batches and group)
-            if follows_canaries:
-                batches[-1] = replace(batches[-1], soaking=workers[:canary])
-            for first in range(0, len(group), size):
-                end = first + size
-                batches.append(WorkerBatch(group[first:end], following=group[end : end + size]))
+        batches = []
+        for start in range(0, len(workers), size):
+            end = start + size
+            batches.append(WorkerBatch(workers[start:end], following=workers[end : end + size]))
         return batches
 
     def soak(self, canaries: Sequence[str]) -> None:

@@ -1,8 +1,4 @@
-"""The last lines of an upgrade or a rollback. They come from the journal, so `resume` prints the same ones.
-
-In a trial, the new control plane emulates the old minor version. The `emulated` of a kubeadm step is that version if
-the step starts a trial, "" if it ends one, and otherwise None.
-"""
+"""The last lines of an upgrade or a rollback. They come from the journal, so `resume` prints the same ones."""
 
 from __future__ import annotations
 
@@ -54,7 +50,7 @@ def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
 
 def _achievement(run: Contents, cluster: str) -> str:
     plan = run.plan
-    to = _target(run.plan)
+    to = _target_version(run.plan)
     before = run.meta.get(FROM_VERSION)
     if plan.kind == "rollback":
         return f"Rolled back {names(plan.nodes(), max_names=3)} in {cluster} to {to}"
@@ -97,25 +93,32 @@ def _workers_block_rollback(run: Contents) -> bool:
     """Return whether workers got a new minor version. A kubelet must not be newer than its API server."""
     plan = run.plan
     before = parse(run.meta.get(FROM_VERSION, ""))
-    to = parse(_target(plan))
-    ended_trial = any(step.params.emulated == "" for step in plan.steps_of(UpgradeWithKubeadm.Params))
-    same_minor = before is not None and to is not None and before.line == to.line and not ended_trial
+    to = parse(_target_version(plan))
+    same_minor = before is not None and to is not None and before.line == to.line and not _ends_trial(plan)
     upgraded_workers = any(step.node not in step.params.control_planes for step in plan.steps_of(UpgradeKubelet.Params))
     replaced_workers = any(step.action == "machine.join" for step in plan.steps())
     return (upgraded_workers or replaced_workers) and not same_minor
 
 
 def _upgrades_only_addons(run: Contents) -> bool:
-    upgrading = {step.action for step in run.plan.steps()} & _UPGRADING
-    of_trial = any(step.params.emulated is not None for step in run.plan.steps_of(UpgradeWithKubeadm.Params))
-    return upgrading == {"kubeadm.upgrade"} and run.meta.get(FROM_VERSION) == _target(run.plan) and not of_trial
+    plan = run.plan
+    upgrade_actions = {step.action for step in plan.steps()} & _UPGRADING
+    runs_only_kubeadm = upgrade_actions == {"kubeadm.upgrade"}
+    is_trial = _starts_trial(plan) or _ends_trial(plan)
+    return runs_only_kubeadm and run.meta.get(FROM_VERSION) == _target_version(plan) and not is_trial
 
 
 def _starts_trial(plan: Plan) -> bool:
+    """Return whether the plan makes the new control plane emulate the old minor version."""
     return any(step.params.emulated for step in plan.steps_of(UpgradeWithKubeadm.Params))
 
 
-def _target(plan: Plan) -> str:
+def _ends_trial(plan: Plan) -> bool:
+    """Return whether the plan clears the emulated version. In an ordinary upgrade, `emulated` is None."""
+    return any(step.params.emulated == "" for step in plan.steps_of(UpgradeWithKubeadm.Params))
+
+
+def _target_version(plan: Plan) -> str:
     """Return the Kubernetes version that the plan's title ends with; "" if the plan keeps the version."""
     version = parse(plan.title.rpartition(" ")[2])
     # An upgrade of etcd alone has etcd's version, 3.x, in its title.

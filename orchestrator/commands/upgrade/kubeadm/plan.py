@@ -82,12 +82,12 @@ class KubeadmMethod(UpgradeMethod):
         self.setup = setup
         self.nodes = {node.name: node for node in setup.nodes}
         self.control_planes = [node for node in control_plane_order(setup.nodes) if node.upgrade]
-        #: Node -> its OS updates and reboot, while they are not in the plan yet.
-        self._os_work = {n.name: n.host for n in setup.nodes if n.upgrade and n.host and not n.host.idle}
+        #: Node -> its OS updates and reboot. The node's first drain takes them from here, and `end` plans the rest.
+        self._unplanned_os_work = {n.name: n.host for n in setup.nodes if n.upgrade and n.host and not n.host.idle}
         # What the plan has done so far for the current version:
         self._has_kubeadm: set[str] = set()
         self._ran_kubeadm: set[str] = set()
-        self._upgraded_by: dict[str, str] = {}  # control plane node -> the ID of its `kubeadm upgrade`
+        self._kubeadm_step_ids: dict[str, str] = {}  # control plane node -> the ID of its `kubeadm upgrade`
 
     def begin(self, path: Sequence[Stage]) -> None:
         """Add the steps that the setup asks for."""
@@ -102,46 +102,49 @@ class KubeadmMethod(UpgradeMethod):
 
     def prepare(self, to: Version, workers: Sequence[str]) -> None:
         """Take an etcd snapshot, and download packages and images."""
-        self._has_kubeadm, self._ran_kubeadm, self._upgraded_by = set(), set(), {}
+        self._reset_version_progress()
         upgraded = [*self.control_planes, *(self.nodes[name] for name in workers)]
         if not upgraded:
             return
-        member = next((node for node in self.control_planes if node.etcd), None)
+        snapshot_node = next((node for node in self.control_planes if node.etcd), None)
         lanes = []
         for node in upgraded:
-            snapshot = self._snapshot(node, to) if node is member else []
+            snapshot = self._snapshot(node, to) if node is snapshot_node else []
             lanes.append([*snapshot, *self._send_files(node, to), *self._download(node, to)])
         # The other nodes may run addons, and need their images.
         names = {node.name for node in upgraded}
         lanes += [self._send_files(node, to) for node in self.setup.nodes if node.name not in names]
         self.build.wave(*lanes)
 
+    def _reset_version_progress(self) -> None:
+        self._has_kubeadm = set()
+        self._ran_kubeadm = set()
+        self._kubeadm_step_ids = {}
+
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
         """Upgrade the static pods and the kubelet of each control plane node."""
-        early_workers = self._early(first_workers)
-        waiting_kubelets = []
+        early_workers = self._workers_to_prepare_early(first_workers)
+        deferred_nodes = []
         for node in self.control_planes:
             lane = [*self.check_first(node, to), *self.install_kubeadm(node, to)]
-            alongside = []
+            worker_lanes = []
             if early_workers and node is self.control_planes[-1]:
-                # Only once the new kubeadm is known to install here, and while it runs, do the first workers get it.
+                # Split the wave: first kubeadm has to install here. While it runs, the first workers install it too.
                 self.build.wave(lane)
                 lane = []
-                alongside = [self.install_kubeadm(worker, to) for worker in early_workers]
+                worker_lanes = [self.install_kubeadm(worker, to) for worker in early_workers]
             lane += self.run_kubeadm(node, to)
-            lane += self._settle_control_plane(node, to)
-            if self._kubelets_wait() and behind(node, to):
-                waiting_kubelets.append(node)
-                lane += self.steps.take_back(node.name)
+            lane += self._wait_for_control_plane(node, to)
+            if self._defers_kubelets() and behind(node, to):
+                deferred_nodes.append(node)
+                lane += self.steps.take_back(node.name)  # the API's virtual IP, which `run_kubeadm` moved away
                 lane += self.options.hooks.after_steps(self.build, node.name)
             else:
-                lane += self._upgrade_kubelet(node, to)
-            self.build.wave(lane, *alongside)
+                lane += self._finish_node(node, to)
+            self.build.wave(lane, *worker_lanes)
             self.pause("first-control-plane", node.name)
-        for node in waiting_kubelets:
-            baseline = self.steps.baseline(node.name)
-            lane = [baseline, *self.steps.begin_node(node.name), *self.steps.hand_over(node.name)]
-            self.build.wave([*lane, *self._upgrade_kubelet(node, to)])
+        for node in deferred_nodes:
+            self.build.wave(self._upgrade_deferred_kubelet(node, to))
         if self.control_planes:
             self.pause("control-planes", self.control_planes[-1].name)
 
@@ -153,15 +156,16 @@ class KubeadmMethod(UpgradeMethod):
             lane += self.install_kubeadm(node, to)
             lane += self.run_kubeadm(node, to)
             lane.append(self.steps.gate(node.name, "api-ready", "api"))
-            lane += self._upgrade_kubelet(node, to)
+            lane += self._finish_node(node, to)
             lanes.append(lane)
-        lanes += [[*self.install_kubeadm(node, to), *self.run_kubeadm(node, to)] for node in self._early(next_workers)]
+        early_workers = self._workers_to_prepare_early(next_workers)
+        lanes += [[*self.install_kubeadm(node, to), *self.run_kubeadm(node, to)] for node in early_workers]
         self.build.wave(*lanes)
 
     def end(self, path: Sequence[Stage]) -> None:
         """Update the OS of the nodes that the upgrade did not drain, then replace workers."""
         steps = replace(self.steps, reason="operating system updates")
-        hosts = os_updates.in_order(self._os_work.values())
+        hosts = os_updates.in_order(self._unplanned_os_work.values())
         os_updates.download(steps, hosts, hosts)
         os_updates.maintain(steps, hosts)
         if self.setup.replacements:  # kubelets must not be newer than API servers, so this comes last
@@ -206,11 +210,11 @@ class KubeadmMethod(UpgradeMethod):
                 etcd_flags=self.etcd_flags(node),
             )
             steps.append(self.build.step(node.name, write, FILE_S))
-        steps += self.steps.hand_over(node.name)
+        steps += self.steps.hand_over(node.name)  # moves the API's virtual IP to another node
         timeout_s = self.options.kubeadm_timeout_s + KUBEADM_EXTRA_S
         steps.append(self.build.step(node.name, self.kubeadm_params(node, to), timeout_s))
         if node.control_plane:
-            self._upgraded_by[node.name] = steps[-1].id
+            self._kubeadm_step_ids[node.name] = steps[-1].id
         if node.edits:
             steps.append(self.build.step(node.name, VerifyEdits.Params(edits=node.edits), FILE_S))
         return steps
@@ -232,9 +236,10 @@ class KubeadmMethod(UpgradeMethod):
         accept = self.options.accept
         if node.container and SYSTEM_VERIFICATION not in accept:
             accept = (*accept, SYSTEM_VERIFICATION)
-        is_first = node.control_plane and not self._upgraded_by and not self._already_applied(to)
+        is_first = node.control_plane and not self._kubeadm_step_ids and not self._earlier_run_applied(to)
         flags = [] if self.options.renews else ["--certificate-renewal=false"]
-        if directory := patches.DIRECTORY if self._writes_patches(node) else self.options.patches:
+        directory = patches.DIRECTORY if self._writes_patches(node) else self.options.patches
+        if directory:
             flags.append(f"--patches={directory}")
         return UpgradeWithKubeadm.Params(
             version=str(to),
@@ -242,7 +247,7 @@ class KubeadmMethod(UpgradeMethod):
             accept=accept,
             options=tuple(flags),
             control_planes=self.steps.control_planes,
-            after=dict(self._upgraded_by),
+            after=dict(self._kubeadm_step_ids),
             kubeadm=self.build.latest(node.name, InstallPackages.Params),
             close_connections=self.options.close_connections,
             limit_s=self.options.kubeadm_timeout_s,
@@ -261,17 +266,17 @@ class KubeadmMethod(UpgradeMethod):
         if node.packages or node.control_plane:
             params = PrefetchPackages.Params(version=str(to), packages=ALL_PACKAGES, images=node.control_plane)
             steps.append(self.build.step(node.name, params, FETCH_S))
-        if behind(node, to) and node.name in self._os_work:
-            steps += os_updates.fetch(self.steps, self._os_work[node.name])
+        if behind(node, to) and node.name in self._unplanned_os_work:
+            steps += os_updates.fetch(self.steps, self._unplanned_os_work[node.name])
         return steps
 
-    def _settle_control_plane(self, node: UpgradeNode, to: Version) -> Steps:
+    def _wait_for_control_plane(self, node: UpgradeNode, to: Version) -> Steps:
         """Wait until the cluster has recovered from the restart of the node's static pods."""
         name, version = node.name, str(to)
         steps: Steps = []
         if self.setup.proxy_server:
             steps.append(self.build.step(name, KeepProxyServer.Params(server=self.setup.proxy_server), FILE_S))
-        if self._kubelets_wait():
+        if self._defers_kubelets():
             checks = ("components", "api", "etcd")
             steps.append(self.steps.gate(name, "static-pods", *checks, version=version, lasting=True))
         # A kubelet that lost its watch with the API server's restart terminates no pods: a drain would hang.
@@ -279,39 +284,51 @@ class KubeadmMethod(UpgradeMethod):
         steps.append(self.steps.gate(name, "followed", "api", "leaders", "watches", version=version, drain=drain))
         return steps
 
+    def _upgrade_deferred_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
+        """Return to a control plane node once all API servers are upgraded."""
+        return [
+            self.steps.baseline(node.name),
+            *self.steps.begin_node(node.name),
+            *self.steps.hand_over(node.name),
+            *self._finish_node(node, to),
+        ]
+
+    def _finish_node(self, node: UpgradeNode, to: Version) -> Steps:
+        """Upgrade the kubelet if the node is outdated, and clean up the host."""
+        tidy = self.build.step(node.name, TidyHost.Params(), FILE_S)
+        if behind(node, to):
+            return [*self._upgrade_kubelet(node, to), tidy]
+        # No later health check would see the pods of the new addons.
+        gates = [self.steps.gate(node.name, "addons", "daemons", "api")] if self.setup.outdated_addons else []
+        return [*gates, *self.steps.take_back(node.name), tidy]
+
     def _upgrade_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
         """Drain the node, upgrade its kubelet and its OS, and put it back into service."""
         name, version, steps = node.name, str(to), self.steps
-        tidy = self.build.step(name, TidyHost.Params(), FILE_S)
-        if not behind(node, to):
-            # No later health check would see the pods of the new addons.
-            gates = [steps.gate(name, "addons", "daemons", "api")] if self.setup.outdated_addons else []
-            return [*gates, *steps.take_back(name), tidy]
-        host = self._os_work.pop(name, HostTask(name, reboot=False))
+        os_work = self._unplanned_os_work.pop(name, HostTask(name, reboot=False))
 
-        def work(drain: Step[DrainParams]) -> Steps:
+        def while_drained(drain: Step[DrainParams]) -> Steps:
             kubelet = UpgradeKubelet.Params(
                 version=version,
                 packages=KUBELET_PACKAGES,
                 control_planes=steps.control_planes,
-                after=dict(self._upgraded_by),
+                after=dict(self._kubeadm_step_ids),
                 drain=drain.params,
                 drained=drain.id,
                 close_connections=self.options.close_connections,
             )
             return [
-                *os_updates.install(steps, host),
+                *os_updates.install(steps, os_work),
                 self.build.step(name, kubelet, PACKAGE_S),
-                *os_updates.reboot(steps, host),
+                *os_updates.reboot(steps, os_work),
                 self._check_new_kubelet(node, version),
                 *steps.take_back(name),
             ]
 
         return [
-            *os_updates.install_in_service(steps, host),
-            *steps.out_of_service(name, work),
+            *os_updates.install_in_service(steps, os_work),
+            *steps.out_of_service(name, while_drained),
             *steps.end_node(name, steps.gate(name, "settled", *steps.pod_checks(name), version=version)),
-            tidy,
         ]
 
     def _check_new_kubelet(self, node: UpgradeNode, version: str) -> Step[HealthGate.Params]:
@@ -324,18 +341,18 @@ class KubeadmMethod(UpgradeMethod):
 
     # ---- the order of the nodes ---------------------------------------------------------------------------------
 
-    def _kubelets_wait(self) -> bool:
+    def _defers_kubelets(self) -> bool:
         """Return whether the control plane's kubelets wait for all API servers, because they may use any of them."""
         # Source: "Version Skew Policy", kubelet.
         return not all(node.uses_own_api_server for node in self.control_planes)
 
-    def _early(self, workers: Sequence[str]) -> list[UpgradeNode]:
+    def _workers_to_prepare_early(self, workers: Sequence[str]) -> list[UpgradeNode]:
         """Return the workers that get kubeadm while other nodes are upgraded: none if a pause or a hook comes first."""
         if self.pause_after or self.options.hooks.before:
             return []
         return [self.nodes[name] for name in workers]
 
-    def _already_applied(self, to: Version) -> bool:
+    def _earlier_run_applied(self, to: Version) -> bool:
         """Return whether an earlier run finished `kubeadm upgrade apply`."""
         # Then kubeadm's configuration has the new version. kubeadm writes it before addons and kubelet settings, so
         # one control plane node has to be fully upgraded, too. Source: kubeadm 1.36, `cmd/upgrade/apply.go`, the

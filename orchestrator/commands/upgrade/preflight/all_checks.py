@@ -43,9 +43,10 @@ def accepted_checks(values: Collection[str] | None) -> tuple[str, ...]:
 
     Our names may be typed in any spelling. Other names are kept as typed, because they may be kubeadm's.
     """
-    # Only `AT_RISK` may be limited to a subject, as in NAME=SUBJECT. Every plain name counts as known.
-    typed = [item.strip() for value in values or () for item in value.split(",") if "=" not in item]
-    names = accepted_names(values, (*typed, *ACCEPTABLE, *safeguards.ACCEPTABLE, AT_RISK), limited=(AT_RISK,))
+    items = [item for value in values or () for item in value.split(",")]
+    typed_names = [item.strip() for item in items if "=" not in item]
+    allowed = (*typed_names, *ACCEPTABLE, *safeguards.ACCEPTABLE, AT_RISK)
+    names = accepted_names(values, allowed, limited=(AT_RISK,))  # only this check has the form NAME=WORKLOAD
     return tuple(name for name in names if name != AT_RISK)
 
 
@@ -57,12 +58,14 @@ def findings(situation: Situation) -> tuple[Finding, ...]:
 #: Findings that may hide a newer version: with nothing to do, only these count.
 MAY_HIDE_NEWER_VERSION = frozenset({"NoFiles", "EtcdStays", "HostUnknown", "Repository"})
 #: Findings that count without a newer version, too: OS updates and reboots still drain nodes.
-ALWAYS = MAY_HIDE_NEWER_VERSION | {AT_RISK, *safeguards.ACCEPTABLE}
+_BLOCK_WITHOUT_NEW_VERSION = MAY_HIDE_NEWER_VERSION | {AT_RISK, *safeguards.ACCEPTABLE}
 
 
 def blocking(all_findings: Iterable[Finding], accept: Collection[str], *, upgrades: bool) -> tuple[Finding, ...]:
     """Return the findings that block the run. Without a new version, only some count."""
-    return unaccepted((finding for finding in all_findings if upgrades or finding.check in ALWAYS), accept)
+    return unaccepted(
+        (finding for finding in all_findings if upgrades or finding.check in _BLOCK_WITHOUT_NEW_VERSION), accept
+    )
 
 
 def waived(all_findings: Iterable[Finding], accept: Collection[str]) -> tuple[str, ...]:

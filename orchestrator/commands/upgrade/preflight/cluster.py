@@ -94,13 +94,7 @@ def etcd(situation: Situation) -> Iterator[Finding]:
         remedy = "fix the cause (for NOSPACE: `etcdctl compact`, `etcdctl defrag`), then run `etcdctl alarm disarm`"
         yield Finding("EtcdAlarm", Severity.FORBIDDEN, CLUSTER, f"etcd has an active alarm: {alarm}", remedy)
     for problem in members.find_problems(facts):
-        list_members = f"{_etcdctl(control_planes)} member list"
-        remedy = f"repair that member first; check its log with `crictl logs`, and run:\n{list_members}"
-        if unstarted := next(
-            (member for member in facts.members if not member.started and member.label in problem), None
-        ):
-            urls = ", ".join(unstarted.peer_urls)
-            remedy = f"if {urls} failed to join, remove it:\n{_etcdctl(control_planes)} member remove {unstarted.id:x}"
+        remedy = _member_remedy(facts, problem, _etcdctl(control_planes))
         yield Finding("EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {problem}", remedy)
     yield from _etcd_sizes(situation)
     if is_static_pod:
@@ -110,6 +104,14 @@ def etcd(situation: Situation) -> Iterator[Finding]:
         text = "etcd is not a static pod, so it will not be backed up or upgraded"
         remedy = f"take a snapshot first: {suggest.orchestrator('etcd backup')}"
         yield Finding("ExternalEtcd", Severity.WARNING, CLUSTER, text, remedy)
+
+
+def _member_remedy(facts: members.EtcdFacts, problem: str, etcdctl: str) -> str:
+    unstarted = [member for member in facts.members if not member.started and member.label in problem]
+    if unstarted:
+        member = unstarted[0]
+        return f"if {', '.join(member.peer_urls)} failed to join, remove it:\n{etcdctl} member remove {member.id:x}"
+    return f"repair that member first; check its log with `crictl logs`, and run:\n{etcdctl} member list"
 
 
 def _etcdctl(control_planes: Sequence[HostFacts]) -> str:
@@ -194,7 +196,7 @@ def _stale_member_lists(situation: Situation) -> Iterator[Finding]:
 
 # ---- version skew ---------------------------------------------------------------------------------------------------
 
-#: (node, component) -> its version. A "part" is one such component on one node.
+#: (node, component name) -> the component with its version.
 _Components = dict[tuple[str, str], Component]
 
 
@@ -206,11 +208,16 @@ def skew(situation: Situation) -> Iterator[Finding]:
     final = running
     if stages:
         _, final = stages[-1]
+    yield from _current_skew(violations_now, running, final)
+    yield from _skew_during_upgrade(violations_now, stages)
+
+
+def _current_skew(violations_now: Sequence[Violation], running: _Components, final: _Components) -> Iterator[Finding]:
     unresolved = {(violation.part.node, violation.part.component) for violation in _violations(final)}
     oldest_server = min((version.line for version in _api_server_versions(running).values()), default=(0, 0))
     for violation in violations_now:
         part = violation.part
-        severity = _severity(violation, Severity.ERROR)
+        severity = _severity(violation, default=Severity.ERROR)
         remedy = f"change that version, unless this upgrade resolves the skew; see {POLICY}"
         proxy_is_ahead = part.component == "kube-proxy" and part.version.line > oldest_server
         upgrade_resolves = (part.node, part.component) not in unresolved
@@ -220,75 +227,80 @@ def skew(situation: Situation) -> Iterator[Finding]:
             remedy = "this upgrade resolves the skew"
         yield Finding("Skew", severity, part.node, str(violation), remedy)
 
+
+def _skew_during_upgrade(
+    violations_now: Sequence[Violation], stages: Sequence[tuple[str, _Components]]
+) -> Iterator[Finding]:
+    """Report each new violation once, for the first stage that has it."""
     reported = {(violation.part.node, violation.part.component, violation.allowed) for violation in violations_now}
-    for stage, parts in stages:
-        for violation in _violations(parts):
+    for stage, components in stages:
+        for violation in _violations(components):
             key = (violation.part.node, violation.part.component, violation.allowed)
             if key not in reported:
                 reported.add(key)
                 remedy = f"upgrade all nodes, with --workers each-hop; see {POLICY}"
-                severity = _severity(violation, Severity.FORBIDDEN)
+                severity = _severity(violation, default=Severity.FORBIDDEN)
                 yield Finding("SkewOnTheWay", severity, violation.part.node, f"{stage}: {violation}", remedy)
 
 
-def _severity(violation: Violation, severity: Severity) -> Severity:
+def _severity(violation: Violation, *, default: Severity) -> Severity:
     """Return a warning for kubectl: it breaks nothing unless somebody uses it on that host."""
-    return Severity.WARNING if violation.part.component == "kubectl" else severity
+    return Severity.WARNING if violation.part.component == "kubectl" else default
 
 
 def _running_components(situation: Situation) -> _Components:
     """Return what runs. For an unreachable host, use the kubelet version that the API reports."""
-    parts = [part for host in situation.hosts.values() for part in _host_components(host)]
+    components = [part for host in situation.hosts.values() for part in _host_components(host)]
     unreachable = [node for node in situation.nodes if node.name in situation.unreachable]
     kubelets = {node.name: parse(node.kubelet_version) for node in unreachable}
-    parts += [Component("kubelet", name, version) for name, version in kubelets.items() if version]
-    return {(part.node, part.component): part for part in parts}
+    components += [Component("kubelet", name, version) for name, version in kubelets.items() if version]
+    return {(part.node, part.component): part for part in components}
 
 
-def _stages(situation: Situation, parts: _Components) -> Iterator[tuple[str, _Components]]:
+def _stages(situation: Situation, components: _Components) -> Iterator[tuple[str, _Components]]:
     """Return what runs after each stage of the plan: a control plane node, its kubelet, the workers."""
     # Source: kubeadm 1.31 and later upgrades kube-proxy on all nodes with the last control plane node.
     all_control_planes = {host.node for host in situation.control_plane_hosts} <= set(situation.upgrading)
     for hop in situation.hops:
         for host in (h for h in situation.touched if h.control_plane):
-            parts = _upgraded(parts, hop.to, {host.node}, CONTROL_PLANE)
-            yield f"with the control plane on {host.node} at {hop.to}", parts
-            parts = _upgraded(parts, hop.to, {host.node}, PACKAGED)
-            yield f"with the kubelet on {host.node} at {hop.to}", parts
+            components = _upgraded(components, hop.to, {host.node}, CONTROL_PLANE)
+            yield f"with the control plane on {host.node} at {hop.to}", components
+            components = _upgraded(components, hop.to, {host.node}, PACKAGED)
+            yield f"with the kubelet on {host.node} at {hop.to}", components
         if all_control_planes:
-            parts = _upgraded(parts, hop.to, set(situation.hosts), ("kube-proxy",))
-            yield f"with kube-proxy at {hop.to}", parts
+            components = _upgraded(components, hop.to, set(situation.hosts), ("kube-proxy",))
+            yield f"with kube-proxy at {hop.to}", components
         if hop.workers:
             workers = {h.node for h in situation.touched if not h.control_plane}
-            parts = _upgraded(parts, hop.to, workers, PACKAGED)
-            yield f"with the workers at {hop.to}", parts
+            components = _upgraded(components, hop.to, workers, PACKAGED)
+            yield f"with the workers at {hop.to}", components
 
 
-def _upgraded(parts: _Components, to: Version, nodes: set[str], components: tuple[str, ...]) -> _Components:
-    """Return the parts with these components at `to`, or newer if they are newer already."""
-    upgraded = dict(parts)
-    for (node, component), part in parts.items():
-        if node in nodes and component in components:
+def _upgraded(components: _Components, to: Version, nodes: set[str], names: tuple[str, ...]) -> _Components:
+    """Return a copy in which the named components of these nodes are at least at `to`."""
+    upgraded = dict(components)
+    for (node, component), part in components.items():
+        if node in nodes and component in names:
             upgraded[node, component] = Component(component, node, max(part.version, to))
     return upgraded
 
 
-def _violations(parts: _Components) -> tuple[Violation, ...]:
+def _violations(components: _Components) -> tuple[Violation, ...]:
     """Return violations of the policy, except components that are only newer than another node's API server."""
     # Source: kubeadm connects the kubelet, controller manager and scheduler of a control plane to its own API server,
     # and its documentation upgrades one control plane after another.
-    servers = _api_server_versions(parts)
+    servers = _api_server_versions(components)
 
     def follows_local_server(part: Component) -> bool:
         if part.component == "kube-apiserver" or part.node not in servers:
             return False
         return min(servers.values()).line < part.version.line <= servers[part.node].line
 
-    return tuple(each for each in violations(tuple(parts.values())) if not follows_local_server(each.part))
+    return tuple(each for each in violations(tuple(components.values())) if not follows_local_server(each.part))
 
 
-def _api_server_versions(parts: _Components) -> dict[str, Version]:
-    return {part.node: part.version for part in parts.values() if part.component == "kube-apiserver"}
+def _api_server_versions(components: _Components) -> dict[str, Version]:
+    return {part.node: part.version for part in components.values() if part.component == "kube-apiserver"}
 
 
 def _host_components(host: HostFacts) -> Iterator[Component]:
@@ -324,15 +336,17 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
 
 def pods(situation: Situation) -> Iterator[Finding]:
     """Find PDBs that allow no evictions, pods that a drain refuses, and workloads with one replica."""
-    moving = [pod for pod in situation.pods if pod.node in situation.upgrading and not pod.finished and not pod.mirror]
-    if blocking := list(_blocking_pdbs(situation, moving)):
+    affected_pods = [
+        pod for pod in situation.pods if pod.node in situation.upgrading and not pod.finished and not pod.mirror
+    ]
+    if blocking := list(_blocking_pdbs(situation, affected_pods)):
         text = f"PDBs that currently allow no evictions: {named(blocking)}"
         remedy = "add replicas or relax the PDB; otherwise the drain waits until it times out"
         if situation.at_once:
             text += "; all-at-once ignores PDBs and deletes their pods"
             remedy = "use --strategy rolling, which respects PDBs"
         yield Finding("NoDisruptionAllowed", Severity.WARNING, CLUSTER, text, remedy)
-    yield from _all_at_once_downtime(situation, moving)
+    yield from _all_at_once_downtime(situation, affected_pods)
     for node, refused in sorted(situation.refused_pods.items()):
         if refused:
             yield _refused(node, dict(sorted(refused.items())))
@@ -346,7 +360,7 @@ def pods(situation: Situation) -> Iterator[Finding]:
         yield Finding("SingleReplica", Severity.NOTE, CLUSTER, text, "add a replica to avoid that")
 
 
-def _blocking_pdbs(situation: Situation, moving: list[Pod]) -> Iterator[str]:
+def _blocking_pdbs(situation: Situation, affected_pods: list[Pod]) -> Iterator[str]:
     """Describe each PDB that allows no evictions, and covers a pod that has to be evicted."""
     # A pod whose replacement starts first is not blocked: the extra replica makes room in its PDB.
     harmless: set[str] = set()
@@ -356,7 +370,7 @@ def _blocking_pdbs(situation: Situation, moving: list[Pod]) -> Iterator[str]:
     for handlings in situation.forecast.handlings.values():
         replaced_first.update(key for key, strategy in handlings.items() if strategy.moves_first)
     exempt = harmless & replaced_first
-    evicted = [pod for pod in moving if pod.key not in exempt]
+    evicted = [pod for pod in affected_pods if pod.key not in exempt]
 
     lookup = Lookup(ClusterFacts(nodes=(), pods=tuple(situation.pods), workloads=tuple(situation.workloads)))
     for budget in situation.budgets:
@@ -366,13 +380,13 @@ def _blocking_pdbs(situation: Situation, moving: list[Pod]) -> Iterator[str]:
             yield f"{budget.key} ({budget.healthy} ready, {budget.needed} needed)"
 
 
-def _all_at_once_downtime(situation: Situation, moving: list[Pod]) -> Iterator[Finding]:
+def _all_at_once_downtime(situation: Situation, affected_pods: list[Pod]) -> Iterator[Finding]:
     """Find workloads that lose all of their pods when all workers are drained together."""
     if not situation.at_once or not situation.hops:
         return
     control_planes = {host.node for host in situation.control_plane_hosts}
     workers = {name for name in situation.upgrading if name not in control_planes}
-    leaving = workers or set(situation.upgrading[:1])  # control plane nodes are still upgraded one at a time
+    drained_nodes = workers or set(situation.upgrading[:1])  # control plane nodes are still upgraded one at a time
     owners = {(w.kind, w.namespace, w.name): w.controller for w in situation.workloads}
 
     def workload(pod: Pod) -> str:
@@ -381,11 +395,13 @@ def _all_at_once_downtime(situation: Situation, moving: list[Pod]) -> Iterator[F
         owner = owners.get((pod.controller.kind, pod.namespace, pod.controller.name)) or pod.controller
         return f"{owner.kind} {pod.namespace}/{owner.name}"
 
-    moved = [pod for pod in moving if pod.controller is None or pod.controller.kind != "DaemonSet"]
-    staying = {workload(pod) for pod in situation.pods if pod.node not in leaving and pod.node and pod.ready}
-    down = sorted({workload(pod) for pod in moved if pod.node in leaving} - staying)
+    deleted = [pod for pod in affected_pods if pod.controller is None or pod.controller.kind != "DaemonSet"]
+    still_available = {
+        workload(pod) for pod in situation.pods if pod.node not in drained_nodes and pod.node and pod.ready
+    }
+    down = sorted({workload(pod) for pod in deleted if pod.node in drained_nodes} - still_available)
     effect = f"these workloads will be down: {named(down)}" if down else "every workload keeps some pods"
-    text = f"drained at the same time, ignoring PDBs: {named(sorted(leaving))}; {effect}"
+    text = f"drained at the same time, ignoring PDBs: {named(sorted(drained_nodes))}; {effect}"
     detail = "\n".join(down) if len(down) > NAMES else ""  # `named` lists only that many
     yield Finding("AllAtOnce", Severity.WARNING, CLUSTER, text, "to avoid this, use --strategy rolling", detail)
 

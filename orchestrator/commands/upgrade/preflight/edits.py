@@ -39,26 +39,24 @@ _DATA_FLAGS = {
 
 def manual_edits(situation: Situation) -> Iterator[Finding]:
     """List the edits that the upgrade keeps, and those that it would lose."""
-    kept: dict[str, Sequence[Edit]] = {}
-    lost: dict[str, Sequence[Edit]] = {}
-    unkeepable: dict[str, Sequence[Edit]] = {}
-    for where, comparison in {**situation.edits.nodes, CLUSTER: situation.edits.addons}.items():
+    comparisons = {**situation.edits.nodes, CLUSTER: situation.edits.addons}
+    keepable = {where: comparison.keepable for where, comparison in comparisons.items()}
+    unkeepable = {where: comparison.unkeepable for where, comparison in comparisons.items()}
+    for where, edits in _group_by_nodes(keepable):
         if situation.keeps_edits:
-            kept[where] = comparison.keepable
+            text = f"the upgrade keeps {count(len(edits), 'manual edit')}"
+            yield Finding("KeptEdits", Severity.NOTE, where, text, "", "\n".join(describe(edits)))
         else:
-            lost[where] = comparison.keepable
-        unkeepable[where] = comparison.unkeepable
-    for where, edits in _group_by_nodes(kept):
-        text = f"the upgrade keeps {count(len(edits), 'manual edit')}"
-        yield Finding("KeptEdits", Severity.NOTE, where, text, "", "\n".join(describe(edits)))
-    for where, edits in _group_by_nodes(lost):
-        yield from _loss_findings(where, edits, KEEP_HINT)
+            yield from _loss_findings(where, edits, KEEP_HINT)
     for where, edits in _group_by_nodes(unkeepable):
         yield from _loss_findings(where, edits, _unkeepable_hint(edits), ", which no patch can keep")
 
 
 def _group_by_nodes(by_node: Mapping[str, Sequence[Edit]]) -> Iterator[tuple[str, list[Edit]]]:
-    """Group edits by the nodes that have them. Identical findings of several nodes are shown once."""
+    """Split each node's edits into groups that the same nodes share, because identical findings are shown once.
+
+    For {cp-1: [a, b], cp-2: [a]}, this yields (cp-1, [a]), (cp-1, [b]) and (cp-2, [a]).
+    """
     nodes_with_edit: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
     for where, edits in by_node.items():
         for edit in edits:
@@ -66,7 +64,8 @@ def _group_by_nodes(by_node: Mapping[str, Sequence[Edit]]) -> Iterator[tuple[str
     for where, edits in by_node.items():
         groups: defaultdict[tuple[str, ...], list[Edit]] = defaultdict(list)
         for edit in edits:
-            groups[tuple(nodes_with_edit[edit.target, describe_edit(edit)])].append(edit)
+            shared_by = tuple(nodes_with_edit[edit.target, describe_edit(edit)])
+            groups[shared_by].append(edit)
         yield from ((where, group) for group in groups.values())
 
 

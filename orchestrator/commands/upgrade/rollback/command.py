@@ -1,7 +1,6 @@
 """Prepare the rollback of a control plane node to the version before its last upgrade.
 
-A `target` lists the files to restore from kubeadm's backups; it is None if only packages are rolled back. In a trial,
-the new control plane emulates the old minor version. Trials and systemd services have their own rollbacks.
+Trials (`upgrade apply --trial`) and systemd services have their own rollbacks, to which `prepare` delegates.
 """
 
 from __future__ import annotations
@@ -127,7 +126,7 @@ def _prepare_node(
         raise BadUsage(f'node "{node}" not found', remedy=f"the nodes are {', '.join(by_name)}")
     if api_down:  # otherwise `prepare` has checked this
         refuse_unfinished(reader, _COMMAND, [node])
-    host, target, to = _read_target(reader, node, nodes, api_down=api_down)
+    host, backup, to = _read_host_and_backup(reader, node, nodes, api_down=api_down)
     etcd = read_members(reader, control_planes)
     if cached:
         _check_only_member(node, etcd, cached)
@@ -137,13 +136,16 @@ def _prepare_node(
                 f"make sure that no kubelet there is newer than {to}"
             )
     # `only_etcd`: a run of kubeadm failed after it had replaced etcd, and left the other components as they were.
-    if target and target.only_etcd and _needs_old_data(host, target, etcd):
+    if backup and backup.only_etcd and _needs_old_data(host, backup, etcd):
         say(f"etcd on {node} keeps its version, because downgrading it would lose data")
-        target = target.without_etcd()
-    _check_data_directory(reader, host, target)
+        backup = backup.without_etcd()
+    _check_same_data_directory(reader, host, backup)
     check_old_binaries(host, to)
-    etcd_data_copy, losses = _old_data(reader, host, target, etcd)
-    manifests = read_manifests(reader, node, to, sorted(target.files.values()) if target else ())
+    etcd_data_copy = ""
+    if backup and _needs_old_data(host, backup, etcd):
+        _check_old_data_restorable(reader, host.node, backup, etcd)
+        etcd_data_copy = backup.data
+    manifests = read_manifests(reader, node, to, sorted(backup.files.values()) if backup else ())
     check_decryption(app, manifests, choice, say, data=etcd_data_copy)
     check_settings(reader, manifests, choice, say)
     missing_images = manifests.missing_images()
@@ -161,7 +163,7 @@ def _prepare_node(
         drain_timeout_s=options.drain_timeout_s,
         data=etcd_data_copy,
         takes_snapshot=bool(etcd.statuses),  # only if a member responds
-        etcd=str(target.etcd or "") if target else "",
+        etcd=str(backup.etcd or "") if backup else "",
         updates_kubeadm_config=others_have_old_version,
         packages=host.source != "files",
         api_down=api_down,
@@ -173,8 +175,9 @@ def _prepare_node(
     )
     if request.updates_kubeadm_config and not api_down:
         check_kubectl(reader, node, to, choice.accept)
-    data_dir = _data_directory(reader, node, target) if target and etcd_data_copy else ""
-    return PreparedRollback(to, rollback(node, to, target, request), losses, options.api_address, data_dir)
+    data_dir = _require_data_directory(reader, node, backup) if backup and etcd_data_copy else ""
+    losses = _describe_losses(etcd_data_copy) if etcd_data_copy else ()
+    return PreparedRollback(to, rollback(node, to, backup, request), losses, options.api_address, data_dir)
 
 
 def _api_server_version(reader: ClusterReader, node: str) -> Version | None:
@@ -182,11 +185,11 @@ def _api_server_version(reader: ClusterReader, node: str) -> Version | None:
     return version
 
 
-def _data_directory(reader: ClusterReader, node: str, target: RollbackTarget) -> str:
+def _require_data_directory(reader: ClusterReader, node: str, backup: RollbackTarget) -> str:
     """Return the directory that gets etcd's old data, with symlinks resolved. Raise if it has other contents."""
     hosts, _ = read_hosts(reader, [node])
     refuse_foreign_data(hosts[node])
-    return hosts[node].data or read_etcd_copy(reader, node, target.files["etcd"]).data_dir
+    return hosts[node].data or read_etcd_copy(reader, node, backup.files["etcd"]).data_dir
 
 
 def _nodes_to_roll_back(nodes: Sequence[Node], node: str) -> list[str]:
@@ -211,10 +214,10 @@ def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Non
         )
 
 
-def _read_target(
+def _read_host_and_backup(
     reader: ClusterReader, node: str, nodes: tuple[Node, ...], *, api_down: bool
 ) -> tuple[HostFacts, RollbackTarget | None, Version]:
-    """Return the host's facts, the files to restore, and their version."""
+    """Return the host's facts, the backup to restore (None if only packages changed), and the old version."""
     host, backups = read_control_plane(reader, node, queries.HOST_VERSIONS)
     # An interrupted rollback may have left the host without an API server manifest.
     if not host.control_plane and not api_down:
@@ -222,25 +225,25 @@ def _read_target(
             f"{node} is a worker, and only control plane nodes can be rolled back",
             remedy="resume the upgrade, or leave the node as it is: a kubelet may be up to three minor versions behind",
         )
-    target = _choose_backups(host, backups)
-    to = target.version if target else host.server
+    backup = _choose_backup(host, backups)
+    to = backup.version if backup else host.server
     if to is None:
         raise Refused(f"{node}: cannot determine the previous version", remedy=f"check {BACKUPS} on {node}")
     check_kubelets([n for n in nodes if n.name != node and not n.control_plane], to, node)
-    return host, target, to
+    return host, backup, to
 
 
-def _choose_backups(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> RollbackTarget | None:
+def _choose_backup(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> RollbackTarget | None:
     """Return the manifests from before the last upgrade; None if only packages were upgraded."""
     current_versions = {
         name: replace(manifest.version, vendor="") if manifest.version else None
         for name, manifest in host.manifests.items()
     }
-    target = rollback_target(backups, current_versions, host.kubeadm)
+    backup = rollback_target(backups, current_versions, host.kubeadm)
+    if backup:
+        return backup
     newest = latest_version(current_versions)
     kubeadm_is_ahead = newest and host.kubeadm and host.kubeadm > newest
-    if target:
-        return target
     if kubeadm_is_ahead:  # the upgrade installed kubeadm, but left no newer manifest
         return None
     raise Refused(
@@ -249,9 +252,9 @@ def _choose_backups(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> Roll
     )
 
 
-def _check_data_directory(reader: ClusterReader, host: HostFacts, target: RollbackTarget | None) -> None:
+def _check_same_data_directory(reader: ClusterReader, host: HostFacts, backup: RollbackTarget | None) -> None:
     """Raise if etcd's older manifest uses a different data directory, for example after a manual restore."""
-    path = target.files.get("etcd", "") if target else ""
+    path = backup.files.get("etcd", "") if backup else ""
     if path and (other := find_other_data(reader, host, read_etcd_copy(reader, host.node, path).data_dir)):
         raise Refused(
             f"{host.node}: etcd's data is in {other.current_dir}, but the manifest from before the upgrade "
@@ -261,38 +264,37 @@ def _check_data_directory(reader: ClusterReader, host: HostFacts, target: Rollba
         )
 
 
-def _needs_old_data(host: HostFacts, target: RollbackTarget, etcd: EtcdFacts) -> bool:
+def _needs_old_data(host: HostFacts, backup: RollbackTarget, etcd: EtcdFacts) -> bool:
     """Return whether the older etcd cannot read the current data."""
     # Source: etcd refuses data whose storage version is newer than itself; with members of several versions, the
     # storage version is that of the oldest.
     running = host.components.get("etcd") or (host.manifests["etcd"].version if "etcd" in host.manifests else None)
-    if target.etcd is None or (running and target.etcd.line == running.line):
+    if backup.etcd is None or (running and backup.etcd.line == running.line):
         return False
     storage = {s.storage_version for s in etcd.statuses if s.storage_version}
     if not storage:
         return True  # no member reports its storage version, so assume the newer one
-    older_minor_prefix = f"{target.etcd.major}.{target.etcd.minor}."
+    older_minor_prefix = f"{backup.etcd.major}.{backup.etcd.minor}."
     return any(not version.startswith(older_minor_prefix) for version in storage)
 
 
-def _old_data(
-    reader: ClusterReader, host: HostFacts, target: RollbackTarget | None, etcd: EtcdFacts
-) -> tuple[str, tuple[str, ...]]:
-    """Return the copy of etcd's data that the older etcd needs, as a path, and what is lost. Both are empty if none."""
-    node = host.node
-    if target is None or not _needs_old_data(host, target, etcd):
-        return "", ()
+def _check_old_data_restorable(reader: ClusterReader, node: str, backup: RollbackTarget, etcd: EtcdFacts) -> None:
+    """Raise unless kubeadm's copy of etcd's data can replace the current data."""
     if len(etcd.members) > 1:
         raise Refused(
-            f"{node}: all etcd members have been upgraded, and etcd {target.etcd} cannot read their data",
+            f"{node}: all etcd members have been upgraded, and etcd {backup.etcd} cannot read their data",
             remedy="continue the upgrade, or restore the pre-upgrade snapshot on all members",
         )
-    if not target.data:
-        text = f"{node}: kubeadm has no backup of the etcd {target.etcd} data"
+    if not backup.data:
+        text = f"{node}: kubeadm has no backup of the etcd {backup.etcd} data"
         raise Refused(text, remedy="restore a snapshot from before the upgrade")
-    restore_tool.require_for_image(reader, node, read_etcd_copy(reader, node, target.files["etcd"]).image)
-    backup_time = target.data.rpartition("kubeadm-backup-etcd-")[2].partition("/")[0]
-    return target.data, (
+    restore_tool.require_for_image(reader, node, read_etcd_copy(reader, node, backup.files["etcd"]).image)
+
+
+def _describe_losses(etcd_data_copy: str) -> tuple[str, ...]:
+    # The path looks like …/kubeadm-backup-etcd-2026-11-24-02-10-05/etcd.
+    backup_time = etcd_data_copy.rpartition("kubeadm-backup-etcd-")[2].partition("/")[0]
+    return (
         f"all changes since kubeadm's backup of etcd ({backup_time})",
         "Newer pods are replaced by the pods from that time, possibly all replicas of a workload at once",
     )

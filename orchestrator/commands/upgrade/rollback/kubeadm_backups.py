@@ -50,45 +50,49 @@ def rollback_target(
     versions may exist, because kubeadm may have run with other options, or for another patch.
 
     `backups` is ordered newest first. `current` has the version of each component's manifest, without a vendor's
-    suffix. If the installed `kubeadm` is newer than all manifests, its upgrade replaced only etcd's, or restored
-    the others. In that case, the Kubernetes backups are from an earlier upgrade.
+    suffix. `kubeadm` is the version of the installed kubeadm.
     """
     newest = latest_version(current)
     if newest is None:
         return None
     if kubeadm and kubeadm > newest:
-        return _with_etcd(newest, sources={}, backups=backups, current=current)
+        # This kubeadm replaced at most etcd's manifest, so the Kubernetes backups are from an earlier upgrade.
+        return _build_target(newest, backup_by_component={}, backups=backups, current=current)
     backed_up = {backup.versions.get(name) for backup in backups for name in CONTROL_PLANE}
     older_versions = [version for version in backed_up if version and version < newest]
     for version in sorted(older_versions, reverse=True):
         replaced = [name for name in CONTROL_PLANE if current.get(name) != version]
-        sources = {}  # component -> its newest backup with that version
+        backup_by_component = {}
         for name in replaced:
             if matching := [backup for backup in backups if backup.versions.get(name) == version]:
-                sources[name] = matching[0]
-        if len(sources) == len(replaced):
-            return _with_etcd(version, sources, backups, current)
+                backup_by_component[name] = matching[0]
+        if len(backup_by_component) == len(replaced):
+            return _build_target(version, backup_by_component, backups, current)
     return None
 
 
-def _with_etcd(
+def _build_target(
     version: Version,
-    sources: Mapping[str, KubeadmBackup],
+    backup_by_component: Mapping[str, KubeadmBackup],
     backups: Sequence[KubeadmBackup],
     current: Mapping[str, Version | None],
 ) -> RollbackTarget | None:
-    """Add etcd, from the run that replaced the API server, or from runs just before that replaced only etcd."""
-    files = {name: f"{backup.directory}/{name}.yaml" for name, backup in sources.items()}
-    server_backup = sources.get("kube-apiserver")
+    """List the files. etcd's come from the API server's backup, or else from an etcd-only backup just before it."""
+    files = {name: f"{backup.directory}/{name}.yaml" for name, backup in backup_by_component.items()}
+    server_backup = backup_by_component.get("kube-apiserver")
     if server_backup and ETCD in server_backup.versions:
         files = {ETCD: f"{server_backup.directory}/{ETCD}.yaml", **files}
         return RollbackTarget(version, files, server_backup.versions[ETCD], server_backup.data)
     earlier = backups[backups.index(server_backup) + 1 :] if server_backup else backups
-    # A backup has no `version` if its run replaced no Kubernetes component.
-    without_kubernetes = takewhile(lambda backup: backup.version is None, earlier)
-    etcd_backups = [backup for backup in without_kubernetes if ETCD in backup.versions]
-    backup = next((each for each in etcd_backups if each.versions[ETCD] != current.get(ETCD)), None)
+    backup = _find_etcd_only_backup(earlier, current.get(ETCD))
     if backup is None:
         return RollbackTarget(version, files, etcd=None, data="") if files else None
     files = {ETCD: f"{backup.directory}/{ETCD}.yaml", **files}
     return RollbackTarget(version, files, backup.versions[ETCD], backup.data, only_etcd=True)
+
+
+def _find_etcd_only_backup(backups: Sequence[KubeadmBackup], current_etcd: Version | None) -> KubeadmBackup | None:
+    """Return the newest backup of a different etcd version. Stop at the first backup that has a Kubernetes version."""
+    without_kubernetes = takewhile(lambda backup: backup.version is None, backups)
+    etcd_backups = [backup for backup in without_kubernetes if ETCD in backup.versions]
+    return next((backup for backup in etcd_backups if backup.versions[ETCD] != current_etcd), None)

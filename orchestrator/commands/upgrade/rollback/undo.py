@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -45,22 +45,20 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     _check_reversible(run, plan, history)
     build = PlanBuilder(of_run=run)
     first_step_id = ""
-    restored = [step for step in plan.steps_of(RollBackStaticPods.Params) if step.id in history]
-    for step in reversed(restored):
-        lane = list(_static_pods(build, step, history, lock_node=restored[0].node))
+    manifest_steps = [step for step in plan.steps_of(RollBackStaticPods.Params) if step.id in history]
+    for step in reversed(manifest_steps):
+        lane = list(_reinstate_static_pods(build, step, history, lock_node=manifest_steps[0].node))
         build.wave(lane)
         first_step_id = first_step_id or lane[0].id
     # Only now: a kubelet must not be newer than its API server.
-    build.wave(*(_packages(build, plan, history, node) for node in plan.nodes()))
+    build.wave(*(_reinstall_packages(build, plan, history, node) for node in plan.nodes()))
+    # The API may be down until the manifests are back, and a preview does not probe a step with `only_if`.
     for wave in drains.undo(run, plan, history).waves:
-        # The API may be down until the manifests are back, and a preview does not probe a step with `only_if`.
-        lanes = []
-        for drain_lane in wave.lanes:
-            steps = [_depending_on(first_step_id, build, step) for step in drain_lane.steps]
-            lanes.append(steps)
+        lanes = [_with_only_if(build, drain_lane.steps, first_step_id) for drain_lane in wave.lanes]
         build.wave(*lanes)
+    waves = tuple(wave for wave in build.waves if wave.lanes)
     # "release" is the stored kind of undo plans.
-    return replace(build.plan("release", f"undo {run}"), waves=tuple(wave for wave in build.waves if wave.lanes))
+    return replace(build.plan("release", f"undo {run}"), waves=waves)
 
 
 def _check_reversible(run: str, plan: Plan, history: History) -> None:
@@ -83,7 +81,7 @@ def _check_reversible(run: str, plan: Plan, history: History) -> None:
     raise Refused(f"run {run} cannot be undone: {reasons[0]}", remedy="\n".join(remedies))
 
 
-def _static_pods(
+def _reinstate_static_pods(
     build: PlanBuilder, step: Step[RollBackStaticPods.Params], history: History, *, lock_node: str
 ) -> Iterator[Step[Any]]:
     before = read_facts(history[step.id], StaticPodVersions)
@@ -108,7 +106,7 @@ def _static_pods(
     yield build.step(step.node, TidyHost.Params(plan=_undo_plan_name(step)), FILE_S)
 
 
-def _packages(build: PlanBuilder, plan: Plan, history: History, node: str) -> Iterator[Step[Any]]:
+def _reinstall_packages(build: PlanBuilder, plan: Plan, history: History, node: str) -> Iterator[Step[Any]]:
     """Return to the repository and the versions that the rollback found."""
     for switch in plan.steps_of(SetPackageRepository.Params):
         if switch.node == node and switch.id in history:
@@ -116,19 +114,22 @@ def _packages(build: PlanBuilder, plan: Plan, history: History, node: str) -> It
             versions = [parse(name) for minors in sources.values() for name in minors]
             newest = max(filter(None, versions))
             yield build.step(node, msgspec.structs.replace(switch.params, minor=minor(newest)), FILE_S)
-    begun = [step for step in plan.steps_of(DowngradePackages.Params) if step.node == node and step.id in history]
-    for step in reversed(begun):
+    downgrades = [step for step in plan.steps_of(DowngradePackages.Params) if step.node == node and step.id in history]
+    for step in reversed(downgrades):
         package = step.params.packages[0]
         installed = read_facts(history[step.id], PackageFacts).installed.get(package, step.params.version)
         # Despite its name, the same kind of step installs the newer version again.
         params = msgspec.structs.replace(step.params, version=installed, plan=_undo_plan_name(step))
         yield build.step(node, params, PACKAGE_S, f":{package}")
-    if begun:
-        yield build.step(node, TidyHost.Params(plan=_undo_plan_name(begun[0])), FILE_S)
+    if downgrades:
+        yield build.step(node, TidyHost.Params(plan=_undo_plan_name(downgrades[0])), FILE_S)
 
 
-def _depending_on(step_id: str, build: PlanBuilder, step: Step[Any]) -> Step[Any]:
-    return build.step(step.node, msgspec.structs.replace(step.params, only_if=step_id), step.timeout_s)
+def _with_only_if(build: PlanBuilder, steps: Iterable[Step[Any]], step_id: str) -> list[Step[Any]]:
+    """Copy these steps into the plan, and make them conditional on an earlier step. With "", they always run."""
+    return [
+        build.step(step.node, msgspec.structs.replace(step.params, only_if=step_id), step.timeout_s) for step in steps
+    ]
 
 
 def _undo_plan_name(step: Step[Any]) -> str:

@@ -237,9 +237,8 @@ def hosts_to_check_for_stale_members(situation: ServiceSituation) -> tuple[str, 
     services = situation.layout.of(ETCD)
     versions = {instance.host: instance.service.version for instance in services if instance.service.version}
     for instance, to in situation.etcd_switches():
-        if (
-            to.line == (3, 6) and min(versions.values()) < REPAIRS_MEMBER_LIST_SINCE
-        ):  # from then on, etcd repairs the list itself
+        # From REPAIRS_MEMBER_LIST_SINCE on, etcd repairs the list itself.
+        if to.line == (3, 6) and min(versions.values()) < REPAIRS_MEMBER_LIST_SINCE:
             return tuple(each.host for each in services)
         versions[instance.host] = to
     return ()
@@ -315,34 +314,47 @@ def servers(situation: ServiceSituation) -> Iterator[Finding]:
         yield Finding("SingleControlPlane", Severity.NOTE, api_servers[0].host, text, "notify the users of the API")
 
 
+@dataclass(frozen=True, slots=True)
+class _SkewStage:
+    """The versions at one point of the upgrade, and how to report a violation there."""
+
+    versions: Mapping[tuple[str, str], Version | None]  # by host and component
+    prefix: str
+    check: str = "SkewOnTheWay"
+    severity: Severity = Severity.FORBIDDEN
+    remedy: str = _ALL_HOSTS
+
+
 def skew(situation: ServiceSituation) -> Iterator[Finding]:
-    """Apply the version skew policy to the cluster as it is, and after each switch of the plan."""
+    """Apply the version skew policy before, during and after the upgrade. Report each component only once."""
+    reported: set[tuple[str, str]] = set()
+    for stage in _skew_stages(situation):
+        components = (Component(name, host, version) for (host, name), version in stage.versions.items() if version)
+        for violation in violations(components):
+            key = (violation.part.node, violation.part.component)
+            if key not in reported:
+                reported.add(key)
+                text = f"{stage.prefix}{violation}"
+                yield Finding(stage.check, stage.severity, violation.part.node, text, f"{POLICY}; {stage.remedy}")
+
+
+def _skew_stages(situation: ServiceSituation) -> Iterator[_SkewStage]:
     versions = {(node.name, KUBELET): parse(node.kubelet_version) for node in situation.nodes}
     versions |= {
         (instance.host, instance.component): instance.service.version
         for instance in situation.layout.services
         if instance.component != ETCD
     }
-    reported: set[tuple[str, str]] = set()
-
-    def new_violations(check: str, severity: Severity, when: str, remedy: str) -> Iterator[Finding]:
-        for violation in violations(Component(name, host, v) for (host, name), v in versions.items() if v):
-            if (key := (violation.part.node, violation.part.component)) not in reported:
-                reported.add(key)
-                yield Finding(check, severity, violation.part.node, f"{when}{violation}", f"{POLICY}; {remedy}")
-
-    yield from new_violations(
-        "Skew", Severity.ERROR, when="", remedy="change that version, unless this upgrade resolves the skew"
-    )
+    remedy = "change that version, unless this upgrade resolves the skew"
+    yield _SkewStage(dict(versions), prefix="", check="Skew", severity=Severity.ERROR, remedy=remedy)
     for instance, to in situation.switches():
         if instance.component == ETCD:
             continue
         versions[instance.host, instance.component] = to
         # A worker's services do not affect the rules for other nodes, and there may be thousands of workers.
         if instance.component == API_SERVER or instance.host in situation.layout.control_planes:
-            when = f"with {instance.component} on {instance.host} at {to}: "
-            yield from new_violations("SkewOnTheWay", Severity.FORBIDDEN, when, _ALL_HOSTS)
-    yield from new_violations("SkewOnTheWay", Severity.FORBIDDEN, "after the upgrade: ", _ALL_HOSTS)
+            yield _SkewStage(dict(versions), prefix=f"with {instance.component} on {instance.host} at {to}: ")
+    yield _SkewStage(versions, prefix="after the upgrade: ")
 
 
 #: The checks for clusters where only etcd is a service, and for those where every component is.

@@ -81,6 +81,11 @@ def discover_services(app: Connection, survey: HostSurvey, *, with_files: bool) 
         by_kubeadm = control_plane_unreachable and not any(API_SERVER in host.services for host in reachable)
         return ClusterServices() if by_kubeadm else Topology(app, survey.nodes).services()
     # kubeadm runs the API servers, so only etcd can be a service.
+    return _discover_external_etcd(app, survey, with_files=with_files)
+
+
+def _discover_external_etcd(app: Connection, survey: HostSurvey, *, with_files: bool) -> ClusterServices:
+    reachable = survey.hosts.values()
     if any(ETCD in host.manifests for host in reachable):
         return ClusterServices()
     node_runs_etcd_service = any(ETCD in host.services for host in reachable)
@@ -166,11 +171,11 @@ def with_leaders(reader: ClusterReader, layout: ServiceLayout) -> ServiceLayout:
     return replace(layout, elected=frozenset(fresh))
 
 
-# ---- etcd, also in kubeadm clusters --------------------------------------------------------------------------------
+# ---- services, also in kubeadm clusters ----------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
-class EtcdUpgrade:
+class ServiceUpgrade:
     """The services of a cluster, and the etcd versions that `--files` provides.
 
     In a kubeadm cluster, `layout` has only etcd. Otherwise it has all components, and the methods cover them all.
@@ -218,6 +223,14 @@ class EtcdUpgrade:
     def situation(self, reader: ClusterReader, plan: Plan, say: Callable[[str], None]) -> ServiceSituation:
         """Have each new binary check the flags on its host, and read etcd's membership data."""
         situation = ServiceSituation(self.discovered, self.layout, plan, self.members, self.files.versions(ETCD))
+        flag_checks = self._check_all_flags(reader, situation, say)
+        membership = survey_membership(reader, checks.hosts_to_check_for_stale_members(situation))
+        return replace(situation, flag_checks=flag_checks, membership=membership)
+
+    def _check_all_flags(
+        self, reader: ClusterReader, situation: ServiceSituation, say: Callable[[str], None]
+    ) -> dict[tuple[str, str, Version], tuple[RefusedSetting, ...]]:
+        """Return the rejected settings by host, component and new version. Hosts are checked in parallel."""
         switches: dict[str, list[tuple[HostService, Version]]] = {}
         for instance, to in situation.switches():
             switches.setdefault(instance.host, []).append((instance, to))
@@ -228,8 +241,7 @@ class EtcdUpgrade:
         for host, host_switches in switches.items():
             for (instance, to), refused in zip(host_switches, rejected[host], strict=True):
                 flag_checks[host, instance.component, to] = refused
-        membership = survey_membership(reader, checks.hosts_to_check_for_stale_members(situation))
-        return replace(situation, flag_checks=flag_checks, membership=membership)
+        return flag_checks
 
     def _check_flags(self, reader: ClusterReader, instance: HostService, to: Version) -> tuple[RefusedSetting, ...]:
         service = instance.service
@@ -253,26 +265,24 @@ class EtcdUpgrade:
             yield Finding("EtcdStays", Severity.NOTE, CLUSTER, text, remedy)
 
 
-def read_etcd(
+def read_services(
     reader: ClusterReader,
     discovered: ClusterServices,
     options: UpgradeOptions,
     files: ReleaseFiles,
     components: Collection[str] = (ETCD,),
-) -> EtcdUpgrade:
+) -> ServiceUpgrade:
     """Read the services of these components, and find the versions that etcd goes through."""
     if not discovered.of(ETCD) and not discovered.of(API_SERVER):
-        return EtcdUpgrade(discovered, ServiceLayout(services=(), selected=frozenset()), EtcdFacts(), files, path=())
-    layout, members = read_layout(
-        reader, discovered, options.nodes or (*discovered.hosts, *discovered.unreached), components
-    )
+        return ServiceUpgrade(discovered, ServiceLayout(services=(), selected=frozenset()), EtcdFacts(), files, path=())
+    selected = options.nodes or (*discovered.hosts, *discovered.unreached)
+    layout, members = read_layout(reader, discovered, selected, components)
     versions = [
         each.service.version for each in layout.of(ETCD) if each.host in layout.selected and each.service.installed
     ]
     oldest = min(filter(None, versions), default=None)
-    return EtcdUpgrade(
-        discovered, layout, members, files, facts.etcd_path(oldest, files.versions(ETCD)) if oldest else ()
-    )
+    etcd_path = facts.etcd_path(oldest, files.versions(ETCD)) if oldest else ()
+    return ServiceUpgrade(discovered, layout, members, files, etcd_path)
 
 
 # ---- everything is a service ----------------------------------------------------------------------------------------
@@ -291,22 +301,16 @@ def prepare(
     _check_options(options)
     selected = select_hosts(tuple(dict.fromkeys((*discovered.hosts, *discovered.unreached))), options.nodes)
     say("Reading the new binaries" if options.files else "Reading the services")
-    services = read_etcd(reader, discovered, options, ReleaseFiles(options.files, say), COMPONENTS)
+    services = read_services(reader, discovered, options, ReleaseFiles(options.files, say), COMPONENTS)
     layout = replace(with_leaders(reader, services.layout), nodes=frozenset(node.name for node in survey.nodes))
     services = replace(services, layout=layout)
     current = _current_version(layout)
     path = _upgrade_path(layout, current, options, services.files) if options.files else ()
     plan = upgrade(services.method(PlanBuilder(plan=options.name), options), path)
-    non_nodes = [name for name, host in discovered.hosts.items() if not host.node]
-    clocks = {
-        outcome.item: outcome.value
-        for outcome in attempt_all(non_nodes, partial(read_clock, app))
-        if outcome.value is not None
-    }
+
+    clocks = {**survey.clocks, **_read_non_node_clocks(app, discovered)}
     situation = replace(
-        read_situation(
-            app, replace(survey, clocks={**survey.clocks, **clocks}), plan, layout.control_planes, current, path
-        ),
+        read_situation(app, replace(survey, clocks=clocks), plan, layout.control_planes, current, path),
         upgrading=tuple(name for name in selected if name in layout.nodes),
         etcd=services.members,
         readiness=host_findings,
@@ -322,13 +326,6 @@ def prepare(
     if not options.files:
         text = "the components are not installed from packages, so the upgrade needs the new binaries"
         findings.append(Finding("NoFiles", Severity.FORBIDDEN, CLUSTER, text, f"pass --files with {FORMS}"))
-    older = [
-        each
-        for each in layout.services
-        if each.component != ETCD and each.host not in layout.selected and each.behind(current)
-    ]
-    label_by_older_host = {each.host: f"{each.host} ({each.service.version})" for each in older}
-    behind = () if path else tuple(label_by_older_host.values())
     return PreparedServices(
         current=current,
         path=path,
@@ -336,8 +333,23 @@ def prepare(
         plan=plan,
         findings=worst_first([*findings, *services.unused_binary_notes()]),
         services=layout.services,
-        behind=behind,
+        behind=() if path else _older_unselected_hosts(layout, current),
     )
+
+
+def _read_non_node_clocks(app: Connection, discovered: ClusterServices) -> dict[str, float]:
+    non_nodes = [name for name, host in discovered.hosts.items() if not host.node]
+    outcomes = attempt_all(non_nodes, partial(read_clock, app))
+    return {outcome.item: outcome.value for outcome in outcomes if outcome.value is not None}
+
+
+def _older_unselected_hosts(layout: ServiceLayout, current: Version) -> tuple[str, ...]:
+    """Return one label for each host, such as `node-1 (v1.36.3)`."""
+    labels = {}
+    for instance in layout.services:
+        if instance.component != ETCD and instance.host not in layout.selected and instance.behind(current):
+            labels[instance.host] = f"{instance.host} ({instance.service.version})"
+    return tuple(labels.values())
 
 
 def _run_checks(situation: Situation, service_situation: ServiceSituation) -> Iterator[Finding]:
