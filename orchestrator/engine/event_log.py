@@ -9,7 +9,7 @@ import re
 import threading
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.events import Event, Sink
@@ -24,6 +24,11 @@ REPEAT_S = 60.0
 _NUMBER = re.compile(r"\d+")
 
 
+class _SavedWait(NamedTuple):
+    at: float
+    reasons: list[tuple[str, object]]  # the subject and the causes of each thing that a step waits for
+
+
 class EventLog:
     """A sink that saves a run's events, and passes them on. A file that cannot be written must not stop the run.
 
@@ -36,8 +41,7 @@ class EventLog:
         self._sink = sink
         self._clock = clock
         self._mutex = threading.Lock()
-        # (event name, step ID) -> when its last event was saved, and what the step was waiting for
-        self._waits: dict[tuple[str, object], tuple[float, object]] = {}
+        self._last_saved: dict[tuple[str, object], _SavedWait] = {}  # by event name and step ID
 
     def emit(self, event: Event) -> None:
         """Pass the event on, and save it."""
@@ -46,20 +50,21 @@ class EventLog:
             return
         lines = self._availability_lines if event.name.startswith("availability.") else self._lines
         with self._mutex:
-            if not self._repeats(event, self._clock.wall()):
+            now = self._clock.wall()
+            if is_wait(event.name):
+                self._save_unless_repeated(event, lines, now)
+            else:
                 lines.emit(event)
 
-    def _repeats(self, event: Event, at: float) -> bool:
-        """Return whether a step is still waiting for the same thing, and that was saved a moment ago."""
-        if not is_wait(event.name):
-            return False
-        step = (event.name, event.fields.get("step"))
-        subject = [(each["subject"], each.get("causes")) for each in waits(event.name, event.fields)]
-        since, last = self._waits.get(step, (0.0, None))
-        if subject == last and at - since < REPEAT_S:
-            return True
-        self._waits[step] = (at, subject)
-        return False
+    def _save_unless_repeated(self, event: Event, lines: JsonLines, now: float) -> None:
+        """Save what a step is waiting for, unless the same was saved within `REPEAT_S`."""
+        key = (event.name, event.fields.get("step"))
+        reasons = [(wait["subject"], wait.get("causes")) for wait in waits(event.name, event.fields)]
+        last = self._last_saved.get(key)
+        if last is not None and last.reasons == reasons and now - last.at < REPEAT_S:
+            return
+        self._last_saved[key] = _SavedWait(now, reasons)
+        lines.emit(event)
 
 
 class _BoundedFile:
@@ -95,8 +100,13 @@ def is_wait(name: str) -> bool:
 def waits(name: str, fields: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Return what a step is waiting for, according to an event.
 
-    Each has `why`, `budget`, `pods`, `count` and `for_s`, and a `subject`, which stays the same while the numbers in
-    `why` change.
+    Each item has these keys:
+
+        why            the reason, in words
+        subject        identifies the wait while the numbers in `why` change
+        budget         the PDB that blocks evictions, or ""
+        pods, count    the pods that wait to be evicted, and their number
+        for_s          how long they have waited
     """
     if name == "drain.progress":
         return [

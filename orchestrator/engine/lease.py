@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from typing import Protocol, Self
+from typing import Literal, Protocol, Self
 
 from orchestrator import suggest
 from orchestrator.engine import retry
@@ -122,10 +122,10 @@ class Lease:
         self._mutex = threading.Lock()
         self._released = threading.Event()
         # When the last successful write was sent, on the monotonic clock and on the wall clock.
-        self._confirmed_at = self._confirmed_at_wall = 0.0
+        self._renewed_at = self._renewed_at_wall = 0.0
         self._why_lost = ""
-        self._failing = False  # the latest renewal failed
-        self._unanswered = False  # the lease was lost because the API server did not respond
+        self._last_renewal_failed = False
+        self._lost_to_api_outage = False
         self._started_wall = self.clock.wall()
 
     def __enter__(self) -> Self:
@@ -149,43 +149,34 @@ class Lease:
         version proves that no other run had the lease. Wait for that renewal until `deadline`, with pauses on `clock`:
         nothing can be changed without an API server anyway, and a restarting one comes back.
         """
-        if not self._why_lost and self._unconfirmed_s() >= self._valid_s:
-            self._renew_or_lose(deadline, clock or self.clock)
+        if not self._why_lost and self._may_have_expired():
+            self._renew_after_expiry(deadline, clock or self.clock)
         if self._why_lost:
             lost = LeaseLost(
                 f"run {self.run} lost the cluster's lock: {self._why_lost}; no further change was started",
                 remedy="resume the run once no other run holds the lock",
             )
-            lost.unanswered = self._unanswered
+            lost.unanswered = self._lost_to_api_outage
             raise lost
 
     def confirm(self, deadline: float | None = None, clock: Clock | None = None) -> None:
         """Renew the lease unless that was done just now, then do the same as `guard`. Call this before each step."""
         # If the renewal gets no answer, the step can start while the lease is valid.
-        if not self._why_lost and self._unconfirmed_s() > CONFIRMED_S:
-            self._renew(deadline=self._valid_until)
+        if not self._why_lost and self._since_renewal_s() > CONFIRMED_S:
+            self._renew_before_expiry()
         self.guard(deadline, clock)
-
-    def _renew_or_lose(self, deadline: float | None, clock: Clock) -> None:
-        self._emit("lease.in_doubt", for_s=round(self._unconfirmed_s()))
-
-        def attempt() -> None:
-            if self._unconfirmed_s() >= self._valid_s:  # otherwise, another thread has renewed it in the meantime
-                self._renew_once()
-
-        try:
-            retry.call(retry.LEASE_PROVE, attempt, clock=clock, deadline=deadline)
-        except ApiError as err:
-            self._lose(f"it could not be renewed for {elapsed(self._unconfirmed_s())}: {err}", unanswered=True)
 
     @property
     def _valid_until(self) -> float:
-        return self._confirmed_at + self._valid_s
+        return self._renewed_at + self._valid_s
 
-    def _unconfirmed_s(self) -> float:
+    def _may_have_expired(self) -> bool:
+        return self._since_renewal_s() >= self._valid_s
+
+    def _since_renewal_s(self) -> float:
         """Return the seconds since the last successful renewal was sent, by whichever clock advanced more."""
         # Source: Linux clock_gettime(2): CLOCK_MONOTONIC stands still while the machine is suspended.
-        return max(self.clock.now() - self._confirmed_at, self.clock.wall() - self._confirmed_at_wall)
+        return max(self.clock.now() - self._renewed_at, self.clock.wall() - self._renewed_at_wall)
 
     def _acquire(self) -> None:
         """Create the lease, or take it over from a run that no longer renews it."""
@@ -193,8 +184,10 @@ class Lease:
             old = retry.call(retry.API_READ, self.store.read, clock=self.clock)
             if old is None:
                 continue
-            can_take_over = old.run == self.run or self.unattended(old.run) or self._wait_for_expiry(old)
-            if can_take_over and self._try_to_take(old):
+            holder_has_exited = old.run == self.run or self.unattended(old.run)
+            if not holder_has_exited and self._wait_until_free(old) == "deleted":
+                continue
+            if self._try_to_take(old):
                 if old.run != self.run:
                     self._emit("lease.taken_over", holder=old.holder, from_run=old.run)
                 return
@@ -203,8 +196,8 @@ class Lease:
         """Create the record, or replace `old`. Return False if another run was faster."""
 
         def attempt() -> bool:
-            self._confirmed_at = self.clock.now()
-            self._confirmed_at_wall = self.clock.wall()
+            self._renewed_at = self.clock.now()
+            self._renewed_at_wall = self.clock.wall()
             try:
                 if old is None:
                     self._record = self.store.create(self._new_record())
@@ -235,8 +228,8 @@ class Lease:
             progress=self.progress,
         )
 
-    def _wait_for_expiry(self, record: LeaseRecord) -> bool:
-        """Watch the lease of another run for its duration. Return True if nobody renews it, False if it is deleted.
+    def _wait_until_free(self, record: LeaseRecord) -> Literal["expired", "deleted"]:
+        """Watch the lease of another run until it expires or is deleted.
 
         Raise Locked if the other run still holds it.
         """
@@ -250,13 +243,13 @@ class Lease:
             try:
                 for change in self.store.watch(record, left_s):
                     if change is None:
-                        return False
+                        return "deleted"
                     if change != record:
                         raise locked(change, self.holder)
             except ApiError as err:
                 self._emit("lease.unwatched", level="debug", why=str(err))
             self.clock.sleep(min(1.0, max(0.0, end - self.clock.now())))
-        return True
+        return "expired"
 
     def _keep_renewing(self) -> None:
         """Renew the lease until it is released or lost, and watch for other runs in between."""
@@ -266,10 +259,11 @@ class Lease:
         if released_early:
             return
         while True:
-            self._watch_until(self._confirmed_at + self.renew_s)
+            self._watch_until(self._renewed_at + self.renew_s)
             if self._released.is_set() or self._why_lost:
                 return
-            if not self._renew(deadline=self._valid_until):
+            server_responded = self._renew_before_expiry()
+            if not server_responded:
                 self.wait(self._released, _RETRY_PAUSE_S)
 
     def _watch_until(self, end: float) -> None:
@@ -278,39 +272,57 @@ class Lease:
             return
         try:
             for change in self.store.watch(self._record, left_s):
-                if self._released.is_set() or self._is_lost(change):
+                if self._released.is_set():
+                    return
+                if self._was_reverted_by_this_run(change):
+                    continue
+                self._mark_lost_unless_ours(change)
+                if self._why_lost:
                     return
         except ApiError as err:
             self._emit("lease.unwatched", level="debug", why=str(err))
         if (left_s := end - self.clock.now()) > 0:
             self.wait(self._released, left_s)
 
-    def _is_lost(self, record: LeaseRecord | None) -> bool:
-        """Compare the stored record with this run, and return whether the lease is lost."""
-        reverted_by_this_run = self.turns_back and (record is None or record.renewed < self._started_wall)
-        if reverted_by_this_run:
-            return False
-        if record is None:
-            self._lose(DELETED)
-        elif record.run != self.run:
-            self._lose(f"{record.holder} took it over for run {record.run}")
-        return bool(self._why_lost)
+    def _was_reverted_by_this_run(self, record: LeaseRecord | None) -> bool:
+        """Return whether the record is missing or outdated because this run has restored older etcd data."""
+        return self.turns_back and (record is None or record.renewed < self._started_wall)
 
-    def _renew(self, *, deadline: float) -> bool:
-        """Renew the lease, with retries until `deadline`. Return False if there was no answer."""
+    def _mark_lost_unless_ours(self, record: LeaseRecord | None) -> None:
+        if record is None:
+            self._mark_lost(DELETED)
+        elif record.run != self.run:
+            self._mark_lost(f"{record.holder} took it over for run {record.run}")
+
+    def _renew_before_expiry(self) -> bool:
+        """Send a renewal, with retries while the lease is valid. Return whether the server responded."""
         try:
-            retry.call(retry.LEASE_RENEW, self._renew_once, clock=self.clock, deadline=deadline)
+            retry.call(retry.LEASE_RENEW, self._send_renewal, clock=self.clock, deadline=self._valid_until)
         except ApiError as err:
-            if not self._failing:
+            if not self._last_renewal_failed:
                 self._emit("lease.renewal_failed", why=str(err))
-            self._failing = True
+            self._last_renewal_failed = True
             return False
-        if self._failing:
+        if self._last_renewal_failed:
             self._emit("lease.recovered", level="debug")
-        self._failing = False
+        self._last_renewal_failed = False
         return True
 
-    def _renew_once(self) -> None:
+    def _renew_after_expiry(self, deadline: float | None, clock: Clock) -> None:
+        """Send a renewal, with retries until `deadline`. Mark the lease as lost if the server never responds."""
+        self._emit("lease.in_doubt", for_s=round(self._since_renewal_s()))
+
+        def attempt() -> None:
+            if self._may_have_expired():  # otherwise, another thread has renewed it in the meantime
+                self._send_renewal()
+
+        try:
+            retry.call(retry.LEASE_PROVE, attempt, clock=clock, deadline=deadline)
+        except ApiError as err:
+            self._mark_lost(f"it could not be renewed for {elapsed(self._since_renewal_s())}: {err}", unanswered=True)
+
+    def _send_renewal(self) -> None:
+        """Write the record once. Mark the lease as lost if it was deleted or taken over."""
         with self._mutex:
             if self._released.is_set() or self._why_lost:
                 return
@@ -322,16 +334,16 @@ class Lease:
                 )
             except ApiNotFound:
                 if not self.turns_back:
-                    self._lose(DELETED)
+                    self._mark_lost(DELETED)
                     return
                 self._record = self.store.create(self._new_record())
             except ApiConflict:
-                self._read_again()
+                self._reload_after_conflict()
                 if not self._why_lost:
                     raise  # the caller retries with the version that was just read
             if not self._why_lost:
-                self._confirmed_at = now
-                self._confirmed_at_wall = wall
+                self._renewed_at = now
+                self._renewed_at_wall = wall
 
     def _delete(self) -> None:
         with self._mutex:
@@ -340,21 +352,25 @@ class Lease:
             except ApiNotFound:
                 return
             except ApiConflict:
-                self._read_again()
+                self._reload_after_conflict()
                 if not self._why_lost:
                     raise  # the caller retries with the version that was just read
 
-    def _read_again(self) -> None:
+    def _reload_after_conflict(self) -> None:
         """Read the lease after a conflict: an answer was lost, somebody added a label, or another run has it."""
         stored = self.store.read()
-        if not self._is_lost(stored) and stored is not None:
+        if not self._was_reverted_by_this_run(stored):
+            self._mark_lost_unless_ours(stored)
+            if self._why_lost:
+                return
+        if stored is not None:
             # Another run's record can only be an old one that this run has restored, so it will be overwritten.
             self._record = stored if stored.run == self.run else self._new_record(stored)
 
-    def _lose(self, why: str, *, unanswered: bool = False) -> None:
+    def _mark_lost(self, why: str, *, unanswered: bool = False) -> None:
         if not self._why_lost:
             self._why_lost = why
-            self._unanswered = unanswered
+            self._lost_to_api_outage = unanswered
             if not self._released.is_set():
                 self._emit("lease.lost", why=why)
 

@@ -70,7 +70,7 @@ CHECK_S = 0.5
 #: another too closely, and would otherwise show the outdated one for the rest of the wait.
 REPEAT_S = 10.0
 #: The events that include the step's position in the plan.
-_POSITIONED = frozenset({"step.started", "step.finished", "step.skipped"})
+_EVENTS_WITH_POSITION = frozenset({"step.started", "step.finished", "step.skipped"})
 
 #: The reason shown for a step that depends on what an earlier step finds.
 IF_NEEDED = "only if it turns out to be needed"
@@ -177,7 +177,7 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
         would_undo=would_undo,
         positions=_positions(plan),
     )
-    began = clock.now()
+    started_at = clock.now()
     got_lock = False
     run.emit(
         "run.started",
@@ -202,16 +202,21 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
             turns_back=turns_back,
             unattended=unattended,
             title=display_title(plan.title),
-        ) as run.lease:
+        ) as lease:
+            run.lease = lease
             got_lock = True
             if resumed:
                 journal.mark("resumed", machine=runs.machine())
             run.carry_out()
             journal.mark("ended", outcome="finished")
     except Exception as err:
-        run.record_stop(err, refused=resumed and not got_lock)
+        run.record_stop(err, resume_lacked_lock=resumed and not got_lock)
         raise
-    run.emit("run.finished", outcome="finished", took_s=round(clock.now() - began, 3))
+    run.emit("run.finished", outcome="finished", took_s=round(clock.now() - started_at, 3))
+
+
+def _steps_in(wave: Wave) -> list[Step[Any]]:
+    return [step for lane in wave.lanes for step in lane.steps]
 
 
 def _count_steps(plan: Plan, done: Collection[str]) -> dict[str, dict[str, int]]:
@@ -239,8 +244,7 @@ def _progress(plan: Plan) -> dict[int, str]:
     if order:
         progress = {}
         for number, wave in enumerate(plan.waves, start=1):
-            steps = (step for lane in wave.lanes for step in lane.steps)
-            node_numbers = [order[step.node] for step in steps if step.params.takes_out]
+            node_numbers = [order[step.node] for step in _steps_in(wave) if step.params.takes_out]
             if node_numbers:
                 progress[number] = f"node {max(node_numbers)} of {len(order)}"
         return progress
@@ -267,6 +271,10 @@ def _positions(plan: Plan) -> dict[str, dict[str, int]]:
             if out_of_service and step.node in node_numbers:
                 positions[step.id]["node_number"] = node_numbers[step.node]
     return positions
+
+
+def _refusal(blocked: Blocked) -> Refused:
+    return Refused(blocked.why, remedy=blocked.remedy, with_flags=blocked.with_flags)
 
 
 @dataclass(frozen=True, slots=True)
@@ -306,29 +314,22 @@ class _Run:
         self.sink.emit(Event(name, {"run": self.journal.run, **fields}, level))
 
     def emit_step(self, step: Step[Any], name: str, *, level: str = "info", **fields: Any) -> None:
-        if name in _POSITIONED:
+        if name in _EVENTS_WITH_POSITION:
             fields |= self.positions[step.id]
         self.emit(name, level=level, node=step.node, step=step.id, action=step.action, **fields)
 
-    def record_stop(self, err: Exception, *, refused: bool) -> None:
+    def record_stop(self, err: Exception, *, resume_lacked_lock: bool) -> None:
         """Record why the run ended early, and report how to continue or undo the run.
 
-        A resumed run that did not get the lock was `refused`: the run stays as it was, and the error did not stop it.
+        A resumed run that did not get the lock stays as it was: the error did not stop it.
         """
         run = self.journal.run
         step = next((failure.step for failure in self.failures if failure.error is err), None)
         interrupted = isinstance(err, Interrupted)
-        if isinstance(err, OrchestratorError) and self.journal.history.has_started and not refused:
+        if isinstance(err, OrchestratorError) and self.journal.history.has_started and not resume_lacked_lock:
             err.run = run
-        try:
-            if refused:
-                pass
-            elif isinstance(err, Interrupted):
-                self.journal.mark("stopped", message=str(err), remedy=err.remedy, exit_code=err.exit_code)
-            else:
-                self.journal.failed(err, step.id if step else None)
-        except Refused as unwritten:
-            err.add_note(str(unwritten))
+        if not resume_lacked_lock:
+            self._write_stop_to_journal(err, step)
         commands = ["resume", "release"] if self.would_undo(run) else ["resume"]  # `release` is an alias of `undo`
         self.emit(
             "run.stopped",
@@ -338,37 +339,49 @@ class _Run:
             remedies=[suggest.orchestrator(command, run).plain() for command in commands],
         )
 
+    def _write_stop_to_journal(self, err: Exception, step: Step[Any] | None) -> None:
+        try:
+            if isinstance(err, Interrupted):
+                self.journal.mark("stopped", message=str(err), remedy=err.remedy, exit_code=err.exit_code)
+            else:
+                self.journal.failed(err, step.id if step else None)
+        except Refused as write_error:
+            err.add_note(str(write_error))
+
     # ---- waves and lanes --------------------------------------------------------------------------------------
 
     def carry_out(self) -> None:
         """Carry out the waves. Each starts when the one before is finished."""
         progress = _progress(self.plan)
         if self.resumed:
-            self._verify_again()
+            self._recheck_before_next_wave()
         for wave_number, wave in enumerate(self.plan.waves, start=1):
-            steps = {step.id for lane in wave.lanes for step in lane.steps}
+            steps = {step.id for step in _steps_in(wave)}
             if all(map(self.journal.is_done, steps)):
                 continue
             self.emit("wave.started", wave=wave_number)
             self.lease.progress = progress.get(wave_number, self.lease.progress)
             self._run_lanes(wave_number, wave)
-            self._raise_failure()
+            self._raise_if_failed()
             if not all(map(self.journal.is_done, steps)):
-                raise self._interrupted("stopped on request between two steps")
+                raise self._interruption("stopped on request between two steps")
             self.emit("wave.finished", wave=wave_number)
 
-    def _verify_again(self) -> None:
+    def _recheck_before_next_wave(self) -> None:
         """Repeat the check that precedes the next wave, unless that wave has begun. The result may be days old."""
         done = self.journal.done
-        for wave_number, (previous_wave, wave) in enumerate(pairwise(self.plan.waves), start=1):
-            if all(step.id in done for lane in wave.lanes for step in lane.steps):
+        for previous_number, (previous_wave, wave) in enumerate(pairwise(self.plan.waves), start=1):
+            if all(step.id in done for step in _steps_in(wave)):
                 continue
-            if not any(self._has_begun(lane) for lane in wave.lanes):
-                for step in (step for lane in previous_wave.lanes for step in lane.steps):
-                    if step.params.VERIFIES and step.params.precondition and step.id in done:
-                        self._run_steps(wave_number, Lane(step.node, (step,)), [step])
-                self._raise_failure()
+            if not any(self._is_in_maintenance(lane) for lane in wave.lanes):
+                self._repeat_checks(previous_number, [step for step in _steps_in(previous_wave) if step.id in done])
             return
+
+    def _repeat_checks(self, wave_number: int, finished_steps: list[Step[Any]]) -> None:
+        for step in finished_steps:
+            if step.params.VERIFIES and step.params.precondition:
+                self._run_steps(wave_number, Lane(step.node, (step,)), [step])
+        self._raise_if_failed()
 
     def _run_lanes(self, wave_number: int, wave: Wave) -> None:
         if len(wave.lanes) == 1:
@@ -379,7 +392,7 @@ class _Run:
         for lane in lanes:
             lane.result()
 
-    def _raise_failure(self) -> None:
+    def _raise_if_failed(self) -> None:
         """Raise the first failure, with the others as notes. Interruptions come after real failures."""
         if not self.failures:
             return
@@ -394,10 +407,9 @@ class _Run:
 
     def _run_lane(self, wave_number: int, lane: Lane) -> None:
         """Carry out the steps that are left, until one fails or the run stops."""
-        # Finished steps are not checked again, or a node that is back in service would be drained twice. Exception: if
-        # the first step after a resume is blocked, somebody undid an earlier step, and the lane starts again.
+        # Finished steps are not checked again, or a node that is back in service would be drained twice.
         todo = [step for step in lane.steps if not self.journal.is_done(step.id)]
-        if todo and not self._has_begun(lane):
+        if todo and not self._is_in_maintenance(lane):
             todo = [step for step in lane.steps if step in todo or step.params.precondition]
         if todo and (why := self.why_obsolete(lane)):
             for step in todo:
@@ -406,24 +418,27 @@ class _Run:
             self._run_steps(wave_number, lane, todo)
 
     def _run_steps(self, wave_number: int, lane: Lane, todo: list[Step[Any]]) -> None:
-        may_repeat = self.resumed  # only the first step after a resume may restart the lane
+        is_first_after_resume = self.resumed
         while todo and not self.stop.soft and self._may_continue(lane):
             step = todo.pop(0)
             try:
-                if not self._has_begun(lane):
-                    self._check_may_begin(lane)
-                if blocked := self._run_step(step):
-                    todo = self._steps_to_repeat(lane, step, blocked) if may_repeat else []
+                if not self._is_in_maintenance(lane):
+                    self._check_hold_and_window(lane)
+                blocked = self._run_step(step)
+                if blocked and is_first_after_resume:  # somebody undid an earlier step while the run was stopped
+                    todo = self._steps_to_repeat(lane, step, blocked)
                     if not todo:
-                        raise Refused(blocked.why, remedy=blocked.remedy, with_flags=blocked.with_flags)
+                        raise _refusal(blocked)
+                elif blocked:
+                    raise _refusal(blocked)
             except BaseException as err:
                 self._add_failure(_Failure(err, step, wave_number, self._out_of_service(lane)))
                 if not isinstance(err, Exception):
                     raise
                 return
-            may_repeat = False
+            is_first_after_resume = False
 
-    def _check_may_begin(self, lane: Lane) -> None:
+    def _check_hold_and_window(self, lane: Lane) -> None:
         """Raise if an operator has put the run on hold, or the maintenance window is closed."""
         if self.journal.history.has_started and all(step.params.VERIFIES for step in lane.steps):
             return  # changes that were already made are verified regardless
@@ -445,15 +460,14 @@ class _Run:
     def _is_prepared(self, lane: Lane) -> bool:
         return any(step.params.PREPARES and step.id in self.journal.history for step in lane.steps)
 
-    def _has_begun(self, lane: Lane) -> bool:
+    def _is_in_maintenance(self, lane: Lane) -> bool:
         """Return whether the node's maintenance has begun, and so should not wait for the next maintenance window."""
         return self._out_of_service(lane) or self._is_prepared(lane)
 
     def _steps_to_repeat(self, lane: Lane, step: Step[Any], blocked: Blocked) -> list[Step[Any]]:
         """Return the lane's steps, after the step of an earlier wave that can unblock `step`; [] if nothing can."""
-        unblocking = [
-            s for s in self.plan.steps() if s.id == blocked.until and s not in lane.steps and s.id in self.journal.done
-        ]
+        prerequisites = (each for each in self.plan.steps() if each.id == blocked.until)
+        unblocking = [each for each in prerequisites if each not in lane.steps and each.id in self.journal.done]
         if step is lane.steps[0] and not unblocking:
             return []
         if self._is_prepared(lane):
@@ -472,8 +486,8 @@ class _Run:
 
     def _run_step(self, step: Step[Any]) -> Blocked | None:
         """Carry out a step. Return the decision if the step is blocked from the start."""
-        began = self.clock.now()
-        self._guard()
+        started_at = self.clock.now()
+        self._guard_change()
         if step.params.skipped(self.journal.history):
             self._skip(step, "not needed")
             return None
@@ -488,7 +502,7 @@ class _Run:
             self.emit_step(step, "step.started", why=decision.why)
             self.stop.running[step.id] = step
             try:
-                decision = self._reach_goal(step, action, facts, began)
+                decision = self._reach_goal(step, action, facts, started_at)
             finally:
                 del self.stop.running[step.id]
             outcome = "changed"
@@ -497,27 +511,26 @@ class _Run:
             outcome = "changed" if interrupted else "skipped"
         self.journal.finished(step.id, outcome)
         name = "step.skipped" if outcome == "skipped" else "step.finished"
-        self.emit_step(step, name, outcome=outcome, took_s=round(self.clock.now() - began, 3), why=decision.why)
+        self.emit_step(step, name, outcome=outcome, took_s=round(self.clock.now() - started_at, 3), why=decision.why)
         return None
 
     def _skip(self, step: Step[Any], why: str) -> None:
         self.journal.finished(step.id, "skipped")
         self.emit_step(step, "step.skipped", outcome="skipped", took_s=0.0, why=why)
 
-    def _reach_goal(self, step: Step[Any], action: Action, facts: StepFacts, began: float) -> Decision:
-        """Apply the step, then probe until the step is Done. Apply again if `decide` says so."""
-        deadline = None if step.timeout_s is None else began + step.timeout_s
-        only_waits = isinstance(action, Wait)
-        guard = partial(self._guard, deadline, finish_first=not only_waits)
+    def _reach_goal(self, step: Step[Any], action: Action, facts: StepFacts, started_at: float) -> Decision:
+        """Apply the step, and wait for its effect."""
+        deadline = None if step.timeout_s is None else started_at + step.timeout_s
+        guard = self._guard_wait if isinstance(action, Wait) else self._guard_change
         context = StepContext(
             run=self.journal.run,
             step=step,
             deadline=deadline,
             clock=self.clock,
             emit=partial(self.emit_step, step),
-            guard=guard,
+            guard=partial(guard, deadline),
             before=self.journal.history[step.id],
-            waiting=partial(self._guard, deadline, finish_first=False),
+            waiting=partial(self._guard_wait, deadline),
             stopping=lambda: self.stop.soft,
             terminated=lambda: self.stop.terminated,
             history=lambda: self.journal.history,
@@ -526,31 +539,39 @@ class _Run:
         self._apply(action, facts, context)
         if isinstance(action, RunOnce):
             return Done(action.result(facts, step))
-        last_why = ""
-        reported_at = began
+        return self._probe_until_done(action, context, started_at)
 
-        def check() -> Decision:
+    def _probe_until_done(self, action: Action, context: StepContext, started_at: float) -> Decision:
+        """Probe until the step is Done or times out. Apply it again if `decide` says so."""
+        step = context.step
+        deadline = context.deadline
+        last_why = ""
+        reported_at = started_at
+
+        def poll() -> Decision:
             nonlocal last_why, reported_at
-            guard()
+            context.guard()
             latest = action.probe(self.writer, step)
             decision = action.decide(latest, step, self.journal.history)
             if isinstance(decision, Blocked):
-                raise Refused(decision.why, remedy=decision.remedy, with_flags=decision.with_flags)
-            reminder_is_due = only_waits and self.clock.now() - reported_at >= REPEAT_S
-            if isinstance(decision, Needed) and (decision.why != last_why or reminder_is_due):
+                raise _refusal(decision)
+            if isinstance(decision, Done):
+                return decision
+            reminder_is_due = isinstance(action, Wait) and self.clock.now() - reported_at >= REPEAT_S
+            if decision.why != last_why or reminder_is_due:
                 last_why = decision.why
                 reported_at = self.clock.now()
                 self.emit_step(step, "step.waiting", why=last_why)
-            if isinstance(decision, Needed) and decision.again and (deadline is None or self.clock.now() < deadline):
+            if decision.again and (deadline is None or self.clock.now() < deadline):
                 self._apply(action, latest, context)
             return decision
 
         try:
             decision = retry.call(
                 retry.SETTLE,
-                check,
+                poll,
                 until=lambda decision: isinstance(decision, Done),
-                clock=_InterruptibleClock(self.clock, guard),
+                clock=_InterruptibleClock(self.clock, context.guard),
                 deadline=deadline,
                 scheduled=lambda err, _: self.emit_step(step, "step.waiting", level="warning", **failure_fields(err)),
             )
@@ -570,20 +591,22 @@ class _Run:
         self.lease.confirm(context.deadline, _InterruptibleClock(self.clock, self._check_hard_stop))
         action.apply(self.writer, context.step, facts, context)
 
-    def _guard(self, deadline: float | None = None, *, finish_first: bool = True) -> None:
-        """Raise an error if the run must not change anything more."""
-        # Wait until `deadline` for an API server that does not respond. `finish_first` ignores the first request to
-        # stop.
-        if self.stop.soft and not finish_first:
-            raise self._interrupted("stopped on request while waiting")
+    def _guard_wait(self, deadline: float | None) -> None:
+        """Raise after any request to stop, or if the lock is lost."""
+        if self.stop.soft:
+            raise self._interruption("stopped on request while waiting")
+        self._guard_change(deadline)
+
+    def _guard_change(self, deadline: float | None = None) -> None:
+        """Raise after the second request to stop, or if the lock is lost. Wait out API downtime until `deadline`."""
         self._check_hard_stop()
         self.lease.guard(deadline, _InterruptibleClock(self.clock, self._check_hard_stop))
 
     def _check_hard_stop(self) -> None:
         if self.stop.hard:
-            raise self._interrupted("stopped immediately on request")
+            raise self._interruption("stopped immediately on request")
 
-    def _interrupted(self, why: str) -> Interrupted:
+    def _interruption(self, why: str) -> Interrupted:
         remedy = self._resume_hint("resume the run when you are ready; finished steps are not repeated")
         return Interrupted(f"run {self.journal.run} {why}", remedy=remedy)
 

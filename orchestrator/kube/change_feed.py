@@ -70,31 +70,37 @@ class ChangeFeed(Generic[T]):
         """
         reached = False
         with self._closing_on_failure():
-            known = self.version
+            version_before = self.version
             target = int(read_version())
-            if target < known:  # etcd was restored
+            if target < version_before:  # etcd was restored
                 self.close()
-            end = self._clock.now() + patience_s
-            while self._is_intact() and self.version < target:
-                self._await_version(target)
-                if self._clock.now() >= end:
-                    break
+            self._wait_for_version(target, deadline=self._clock.now() + patience_s)
             reached = self.version >= target
-        return reached and self._is_intact()
+        if not reached:
+            return False
+        self._close_if_watch_overdue()
+        return not self.closed
+
+    def _wait_for_version(self, target: int, *, deadline: float) -> None:
+        while True:
+            self._close_if_watch_overdue()
+            if self.closed or self.version >= target:
+                return
+            self._watch_briefly_for(target)
+            if self._clock.now() >= deadline:
+                return
 
     def _note_watch_start(self) -> None:
         self._watch_started_at = self._clock.now()
         self._watch_started_at_wall = self._clock.wall()
 
-    def _is_intact(self) -> bool:
-        """Return whether there was no gap. Close the feed if the background watch is overdue."""
+    def _close_if_watch_overdue(self) -> None:
         # The monotonic clock stops while this machine is suspended, and the wall clock can be set back.
         age_s = max(self._clock.now() - self._watch_started_at, self._clock.wall() - self._watch_started_at_wall)
         if age_s > BACKGROUND_S + LATE_S:
             self.close()
-        return not self.closed
 
-    def _await_version(self, target: int) -> None:
+    def _watch_briefly_for(self, target: int) -> None:
         """Open a second, short watch: the background watch gets its bookmark later, and may be half-open."""
         with Watch(lambda watch: self._receive(watch, BOOKMARK_S), self._session) as versions:
             for version in versions:
@@ -108,7 +114,10 @@ class ChangeFeed(Generic[T]):
                 pass
 
     def _watch_repeatedly(self, watch: Watch[int]) -> Iterator[int]:
-        while self._is_intact():
+        while True:
+            self._close_if_watch_overdue()
+            if self.closed:
+                return
             self._note_watch_start()
             yield from self._receive(watch, BACKGROUND_S)
 

@@ -3,8 +3,6 @@
 - Responses are decoded into `wire` types, whose `fact()` returns the matching type of `kube.model`.
 - `what` is a request in words, for errors: "cannot {what}".
 - The "view" answers a run's reads of a large cluster from watches instead of lists.
-- `_cache` holds this reader's own results for `FRESH_S`. `_recent` holds results that its callers share.
-- Conflicts are retried. To prevent that, an `attempt` function returns the error instead of raising it.
 """
 
 from __future__ import annotations
@@ -123,14 +121,14 @@ class ApiReader:
         self._chunk_size = chunk_size
         self._cache: dict[str, tuple[float, Any]] = {}  # key -> when it was read, and the result
         self._cached_budgets: tuple[float, tuple[Budget, ...] | None] = _NOT_CACHED
-        self._recent = RecentReads(clock.now)
-        self._recent_lock = threading.Lock()
+        self._recent_reads = RecentReads(clock.now)  # results that the callers store for each other
+        self._recent_reads_lock = threading.Lock()
         self._startup = StartupDetector(session, clock)
         self._run_view: ClusterView | None = None
         self._longest_list = 0
         #: Set on the copy that `as_of_now` returns. Its reads must contain every change from before this moment of the
         #: view, so they skip cached lists, which may be older.
-        self._moment: int | None = None
+        self._view_moment: int | None = None
 
     @contextlib.contextmanager
     def viewing(self, limits: ViewLimits) -> Iterator[None]:
@@ -155,7 +153,7 @@ class ApiReader:
             self._cached_budgets = _NOT_CACHED
             return self
         reader = copy.copy(self)
-        reader._moment = view.catch_up()  # noqa: SLF001  of this class
+        reader._view_moment = view.catch_up()  # noqa: SLF001  of this class
         return reader
 
     def list_resource(self, resource: Resource[Any], convert: Callable[[Any], T]) -> tuple[list[T], str]:
@@ -169,14 +167,14 @@ class ApiReader:
         answer = self._attempt("GET", resource.path, what, query={"limit": "1"})
         return self._parse(decoder(wire.ListObject[wirescheduling.NamedObject]), answer, what).metadata.resource_version
 
-    def _all(self, *kinds: Resource[T]) -> tuple[T, ...]:
-        objects, _ = self._all_with_version(*kinds)
+    def _read_all(self, *kinds: Resource[T]) -> tuple[T, ...]:
+        objects, _ = self._read_all_with_version(*kinds)
         return objects
 
-    def _all_with_version(self, *kinds: Resource[T]) -> tuple[tuple[T, ...], str]:
+    def _read_all_with_version(self, *kinds: Resource[T]) -> tuple[tuple[T, ...], str]:
         """Read resources in all namespaces, through the view if there is one."""
         if view := self._view:
-            return view.read(kinds, self._moment)
+            return view.read(kinds, self._view_moment)
         objects: list[T] = []
         for kind in kinds:
             facts, version = self.list_resource(kind, kind.convert)
@@ -184,12 +182,12 @@ class ApiReader:
             objects += (fact for fact in facts if fact is not None)
         return tuple(objects), version
 
-    def _all_cached(self, kind: Resource[T]) -> tuple[T, ...]:
-        """Like `_all`, but reuse a result for `FRESH_S`."""
-        if self._moment is not None:
-            return self._all(kind)
+    def _read_all_cached(self, kind: Resource[T]) -> tuple[T, ...]:
+        """Like `_read_all`, but reuse a result for `FRESH_S`."""
+        if self._view_moment is not None:
+            return self._read_all(kind)
         fresh = self._cached(kind.plural, tuple)
-        return self._remember(kind.plural, self._all(kind)) if fresh is None else fresh
+        return self._remember(kind.plural, self._read_all(kind)) if fresh is None else fresh
 
     def node(self, name: str) -> Node:
         if fresh := self._cached(f"node/{name}", Node):
@@ -200,7 +198,7 @@ class ApiReader:
 
     def nodes(self, selector: str = "") -> tuple[Node, ...]:
         if self._view and not selector:
-            return self._all(resources.NODES)
+            return self._read_all(resources.NODES)
         kind = wire.NodeObject
         nodes, _ = self._list_as(kind.fact, "/api/v1/nodes", kind, _label_query(selector), "list nodes")
         return tuple(sorted(nodes, key=lambda n: n.name))
@@ -221,36 +219,36 @@ class ApiReader:
         return self._remember(key, PodList(tuple(p.fact() for p in items), version))
 
     def pods(self) -> tuple[Pod, ...]:
-        return self._all(resources.PODS)
+        return self._read_all(resources.PODS)
 
     def budgets(self) -> tuple[Budget, ...]:
         read_at, known = self._cached_budgets
-        if known is not None and self._moment is None and self._clock.now() - read_at < FRESH_BUDGETS_S:
+        if known is not None and self._view_moment is None and self._clock.now() - read_at < FRESH_BUDGETS_S:
             return known
-        budgets = self._all(resources.BUDGETS)
+        budgets = self._read_all(resources.BUDGETS)
         self._cached_budgets = (self._clock.now(), budgets)
         return budgets
 
     def workloads(self) -> tuple[Workload, ...]:
-        return self._all(*resources.WORKLOADS)
+        return self._read_all(*resources.WORKLOADS)
 
     def deployments(self, namespace: str) -> tuple[Deployment, ...]:
         if not namespace:
-            return self._all_cached(resources.DEPLOYMENTS)
+            return self._read_all_cached(resources.DEPLOYMENTS)
         return tuple(
             d.fact() for d in self._list_cached(namespace, "/apis/apps/v1", "deployments", wire.DeploymentObject)
         )
 
     def services(self, namespace: str) -> tuple[Service, ...]:
         if not namespace:
-            return self._all_cached(resources.SERVICES)
+            return self._read_all_cached(resources.SERVICES)
         services = (
             service.fact() for service in self._list_cached(namespace, "/api/v1", "services", wire.ServiceObject)
         )
         return tuple(service for service in services if service.selector)
 
     def policies(self) -> tuple[PolicySelector, ...]:
-        standard = tuple(selector for policy in self._all_cached(resources.POLICIES) for selector in policy)
+        standard = tuple(selector for policy in self._read_all_cached(resources.POLICIES) for selector in policy)
         return standard + (self._cilium_selectors() or ())
 
     def _cilium_selectors(self) -> tuple[PolicySelector, ...] | None:
@@ -308,7 +306,7 @@ class ApiReader:
         return tuple(sorted({address for endpoint in endpoints for address in endpoint.addresses or ()}))
 
     def volumes(self) -> tuple[PersistentVolume, ...]:
-        return self._all_cached(resources.VOLUMES)
+        return self._read_all_cached(resources.VOLUMES)
 
     def last_replicas(self) -> Mapping[str, tuple[str, ...]]:
         try:
@@ -333,7 +331,7 @@ class ApiReader:
             )
 
     def namespaces(self) -> Mapping[str, Mapping[str, str]]:
-        return dict(self._all_cached(resources.NAMESPACES))
+        return dict(self._read_all_cached(resources.NAMESPACES))
 
     def autoscaled(self) -> bool:
         path = f"/api/v1/namespaces/kube-system/configmaps/{AUTOSCALER_STATUS}"
@@ -381,13 +379,13 @@ class ApiReader:
         return refusal if answer.status in _REFUSED or is_admission_outage else None
 
     def recent_reads(self) -> RecentReads:
-        with self._recent_lock:
-            if self._recent.expired:
+        with self._recent_reads_lock:
+            if self._recent_reads.expired:
                 self._forget_recent_reads()
-            return self._recent
+            return self._recent_reads
 
     def _forget_recent_reads(self) -> None:
-        self._recent = RecentReads(self._clock.now)
+        self._recent_reads = RecentReads(self._clock.now)
 
     def document(self, path: str, kind: msgspec.json.Decoder[T], *, accept: str) -> T:
         """Read a document that is not an API object, such as the list of API groups."""
@@ -424,7 +422,7 @@ class ApiReader:
         if budget.selector is None:
             return ()
         if self._covers_many_watched_pods(budget):
-            return _covered(budget, self.pods())
+            return _pods_covered_by(budget, self.pods())
         path = f"/api/v1/namespaces/{quote(budget.namespace)}/pods"
         query = _label_query(str(budget.selector))
         pods, _ = self._list(path, PodObject, query, f"list the pods of PDB {budget.key}")
@@ -435,7 +433,7 @@ class ApiReader:
         view = self._view
         if view is None or not view.is_watched(resources.PODS):
             return False
-        return len(_covered(budget, view.last_read((resources.PODS,)))) >= view.limits.namespace
+        return len(_pods_covered_by(budget, view.last_read((resources.PODS,)))) >= view.limits.namespace
 
     def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:
         api = wireevictions.API
@@ -454,7 +452,7 @@ class ApiReader:
         return watch.pods(self._session, since, query, lambda: self._list("/api/v1/pods", PodObject, query, what))
 
     def watch_budgets(self) -> AbstractContextManager[Iterator[Budget]]:
-        return watch.budgets(self._session, lambda: self._all_with_version(resources.BUDGETS))
+        return watch.budgets(self._session, lambda: self._read_all_with_version(resources.BUDGETS))
 
     def watch_objects(
         self, path: str, kind: type[watch.O], selector: str = ""
@@ -550,23 +548,24 @@ class _ChangeRequests(ApiReader):
     def would_evict(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
         return self._remove_pod(pod, grace_s=grace_s, timeout_s=timeout_s, evict=True, dry_run=True)
 
-    def _patch_node(self, node: Node, spec: dict[str, Any], record: str | None, *, dry_run: bool) -> Response:
+    def _patch_node(self, node: Node, *, cordon: bool, record: str | None, dry_run: bool) -> Response:
         """Cordon or uncordon a node, unless it has changed since it was read.
 
         Raise ApiConflict if it has: the caller has to read it again.
         """
         metadata = {"resourceVersion": node.resource_version, "annotations": {CORDON_ANNOTATION: record}}
+        spec = {"unschedulable": True if cordon else None}  # None removes the field
         request: dict[str, Any] = {"body": {"metadata": metadata, "spec": spec}, "content_type": MERGE_PATCH}
         if dry_run:
             request["query"] = {"dryRun": "All"}
         path = f"/api/v1/nodes/{quote(node.name)}"
-        verb = "cordon" if spec["unschedulable"] else "uncordon"
+        verb = "cordon" if cordon else "uncordon"
 
         def attempt() -> Response | ApiConflict:
             try:
                 return self._attempt("PATCH", path, f"{verb} node {node.name}", **request)
             except ApiConflict as err:
-                return err
+                return err  # raising it here would retry the same outdated patch
 
         answer = self._retried(retry.API_WRITE, attempt)
         if isinstance(answer, ApiConflict):
@@ -578,10 +577,10 @@ class ApiWriter(_ChangeRequests):
     """Reads and changes a cluster."""
 
     def cordon(self, node: Node, record: CordonRecord) -> Node:
-        return self._set_scheduling(node, {"unschedulable": True}, wire.write_cordon(record))
+        return self._set_scheduling(node, cordon=True, record=wire.write_cordon(record))
 
     def uncordon(self, node: Node) -> Node:
-        return self._set_scheduling(node, {"unschedulable": None}, record=None)
+        return self._set_scheduling(node, cordon=False, record=None)
 
     def delete_node(self, node: Node) -> None:
         # Source: API conventions, `DeleteOptions.preconditions`: 409 if the object has another UID.
@@ -674,7 +673,7 @@ class ApiWriter(_ChangeRequests):
         answer = self._retried(retry.API_WRITE, attempt)
         return self._parse(_POD, answer, what).fact() if answer else None
 
-    def _set_scheduling(self, node: Node, spec: dict[str, Any], record: str | None) -> Node:
+    def _set_scheduling(self, node: Node, *, cordon: bool, record: str | None) -> Node:
         """Patch the node, with the resource version that was read.
 
         Kubelets update their node every few minutes. After a conflict, read the node and patch it again, unless someone
@@ -683,12 +682,12 @@ class ApiWriter(_ChangeRequests):
         """
         latest = node
         original = (node.uid, node.unschedulable, node.cordon)
-        desired = (node.uid, spec["unschedulable"] is True, wire.read_cordon(record))
+        desired = (node.uid, cordon, wire.read_cordon(record))
 
         def attempt() -> Node | ApiConflict:
             nonlocal latest
             try:
-                answer = self._patch_node(latest, spec, record, dry_run=False)
+                answer = self._patch_node(latest, cordon=cordon, record=record, dry_run=False)
             except ApiConflict as err:
                 self._cache.clear()
                 current = self.node(node.name)
@@ -696,9 +695,9 @@ class ApiWriter(_ChangeRequests):
                 if actual == desired:
                     return current
                 if actual != original:
-                    return err
+                    return err  # raised below, so that it is not retried
                 latest = current
-                raise
+                raise  # retried with the new resource version
             return self._parse(_NODE, answer, f"patch node {node.name}").fact()
 
         after = self._retried(retry.API_WRITE, attempt)
@@ -711,7 +710,7 @@ class ApiWriter(_ChangeRequests):
         """Drop cached results that the cordon or uncordon of `node` changes. Lists of pods stay valid."""
         self._cache = {key: reading for key, reading in tuple(self._cache.items()) if key.startswith("pods/")}
         if node.unschedulable:
-            self._recent.forget(NODES)
+            self._recent_reads.forget(NODES)
         else:  # pending pods may now be scheduled
             self._forget_recent_reads()
 
@@ -740,10 +739,10 @@ class ApiDryRun(_ChangeRequests):
     """Reads a cluster, and sends changes as server-side dry runs."""
 
     def would_cordon(self, node: Node) -> None:
-        self._patch_node(node, {"unschedulable": True}, record=None, dry_run=True)
+        self._patch_node(node, cordon=True, record=None, dry_run=True)
 
     def would_uncordon(self, node: Node) -> None:
-        self._patch_node(node, {"unschedulable": None}, record=None, dry_run=True)
+        self._patch_node(node, cordon=False, record=None, dry_run=True)
 
     def would_delete(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
         return self._remove_pod(pod, grace_s=grace_s, timeout_s=timeout_s, evict=False, dry_run=True)
@@ -767,7 +766,7 @@ def _relabel_patch(pod: Pod, labels: Mapping[str, str | None], record: MoveRecor
     return metadata
 
 
-def _covered(budget: Budget, pods: tuple[Pod, ...]) -> tuple[Pod, ...]:
+def _pods_covered_by(budget: Budget, pods: tuple[Pod, ...]) -> tuple[Pod, ...]:
     neighbors = by_namespace(pods).get(budget.namespace, ())
     selects_all = budget.selector == Selector()
     return tuple(neighbors if selects_all else filter(budget.covers, neighbors))

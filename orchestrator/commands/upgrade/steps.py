@@ -96,23 +96,12 @@ class UpgradeWithKubeadm(Converge):
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked without the right kubeadm, or if the version skew policy does not allow the upgrade."""
         version = packages.target_version(step)
-        has_new_kubelet = set(facts.kubelet.values()) == {str(version)}
-        if facts.control_plane:
-            outdated = outdated_components(facts, dict.fromkeys(CONTROL_PLANE, str(version)))
-            wrongly_emulating = [name for name, emulated in facts.emulated.items() if emulated != step.params.emulated]
-            if facts.succeeded and wrongly_emulating:
-                return _wrong_emulation(step, wrongly_emulating)
-            outdated = outdated or wrongly_emulating
-            # kubeadm changes more than the static pods, so it has to exit successfully. If another run started it,
-            # the only evidence is a new kubelet, which is installed afterwards.
-            upgraded_before = step.params.mode == "node" and facts.job_state == "absent" and has_new_kubelet
-            if not outdated and (facts.succeeded or upgraded_before):
-                return Done(f"static pods run {version}")
-            work = f"{', '.join(outdated) or 'kubeadm configuration'} to {version}"
-        else:
-            if facts.succeeded or has_new_kubelet:
-                return Done(f"kubelet configuration is at {version}")
-            work = f"kubelet configuration to {version}"
+        progress = (
+            _decide_control_plane(facts, step, version) if facts.control_plane else _decide_worker(facts, version)
+        )
+        if not isinstance(progress, Needed):
+            return progress
+        work = progress.why
         if facts.kubeadm != str(version) and facts.job_state != "running":
             return Blocked(
                 f"{step.node}: cannot upgrade to {version} because kubeadm is {facts.kubeadm or 'not installed'}",
@@ -155,6 +144,34 @@ class UpgradeWithKubeadm(Converge):
         if done.rc:
             remedy = static_pods.recovery_commands(step, run.run, control_plane=control_plane)
             raise CommandFailed(_describe_failure(writer, step, done), remedy=remedy, rc=done.rc)
+
+
+def _decide_control_plane(
+    facts: UpgradeWithKubeadm.Facts, step: Step[UpgradeWithKubeadm.Params], version: Version
+) -> Decision:
+    outdated = outdated_components(facts, dict.fromkeys(CONTROL_PLANE, str(version)))
+    wrongly_emulating = [name for name, emulated in facts.emulated.items() if emulated != step.params.emulated]
+    if facts.succeeded and wrongly_emulating:
+        return _wrong_emulation(step, wrongly_emulating)
+    if components := outdated or wrongly_emulating:
+        return Needed(f"{', '.join(components)} to {version}")
+    # kubeadm changes more than the static pods, so it has to exit successfully. If another run started it,
+    # the only evidence is a new kubelet, which is installed afterwards.
+    done_by_other_run = step.params.mode == "node" and facts.job_state == "absent" and _has_kubelet(facts, version)
+    if facts.succeeded or done_by_other_run:
+        return Done(f"static pods run {version}")
+    return Needed(f"kubeadm configuration to {version}")
+
+
+def _decide_worker(facts: UpgradeWithKubeadm.Facts, version: Version) -> Decision:
+    if facts.succeeded or _has_kubelet(facts, version):
+        return Done(f"kubelet configuration is at {version}")
+    return Needed(f"kubelet configuration to {version}")
+
+
+def _has_kubelet(facts: UpgradeWithKubeadm.Facts, version: Version) -> bool:
+    """Return whether this version of the kubelet is both installed and running."""
+    return set(facts.kubelet.values()) == {str(version)}
 
 
 def _wrapped_kubeadm(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Params], *, control_plane: bool) -> list[str]:

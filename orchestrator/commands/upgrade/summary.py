@@ -6,9 +6,10 @@ In a trial, the new control plane emulates the previous minor version, so it can
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from orchestrator.accepting import shown_name
 from orchestrator.cluster.unfinished import trial_output as trials
@@ -77,9 +78,9 @@ _STRATEGY_NOTES = {"replace": "each worker is drained once its new one is up"}
 def confirmation(upgrade: PreparedUpgrade, durations: Durations, cluster: str, *, verbose: bool) -> str:
     """Return what the user confirms. The findings themselves have been printed above it."""
     lines = _overview(upgrade, durations, cluster)
-    if warnings := _check_names(f for f in upgrade.findings if f.severity is Severity.WARNING):
+    if warnings := _finding_names(f for f in upgrade.findings if f.severity is Severity.WARNING):
         lines += _labelled("Warnings", f"{names(warnings)} (see above)")
-    return "\n".join(lines if verbose else [*lines, _more_with_verbose(upgrade.findings)])
+    return "\n".join(lines if verbose else [*lines, _verbose_hint(upgrade.findings)])
 
 
 def plan_screen(
@@ -96,13 +97,15 @@ def plan_screen(
         blocks += [
             ["Steps:", *output.waves(upgrade.plan, durations)] if verbose else [],
             _overview(upgrade, durations, cluster),
-            findings_text([*map(_below_overview, upgrade.findings)], upgrade.accepted, verbose=verbose).splitlines(),
+            findings_text(
+                [*map(_without_workload_list, upgrade.findings)], upgrade.accepted, verbose=verbose
+            ).splitlines(),
             _verdict(upgrade, apply, verbose=verbose),
         ]
     return "\n\n".join("\n".join(block) for block in blocks if block)
 
 
-def _below_overview(finding: Finding) -> Finding:
+def _without_workload_list(finding: Finding) -> Finding:
     """Leave out a long list of workloads that the overview has already shown."""
     if finding.check == "ApplicationsDown" and len(finding.workloads) > _MAX_NAMES:
         return replace(finding, text=f"downtime for {len(finding.workloads)} workloads (see above)")
@@ -142,7 +145,7 @@ def trial_status(upgrade: PreparedUpgrade, now: float) -> list[str]:
 def nothing_to_do(upgrade: PreparedUpgrade) -> str:
     """Say that there is nothing to do, unless a failed check may be hiding a newer version."""
     failed = (f for f in upgrade.findings if f.severity in (Severity.FORBIDDEN, Severity.ERROR))
-    if hiding := _check_names(f for f in failed if f.check in MAY_HIDE_NEWER_VERSION):
+    if hiding := _finding_names(f for f in failed if f.check in MAY_HIDE_NEWER_VERSION):
         return f"The cluster is at {upgrade.current}. Cannot check for a newer version until you fix {names(hiding)}."
     if upgrade.behind:
         return (
@@ -181,14 +184,14 @@ def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> l
         )
     if upgrade.phase is TrialPhase.FINISH:
         lines += _labelled("Rollback", "no longer possible without data loss")
-    if accepted := _accepted(upgrade):
+    if accepted := _accepted_errors(upgrade):
         lines += _labelled("Accepted errors", ", ".join(accepted))
     return lines
 
 
-def _accepted(upgrade: PreparedUpgrade) -> list[str]:
+def _accepted_errors(upgrade: PreparedUpgrade) -> list[str]:
     """Return the errors that the user has accepted. Workloads at risk are only a warning once they are accepted."""
-    accepted = _check_names(f for f in upgrade.findings if is_accepted(f, upgrade.accepted))
+    accepted = _finding_names(f for f in upgrade.findings if is_accepted(f, upgrade.accepted))
     if at_risk := _workloads((f for f in upgrade.findings if f.severity is Severity.WARNING), AT_RISK):
         accepted.append(f"{AT_RISK} ({names(at_risk, _MAX_NAMES)})")
     return accepted
@@ -211,13 +214,13 @@ def _title(upgrade: PreparedUpgrade, cluster: str) -> str:
 
 
 def _verdict(upgrade: PreparedUpgrade, apply: Suggestion, *, verbose: bool) -> list[str]:
-    lines = [] if verbose else [_more_with_verbose(upgrade.findings)]
+    lines = [] if verbose else [_verbose_hint(upgrade.findings)]
     if not upgrade.unaccepted:
         warnings = group_findings(f for f in upgrade.findings if f.severity is Severity.WARNING)
         caveat = f", with {count(len(warnings), 'warning')}" if warnings else ""
         return [*lines, f"Ready to upgrade{caveat}.", f"Next: {apply}"]
     lines += wrapped(
-        f"Not ready to upgrade: blocked by {', '.join(_check_names(upgrade.unaccepted))}.", _HANGING_INDENT
+        f"Not ready to upgrade: blocked by {', '.join(_finding_names(upgrade.unaccepted))}.", _HANGING_INDENT
     )
     if upgrade.loses_edits:
         lines.append(f"To keep the edits: {replace(apply, args=(*apply.args, KEEP_EDITS))}")
@@ -229,7 +232,7 @@ def _verdict(upgrade: PreparedUpgrade, apply: Suggestion, *, verbose: bool) -> l
     return lines
 
 
-def _more_with_verbose(findings: Iterable[Finding]) -> str:
+def _verbose_hint(findings: Iterable[Finding]) -> str:
     notes = group_findings(filter(is_hidden_note, findings))
     return f"Use -v to see all steps and {count(len(notes), 'note')}." if notes else "Use -v to see all steps."
 
@@ -242,7 +245,7 @@ def _labelled(label: str, text: str) -> list[str]:
     return [f"{label}:".ljust(column) + first[column:], *rest]
 
 
-def _check_names(findings: Iterable[Finding]) -> list[str]:
+def _finding_names(findings: Iterable[Finding]) -> list[str]:
     return list(dict.fromkeys(finding.check for finding in findings))
 
 
@@ -339,30 +342,39 @@ def _pace(row: _Row) -> str:
     return "one at a time" if row.parallel == 1 else f"{row.parallel} at a time"
 
 
+class _Group(NamedTuple):
+    """What the nodes of a row have in common."""
+
+    activities: str
+    version: str
+    is_control_plane: bool
+
+
 def _rows(plan: Plan) -> list[_Row]:
     """Group nodes with the same activities, version and role. A cluster-wide activity ends all groups."""
     rows: list[_Row] = []
-    mergeable: dict[tuple[str, str, bool], _Row] = {}
+    open_rows: dict[_Group, _Row] = {}  # the rows that further nodes can join
     control_planes = plan.control_planes
     for wave in plan.waves:
-        in_wave: list[_Row] = []
+        nodes_in_wave: Counter[_Group] = Counter()
         for lane in wave.lanes:
             for step in lane.steps:
                 if step.action in _CLUSTER_ACTIVITIES:
                     rows.append(_Row(_CLUSTER_ACTIVITIES[step.action]))
-                    mergeable.clear()
+                    open_rows.clear()
             activities = ", ".join(dict.fromkeys(_activities(lane, plan)))
             if not activities:
                 continue
-            key = activities, _target_version(lane), lane.node in control_planes
-            repeats_node = key in mergeable and lane.node in mergeable[key].nodes
-            if key not in mergeable or repeats_node:
-                mergeable[key] = _Row(activities, _target_version(lane))
-                rows.append(mergeable[key])
-            row = mergeable[key]
+            group = _Group(activities, _target_version(lane), is_control_plane=lane.node in control_planes)
+            row = open_rows.get(group)
+            if row is None or lane.node in row.nodes:  # a node's second turn gets a new row
+                row = _Row(activities, group.version)
+                rows.append(row)
+                open_rows[group] = row
+                nodes_in_wave[group] = 0
             row.nodes.append(lane.node)
-            in_wave.append(row)
-            row.parallel = max(row.parallel, sum(other is row for other in in_wave))
+            nodes_in_wave[group] += 1
+            row.parallel = max(row.parallel, nodes_in_wave[group])
     return rows
 
 

@@ -25,6 +25,7 @@ from orchestrator.maintenance.api_address.survey import find_address
 
 if TYPE_CHECKING:
     from orchestrator.cluster.connection import Connection
+    from orchestrator.cluster.protocols import ClusterReader
     from orchestrator.engine.plan import Plan
     from orchestrator.kube.model import Node
     from orchestrator.kube.versions import Version
@@ -45,10 +46,7 @@ def prepare(
     by_kubeadm = not discovered.of(API_SERVER)  # no API server is a service, but etcd may still be one
     if by_kubeadm and host not in discovered.of(ETCD):
         return None
-    if host in discovered.unreached:
-        reason, remedy = discovered.unreached[host]
-        raise Refused(f"{host} is unreachable: {reason}", remedy=remedy)
-    select_hosts(tuple(discovered.hosts), [host])  # raises BadUsage if the host is unknown
+    _require_reachable(discovered, host)
     layout, etcd = read_layout(reader, discovered, [host], (ETCD,) if by_kubeadm else COMPONENTS)
     # On a kubeadm control plane node, etcd is only rolled back while its own upgrade is incomplete.
     versions = {instance.service.running for instance in layout.of(ETCD)}
@@ -56,14 +54,7 @@ def prepare(
     is_kubeadm_node = by_kubeadm and bool(discovered.hosts[host].node)
     if is_kubeadm_node and etcd_is_uniform:
         return None
-    # Besides kubeadm's backups, this query lists the detached commands that runs have started on the host.
-    if running := parse_running_commands(reader.ask(host, queries.KUBEADM_BACKUPS)):
-        find = suggest.orchestrator("runs")
-        resume = suggest.orchestrator("resume RUN")
-        raise Refused(
-            f"commands are still running on {host}: {', '.join(running)}",
-            remedy=f"wait for them, or find their run with `{find}` and continue it with `{resume}`",
-        )
+    _require_no_running_commands(reader, host)
     if api_down:
         say("The API is down, so nothing is drained and cordons are left as they are.")
     else:
@@ -79,6 +70,24 @@ def prepare(
     options = replace(options, api_address=address)
     plan = planner.rollback(layout, target.services, target.to, tools_to_roll_back, options, api_down=api_down)
     return target.to, plan, address
+
+
+def _require_reachable(discovered: ClusterServices, host: str) -> None:
+    if host in discovered.unreached:
+        reason, remedy = discovered.unreached[host]
+        raise Refused(f"{host} is unreachable: {reason}", remedy=remedy)
+    select_hosts(tuple(discovered.hosts), [host])  # raises BadUsage if the host is unknown
+
+
+def _require_no_running_commands(reader: ClusterReader, host: str) -> None:
+    # Besides kubeadm's backups, this query lists the detached commands that runs have started on the host.
+    if running := parse_running_commands(reader.ask(host, queries.KUBEADM_BACKUPS)):
+        find = suggest.orchestrator("runs")
+        resume = suggest.orchestrator("resume RUN")
+        raise Refused(
+            f"commands are still running on {host}: {', '.join(running)}",
+            remedy=f"wait for them, or find their run with `{find}` and continue it with `{resume}`",
+        )
 
 
 def _discover_services(app: Connection, host: str, nodes: Sequence[Node] | None) -> ClusterServices:

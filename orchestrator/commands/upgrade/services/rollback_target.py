@@ -44,16 +44,12 @@ def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Se
     member = next((instance for instance in host_services if instance.component == ETCD), None)
     kubernetes = [instance for instance in host_services if instance is not member]
     newest = max(filter(None, (instance.service.version for instance in kubernetes)), default=None)
-    candidates: dict[Version, list[HostService]] = {}  # by the version that they would return to
-    for instance in kubernetes:
-        previous = previous_version(instance)
-        if previous and instance.service.version == newest:
-            candidates.setdefault(previous, []).append(instance)
+    candidates = _by_previous_version([instance for instance in kubernetes if instance.service.version == newest])
     previous_etcd = previous_version(member) if member else None
     only_etcd_is_left = not candidates
     etcd_is_down = member is not None and not member.service.runs
     if member and previous_etcd and (only_etcd_is_left or etcd_is_down):
-        _check_data(member, previous_etcd, etcd)
+        _require_readable_data(member, previous_etcd, etcd)
         return ServiceRollbackTarget(previous_etcd, (member,))
     if not candidates:
         raise Refused(
@@ -61,17 +57,39 @@ def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Se
             remedy="only binaries that `upgrade apply` replaced can be rolled back, and only by one version",
         )
     to = max(candidates)
-    services = tuple(candidates[to])
-    newer = _hosts_with_newer_clients(layout, services, [node for node in nodes if node.name != host], to)
-    violates_skew_policy = bool(newer) and any(instance.component == API_SERVER for instance in services)
+    return _within_skew_policy(layout, tuple(candidates[to]), nodes, current=newest, to=to)
+
+
+def _by_previous_version(services: Sequence[HostService]) -> dict[Version, list[HostService]]:
+    """Group services by the version that they would return to. Those without one are left out."""
+    groups: dict[Version, list[HostService]] = {}
+    for instance in services:
+        if previous := previous_version(instance):
+            groups.setdefault(previous, []).append(instance)
+    return groups
+
+
+def _within_skew_policy(
+    layout: ServiceLayout,
+    services: tuple[HostService, ...],
+    nodes: Sequence[Node],
+    *,
+    current: Version | None,
+    to: Version,
+) -> ServiceRollbackTarget:
+    """Return a host's `services` as the target, without the API server if it would be older than its clients."""
+    host = services[0].host
+    newer_hosts = _hosts_with_newer_clients(layout, services, [node for node in nodes if node.name != host], to)
+    violates_skew_policy = bool(newer_hosts) and any(instance.component == API_SERVER for instance in services)
     if not violates_skew_policy:
         return ServiceRollbackTarget(to, services)
-    why = f"components on {names(newer)} would be newer than its API server"
+    why = f"components on {names(newer_hosts)} would be newer than its API server"
     only_api_server_is_left = len(services) == 1
     if only_api_server_is_left:
-        remedy = f"continue the upgrade, or roll those back first: {suggest.orchestrator('upgrade rollback', newer[0])}"
+        command = suggest.orchestrator("upgrade rollback", newer_hosts[0])
+        remedy = f"continue the upgrade, or roll those back first: {command}"
         raise Refused(f"cannot roll back {host} to {to}: {why}", remedy=remedy)
-    note = f"The API server on {host} stays at {newest}: {why}. Roll those back, then {host} again."
+    note = f"The API server on {host} stays at {current}: {why}. Roll those back, then {host} again."
     return ServiceRollbackTarget(to, tuple(instance for instance in services if instance.component != API_SERVER), note)
 
 
@@ -89,7 +107,7 @@ def _hosts_with_newer_clients(
     return list(dict.fromkeys(name for name, version in clients if version and version.line > to.line))
 
 
-def _check_data(member: HostService, to: Version, etcd: EtcdFacts) -> None:
+def _require_readable_data(member: HostService, to: Version, etcd: EtcdFacts) -> None:
     """Raise if the older etcd cannot read the data. Source: etcd, "Upgrade etcd from 3.5 to 3.6", "Downgrade"."""
     # The cluster keeps to the older minor version until its last member has the new one.
     minor_versions = {version.line for status in etcd.statuses if (version := parse(status.version))}

@@ -105,10 +105,7 @@ class SwitchService(Converge):
         )
         if facts.switched:
             return replace(facts, problem=_readiness_problem(reader, step, service))
-        servers = {name: read_service(reader, name, API_SERVER, unit) for name, unit in (params.servers or {}).items()}
-        facts = replace(
-            facts, servers={name: str(each.version or "") if each else "" for name, each in servers.items()}
-        )
+        facts = replace(facts, servers=_api_server_versions(reader, params.servers or {}))
         if not params.drain:
             return facts
         pods = classify_pods(reader, step.node, params.drain, self.clock.wall()).having(PodAction.EVICT)
@@ -127,9 +124,11 @@ class SwitchService(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if not facts.switched:
-            if step.params.component != ETCD and step.params.members:  # a new kubelet restarts an etcd in a pod
+            is_etcd = step.params.component == ETCD
+            restarts_etcd_pod = not is_etcd and bool(step.params.members)  # as a new kubelet does
+            if restarts_etcd_pod:
                 wait_for_quorum_without(writer, step, facts.job_state, run)
-            elif step.params.component == ETCD and facts.job_state != "running":
+            elif is_etcd and facts.job_state != "running":
                 _wait_for_other_members(writer, step, run)
             run.guard()
             if step.params.component in (ETCD, API_SERVER):
@@ -145,6 +144,15 @@ def _read_service(reader: ClusterReader, step: Step[SwitchService.Params]) -> Sy
         plan_again = suggest.orchestrator("upgrade plan")
         raise Refused(text, remedy=f"restore the unit and resume the run, or plan again: {plan_again}")
     return service
+
+
+def _api_server_versions(reader: ClusterReader, units_by_host: dict[str, str]) -> dict[str, str]:
+    """Return host -> the version of its API server; "" if it is unknown."""
+    versions = {}
+    for host, unit in units_by_host.items():
+        server = read_service(reader, host, API_SERVER, unit)
+        versions[host] = str(server.version) if server and server.version else ""
+    return versions
 
 
 def _check_version_skew(facts: SwitchService.Facts, step: Step[SwitchService.Params], work: str) -> Blocked | None:

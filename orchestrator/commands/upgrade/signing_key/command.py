@@ -95,7 +95,9 @@ def find_renewals(
     _require_trust(renewals, trusted, confirm, now)
     notes: list[Finding] = []
     for node, host in hosts.items():
-        notes += _notes(node, host.offers, host.renewals, now)
+        notes += _revocation_warnings(node, host.offers)
+        notes += _renewal_notes(node, host.renewals, now)
+        notes += _expiry_notes(node, host.offers, host.renewals, now)
     return KeyRenewals({node: host.offers for node, host in hosts.items()}, renewals, tuple(notes))
 
 
@@ -142,18 +144,28 @@ def _find_host_keys(reader: ClusterReader, node: str, offers: Mapping[str, Avail
     refused_minors = [minor for minor, offer in offers.items() if _is_refused(offer)]
     updated = dict(offers)
     for minor in refused_minors:
-        for candidate in candidates:
-            retried = parse_available(reader.ask(node, APT.offers, minor, _encoded(candidate.key)))
-            if not _is_refused(retried):
-                updated[minor] = replace(retried, with_key=_encoded(candidate.key))
-                if candidate not in renewals:
-                    renewals.append(candidate)
-                break
+        if success := _try_keys(reader, node, minor, candidates):
+            renewal, offer = success
+            updated[minor] = offer
+            if renewal not in renewals:
+                renewals.append(renewal)
 
     for renewal in renewals:
         keyrings[renewal.path] += (renewal.key,)
     expiries = key_expiries(keyrings, published)
     return _HostKeys(tuple(renewals), {minor: replace(offer, keys=expiries) for minor, offer in updated.items()})
+
+
+def _try_keys(
+    reader: ClusterReader, node: str, minor: str, candidates: Iterable[KeyRenewal]
+) -> tuple[KeyRenewal, AvailablePackages] | None:
+    """Return the first key with which apt accepts a minor version's repository, and the packages that it finds."""
+    for candidate in candidates:
+        key = _encoded(candidate.key)
+        offer = parse_available(reader.ask(node, APT.offers, minor, key))
+        if not _is_refused(offer):
+            return candidate, replace(offer, with_key=key)
+    return None
 
 
 def _is_refused(offer: AvailablePackages) -> bool:
@@ -199,15 +211,15 @@ def _new_keys(keyrings: Mapping[str, Collection[PgpKey]], published: Mapping[str
     ]
 
 
-def _notes(
-    node: str, offers: Mapping[str, AvailablePackages], renewals: Collection[KeyRenewal], now: float
-) -> Iterator[Finding]:
-    """Report revoked keys, and when each copy expires. The preflight warns about those that expire soon."""
+def _revocation_warnings(node: str, offers: Mapping[str, AvailablePackages]) -> Iterator[Finding]:
     revoked_upstream = {key.fingerprint for key in _published_keys(offers) if key.revoked}
     for path, keys in _keyrings(offers).items():
         for key in (key for key in keys if key.fingerprint in revoked_upstream and not key.revoked):
             text = f"the signing key {key.fingerprint} has been revoked, but apt still trusts it: {path}"
             yield Finding("RepositoryKey", Severity.WARNING, node, text, "ask the repository's owner for the new key")
+
+
+def _renewal_notes(node: str, renewals: Collection[KeyRenewal], now: float) -> Iterator[Finding]:
     for renewal in renewals:
         if renewal.extends:
             host_copy = renewal.known[0]
@@ -219,6 +231,12 @@ def _notes(
         yield Finding(
             "RepositoryKey", Severity.NOTE, node, f"the repository's signing key {text}: {renewal.path}", remedy=""
         )
+
+
+def _expiry_notes(
+    node: str, offers: Mapping[str, AvailablePackages], renewals: Collection[KeyRenewal], now: float
+) -> Iterator[Finding]:
+    """Report when the keys that are not renewed expire. The preflight warns about those that expire soon."""
     expiries: dict[str, float] = {}
     for offer in offers.values():
         expiries.update(offer.keys)

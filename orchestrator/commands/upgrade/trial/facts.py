@@ -55,12 +55,12 @@ def unemulated(host: HostFacts, emulated: Version) -> list[str]:
     newer = (
         manifest
         for manifest in host.manifests.values()
-        if manifest.name in CONTROL_PLANE and _newer(manifest.version, emulated)
+        if manifest.name in CONTROL_PLANE and _is_newer_minor(manifest.version, emulated)
     )
     return [manifest.name for manifest in newer if not running_trial([manifest])]
 
 
-def _newer(version: Version | None, emulated: Version) -> bool:
+def _is_newer_minor(version: Version | None, emulated: Version) -> bool:
     return version is not None and version.line > emulated.line
 
 
@@ -73,7 +73,7 @@ def target(phase: TrialPhase, trial: Trial | None, control_planes: Sequence[Host
     if phase is TrialPhase.FINISH and trial is None:
         apply = suggest.orchestrator("upgrade apply --to", minor(newest_server))
         raise Refused("there is no trial to finish", remedy=f"to complete a partial upgrade: {apply}")
-    if phase is TrialPhase.FINISH and not _newer(newest_server, old):
+    if phase is TrialPhase.FINISH and not _is_newer_minor(newest_server, old):
         raise Refused(
             f"the trial stopped before any control plane node reached {minor(new)}",
             remedy=f"to continue the trial: {suggest.orchestrator('upgrade apply --trial')}\n"
@@ -94,7 +94,7 @@ def target(phase: TrialPhase, trial: Trial | None, control_planes: Sequence[Host
         )
     if to:
         return to
-    return str(newest_server) if _newer(newest_server, old) else minor(new)
+    return str(newest_server) if _is_newer_minor(newest_server, old) else minor(new)
 
 
 def remaining_path(path: UpgradePath, control_planes: Sequence[HostFacts], configuration: str) -> UpgradePath:
@@ -147,35 +147,46 @@ def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated:
         )
     current = {name: host.manifests[name].version if name in host.manifests else None for name in CONTROL_PLANE}
     still_old = {name: version for name, version in current.items() if version and version.line == emulated.line}
-    copies = _copies(backups, emulated, [name for name in CONTROL_PLANE if name not in still_old])
-    versions = {*still_old.values(), *copies.values()}
-    # Without a backup, the current manifest gets the older image. The trial has left the kubelet at that version.
-    uncopied = tuple(
-        name for name in CONTROL_PLANE if name not in still_old and f"{name}.yaml" not in map(basename, copies)
-    )
-    if not versions and host.kubelet and host.kubelet.line == emulated.line:
-        versions = {host.kubelet}
-    can_rewrite_uncopied = all(current[name] for name in uncopied)
-    if len(versions) != 1 or not can_rewrite_uncopied:
+    to_roll_back = [name for name in CONTROL_PLANE if name not in still_old]
+    backup_versions = _latest_backups(backups, emulated, to_roll_back)  # by path
+    backup_names = {basename(path) for path in backup_versions}
+    without_backup = tuple(name for name in to_roll_back if f"{name}.yaml" not in backup_names)
+
+    old_versions = {*still_old.values(), *backup_versions.values()}
+    if not old_versions and host.kubelet and host.kubelet.line == emulated.line:
+        old_versions = {host.kubelet}  # a trial does not upgrade the kubelet
+    # Without a backup, the current manifest gets the older image.
+    has_manifests_to_edit = all(current[name] for name in without_backup)
+    if len(old_versions) != 1 or not has_manifests_to_edit:
         raise Refused(
             f"{host.node}: {BACKUPS} has no complete set of {minor(emulated)} manifests",
             remedy=f"restore kubeadm's backups, or keep the new version: {suggest.orchestrator('upgrade finish')}",
         )
-    version = replace(versions.pop(), vendor="")
+    version = replace(old_versions.pop(), vendor="")
+    return ReturningControlPlane(
+        name=host.node,
+        version=version,
+        manifests=tuple(backup_versions),
+        lacks_images=bool(to_roll_back) and not _has_images(host, version),
+        packages=host.source != "files",
+        uncopied=without_backup,
+    )
+
+
+def _has_images(host: HostFacts, version: Version) -> bool:
+    """Return whether a host still has the control plane's images of a version."""
     images = (
         f"{manifest.image.rpartition(':')[0]}:{version}"
         for manifest in host.manifests.values()
         if manifest.name in CONTROL_PLANE
     )
     # The kubelet deletes images that no pod uses when the disk fills up. Source: Kubernetes, "Garbage Collection".
-    replaces_manifests = bool(copies or uncopied)
-    lacks_images = replaces_manifests and not set(images).issubset(host.images)
-    return ReturningControlPlane(
-        host.node, version, tuple(copies), lacks_images, packages=host.source != "files", uncopied=uncopied
-    )
+    return set(images).issubset(host.images)
 
 
-def _copies(backups: Sequence[KubeadmBackup], emulated: Version, components: Sequence[str]) -> Mapping[str, Version]:
+def _latest_backups(
+    backups: Sequence[KubeadmBackup], emulated: Version, components: Sequence[str]
+) -> Mapping[str, Version]:
     """Return the path of the latest copy of each component in that minor version, with its version."""
     copies = {}
     for name in components:

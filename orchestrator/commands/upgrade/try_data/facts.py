@@ -64,7 +64,10 @@ _NOISE = re.compile(r'^Internal error occurred: | in scheme "[^"]*"')
 _QUOTED = re.compile(r"""["'`{\[](.*["'`}\]]|.*)""", re.DOTALL)
 #: The header of a klog error line, such as `E0102 15:04:05.000000 1 run.go:72] `, or `Error: `.
 _ERROR_PREFIX = re.compile(r"^[EF]\d{4} [^]]*\] |^[Ee]rror: ")
-_FAILED = {
+#: What `try_data.sh` calls the two API servers.
+_NEW_SERVER = "new"
+_CURRENT_SERVER = "present"
+_STAGE_FAILURES = {
     "snapshot": "could not take an etcd snapshot",
     "restore": "could not restore the snapshot",
     "start": "the temporary etcd is not responding",
@@ -77,6 +80,9 @@ class Cause(NamedTuple):
 
     field: str  # "" if the reason concerns the whole object
     message: str
+
+
+_NOTHING_TO_REPORT: tuple[str, tuple[Cause, ...]] = ("", ())
 
 
 class _StatusCause(msgspec.Struct):
@@ -123,28 +129,26 @@ def not_tried(version: str, node: str, why: str) -> TriedData:
 
 
 def parse_data_check(version: str, node: str, answer: str) -> TriedData:
-    """Parse the answer of `try_data.sh`, which calls the two API servers `new` and `present`."""
+    """Parse the answer of `try_data.sh`."""
     parts = sections(answer)
     finished_servers = {section.fields[0] for section in parts.get("asked", ())}
-    if "new" not in finished_servers:
+    if _NEW_SERVER not in finished_servers:
         return not_tried(version, node, _failure(parts))
     unready = {section.fields[0] for section in parts.get("unready", ())}
-    new = dict(map(_parse_rejection, parts.get("new", ())))
-    current = dict(map(_parse_rejection, parts.get("present", ())))
+    new = dict(map(_parse_rejection, parts.get(_NEW_SERVER, ())))
+    current = dict(map(_parse_rejection, parts.get(_CURRENT_SERVER, ())))
     objects, prefix = parts["objects"][0].fields
     problems = []
     for key, rejection in new.items():
         check, causes = _classify(rejection, current.get(key), is_pod=key.startswith("pods/"))
-        kind_may_be_undiscovered = rejection.request == "unserved" and "new" in unready
+        kind_may_be_undiscovered = rejection.request == "unserved" and _NEW_SERVER in unready
         if causes and kind_may_be_undiscovered:
             check = NOT_TRIED
             causes = (Cause("", "the server did not list all of its kinds"),)
-        elif "present" not in finished_servers:
+        elif _CURRENT_SERVER not in finished_servers:
             # Without a comparison, the copy may be at fault, or the current version may reject the object too.
             check = NOT_TRIED
-            causes = tuple(
-                Cause(field, f"{text}; could not compare with the current version") for field, text in causes
-            )
+            causes = _with_remark(causes, "could not compare with the current version")
         identity = parse_key(f"{ROOT}{key}".encode())
         problems += [
             ObjectProblem(
@@ -166,7 +170,7 @@ def _classify(new: Rejection, current: Rejection | None, *, is_pod: bool) -> tup
     if new.request == "unserved":
         # Keys that no server has a kind for are left over from removed kinds, or belong to aggregated APIs.
         if current and current.request == "unserved":
-            return UNREADABLE, ()  # no causes, so nothing is reported
+            return _NOTHING_TO_REPORT
         return UNREADABLE, (Cause("", "this version does not serve the kind"),)
     if not new.is_conclusive:
         return NOT_TRIED, new.causes
@@ -178,19 +182,25 @@ def _classify(new: Rejection, current: Rejection | None, *, is_pod: bool) -> tup
         known = {field for field, _ in current.causes} if current and current.request == "create" else set()
         causes = tuple(cause for cause in new.causes if cause.field not in known)
         # A drain evicts each Pod, and its controller has to create it again.
-        return REFUSED if is_pod else NOT_CREATABLE, causes
+        check = REFUSED if is_pod else NOT_CREATABLE
+        return check, causes
     return _classify_update(new, current)
 
 
 def _classify_update(new: Rejection, current: Rejection | None) -> tuple[str, tuple[Cause, ...]]:
     """Like `_classify`, for an object that the new server cannot read or rejects as it is stored."""
     if new.unreadable and current and current.request == "unserved":
-        return UNREADABLE, tuple(Cause(field, f"{text}; only etcdctl can access it") for field, text in new.causes)
+        return UNREADABLE, _with_remark(new.causes, "only etcdctl can access it")
     already_unreadable = current is not None and current.unreadable
     already_invalid = current is not None and current.request == "update" and current.invalid
     if already_unreadable or (already_invalid and new.invalid):
         return DAMAGED, new.causes
-    return REFUSED if new.invalid else UNREADABLE, new.causes
+    check = REFUSED if new.invalid else UNREADABLE
+    return check, new.causes
+
+
+def _with_remark(causes: Sequence[Cause], remark: str) -> tuple[Cause, ...]:
+    return tuple(Cause(cause.field, f"{cause.message}; {remark}") for cause in causes)
 
 
 def _parse_rejection(section: Section) -> tuple[str, Rejection]:
@@ -202,19 +212,20 @@ def _parse_rejection(section: Section) -> tuple[str, Rejection]:
         status = _FailureStatus()
     listed = status.details.causes if status.details else []
     causes = tuple(dict.fromkeys(Cause(cause.field, cause.message) for cause in listed if cause.field))
-    return key, Rejection(
-        request, int(code), causes or (Cause("", status.message or f"the server returned HTTP {code}"),)
-    )
+    general_cause = Cause("", status.message or f"the server returned HTTP {code}")
+    return key, Rejection(request, int(code), causes or (general_cause,))
 
 
 def _safe_line(message: str, kind: str = "") -> str:
     """Return a server's message as one short line, without stored values."""
-    message = _NOISE.sub("", _STORED_VALUE.sub(r"\1", message))
+    message = _STORED_VALUE.sub(r"\1", message)  # `'Kind' is missing in '{…}'` -> `'Kind' is missing`
+    message = _NOISE.sub("", message)
     if kind == "Secret":
         message = _QUOTED.sub("…", message)
     if "conversion webhook for " in message:
         message = "it needs a conversion webhook, which the copy does not call"
-    line = " ".join("".join(c if c.isprintable() else " " for c in message).split())
+    printable = "".join(c if c.isprintable() else " " for c in message)
+    line = " ".join(printable.split())
     return line if len(line) <= _MAX_CHARACTERS else f"{line[: _MAX_CHARACTERS - 1]}…"
 
 
@@ -226,7 +237,7 @@ def _failure(parts: Sections) -> str:
     if failed := parts.get("failed"):
         stage = failed[0].fields[0]
         last_line = failed[0].text.strip().rpartition("\n")[2]
-        return f"{_FAILED[stage]}: {last_line}" if stage in _FAILED else last_line
+        return f"{_STAGE_FAILURES[stage]}: {last_line}" if stage in _STAGE_FAILURES else last_line
     message = _ERROR_PREFIX.sub("", parts.text("ended"))
     return f"the API server stopped: {_safe_line(message)}" if message else "the API server did not respond"
 
