@@ -46,41 +46,41 @@ class Identities:
 
     def __init__(self, choice: Choice) -> None:
         self._choice = choice
-        self.server = choice.server or Cluster()  # the kubeconfig's cluster entry; its own `server` is the URL
+        self.cluster = choice.server or Cluster()
         self.user = choice.login or User()
         self._lock = threading.Lock()
-        self._files: dict[str, bytes] = {}  # path -> the last content that could be read
-        self._from_plugin: UserIdentity | None = None
+        self._last_good_content: dict[str, bytes] = {}  # by path
+        self._plugin_identity: UserIdentity | None = None
         self._plugin_expires_at = math.inf
 
     @property
     def ca_pem(self) -> bytes:
         """The server's CA certificates; b"" to use the system's trust store."""
-        return self.server.certificate_authority_data or self._read_file(self.server.certificate_authority)
+        return self.cluster.certificate_authority_data or self._read_file(self.cluster.certificate_authority)
 
     def current(self) -> UserIdentity:
         """Return the credentials to send now."""
         # Source: client-go `client_config.go`: send no credentials over plain HTTP; `exec.go`: run a plugin only for a
         # user without other credentials.
-        if not self.server.server.startswith("https://"):
+        if not self.cluster.server.startswith("https://"):
             return UserIdentity()
         with self._lock:
             configured = self._from_kubeconfig()
             has_other_credentials = configured != UserIdentity()
             if has_other_credentials or not self.user.plugin:
                 return configured
-            if not self._from_plugin or time.time() >= self._plugin_expires_at:
-                self._from_plugin = self._run_plugin(self.user.plugin)
-            return self._from_plugin
+            if not self._plugin_identity or time.time() >= self._plugin_expires_at:
+                self._plugin_identity = self._run_plugin(self.user.plugin)
+            return self._plugin_identity
 
-    def renewed(self, refused: UserIdentity) -> bool:
-        """Return whether newer credentials than the rejected ones exist. This runs the plugin again."""
+    def try_refresh(self, rejected: UserIdentity) -> bool:
+        """Run the plugin or read the kubeconfig again. Return whether that replaced the rejected credentials."""
         with self._lock:
-            if self.user.plugin and self._from_plugin is refused:
-                self._from_plugin = self._run_plugin(self.user.plugin)
-            elif not self._from_plugin:
-                self._read_again()
-        return self.current() != refused
+            if self.user.plugin and self._plugin_identity is rejected:
+                self._plugin_identity = self._run_plugin(self.user.plugin)
+            elif not self._plugin_identity:
+                self._reload_user()
+        return self.current() != rejected
 
     def reload_ca(self) -> bool:
         """Load the CAs that the kubeconfig contains now, and return whether they have changed.
@@ -89,11 +89,11 @@ class Identities:
         """
         with self._lock, contextlib.suppress(BadUsage):  # another program is writing the file
             cluster = kubeconfig.again(self._choice).server if self._choice.files else None
-            known = self.server.certificate_authority_data
+            known = self.cluster.certificate_authority_data
             listed = cluster.certificate_authority_data if cluster else b""
             shared_cas = set(_CERTIFICATE.findall(known)) & set(_CERTIFICATE.findall(listed))
             if known != listed and shared_cas:
-                self.server = msgspec.structs.replace(self.server, certificate_authority_data=listed)
+                self.cluster = msgspec.structs.replace(self.cluster, certificate_authority_data=listed)
                 return True
         return False
 
@@ -101,7 +101,7 @@ class Identities:
         """Return the credentials in the kubeconfig and in the files that it refers to."""
         user = self.user
         identity = UserIdentity(
-            token=self._provider_token(user.auth_provider) if user.auth_provider else self._token(),
+            token=self._fetch_oidc_token(user.auth_provider) if user.auth_provider else self._read_token(),
             basic=f"{user.username}:{user.password}" if user.username or user.password else "",
             certificate=user.client_certificate_data or self._read_file(user.client_certificate),
             key=user.client_key_data or self._read_file(user.client_key),
@@ -112,38 +112,39 @@ class Identities:
             raise self._invalid_user("needs both client-certificate and client-key, but has only one")
         return identity
 
-    def _token(self) -> str:
+    def _read_token(self) -> str:
         """Read the token. Source: client-go `token_source.go`: the file takes precedence; keep its last valid token."""
-        if path := self.user.token_file:
-            try:
-                token = Path(path).read_text(encoding="utf-8-sig").strip()
-                why = "the file is empty"
-            except (OSError, UnicodeDecodeError) as err:
-                token = ""
-                why = err.strerror if isinstance(err, OSError) and err.strerror else "the file is not UTF-8 text"
-            self._files[path] = token.encode() or self._files.get(path, b"")
-            if not self._files[path] and not self.user.token:
-                raise self._unloadable(f"{path}: {why}")
-            return self._files[path].decode() or self.user.token
-        return self.user.token
+        path = self.user.token_file
+        if not path:
+            return self.user.token
+        why_unusable = "the file is empty"
+        try:
+            if content := Path(path).read_text(encoding="utf-8-sig").strip():
+                self._last_good_content[path] = content.encode()
+        except (OSError, UnicodeDecodeError) as err:
+            why_unusable = err.strerror if isinstance(err, OSError) and err.strerror else "the file is not UTF-8 text"
+        token = self._last_good_content.get(path, b"").decode() or self.user.token
+        if not token:
+            raise self._unloadable(f"{path}: {why_unusable}")
+        return token
 
     def _read_file(self, path: str) -> bytes:
         """Read a file. If it can no longer be read, return its last content."""
         if not path:
             return b""
         try:
-            self._files[path] = Path(path).read_bytes()
+            self._last_good_content[path] = Path(path).read_bytes()
         except OSError as err:
-            if path not in self._files:
+            if path not in self._last_good_content:
                 raise self._unloadable(f"{path}: {err.strerror}") from err
-        return self._files[path]
+        return self._last_good_content[path]
 
     def _run_plugin(self, plugin: Plugin) -> UserIdentity:
         """Run the plugin. A failure after a success may be temporary: no network, or an expired login."""
         try:
-            credential = plugins.run(plugin, self.server, self.ca_pem, self._choice.context)
+            credential = plugins.run(plugin, self.cluster, self.ca_pem, self._choice.context)
         except ApiUnauthorized as err:
-            if self._from_plugin:
+            if self._plugin_identity:
                 raise ApiUnreachable(str(err), remedy=err.remedy) from err  # callers retry this error
             raise
         certificate = credential.client_certificate_data.encode()
@@ -153,7 +154,7 @@ class Identities:
             token=credential.token, basic="", certificate=certificate, key=credential.client_key_data.encode()
         )
 
-    def _provider_token(self, provider: Provider) -> str:
+    def _fetch_oidc_token(self, provider: Provider) -> str:
         """Return the token of an `auth-provider`. kubectl refreshes it in the kubeconfig."""
         # Source: client-go `plugin/pkg/client/auth`: only the provider oidc is left.
         if provider.name != "oidc":
@@ -161,18 +162,15 @@ class Identities:
                 f'context {self._choice.context}: auth-provider "{provider.name}" is no longer supported',
                 remedy="get a new kubeconfig from your cloud provider's CLI; it will use a credential plugin",
             )
-
-        def unexpired_token() -> str:
-            latest = self.user.auth_provider or provider  # a renewal replaces `self.user`
-            token = latest.config.get("id-token", "")
-            return token if token and time.time() < (expiry.of_token(token) or math.inf) else ""
-
-        if token := unexpired_token():
+        if token := _unexpired_id_token(provider):
             return token
-        for renew in (self._read_again, self._refresh_with_kubectl):
-            renew()
-            if token := unexpired_token():
-                return token
+        self._reload_user()
+        if token := _unexpired_id_token(self.user.auth_provider or provider):
+            return token
+        self._refresh_with_kubectl()
+        self._reload_user()
+        if token := _unexpired_id_token(self.user.auth_provider or provider):
+            return token
         raise ApiUnauthorized(
             f"context {self._choice.context}: the OIDC id-token has expired, and kubectl did not refresh it",
             remedy=f"log in again, then check with: {suggest.kubectl('get nodes')}",
@@ -184,15 +182,14 @@ class Identities:
         environ = os.environ | {"KUBECONFIG": os.pathsep.join(map(str, self._choice.files))}
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
             child_process.run(argv, env=environ, stdin=subprocess.DEVNULL, capture_output=True, timeout=30.0)
-        self._read_again()
 
-    def _read_again(self) -> None:
+    def _reload_user(self) -> None:
         """Read the kubeconfig again: the user may have logged in since."""
         try:
             choice = kubeconfig.again(self._choice) if self._choice.files else self._choice
         except BadUsage:  # another program is writing it
             return
-        if choice.login and choice.server and choice.server.server == self.server.server:
+        if choice.login and choice.server and choice.server.server == self.cluster.server:
             self.user = choice.login
 
     def _invalid_user(self, why: str) -> BadUsage:
@@ -206,3 +203,8 @@ class Identities:
             f"context {self._choice.context or 'in-cluster'}: cannot load the credentials: {why}",
             remedy="check the files that the context's user and cluster refer to in the kubeconfig",
         )
+
+
+def _unexpired_id_token(provider: Provider) -> str:
+    token = provider.config.get("id-token", "")
+    return token if token and time.time() < (expiry.of_token(token) or math.inf) else ""

@@ -59,37 +59,38 @@ def choose(kubeconfig: str | None, context: str | None) -> Choice:
     """Return the context with that name, or the current one."""
     # Source: client-go `clientcmd`: of several files, the first that sets a value wins. This includes
     # `current-context`.
-    wanted = files(kubeconfig)
-    existing = _read(wanted)
+    search_paths = files(kubeconfig)
+    existing = _read(search_paths)
     if kubeconfig and not existing:
-        raise BadUsage(f"kubeconfig {wanted[0]} does not exist", remedy="pass an existing file to --kubeconfig")
+        raise BadUsage(f"kubeconfig {search_paths[0]} does not exist", remedy="pass an existing file to --kubeconfig")
     if not any(file.current_context or _has_entries(file) for file in existing.values()):
-        return _in_cluster_choice(wanted, existing)
-    known = _contexts(existing.values())
+        return _in_cluster_choice(search_paths, existing)
+    contexts_by_name = _contexts(existing.values())
     name = context or next((file.current_context for file in existing.values() if file.current_context), "")
     if not name:
         raise BadUsage(
-            "the kubeconfig has no current context", remedy=f"pass --context, one of: {_format_names(known)}"
+            "the kubeconfig has no current context", remedy=f"pass --context, one of: {_format_names(contexts_by_name)}"
         )
-    if name not in known:
-        similar = closest(name, known)
+    if name not in contexts_by_name:
+        similar = closest(name, contexts_by_name)
         hint = f"did you mean {similar}? " if similar else ""
         searched = ", ".join(str(p) for p in existing)
         raise BadUsage(
-            f"context {name!r} not found in {searched}", remedy=f"{hint}pass --context, one of: {_format_names(known)}"
+            f"context {name!r} not found in {searched}",
+            remedy=f"{hint}pass --context, one of: {_format_names(contexts_by_name)}",
         )
     # Journals, schedules and hints must not name the temporary file, unless a script has added entries to it.
     permanent = {path: file for path, file in existing.items() if path.name != CONTEXT_FILE or _has_entries(file)}
-    choice = _resolve_context(permanent, name, known[name])
-    _refuse_two_clusters(existing, choice)
+    choice = _resolve_context(permanent, name, contexts_by_name[name])
+    _refuse_shadowed_cluster(existing, choice)
     return choice
 
 
 def again(choice: Choice) -> Choice:
     """Read the context from its files again: the user may have logged in since."""
     existing = _read(choice.files)
-    known = _contexts(existing.values())
-    return _resolve_context(existing, choice.context, known[choice.context]) if choice.context in known else choice
+    context = _contexts(existing.values()).get(choice.context)
+    return choice if context is None else _resolve_context(existing, choice.context, context)
 
 
 def is_only_context(choice: Choice) -> bool:
@@ -142,7 +143,7 @@ def _resolve_context(existing: dict[Path, KubeconfigFile], name: str, context: C
     )
 
 
-def _refuse_two_clusters(existing: dict[Path, KubeconfigFile], choice: Choice) -> None:
+def _refuse_shadowed_cluster(existing: dict[Path, KubeconfigFile], choice: Choice) -> None:
     """Raise BadUsage if an earlier file shadows the context's cluster with a different cluster of the same name."""
     # Source: kubeadm, `kubeconfig.go`: each cluster is called `kubernetes`, each context `kubernetes-admin@kubernetes`.
     # kubectl silently uses the first file's cluster for all of them.
@@ -175,7 +176,7 @@ def _read_ca(cluster: Cluster) -> bytes:
     return b""
 
 
-def _in_cluster_choice(wanted: Iterable[Path], existing: Iterable[Path]) -> Choice:
+def _in_cluster_choice(search_paths: Iterable[Path], existing: Iterable[Path]) -> Choice:
     """Return the cluster of this pod, if there is no kubeconfig."""
     from orchestrator.kube.kubeconfig_file import Cluster, User  # noqa: PLC0415  YAML is slow to import
 
@@ -187,16 +188,16 @@ def _in_cluster_choice(wanted: Iterable[Path], existing: Iterable[Path]) -> Choi
             files=(), context="", cluster="in-cluster", user="service account", renews=True, server=cluster, login=login
         )
     empty = f"the kubeconfig {', '.join(map(str, existing))} is empty"
-    missing = f"no kubeconfig found ({', '.join(map(str, wanted)) or 'KUBECONFIG lists no file'})"
-    hint = "; use $HOME instead of ~ in KUBECONFIG" if any(str(path).startswith("~") for path in wanted) else ""
+    missing = f"no kubeconfig found ({', '.join(map(str, search_paths)) or 'KUBECONFIG lists no file'})"
+    hint = "; use $HOME instead of ~ in KUBECONFIG" if any(str(path).startswith("~") for path in search_paths) else ""
     raise ApiUnreachable(
         f"no cluster: {empty if existing else missing}",
         remedy=f"set KUBECONFIG or pass --kubeconfig{hint}",
     )
 
 
-def _format_names(known: dict[str, Context]) -> str:
-    return ", ".join(sorted(known)) or "none"
+def _format_names(contexts_by_name: dict[str, Context]) -> str:
+    return ", ".join(sorted(contexts_by_name)) or "none"
 
 
 def _read(paths: Iterable[Path]) -> dict[Path, KubeconfigFile]:
@@ -206,7 +207,7 @@ def _read(paths: Iterable[Path]) -> dict[Path, KubeconfigFile]:
 
 
 def _contexts(existing: Iterable[KubeconfigFile]) -> dict[str, Context]:
-    known: dict[str, Context] = {}
+    contexts_by_name: dict[str, Context] = {}
     for entry in (entry for file in existing for entry in file.contexts):
-        known.setdefault(entry.name, entry.context)
-    return known
+        contexts_by_name.setdefault(entry.name, entry.context)
+    return contexts_by_name

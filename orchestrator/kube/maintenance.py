@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from email.utils import parsedate_to_datetime
+from typing import NamedTuple
 from urllib.parse import quote
 
 import msgspec
@@ -75,6 +75,11 @@ class _Meta(Wire):
 
 class _Object(Wire):
     metadata: _Meta
+
+
+class _ApiClient(NamedTuple):
+    api: str  # `GROUP/VERSION/RESOURCE`
+    manager: str
 
 
 #: Source: API concepts, "Metadata-only fetches": the same type for all kinds of objects.
@@ -197,20 +202,20 @@ class KubeMaintenance(ApiReader):
         for version in versions:
             group, _, _ = version.partition("/")
             groups.setdefault(group, []).append(version)
+        objects_by_client: dict[_ApiClient, list[str]] = {}
         try:
-            uses = [
-                entry
-                for group, group_versions in groups.items()
-                for entry in self._managed_field_entries(group, group_versions)
-            ]
+            for group, group_versions in groups.items():
+                for client, object_key in self._managed_field_entries(group, group_versions):
+                    objects_by_client.setdefault(client, []).append(object_key)
         except ApiForbidden:
             return None
-        counts = Counter((api, manager) for api, manager, _ in uses)
-        first_examples = {(api, manager): example for api, manager, example in reversed(uses)}
-        return tuple(FieldManagerUse(*key, count, first_examples[key]) for key, count in sorted(counts.items()))
+        return tuple(
+            FieldManagerUse(client.api, client.manager, count=len(objects), example=objects[0])
+            for client, objects in sorted(objects_by_client.items())
+        )
 
-    def _managed_field_entries(self, group: str, versions: list[str]) -> Iterator[tuple[str, str, str]]:
-        """Yield API version with resource, manager and object for each managedFields entry in these versions."""
+    def _managed_field_entries(self, group: str, versions: list[str]) -> Iterator[tuple[_ApiClient, str]]:
+        """Yield the client and the object's `namespace/name` for each managedFields entry in these versions."""
         what = f"read the resources of {group}"
         try:
             answer = self._get(f"/apis/{quote(group)}", {}, what)
@@ -229,7 +234,7 @@ class KubeMaintenance(ApiReader):
                 key = f"{meta.namespace}/{meta.name}" if meta.namespace else meta.name
                 for entry in meta.managed_fields or ():
                     if entry.api_version in wanted_versions:
-                        yield f"{entry.api_version}/{resource.name}", entry.manager, key
+                        yield _ApiClient(f"{entry.api_version}/{resource.name}", entry.manager), key
 
 
 def _api_versions_for(resource: str, versions: Iterable[str]) -> Iterator[str]:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 #: Metadata that only the server writes. Source: Kubernetes API conventions, "Metadata".
-_METADATA = (
+_SERVER_METADATA = (
     "creationTimestamp",
     "deletionGracePeriodSeconds",
     "deletionTimestamp",
@@ -21,7 +21,7 @@ _METADATA = (
 #: The annotation of `kubectl apply`, which deletes fields that are only listed here.
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 #: Annotations that kubectl, controllers and the scheduler write again, and those that let a provisioner delete a disk.
-_ANNOTATIONS = (
+_REMOVED_ANNOTATIONS = (
     LAST_APPLIED,
     "deployment.kubernetes.io/revision",
     "kubernetes.io/service-account.uid",
@@ -73,7 +73,7 @@ def applicable(stored: Mapping[str, Any]) -> Applicable:
     """
     stored_metadata = stored.get("metadata") or {}
     manifest: dict[str, Any] = _copy(
-        {**stored, "metadata": {key: value for key, value in stored_metadata.items() if key not in _METADATA}}
+        {**stored, "metadata": {key: value for key, value in stored_metadata.items() if key not in _SERVER_METADATA}}
     )
     notes = []
     manifest.pop("status", None)
@@ -84,15 +84,15 @@ def applicable(stored: Mapping[str, Any]) -> Applicable:
         notes.append(f"its owner reference was removed; {names} may recreate it")
     facts = {
         "ownerReferences": [_without_uid(owner) for owner in owners],
-        "managedFields": _appliers(stored_metadata),
+        "managedFields": _server_side_apply_entries(stored_metadata),
         "lastApplied": (metadata.get("annotations") or {}).get(LAST_APPLIED),
     }
-    _remove(metadata, "annotations", _ANNOTATIONS)
+    _remove(metadata, "annotations", _REMOVED_ANNOTATIONS)
     kind = (_group(manifest), manifest.get("kind"))
     if kind in _CLEANERS:
-        kind_facts, kind_notes = _CLEANERS[kind](manifest, stored)
-        facts |= kind_facts
-        notes += kind_notes
+        cleaned = _CLEANERS[kind](manifest, stored)
+        facts.update(cleaned.facts)
+        notes += [cleaned.note] if cleaned.note else []
     if metadata.get("finalizers"):
         notes.append(f"it has finalizers ({', '.join(metadata['finalizers'])}), so their controllers must be running")
     template = _map_at(manifest, "spec", "template", "metadata")
@@ -152,7 +152,7 @@ def _without_uid(owner: Mapping[str, Any]) -> dict[str, Any]:
     return reference | ({"controller": True} if owner.get("controller") else {})
 
 
-def _appliers(metadata: Mapping[str, Any]) -> list[dict[str, Any]]:
+def _server_side_apply_entries(metadata: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Return which tools own which fields, without times."""
     # Source: Server-Side Apply, "Field management": an apply removes the fields that its manager alone had applied.
     entries = (
@@ -193,18 +193,23 @@ def _map_at(manifest: dict[str, Any], *path: str) -> dict[str, Any]:
     return value if isinstance(value, dict) else {}
 
 
-# ---- the fields of each kind: these functions remove them from the first object, and return facts and notes ----------
-
-_FactsAndNotes = tuple[dict[str, Any], list[str]]
+# ---- cleaners: each removes the generated fields of one kind from `manifest`, in place -------------------------------
 
 
-def _clean_namespace(manifest: dict[str, Any], _: Mapping[str, Any]) -> _FactsAndNotes:
+class _Cleaned(NamedTuple):
+    """What a cleaner adds to the result of `applicable`."""
+
+    facts: Mapping[str, Any] = {}
+    note: str = ""
+
+
+def _clean_namespace(manifest: dict[str, Any], _: Mapping[str, Any]) -> _Cleaned:
     """Remove the finalizers of the server."""
     manifest.pop("spec", None)
-    return {}, []
+    return _Cleaned()
 
 
-def _clean_service(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _FactsAndNotes:
+def _clean_service(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _Cleaned:
     """Remove the address that the server chose. Node ports stay, because load balancers are configured with them.
 
     An address that a user chose is kept, because kubelets, firewalls and mirrors are configured with it.
@@ -214,15 +219,16 @@ def _clean_service(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _Fact
     is_already_manifest = "uid" not in _map_at(dict(stored), "metadata")  # so its address is intended
     is_headless = address == "None"
     if is_already_manifest or is_headless or address is None:
-        return {}, []
+        return _Cleaned()
     if _is_set_by_client(stored, "clusterIP"):
-        return {}, []
+        return _Cleaned()
     for name in ("clusterIP", "clusterIPs"):
         spec.pop(name, None)
-    return {}, [f"its cluster IP {address} was removed; a new one is assigned when it is applied"] if address else []
+    note = f"its cluster IP {address} was removed; a new one is assigned when it is applied"
+    return _Cleaned(note=note if address else "")
 
 
-def _clean_job(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _FactsAndNotes:
+def _clean_job(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _Cleaned:
     """Remove the selector, which the server generates from the UID. It is only valid with `manualSelector`."""
     spec = _map_at(manifest, "spec")
     if not spec.get("manualSelector"):
@@ -231,26 +237,26 @@ def _clean_job(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _FactsAnd
             _remove(metadata, "labels", _JOB_LABELS)
     conditions = _map_at(dict(stored), "status").get("conditions") or ()
     final = [each for each in conditions if each["type"] in ("Complete", "Failed") and each["status"] == "True"]
-    return {"finished": bool(final)}, ["it runs again when it is applied"]
+    return _Cleaned(facts={"finished": bool(final)}, note="it runs again when it is applied")
 
 
-def _clean_pod(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _FactsAndNotes:
+def _clean_pod(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _Cleaned:
     """Remove the node, and the containers of `kubectl debug`, which a new Pod may not have."""
     # Source: Kubernetes 1.36, `pkg/apis/core/validation`, ValidatePodCreate.
     for name in ("nodeName", "ephemeralContainers"):
         _map_at(manifest, "spec").pop(name, None)
-    return {"finished": _map_at(dict(stored), "status").get("phase") in ("Succeeded", "Failed")}, []
+    return _Cleaned(facts={"finished": _map_at(dict(stored), "status").get("phase") in ("Succeeded", "Failed")})
 
 
-def _clean_claim(manifest: dict[str, Any], _: Mapping[str, Any]) -> _FactsAndNotes:
+def _clean_claim(manifest: dict[str, Any], _: Mapping[str, Any]) -> _Cleaned:
     """Keep the volume name: with a new volume, the data would be missing without an error."""
     _map_at(manifest, "metadata").pop("finalizers", None)
     name = _map_at(manifest, "spec").get("volumeName")
     note = f"it binds to volume {name} and its data; remove volumeName to get a new, empty volume"
-    return {}, [note] if name else []
+    return _Cleaned(note=note if name else "")
 
 
-def _clean_volume(manifest: dict[str, Any], _: Mapping[str, Any]) -> _FactsAndNotes:
+def _clean_volume(manifest: dict[str, Any], _: Mapping[str, Any]) -> _Cleaned:
     """Protect the disk from deletion, because another cluster may use it. A new PVC of the same name binds to it."""
     # Source: sig-storage-lib-external-provisioner, shouldDelete: the policy, the annotation and the finalizer let a
     # provisioner delete the disk of a volume that it never created.
@@ -260,21 +266,24 @@ def _clean_volume(manifest: dict[str, Any], _: Mapping[str, Any]) -> _FactsAndNo
     _map_at(manifest, "metadata").pop("finalizers", None)
     policy = spec.get("persistentVolumeReclaimPolicy", _RETAIN)
     if policy == _RETAIN:
-        return {}, []
+        return _Cleaned()
     spec["persistentVolumeReclaimPolicy"] = _RETAIN
-    return {"reclaimPolicy": policy}, [f"its reclaim policy was changed from {policy} to Retain, to keep the disk"]
+    return _Cleaned(
+        facts={"reclaimPolicy": policy},
+        note=f"its reclaim policy was changed from {policy} to Retain, to keep the disk",
+    )
 
 
-def _clean_secret(manifest: dict[str, Any], _: Mapping[str, Any]) -> _FactsAndNotes:
+def _clean_secret(manifest: dict[str, Any], _: Mapping[str, Any]) -> _Cleaned:
     """Remove the token of a service account. The server deletes a token for another UID, and fills an empty Secret."""
     if manifest.get("type") != _TOKEN:
-        return {}, []
+        return _Cleaned()
     manifest.pop("data", None)
-    return {}, ["its token was removed; a new one is issued when it is applied"]
+    return _Cleaned(note="its token was removed; a new one is issued when it is applied")
 
 
 #: API group (`v1` for the core group) and kind -> the function for its fields.
-_CLEANERS: Mapping[tuple[str, object], Callable[[dict[str, Any], Mapping[str, Any]], _FactsAndNotes]] = {
+_CLEANERS: Mapping[tuple[str, object], Callable[[dict[str, Any], Mapping[str, Any]], _Cleaned]] = {
     ("v1", "Namespace"): _clean_namespace,
     ("v1", "Service"): _clean_service,
     ("batch", "Job"): _clean_job,
@@ -376,9 +385,9 @@ def _is_default_rbac(stored: Mapping[str, Any]) -> bool:
 
 
 #: Source: k3s, `pkg/cloudprovider/servicelb.go`: it creates one for each LoadBalancer Service, named by its UID.
-_SERVICE_LB = _match_metadata("labels", "svccontroller.k3s.cattle.io/svcname")
+_is_k3s_service_lb = _match_metadata("labels", "svccontroller.k3s.cattle.io/svcname")
 _is_api_server_service = _match_name("kubernetes", namespace="default")
-_FLOW_CONTROL = _match_metadata("annotations", "apf.kubernetes.io/autoupdate-spec", "true")
+_is_default_flow_control = _match_metadata("annotations", "apf.kubernetes.io/autoupdate-spec", "true")
 
 #: API group (`v1` for the core group) and kind -> the function that recognizes what Kubernetes creates.
 _IS_GENERATED: Mapping[tuple[str, object], Callable[[Mapping[str, Any]], bool]] = {
@@ -392,14 +401,14 @@ _IS_GENERATED: Mapping[tuple[str, object], Callable[[Mapping[str, Any]], bool]] 
     ("v1", "Service"): _is_api_server_service,
     ("v1", "ServiceAccount"): _is_default_account,
     ("apiregistration.k8s.io", "APIService"): _match_metadata("labels", "kube-aggregator.kubernetes.io/automanaged"),
-    ("apps", "DaemonSet"): _SERVICE_LB,
+    ("apps", "DaemonSet"): _is_k3s_service_lb,
     ("certificates.k8s.io", "CertificateSigningRequest"): _always,
     ("certificates.k8s.io", "ClusterTrustBundle"): _is_api_server_bundle,
     ("coordination.k8s.io", "Lease"): _always,
     ("discovery.k8s.io", "EndpointSlice"): _is_generated_slice,
     ("events.k8s.io", "Event"): _always,
-    ("flowcontrol.apiserver.k8s.io", "FlowSchema"): _FLOW_CONTROL,
-    ("flowcontrol.apiserver.k8s.io", "PriorityLevelConfiguration"): _FLOW_CONTROL,
+    ("flowcontrol.apiserver.k8s.io", "FlowSchema"): _is_default_flow_control,
+    ("flowcontrol.apiserver.k8s.io", "PriorityLevelConfiguration"): _is_default_flow_control,
     ("k3s.cattle.io", "Addon"): _always,  # k3s and RKE2 keep these records of files on their servers
     ("k3s.cattle.io", "ETCDSnapshotFile"): _always,
     ("networking.k8s.io", "IPAddress"): _match_metadata("labels", "ipaddress.kubernetes.io/managed-by"),

@@ -118,7 +118,7 @@ class ApiObjects(ApiReader):
         if not exists:
             collection_path, _, _ = path.rpartition("/")
             try:
-                self._answered("POST", collection_path, what, query=query, body=manifest)
+                self._send_until_answered("POST", collection_path, what, query=query, body=manifest)
             except ApiConflict as err:
                 if err.reason != _EXISTS:
                     raise
@@ -126,16 +126,16 @@ class ApiObjects(ApiReader):
                 return
         metadata = {key: value for key, value in manifest["metadata"].items() if key != "finalizers"}
         changes = {**manifest, "metadata": metadata}
-        self._answered("PATCH", path, what, query=query, body=changes, content_type=MERGE_PATCH)
+        self._send_until_answered("PATCH", path, what, query=query, body=changes, content_type=MERGE_PATCH)
 
     def remove(self, path: str, uid: str) -> None:
         """Delete the object with this UID. Do nothing if it is gone, or if another object has taken its name."""
         # Source: Kubernetes, `DefaultGarbageCollectionPolicy` of Jobs: without a policy, their pods would stay.
         body = {"preconditions": {"uid": uid}, "propagationPolicy": "Background"}
         with suppress(ApiNotFound, ApiConflict):
-            self._answered("DELETE", path, f"delete {path}", body=body)
+            self._send_until_answered("DELETE", path, f"delete {path}", body=body)
 
-    def _answered(self, method: str, path: str, what: str, **request: Any) -> Response:
+    def _send_until_answered(self, method: str, path: str, what: str, **request: Any) -> Response:
         """Retry a request until the server responds without throttling it. Raise any other error immediately."""
 
         def attempt() -> Response | ApiError:

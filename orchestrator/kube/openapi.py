@@ -64,12 +64,12 @@ class KindSchema:
 
     kind: str
     root: Schema
-    named: Mapping[str, Schema]
+    schemas_by_name: Mapping[str, Schema]
 
     def why_impossible(self, path: JsonPath, value: str | None = None) -> str:
         """Return why no object can have this field, or this value in it; "" if one can."""
         try:
-            schema = self._follow(path, self.root, self.kind)
+            schema = self._validate_path(path, self.root, self.kind)
         except ValueError as err:
             return str(err)
         if value is None or value == plain(None):  # `<nil>`: `plain` formats values as Go does
@@ -82,29 +82,29 @@ class KindSchema:
             return f"{path.text} is never `{value}`: {hint}"
         return ""
 
-    def _follow(self, path: JsonPath, schema: Schema, where: str) -> Schema:
-        """Return the schema of what the path selects. Raise ValueError."""
+    def _validate_path(self, path: JsonPath, schema: Schema, where: str) -> Schema:
+        """Raise ValueError if the schema rules out the path. Otherwise return the schema of what it selects."""
         for part in path.parts:
             if part.name:
-                schema = self._resolve(_field(schema, part.name, where))
+                schema = self._resolve_ref(_require_field(schema, part.name, where))
                 where += f".{part.name}"
             elif part.is_recursive:
                 return _ANYTHING
             elif part.needs_list and schema.type not in ("", "array"):
                 raise ValueError(f"{where} is not a list")
             else:  # an index, a slice, a filter or `*`
-                schema = self._resolve(schema.items or _ANYTHING)
+                schema = self._resolve_ref(schema.items or _ANYTHING)
                 for operand in part.operands:
-                    self._follow(operand, schema, where)
+                    self._validate_path(operand, schema, where)
         return schema
 
-    def _resolve(self, schema: Schema) -> Schema:
+    def _resolve_ref(self, schema: Schema) -> Schema:
         # Source: OpenAPI 3.0 ignores the siblings of `$ref`, so a field with a description wraps it in `allOf`.
         ref = next((each.ref for each in (schema, *schema.all_of) if each.ref), "")
-        return self.named.get(ref.rpartition("/")[2], _ANYTHING) if ref else schema
+        return self.schemas_by_name.get(ref.rpartition("/")[2], _ANYTHING) if ref else schema
 
 
-def _field(schema: Schema, name: str, where: str) -> Schema:
+def _require_field(schema: Schema, name: str, where: str) -> Schema:
     if name in schema.properties:
         return schema.properties[name]
     if isinstance(schema.additional_properties, Schema):

@@ -170,12 +170,15 @@ def of_playbook(steps: Iterable[Sequence[str]]) -> tuple[Rule, ...]:
 
     `steps` contains each step's command line, without the program name.
     """
-    wanted: list[Rule] = []
-    for args in steps:
-        given = {*args, *(arg.partition("=")[0] for arg in args)}
-        command = args[0]
-        wanted += [rule for rule in permissions().get(command, ()) if not rule.flag or rule.flag in given]
+    wanted = [rule for args in steps for rule in _of_command_line(args)]
     return tuple(dict.fromkeys((*LEASE, *wanted)))
+
+
+def _of_command_line(args: Sequence[str]) -> list[Rule]:
+    """Return the permissions that a command always needs, and those of the flags in `args`."""
+    given = {*args, *(arg.partition("=")[0] for arg in args)}
+    command = args[0]
+    return [rule for rule in permissions().get(command, ()) if not rule.flag or rule.flag in given]
 
 
 def manifests(command: str) -> list[dict[str, Any]]:
@@ -184,8 +187,10 @@ def manifests(command: str) -> list[dict[str, Any]]:
     A ClusterRole comes first, then a Role for each namespace.
     """
     name, *flags = command.split()
-    # A flag that needs more permissions also changes the cluster. `of_playbook` adds the run lock for that.
-    wanted = of_playbook([(name, *flags)]) if flags else [rule for rule in permissions()[name] if not rule.flag]
+    if flags:  # a flag that needs more permissions also changes the cluster, so it needs the run lock
+        wanted = list(dict.fromkeys((*LEASE, *_of_command_line([name, *flags]))))
+    else:
+        wanted = [rule for rule in permissions()[name] if not rule.flag]
     role = f"orchestrator-{re.sub('[^a-z]+', '-', command.lower())}"
     namespaces = sorted({rule.namespace for rule in wanted})
     return [_role(role, namespace, [r for r in wanted if r.namespace == namespace]) for namespace in namespaces]

@@ -31,10 +31,10 @@ _STDIN_FD, _STDERR_FD = 0, 2
 #: The extension of a cluster that is passed to plugins.
 _EXTENSION = f"{_GROUP}/exec"
 #: One lock for each command line of a plugin.
-_LOGINS: dict[tuple[str, ...], threading.Lock] = {}
+_LOGIN_LOCKS: dict[tuple[str, ...], threading.Lock] = {}
 #: Environment variables whose values must not be shown.
 _SECRET = re.compile("secret|token|passw|key|credential", re.IGNORECASE)
-_TERMINAL = "run the command in a terminal, or log in from one first"
+_NO_TERMINAL_REMEDY = "run the command in a terminal, or log in from one first"
 
 
 class PluginCredential(msgspec.Struct, rename="camel"):
@@ -53,7 +53,12 @@ class _Credential(msgspec.Struct, rename="camel"):
 
 def run(plugin: Plugin, cluster: Cluster, ca: bytes, context: str) -> PluginCredential:
     """Run the plugin and return its credentials. The cluster is passed to the plugin on request."""
-    interactive = _interactive(plugin, context)
+    _validate(plugin, context)
+    mode = _interactive_mode(plugin)
+    has_terminal = os.isatty(_STDIN_FD)
+    if mode == "Always" and not has_terminal:
+        raise _failed(context, f"{plugin.command} needs a terminal", _NO_TERMINAL_REMEDY)
+    interactive = has_terminal and mode != "Never"
     spec: dict[str, object] = {"interactive": interactive}
     if plugin.provide_cluster_info:
         spec["cluster"] = _cluster_info(cluster, ca)
@@ -64,17 +69,17 @@ def run(plugin: Plugin, cluster: Cluster, ca: bytes, context: str) -> PluginCred
         | {"KUBERNETES_EXEC_INFO": json.dumps(info)}
     )
     # On a terminal, the user sees the plugin's output immediately, such as a login code. Otherwise errors quote it.
-    attended = os.isatty(_STDERR_FD) or interactive
+    inherits_stderr = os.isatty(_STDERR_FD) or interactive
     # Contexts often share a login, which only works for one process at a time (int128/kubelogin#389).
-    same_login = _LOGINS.setdefault((plugin.command, *plugin.args), threading.Lock())
+    login_lock = _LOGIN_LOCKS.setdefault((plugin.command, *plugin.args), threading.Lock())
     try:
-        with same_login:
+        with login_lock:
             done = child_process.run(
                 [plugin.command, *plugin.args],
                 env=environ,
                 stdin=None if interactive else subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
-                stderr=None if attended else subprocess.PIPE,
+                stderr=None if inherits_stderr else subprocess.PIPE,
             )
     except (OSError, ValueError) as err:
         why = "its kubeconfig entry contains invalid characters"
@@ -90,13 +95,17 @@ def run(plugin: Plugin, cluster: Cluster, ca: bytes, context: str) -> PluginCred
         detail = f": {tail}" if tail else ""
         raise _failed(context, f"{plugin.command} exited with code {done.returncode}{detail}")
     sys.stderr.write(output)
-    return _read(done.stdout, plugin, context)
+    return _parse_credential(done.stdout, plugin, context)
 
 
-def _interactive(plugin: Plugin, context: str) -> bool:
-    """Return whether the plugin may ask questions on the terminal."""
+def _interactive_mode(plugin: Plugin) -> str:
     default_mode = "IfAvailable" if plugin.api_version == _V1BETA1 else ""  # v1 requires the field
-    mode = plugin.interactive_mode or default_mode
+    return plugin.interactive_mode or default_mode
+
+
+def _validate(plugin: Plugin, context: str) -> None:
+    """Raise BadUsage if the plugin's entry in the kubeconfig is invalid."""
+    mode = _interactive_mode(plugin)
     if (
         not plugin.command
         or plugin.api_version not in (_V1, _V1BETA1)
@@ -108,10 +117,6 @@ def _interactive(plugin: Plugin, context: str) -> bool:
             remedy=f"in the kubeconfig, set apiVersion: {_V1} and interactiveMode: IfAvailable, or update the"
             " tool that wrote it",
         )
-    terminal = os.isatty(_STDIN_FD)
-    if mode == "Always" and not terminal:
-        raise _failed(context, f"{plugin.command} needs a terminal", _TERMINAL)
-    return terminal and mode != "Never"
 
 
 def _cluster_info(cluster: Cluster, ca: bytes) -> dict[str, object]:
@@ -129,7 +134,7 @@ def _cluster_info(cluster: Cluster, ca: bytes) -> dict[str, object]:
     return {key: value for key, value in info.items() if value} | {"config": config}
 
 
-def _read(output: bytes, plugin: Plugin, context: str) -> PluginCredential:
+def _parse_credential(output: bytes, plugin: Plugin, context: str) -> PluginCredential:
     try:
         answer = decoder(_Credential).decode(output)
     except (msgspec.MsgspecError, UnicodeDecodeError) as err:

@@ -43,7 +43,7 @@ def is_foreign_policy(group: str, resource: str) -> bool:
 
 
 def why_labels_stay(engines: Collection[str], pod: Pod, services: Iterable[Service]) -> str:
-    """Return why these engines make it unsafe for a pod to leave its Services; "" if they do not."""
+    """Return why these engines make it unsafe to remove a pod's Service labels; "" if they do not."""
     # Source: Cilium, "Kubernetes Without kube-proxy": traffic from outside is always balanced per packet, and UDP
     # sockets are closed with their backend.
     if CILIUM in engines or (CILIUM_SOCKET_LB in engines and not all(each.internal_tcp for each in services)):

@@ -19,7 +19,7 @@ LIFETIME_S = 600
 
 
 class ApiProbes(ApiObjects):
-    """Implements `cluster.protocols.ProbeObjects`."""
+    """Implements `cluster.protocols.ProbeObjects`. Each object is labeled with its `owner`, a step or a command."""
 
     def dns_service(self) -> DnsService | None:
         # kubeadm and k3s call it kube-dns, Kubespray coredns, and RKE2 rke2-coredns-rke2-coredns.
@@ -60,10 +60,14 @@ class ApiProbes(ApiObjects):
         metadata = {"generateName": "orchestrator-probe-", "labels": {PROBE_LABEL: owner}}
         body = {"apiVersion": "v1", "kind": kind, "metadata": metadata, "spec": spec}
         what = f"create a probe {kind}"
-        # Roles that may create pods for dry runs may not be allowed to delete them. Deleting a name that does not
-        # exist raises ApiForbidden for such a role, before it leaves a probe behind.
-        self._attempt("DELETE", f"{path}/orchestrator-probe", f"delete a probe {kind}", accepted=404)
-        return self._parse(decoder(dict[str, Any]), self._answered("POST", path, what, body=body), what)
+        self._require_delete_permission(path, kind)
+        answer = self._send_until_answered("POST", path, what, body=body)
+        return self._parse(decoder(dict[str, Any]), answer, what)
+
+    def _require_delete_permission(self, path: str, kind: str) -> None:
+        """Raise ApiForbidden if the probe would be left behind: some roles may create pods only for dry runs."""
+        nonexistent = f"{path}/orchestrator-probe"
+        self._attempt("DELETE", nonexistent, f"delete a probe {kind}", accepted=404)
 
     def delete(self, owner: str) -> None:
         for path in (_PODS, _SERVICES):

@@ -5,18 +5,21 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from operator import gt, lt
 
 from orchestrator.errors import BadUsage
 
 _KEY = r"[A-Za-z0-9][-A-Za-z0-9_./]*"
 _VALUE = r"[-A-Za-z0-9_.]*"
 # Source: API concepts, "Labels and selectors": requirements joined by commas.
-#: `!key`, `key`, `key=value`, `key!=value`, `key in (a,b)` or `key notin (a,b)`.
-_REQUIREMENT = re.compile(
-    rf"\s*(?:!(?P<absent>{_KEY})|(?P<key>{_KEY})(?:\s*(?P<sign>==?|!=)\s*(?P<value>{_VALUE})"
-    rf"|\s+(?P<word>in|notin)\s+\((?P<values>{_VALUE}(?:\s*,\s*{_VALUE})*)\))?)\s*"
-)
-_OPERATORS = {"=": "In", "==": "In", "in": "In", "!=": "NotIn", "notin": "NotIn", None: "Exists"}
+#: `key` or `!key`.
+_EXISTENCE = re.compile(rf"(?P<negated>!)?(?P<key>{_KEY})")
+#: `key=value`, `key==value` or `key!=value`.
+_EQUALITY = re.compile(rf"(?P<key>{_KEY})\s*(?P<operator>==?|!=)\s*(?P<values>{_VALUE})")
+#: `key in (a,b)` or `key notin (a,b)`.
+_MEMBERSHIP = re.compile(rf"(?P<key>{_KEY})\s+(?P<operator>in|notin)\s+\((?P<values>{_VALUE}(?:\s*,\s*{_VALUE})*)\)")
+_COMMA_OUTSIDE_PARENTHESES = re.compile(r",(?![^(]*\))")
+_OPERATORS = {"=": "In", "==": "In", "in": "In", "!=": "NotIn", "notin": "NotIn"}
 _NUMBER = re.compile(r"[+-]?[0-9]+")
 
 
@@ -41,8 +44,8 @@ class Requirement:
             case "DoesNotExist":
                 return self.key not in labels
             case "Gt" | "Lt" if all(_NUMBER.fullmatch(text) for text in (labels.get(self.key, ""), *self.values)):
-                sign = 1 if self.operator == "Gt" else -1
-                return all(sign * int(labels[self.key]) > sign * int(value) for value in self.values)
+                compare = gt if self.operator == "Gt" else lt
+                return all(compare(int(labels[self.key]), int(value)) for value in self.values)
             case _:
                 return False
 
@@ -80,15 +83,22 @@ class Selector:
 def parse_selector(flag: str, text: str) -> Selector:
     """Parse a flag's value as the API server would. Raise BadUsage if it is not a label selector."""
     requirements = []
-    for part in re.split(r",(?![^(]*\))", text) if text else ():  # at commas outside of parentheses
-        match = _REQUIREMENT.fullmatch(part)
-        if match is None:
+    parts = _COMMA_OUTSIDE_PARENTHESES.split(text) if text else []
+    for part in parts:
+        requirement = _parse_requirement(part.strip())
+        if requirement is None:
             raise BadUsage(
                 f"{flag}={text} is not a label selector",
                 remedy=f"for example {flag}=role=web or {flag}='zone in (a,b)'",
             )
-        listed = match["value"] if match["sign"] else match["values"]
-        values = () if listed is None else tuple(value.strip() for value in listed.split(","))
-        operator = "DoesNotExist" if match["absent"] else _OPERATORS[match["sign"] or match["word"]]
-        requirements.append(Requirement(match["absent"] or match["key"], operator, values))
+        requirements.append(requirement)
     return Selector(expressions=tuple(requirements))
+
+
+def _parse_requirement(text: str) -> Requirement | None:
+    if match := _EXISTENCE.fullmatch(text):
+        return Requirement(match["key"], "DoesNotExist" if match["negated"] else "Exists")
+    if match := _EQUALITY.fullmatch(text) or _MEMBERSHIP.fullmatch(text):
+        values = tuple(value.strip() for value in match["values"].split(","))
+        return Requirement(match["key"], _OPERATORS[match["operator"]], values)
+    return None

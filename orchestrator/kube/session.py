@@ -1,9 +1,6 @@
 """Send requests to one API server.
 
 `Session.send` repeats a request only after rejected credentials were refreshed. `with_retries` retries failures.
-
-A `choice` is the chosen kubeconfig context. `choice.login` is its user entry. `choice.server` and `identities.server`
-are its cluster entry, whose own `server` is the URL.
 """
 
 from __future__ import annotations
@@ -107,9 +104,9 @@ class Session:
 
     def __init__(self, choice: kubeconfig.Choice, clock: Clock | None = None) -> None:
         self.identities = Identities(choice)
-        settings = self.identities.server
-        self.server = settings.server.rstrip("/")
-        self.proxy = settings.proxy_url or proxies.of_environment(self.server, os.environ)
+        cluster = self.identities.cluster
+        self.server = cluster.server.rstrip("/")
+        self.proxy = cluster.proxy_url or proxies.of_environment(self.server, os.environ)
         self.choice = choice
         #: The server is expected to be up or to come back: it has granted a request, or a run is in progress. Commands
         #: that wait for the API set this to lift the `FIRST_CONTACT_S` limit.
@@ -117,7 +114,7 @@ class Session:
         self.offline: OrchestratorError | None = None  # the error that all requests raise
         self._clock = clock or SystemClock()
         self._first_request_at: float | None = None
-        self._responded = False  # an API server has sent a response, with any status
+        self._has_seen_response = False  # an API server has sent a response, with any status
         self._lock = threading.Lock()
         self._tls_material: tuple[bytes, ...] = ()
         self._client: ApiClient | None = None
@@ -153,7 +150,7 @@ class Session:
         """Return the server's certificate in DER, without verification; b"" without one. No credentials are sent."""
         if not self.server.startswith("https://"):
             return b""
-        unverified = msgspec.structs.replace(self.identities.server, insecure_skip_tls_verify=True)
+        unverified = msgspec.structs.replace(self.identities.cluster, insecure_skip_tls_verify=True)
         with (
             contextlib.suppress(*transport.FAILURES),
             transport.client(unverified, self.proxy, UserIdentity(), ca=b"") as client,
@@ -184,7 +181,7 @@ class Session:
         response = Response(answer.status, answer.headers, answer.read())
         from_load_balancer = response.status in _GATEWAY_ERRORS and read_status(response.body) is None
         if not from_load_balancer:
-            self._responded = True
+            self._has_seen_response = True
         return response
 
     def with_retries(
@@ -208,22 +205,16 @@ class Session:
 
     def _first_contact_left_s(self) -> float:
         """Return how much of `FIRST_CONTACT_S` is left; infinity if that limit does not apply."""
-        if self.answered or self._responded or self._first_request_at is None:
+        if self.answered or self._has_seen_response or self._first_request_at is None:
             return math.inf
         return self._first_request_at + FIRST_CONTACT_S - self._clock.now()
-
-    def _limit_timeout(self, timeout_s: float) -> float:
-        """Return the timeout for a request, shortened if the server has never responded."""
-        if self._first_request_at is None:
-            self._first_request_at = self._clock.now()
-        return min(timeout_s, max(_ATTEMPT_SHARE * self._first_contact_left_s(), _MIN_ATTEMPT_S))
 
     def stream(self, path: str, *, query: Mapping[str, str], read_timeout_s: float) -> WatchStream:
         """Send a GET, and return the response as a stream."""
         answer = self._request("GET", path, query, headers={}, timeout_s=read_timeout_s, read_body=False)
         if answer.status != 200:
             raise self.failure(Response(answer.status, answer.headers, answer.read()), f"watch {path}")
-        self._responded = True
+        self._has_seen_response = True
         return WatchStream(answer.response)
 
     def failure(self, answer: Response, what: str) -> ApiError:
@@ -255,7 +246,10 @@ class Session:
         read_body: bool = True,
     ) -> RESTResponse:
         """Send a request. Without `read_body`, the caller streams the response."""
-        timeout_s = self._limit_timeout(timeout_s)
+        if self._first_request_at is None:
+            self._first_request_at = self._clock.now()
+        first_contact_timeout_s = max(_ATTEMPT_SHARE * self._first_contact_left_s(), _MIN_ATTEMPT_S)
+        timeout_s = min(timeout_s, first_contact_timeout_s)
         if self.offline:
             raise self.offline
         url = f"{self.server}{path}" + (f"?{urlencode(query)}" if query else "")
@@ -284,7 +278,7 @@ class Session:
             if not self.identities.reload_ca():
                 raise
             answer = attempt(identity)
-        if answer.status == 401 and self.identities.renewed(identity):
+        if answer.status == 401 and self.identities.try_refresh(identity):
             answer.response.drain_conn()
             answer = attempt(self.identities.current())
         return answer
@@ -316,7 +310,7 @@ class Session:
             tls_material = (identity.certificate, identity.key, ca_pem)
             if self._client is None or tls_material != self._tls_material:
                 try:
-                    client = transport.client(self.identities.server, self.proxy, identity, ca_pem)
+                    client = transport.client(self.identities.cluster, self.proxy, identity, ca_pem)
                 except (OSError, ValueError) as err:
                     if self._client:  # the files are being rewritten; the old ones remain valid for a while
                         return self._client
@@ -353,10 +347,7 @@ class Session:
 def connect(path: str | None, context: str | None, clock: Clock | None = None) -> Session:
     """Return a session for the context. Run its credential plugin, but send no request."""
     choice = kubeconfig.choose(path, context)
-    if first_problem := next(_problems(choice), None):
-        problem, remedy = first_problem
-        default_remedy = f"fix {', '.join(str(p) for p in choice.files)}, or get a new kubeconfig"
-        raise BadUsage(f"context {choice.context}: {problem}", remedy=remedy or default_remedy)
+    _validate_context(choice)
     session = Session(choice, clock)
     _ = session.identities.ca_pem, session.identities.current()  # fail fast if they are unusable
     if choice.server and choice.server.insecure_skip_tls_verify:
@@ -364,22 +355,27 @@ def connect(path: str | None, context: str | None, clock: Clock | None = None) -
     return session
 
 
-def _problems(choice: kubeconfig.Choice) -> Iterator[tuple[str, str]]:
-    """Yield what is invalid, each with a hint or "". Source: client-go `tools/clientcmd/validation.go`."""
+def _validate_context(choice: kubeconfig.Choice) -> None:
+    """Raise BadUsage if the cluster or user entry is invalid. Source: client-go `tools/clientcmd/validation.go`."""
+
+    def invalid(problem: str, remedy: str = "") -> BadUsage:
+        default_remedy = f"fix {', '.join(str(p) for p in choice.files)}, or get a new kubeconfig"
+        return BadUsage(f"context {choice.context}: {problem}", remedy=remedy or default_remedy)
+
     cluster, user = choice.server, choice.login
     if not cluster:
-        yield f"cluster {choice.cluster} is not defined" if choice.cluster else "no cluster is set", ""
-    elif urlsplit(cluster.server).scheme not in ("http", "https") or not proxies.is_url(cluster.server):
+        raise invalid(f"cluster {choice.cluster} is not defined" if choice.cluster else "no cluster is set")
+    if urlsplit(cluster.server).scheme not in ("http", "https") or not proxies.is_url(cluster.server):
         fix = str(suggest.kubectl("config set-cluster", choice.cluster, "--server=https://HOST:6443"))
-        yield f"cluster {choice.cluster} has an invalid server URL ({cluster.server or 'none'})", fix
-    elif cluster.proxy_url and not proxies.is_url(cluster.proxy_url):
-        yield "proxy-url must start with http://, https:// or socks5://", ""
-    elif cluster.insecure_skip_tls_verify and (cluster.certificate_authority or cluster.certificate_authority_data):
-        yield "certificate-authority and insecure-skip-tls-verify cannot both be set", ""
+        raise invalid(f"cluster {choice.cluster} has an invalid server URL ({cluster.server or 'none'})", fix)
+    if cluster.proxy_url and not proxies.is_url(cluster.proxy_url):
+        raise invalid("proxy-url must start with http://, https:// or socks5://")
+    if cluster.insecure_skip_tls_verify and (cluster.certificate_authority or cluster.certificate_authority_data):
+        raise invalid("certificate-authority and insecure-skip-tls-verify cannot both be set")
     if choice.user and not user:
-        yield f"user {choice.user} is not defined, or its `user` entry is empty", ""
-    elif user and not user.as_user and (user.as_uid or user.as_groups or user.as_user_extra):
-        yield f"user {choice.user} sets as-uid, as-groups or as-user-extra without `as`", ""
+        raise invalid(f"user {choice.user} is not defined, or its `user` entry is empty")
+    if user and not user.as_user and (user.as_uid or user.as_groups or user.as_user_extra):
+        raise invalid(f"user {choice.user} sets as-uid, as-groups or as-user-extra without `as`")
 
 
 def unconnected(path: str | None, context: str | None, why: OrchestratorError, clock: Clock | None = None) -> Session:

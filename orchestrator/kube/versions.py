@@ -22,10 +22,14 @@ LAG_SINCE_MINOR = 25
 #: How many minor versions a controller manager or a scheduler may be older than its API server.
 MANAGER_MAY_LAG = 1
 
-_VERSION = re.compile(r"^v?(\d+)\.(\d+)(?:\.(\d+))?(?:-(alpha|beta|rc)\.(\d+))?([-+].+)?")
-#: The stages of pre-releases in order; a release is later than all of them.
-_STAGES = ("alpha", "beta", "rc", "")
-_RELEASED = _STAGES.index("")
+_VERSION = re.compile(
+    r"^v?(?P<major>\d+)\.(?P<minor>\d+)(?:\.(?P<patch>\d+))?"  # v1.37.0
+    r"(?:-(?P<prerelease>alpha|beta|rc)\.(?P<number>\d+))?"  # -rc.1
+    r"(?P<vendor>[-+].+)?"  # +k3s1
+)
+#: The kinds of pre-releases in order; a release is later than all of them.
+_PRERELEASE_NAMES = ("alpha", "beta", "rc", "")
+_RELEASED = _PRERELEASE_NAMES.index("")
 #: The first minor versions in which the kubelet refuses cgroup v1, and for which containerd 1.x gets a warning.
 #: Source: changelog of 1.35 (#134298). #139121 announced the end of containerd 1.x for
 #: 1.38, but the kubelet 1.38 starts with it: `getCgroupDriverFromCRI` in `cmd/kubelet/app/server.go`.
@@ -34,13 +38,13 @@ CGROUP_V1_FAILS, CONTAINERD_1_WARNS = (1, 35), (1, 36)
 
 @dataclass(frozen=True, slots=True, order=True)
 class Version:
-    """A version. `stage` and `number` belong to a pre-release; a release has the last stage and 0."""
+    """A version, such as `v1.37.0` or `v1.37.0-rc.1`."""
 
     major: int
     minor: int
     patch: int
-    stage: int = _RELEASED
-    number: int = 0
+    stage: int = _RELEASED  # an index into `_PRERELEASE_NAMES`
+    number: int = 0  # the 1 of `rc.1`
     #: The suffix of a provider, such as `-eks-1a2b` or `+k3s1`. Comparisons ignore it.
     vendor: str = field(default="", compare=False)
 
@@ -55,7 +59,7 @@ class Version:
         return self.stage == _RELEASED
 
     def __str__(self) -> str:
-        pre = "" if self.released else f"-{_STAGES[self.stage]}.{self.number}"
+        pre = "" if self.released else f"-{_PRERELEASE_NAMES[self.stage]}.{self.number}"
         return f"v{self.major}.{self.minor}.{self.patch}{pre}{self.vendor}"
 
 
@@ -78,14 +82,13 @@ def parse(text: str) -> Version | None:
     match = _VERSION.match(text)
     if match is None:
         return None
-    stage = _STAGES.index(match[4] or "")
     return Version(
-        major=int(match[1]),
-        minor=int(match[2]),
-        patch=int(match[3] or 0),
-        stage=stage,
-        number=int(match[5] or 0),
-        vendor=match[6] or "",
+        major=int(match["major"]),
+        minor=int(match["minor"]),
+        patch=int(match["patch"] or 0),
+        stage=_PRERELEASE_NAMES.index(match["prerelease"] or ""),
+        number=int(match["number"] or 0),
+        vendor=match["vendor"] or "",
     )
 
 
@@ -147,16 +150,16 @@ def violations(parts: Iterable[Component]) -> tuple[Violation, ...]:
         return ()
     oldest = min(servers)
     newest = max(servers)
-    all_violations = (_violation(part, oldest, newest) for part in everything)
-    proxies = (_proxy_kubelet_skew(part, everything) for part in everything if part.component == "kube-proxy")
-    return tuple(v for v in (*all_violations, *proxies) if v is not None)
+    against_servers = (_api_server_skew(part, oldest, newest) for part in everything)
+    against_kubelets = (_proxy_kubelet_skew(part, everything) for part in everything if part.component == "kube-proxy")
+    return tuple(v for v in (*against_servers, *against_kubelets) if v is not None)
 
 
-def _violation(part: Component, oldest: Version, newest: Version) -> Violation | None:
+def _api_server_skew(part: Component, oldest: Version, newest: Version) -> Violation | None:
     low, high, rule = _limits(part, oldest, newest)
     if low <= part.version.line <= high:
         return None
-    return Violation(part, rule, _range(low, high))
+    return Violation(part, rule, _format_range(low, high))
 
 
 def _limits(part: Component, oldest: Version, newest: Version) -> tuple[tuple[int, int], tuple[int, int], str]:
@@ -184,7 +187,9 @@ def _proxy_kubelet_skew(proxy: Component, parts: Iterable[Component]) -> Violati
     high = _newer(kubelet, lag)
     if low <= proxy.version.line <= high:
         return None
-    return Violation(proxy, f"kube-proxy must be within {lag} minor versions of its node's kubelet", _range(low, high))
+    return Violation(
+        proxy, f"kube-proxy must be within {lag} minor versions of its node's kubelet", _format_range(low, high)
+    )
 
 
 def _allowed_lag(version: Version) -> int:
@@ -203,7 +208,7 @@ def _newer(version: Version, minors: int) -> tuple[int, int]:
     return version.major, version.minor + minors
 
 
-def _range(low: tuple[int, int], high: tuple[int, int]) -> str:
+def _format_range(low: tuple[int, int], high: tuple[int, int]) -> str:
     first, last = (f"{major}.{minor}" for major, minor in (low, high))
     return first if low == high else f"{first} to {last}"
 
@@ -235,14 +240,14 @@ def target(wanted: str, offered: Iterable[Version]) -> Version:
     `offered` has the versions in the package repositories of the nodes.
     """
     known = sorted(set(offered))
-    named = parse(wanted)
-    if named is None:
+    requested = parse(wanted)
+    if requested is None:
         raise Refused(
             f"{wanted!r} is not a Kubernetes version", remedy="use a minor or patch version, such as 1.37 or 1.37.2"
         )
     is_minor_only = re.fullmatch(r"v?\d+\.\d+", wanted) is not None
-    releases_of_minor = [v for v in known if v.line == named.line and v.released]
-    matching = releases_of_minor if is_minor_only else [v for v in known if v == named]
+    releases_of_minor = [v for v in known if v.line == requested.line and v.released]
+    matching = releases_of_minor if is_minor_only else [v for v in known if v == requested]
     if not matching:
         raise Refused(
             f"Kubernetes {wanted.removeprefix('v')} is not available in the nodes' package repositories",
@@ -264,10 +269,10 @@ def downgrade(current: Version, to: Version) -> Refused:
 def upgrade_path(
     current: Version, to: Version, offered: Iterable[Version], *, workers: WorkerOrder, kubelet: Version
 ) -> UpgradePath:
-    """Return the steps from the API server's version to `to`: one for each minor, at its newest available release.
+    """Return the stages from the API server's version to `to`: one for each minor, at its newest available release.
 
     `current` is the version of the oldest API server, and `kubelet` that of the oldest worker. Workers are upgraded in
-    each step, or only when necessary: in the last step, and before they become too old for the API server. The result
+    each stage, or only when necessary: in the last stage, and before they become too old for the API server. The result
     is empty if the cluster already runs that version.
     """
     if to < current:
@@ -276,15 +281,15 @@ def upgrade_path(
         raise Refused(f"cannot upgrade from {current} to {to}: the major version differs", remedy=f"see {POLICY}")
     if to == current and kubelet == current:
         return ()
-    newest = _newest(v for v in offered if v.released)
-    stops = [_intermediate_release(minor, to, newest) for minor in range(current.minor + 1, to.minor)]
-    stops += [to]
-    if _is_too_old_for(kubelet, stops[0]):
-        stops = [current, *stops]  # workers catch up first, or the skew would become too large
-    return tuple(_with_workers(stops, kubelet, workers))
+    newest = _newest_by_minor(v for v in offered if v.released)
+    targets = [_intermediate_release(minor, to, newest) for minor in range(current.minor + 1, to.minor)]
+    targets += [to]
+    if _is_too_old_for(kubelet, targets[0]):
+        targets = [current, *targets]  # workers catch up first, or the skew would become too large
+    return tuple(_plan_stages(targets, kubelet, workers))
 
 
-def _newest(offered: Iterable[Version]) -> Mapping[tuple[int, int], Version]:
+def _newest_by_minor(offered: Iterable[Version]) -> Mapping[tuple[int, int], Version]:
     return {v.line: v for v in sorted(offered)}
 
 
@@ -298,10 +303,12 @@ def _intermediate_release(minor: int, to: Version, newest: Mapping[tuple[int, in
     return release
 
 
-def _with_workers(stops: list[Version], kubelet: Version, workers: WorkerOrder) -> Iterator[Stage]:
-    """Upgrade workers as requested, and before they would be too old for the next step."""
-    for stop, next_stop in zip(stops, [*stops[1:], None], strict=True):
-        includes_workers = workers is WorkerOrder.EACH_HOP or next_stop is None or _is_too_old_for(kubelet, next_stop)
+def _plan_stages(targets: list[Version], kubelet: Version, workers: WorkerOrder) -> Iterator[Stage]:
+    """Upgrade workers as requested, and before they would be too old for the next stage."""
+    for version, next_version in zip(targets, [*targets[1:], None], strict=True):
+        includes_workers = (
+            workers is WorkerOrder.EACH_HOP or next_version is None or _is_too_old_for(kubelet, next_version)
+        )
         if includes_workers:
-            kubelet = stop
-        yield Stage(stop, includes_workers)
+            kubelet = version
+        yield Stage(version, includes_workers)

@@ -1,9 +1,9 @@
 """One view of a large cluster for a whole run. Each read is as fresh as a list, but transfers only the changes.
 
-A "moment" is a number from a counter that orders reads and freshness proofs. A read may use a watch's data only if a
-proof began after the read's moment. A "feed" is a watch that collects one resource's changes. A "proof" asks the API
-server for the current resource version, and waits until the feed has reached it. For the reasons, see
-`docs/dev/decisions/0025-one-view-per-run.md`.
+A resource is listed once, and then a watch (`ChangeFeed`) collects its changes. Before a read uses them, the feed is
+synced: it has to reach the API server's current resource version. If it does not, the resource is listed again.
+Reads and syncs are ordered by the ticks of a logical clock, so that one sync serves all reads that began before it.
+For the reasons, see `docs/dev/decisions/0025-one-view-per-run.md`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ Resources = tuple[Resource[T], ...]
 
 #: After this many watches in a row that were forbidden or got no bookmark, a resource is only listed.
 MAX_FAILURES = 3
-#: Earlier than every moment.
+#: Earlier than every tick.
 _NEVER = 0
 
 
@@ -55,30 +55,30 @@ class Lister(Protocol):
 
 
 @dataclass(slots=True)
-class _Tracked:
+class _SyncState:
     """How one resource is kept up to date."""
 
     feed: ChangeFeed[Any] | None = None
     names: set[str] = field(default_factory=set)  # of its objects in the snapshot
     version: str = ""  # of these objects
-    proven_at: int = _NEVER  # the list and the feed have every change from before this moment
+    synced_at: int = _NEVER  # the list and the feed have every change from before this tick
     list_s: float = 0.0  # how long the last list took
-    failures: int = 0
+    watch_failures: int = 0
     lock: threading.Lock = field(default_factory=threading.Lock)
 
     def invalidate(self) -> None:
-        """Stop watching, and make the next read list the resource."""
-        self.proven_at = _NEVER
+        """Stop watching, count a forbidden watch as a failure, and make the next read list the resource."""
+        self.synced_at = _NEVER
         if self.feed:
             self.feed.close()
             if self.feed.forbidden:
-                self.failures += 1
+                self.watch_failures += 1
             self.feed = None
 
 
 @dataclass(slots=True)
-class _Stored:
-    """The latest snapshot of some resources. Take its lock before that of a `_Tracked`."""
+class _CachedSnapshot:
+    """The latest snapshot of some resources. Take its lock before that of a `_SyncState`."""
 
     snapshot: Snapshot[Any] = field(default_factory=lambda: Snapshot.of({}))
     lock: threading.Lock = field(default_factory=threading.Lock)
@@ -92,110 +92,112 @@ class ClusterView:
         self._session = session
         self._clock = clock
         self._lister = lister
-        self._moments = itertools.count(1)  # not a clock, which can return the same time twice
-        self._tracked: dict[Resource[Any], _Tracked] = {}
-        self._stored: dict[Resources[Any], _Stored] = {}
+        self._ticks = itertools.count(1)  # a real clock can return the same time twice
+        self._sync_states: dict[Resource[Any], _SyncState] = {}
+        self._snapshots: dict[Resources[Any], _CachedSnapshot] = {}
         self._closed = threading.Event()
 
     def close(self) -> None:
         """Stop all watches."""
         self._closed.set()
-        for tracked in self._tracked.copy().values():
-            if feed := tracked.feed:
+        for state in self._sync_states.copy().values():
+            if feed := state.feed:
                 feed.close()
 
     def catch_up(self) -> int:
-        """Bring all watched resources up to date in parallel. Return the moment to pass to `read`."""
-        moment = next(self._moments)
-        self._prove_all(self._tracked.copy(), moment)
-        return moment
+        """Bring all watched resources up to date in parallel. Return the tick to pass to `read`."""
+        tick = next(self._ticks)
+        self._sync_feeds(self._sync_states.copy(), tick)
+        return tick
 
     def is_watched(self, resource: Resource[Any]) -> bool:
         """Return whether a read can probably do without a list."""
-        feed = self._tracked[resource].feed if resource in self._tracked else None
+        feed = self._sync_states[resource].feed if resource in self._sync_states else None
         return feed is not None and not feed.closed
 
     def last_read(self, resources: Resources[T]) -> tuple[T, ...]:
         """Return objects that may be stale, to estimate what a list would cost."""
-        return self._stored[resources].snapshot if resources in self._stored else ()
+        return self._snapshots[resources].snapshot if resources in self._snapshots else ()
 
-    def read(self, resources: Resources[T], moment: int | None = None) -> tuple[Snapshot[T], str]:
-        """Return the objects with every change from before `moment` or this call, and the last resource's version."""
-        moment = moment or next(self._moments)
-        self._prove_all(resources, moment)
-        stored = self._stored.setdefault(resources, _Stored())
-        with stored.lock:
+    def read(self, resources: Resources[T], tick: int | None = None) -> tuple[Snapshot[T], str]:
+        """Return the objects with every change from before `tick` or this call, and the last resource's version."""
+        tick = tick or next(self._ticks)
+        self._sync_feeds(resources, tick)
+        cached = self._snapshots.setdefault(resources, _CachedSnapshot())
+        with cached.lock:
             for resource in resources:
-                tracked = self._tracked.setdefault(resource, _Tracked())
-                with tracked.lock:
-                    self._update(stored, resource, moment)
-            return stored.snapshot, tracked.version
+                state = self._sync_states.setdefault(resource, _SyncState())
+                with state.lock:
+                    self._update_snapshot(cached, resource, tick)
+            return cached.snapshot, self._sync_states[resources[-1]].version
 
-    def _prove_all(self, resources: Iterable[Resource[Any]], moment: int) -> None:
-        unproven = [each for each in resources if self.is_watched(each) and self._tracked[each].proven_at < moment]
-        if unproven:
-            run_all(unproven, lambda resource: self._prove(resource, moment))
+    def _sync_feeds(self, resources: Iterable[Resource[Any]], tick: int) -> None:
+        stale = [each for each in resources if self.is_watched(each) and self._sync_states[each].synced_at < tick]
+        if stale:
+            run_all(stale, lambda resource: self._sync_feed(resource, tick))
 
-    def _prove(self, resource: Resource[Any], moment: int) -> None:
-        tracked = self._tracked[resource]
-        with tracked.lock:
-            proven_by_other_thread = tracked.proven_at > moment
-            if tracked.feed is None or tracked.feed.closed or proven_by_other_thread:
+    def _sync_feed(self, resource: Resource[Any], tick: int) -> None:
+        state = self._sync_states[resource]
+        with state.lock:
+            synced_by_other_thread = state.synced_at > tick
+            if state.feed is None or state.feed.closed or synced_by_other_thread:
                 return
-            began = next(self._moments)
+            sync_tick = next(self._ticks)
             # Waiting longer than a list takes would not pay off.
-            if tracked.feed.catch_up(lambda: self._lister.current_version(resource), patience_s=tracked.list_s):
-                tracked.proven_at = began
-                tracked.failures = 0
-            elif not tracked.feed.closed:  # the watch works, but did not reach the version in time
-                tracked.failures += 1
-                tracked.feed.close()
+            if state.feed.catch_up(lambda: self._lister.current_version(resource), patience_s=state.list_s):
+                state.synced_at = sync_tick
+                state.watch_failures = 0
+            elif not state.feed.closed:  # the watch works, but did not reach the version in time
+                state.watch_failures += 1
+                state.feed.close()
 
-    def _update(self, stored: _Stored, resource: Resource[Any], moment: int) -> None:
+    def _update_snapshot(self, cached: _CachedSnapshot, resource: Resource[Any], tick: int) -> None:
         """Apply a resource's changes to the snapshot. The caller holds both locks."""
-        tracked = self._tracked[resource]
+        state = self._sync_states[resource]
         try:
-            changes = self._changes(resource, stored.snapshot, moment)
+            changes = self._take_changes_or_relist(resource, cached.snapshot, tick)
             # Names are added first and removed last, so that a list after a failure finds every deleted object.
-            tracked.names.update(changes)
-            stored.snapshot = stored.snapshot.updated(changes, sort=resource.sorted_by_name)
+            state.names.update(changes)
+            cached.snapshot = cached.snapshot.updated(changes, sort=resource.sorted_by_name)
         except BaseException:
-            tracked.invalidate()  # the feed does not repeat the changes that were lost
+            state.invalidate()  # the feed does not repeat the changes that were lost
             raise
-        tracked.names.difference_update(name for name, fact in changes.items() if fact is None)
+        state.names.difference_update(name for name, item in changes.items() if item is None)
 
-    def _changes(self, resource: Resource[T], known: Snapshot[T], moment: int) -> dict[str, T | None]:
+    def _take_changes_or_relist(self, resource: Resource[T], known: Snapshot[T], tick: int) -> dict[str, T | None]:
         """Return the objects that have changed since `known`, by name. None stands for a deleted object."""
-        tracked = self._tracked[resource]
-        if tracked.feed is None and tracked.proven_at > moment:  # another thread has just listed it
+        state = self._sync_states[resource]
+        is_synced = state.synced_at > tick
+        if is_synced and state.feed is None:  # another thread has just listed it
             return {}
-        if tracked.feed and not tracked.feed.closed and tracked.proven_at > moment:
-            changes, version = tracked.feed.take_changes()
-            tracked.version = str(version)
+        if is_synced and state.feed and not state.feed.closed:
+            changes, version = state.feed.take_changes()
+            state.version = str(version)
             return changes
-        return self._list(resource, known)
+        return self._relist_and_watch(resource, known)
 
-    def _list(self, resource: Resource[T], known: Snapshot[T]) -> dict[str, T | None]:
+    def _relist_and_watch(self, resource: Resource[T], known: Snapshot[T]) -> dict[str, T | None]:
         """List a resource, and watch it from there if that pays off. Return how it differs from `known`."""
-        tracked = self._tracked[resource]
-        tracked.invalidate()
+        state = self._sync_states[resource]
+        state.invalidate()
 
-        def convert(obj: Any) -> tuple[str, T | None]:
+        def convert_or_reuse(obj: Any) -> tuple[str, T | None]:
             name = resource.name_of(obj.metadata)
-            fact = resource.convert(obj)
+            item = resource.convert(obj)
             old = known.by_name.get(name)
-            return name, old if old == fact else fact  # so that the cluster is not in memory twice
+            return name, old if old == item else item  # so that the cluster is not in memory twice
 
-        moment = next(self._moments)
+        tick = next(self._ticks)
         began = self._clock.now()
-        listed, tracked.version = self._lister.list_resource(resource, convert)
-        tracked.proven_at = moment
-        tracked.list_s = self._clock.now() - began
-        pays_off = len(listed) >= self.limits.resource and tracked.failures < MAX_FAILURES
-        can_compare_versions = tracked.version.isdecimal()  # a proof compares them as numbers
+        listed, state.version = self._lister.list_resource(resource, convert_or_reuse)
+        state.synced_at = tick
+        state.list_s = self._clock.now() - began
+        pays_off = len(listed) >= self.limits.resource and state.watch_failures < MAX_FAILURES
+        can_compare_versions = state.version.isdecimal()  # a sync compares them as numbers
         if pays_off and can_compare_versions and not self._closed.is_set():
-            tracked.feed = ChangeFeed(self._session, self._clock, resource, int(tracked.version))
+            state.feed = ChangeFeed(self._session, self._clock, resource, int(state.version))
             if self._closed.is_set():  # `close` ran in the meantime, and may have missed this feed
-                tracked.feed.close()
-        deleted = dict.fromkeys(tracked.names.difference(name for name, _ in listed))
-        return deleted | {name: fact for name, fact in listed if fact is not known.by_name.get(name)}
+                state.feed.close()
+        deleted = dict.fromkeys(state.names.difference(name for name, _ in listed))
+        changed = {name: item for name, item in listed if item is not known.by_name.get(name)}
+        return deleted | changed

@@ -100,13 +100,15 @@ class Watch(Generic[T]):
                 stream.close()
         for line in stream.lines():
             if line.strip():
-                yield self._checked(self.decode(_EVENT, line))
+                yield self._decode_event(line)
 
     def decode(self, kind: msgspec.json.Decoder[D], sent: bytes | msgspec.Raw) -> D:
         """Decode what the server sent. Raise FactUnreadable if it is not from an API server."""
         return decode_answer(kind, sent, "follow a watch", self._session.server)
 
-    def _checked(self, event: WatchEvent) -> WatchEvent:
+    def _decode_event(self, line: bytes) -> WatchEvent:
+        """Decode one line of the stream. Raise an ERROR event as an exception."""
+        event = self.decode(_EVENT, line)
         if event.type != "ERROR":
             return event
         status = self.decode(_STATUS, event.object)
@@ -115,15 +117,9 @@ class Watch(Generic[T]):
         message = f"the watch failed: {status.message[:256]}"
         raise ApiUnreachable(message, remedy="it will be reopened", status=status.code)
 
-    def pause(self, attempt: int, err: ApiError | None = None) -> int:
-        """Wait before attempt number `attempt`, from 0, or until the context is left.
-
-        Return the number of the next attempt. Raise `err` if the server keeps refusing the watch.
-        """
-        if err and not err.retryable and attempt >= REFUSALS:
-            raise err
-        self._closed.wait(REOPEN_S[min(attempt, len(REOPEN_S) - 1)])
-        return attempt + 1
+    def back_off(self, failures: int) -> None:
+        """Wait before reopening, longer after more consecutive failures. Leaving the context ends the wait."""
+        self._closed.wait(REOPEN_S[min(failures, len(REOPEN_S) - 1)])
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,7 +152,7 @@ def objects(
     session: Session, path: str, query: Mapping[str, str], kind: type[O], relist: Callable[[], tuple[list[O], str]]
 ) -> Watch[Change[O]]:
     """List and watch the objects that `query` selects. After each gap, list them again."""
-    return Watch(lambda watch: _changes(watch, path, query, kind, relist), session)
+    return Watch(lambda watch: _list_and_watch(watch, path, query, kind, relist), session)
 
 
 def pods(
@@ -166,10 +162,12 @@ def pods(
 
     def follow(watch: Watch[PodChange]) -> Iterator[PodChange]:
         known = {pod.uid: pod for pod in since.pods}
-        for change in _changes(watch, "/api/v1/pods", query, PodObject, relist, since.resource_version):
+        for change in _list_and_watch(watch, "/api/v1/pods", query, PodObject, relist, since.resource_version):
             match change:
                 case Listed(objects):
-                    yield from _differences(known, {pod.uid: pod for pod in (obj.fact() for obj in objects)})
+                    current = {pod.uid: pod for pod in map(PodObject.fact, objects)}
+                    yield from _differences(known, current)
+                    known = current
                 case Changed(obj, deleted):
                     pod = obj.fact()
                     known.pop(pod.uid, None)
@@ -183,12 +181,11 @@ def pods(
 
 
 def _differences(known: dict[str, Pod], current: dict[str, Pod]) -> Iterator[PodChange]:
-    """Yield what has changed since `known`, and update it."""
+    """Yield what has changed since `known`. Both are by UID."""
     for uid in known.keys() - current.keys():
-        yield PodChange(known.pop(uid), gone=True)
+        yield PodChange(known[uid], gone=True)
     for uid, pod in current.items():
         if known.get(uid) != pod:
-            known[uid] = pod
             yield PodChange(pod, gone=False)
 
 
@@ -197,7 +194,7 @@ def budgets(session: Session, relist: Callable[[], tuple[Sequence[Budget], str]]
 
     def follow(watch: Watch[Budget]) -> Iterator[Budget]:
         known: dict[str, Budget] = {}
-        for change in _changes(watch, BUDGETS, {}, BudgetObject, relist):
+        for change in _list_and_watch(watch, BUDGETS, {}, BudgetObject, relist):
             match change:
                 case Listed(objects):
                     current = {budget.key: budget for budget in objects}
@@ -214,7 +211,7 @@ def budgets(session: Session, relist: Callable[[], tuple[Sequence[Budget], str]]
     return Watch(follow, session)
 
 
-def _changes(
+def _list_and_watch(
     watch: Watch[Any],
     path: str,
     query: Mapping[str, str],
@@ -231,14 +228,14 @@ def _changes(
     object_decoder = decoder(kind)
     resumes_after_gap = bool(since)
     version = since  # empty when a list is due
-    attempt = 0
+    failures = 0
     while not watch.closed:
         try:
             if not version:
                 items, version = relist()
                 yield Listed(tuple(items))
             for event in watch.events(path, {**query, "resourceVersion": version}):
-                attempt = 0
+                failures = 0
                 obj = watch.decode(object_decoder, event.object)
                 version = obj.metadata.resource_version or version
                 if event.type != "BOOKMARK":
@@ -246,12 +243,16 @@ def _changes(
         except Expired:
             version = ""
             yield Gap("the watch has expired", silent_s=0.0)
-            attempt = watch.pause(attempt)
+            watch.back_off(failures)
+            failures += 1
         except ApiError as err:
             if not resumes_after_gap:
                 version = ""
             timed_out = isinstance(err.__cause__, ReadTimeoutError)
             yield Gap(str(err), silent_s=WATCH_S + SILENCE_S if timed_out else 0.0)
-            attempt = watch.pause(attempt, err)
+            if not err.retryable and failures >= REFUSALS:
+                raise
+            watch.back_off(failures)
+            failures += 1
         else:  # the request has ended normally, so the shortest pause is enough
-            watch.pause(attempt=0)
+            watch.back_off(failures=0)
