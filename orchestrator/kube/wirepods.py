@@ -265,7 +265,7 @@ class PodObject(Wire):
         ready = next((c for c in status.conditions or () if c.type == "Ready"), None)
         grace = float(meta.deletion_grace_period_seconds or 0)
         spec_grace = self.spec.termination_grace_period_seconds
-        reason, message = self._waiting()
+        reason, message = self._why_not_ready()
         return Pod(
             namespace=meta.namespace,
             name=meta.name,
@@ -347,20 +347,25 @@ class PodObject(Wire):
         ports = dict.fromkeys(port for container in self.spec.containers or () for port in container.tcp_ports)
         return tuple((address.ip, port) for port in ports for address in self.status.pod_ips or ())
 
-    def _waiting(self) -> tuple[str, str]:
+    def _why_not_ready(self) -> tuple[str, str]:
         """Return why the pod is not ready, as a reason and a message. Both are "" for most ready pods."""
         # Source: kubelet, `pkg/kubelet/status/generate.go`: the messages of `ContainersNotReady` and
         # `ContainersNotInitialized` only list the containers; events say why. While an init container fails, the others
         # wait with the reason `PodInitializing`.
         status = self.status
-        containers = status.all_containers
-        waiting = [(c, c.state.waiting) for c in containers if c.state and c.state.waiting and c.state.waiting.reason]
-        if waiting:
-            causes = ((c, state) for c, state in waiting if state.reason != "PodInitializing")
-            container, why = next(causes, waiting[0])
-            ended = container.last_state.terminated if container.last_state else None
-            crashed = ended and why.reason == "CrashLoopBackOff"
-            return why.reason, str(ended) if crashed else why.message
+        waiting = [
+            (container, container.state.waiting)
+            for container in status.all_containers
+            if container.state and container.state.waiting and container.state.waiting.reason
+        ]
+        for container, state in waiting:
+            if state.reason == "CrashLoopBackOff" and container.last_state and container.last_state.terminated:
+                return state.reason, str(container.last_state.terminated)
+            if state.reason != "PodInitializing":
+                return state.reason, state.message
+        if waiting:  # all of them with `PodInitializing`
+            _, state = waiting[0]
+            return state.reason, state.message
         for condition in status.conditions or ():
             if condition.type in ("PodScheduled", "Ready") and condition.status == "False" and condition.reason:
                 only_lists_containers = condition.reason.startswith("ContainersNot")
@@ -392,13 +397,15 @@ def _requests(spec: PodSpec) -> dict[str, float]:
         if container.restart_policy == "Always":
             _add(running, container.requests)
             sidecars = with_sidecars
-        init_peak = {
-            name: max(init_peak.get(name, 0.0), with_sidecars.get(name, 0.0)) for name in {*init_peak, *with_sidecars}
-        }
-    requests = {name: max(running.get(name, 0.0), init_peak.get(name, 0.0)) for name in (*running, *init_peak)}
+        init_peak = _max_by_resource(init_peak, with_sidecars)
+    requests = _max_by_resource(running, init_peak)
     requests |= _amounts(spec.resources.requests if spec.resources else None)
     _add(requests, _amounts(spec.overhead))
     return requests
+
+
+def _max_by_resource(first: Mapping[str, float], second: Mapping[str, float]) -> dict[str, float]:
+    return {name: max(first.get(name, 0.0), second.get(name, 0.0)) for name in (*first, *second)}
 
 
 def _add(to: dict[str, float], amounts: Mapping[str, float]) -> None:

@@ -66,15 +66,13 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
         url = section.fields[0]
         hostname = section.fields[-1]  # may be an IP address; the section's text is what it resolves to
         port = re.search(r":(\d+)(/|$)", url)
-        resolved[hostname] = _addresses([hostname, *section.text.split()])
+        resolved[hostname] = _parse_ips([hostname, *section.text.split()])
         for address in sorted(resolved[hostname]):
             endpoints.setdefault(address, int(port[1]) if port else _HTTPS_PORT)
 
     # keepalived's configuration, reduced to addresses, closing braces, keywords, `priority=N` and `weight=N`.
     tokens = parts.text("keepalived-words").split()
-    # Only these blocks contain virtual IPs. Others, such as `unicast_peer`, contain the nodes' own addresses.
-    blocks = re.findall(r"virtual_ipaddress\w* ([^}]*)", " ".join(tokens))
-    configured = _addresses(" ".join(blocks).split())
+    configured = _virtual_ips(tokens)
     runs = parts.text("unit") == "active"
     paused = "timer" in parts
 
@@ -82,7 +80,7 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
     managers |= _kube_vip_addresses(parts, resolved)
     assigned: dict[str, str] = {}
     for interface, address in _ASSIGNED_ADDRESS.findall(parts.text("addresses")):
-        assigned |= dict.fromkeys(_addresses([address]), interface)
+        assigned |= dict.fromkeys(_parse_ips([address]), interface)
     preempts = "nopreempt" not in tokens
     has_health_check = any(token.startswith("track_") for token in tokens)
     return HostAddresses(
@@ -97,6 +95,13 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
         priority=_priority(tokens),
         interfaces=frozenset(_INTERFACE_NAME.findall(parts.text("links"))),
     )
+
+
+def _virtual_ips(tokens: Sequence[str]) -> frozenset[str]:
+    """Return the addresses in blocks such as `virtual_ipaddress 10.0.0.100 }`."""
+    # Other blocks, such as `unicast_peer`, contain the nodes' own addresses.
+    blocks = re.findall(r"virtual_ipaddress\w* ([^}]*)", " ".join(tokens))
+    return _parse_ips(" ".join(blocks).split())
 
 
 def _keepalived_addresses(parts: Sections, configured: Iterable[str], *, is_service: bool) -> dict[str, str]:
@@ -114,7 +119,7 @@ def _kube_vip_addresses(parts: Sections, resolved: Mapping[str, frozenset[str]])
     managers: dict[str, str] = {}
     for section in parts.get("kube-vip", ()):
         for value in re.findall(r"[=,]([^,\s]+)", section.text):  # the values in `address=A,B`
-            managers |= dict.fromkeys(resolved.get(value) or _addresses([value]), KUBE_VIP)
+            managers |= dict.fromkeys(resolved.get(value) or _parse_ips([value]), KUBE_VIP)
     return managers
 
 
@@ -141,7 +146,7 @@ def kube_vip_interface(pod: Manifest) -> str:
     return pod.variables.get("vip_interface") or pod.flag("interface")
 
 
-def _addresses(tokens: Iterable[str]) -> frozenset[str]:
+def _parse_ips(tokens: Iterable[str]) -> frozenset[str]:
     """Return the tokens that are IP addresses, in standard form. Skip loopback addresses, which every host has."""
     addresses = set()
     for token in tokens:
@@ -176,21 +181,32 @@ class ApiAddress:
 
 def find_api_address(hosts: Mapping[str, HostAddresses]) -> ApiAddress | None:
     """Return the API's address if these control plane nodes provide it. A managed address takes precedence."""
-    candidates = []
     endpoints: dict[str, int] = {}
     for host in hosts.values():
         endpoints |= host.endpoints
-    for address, port in endpoints.items():
-        holders = tuple(node for node, host in hosts.items() if address in host.assigned)
-        managers = {node: host.managers[address] for node, host in hosts.items() if address in host.managers}
-        # Some installers point each admin.conf at its own node. That is not a shared address.
-        is_shared = len(hosts) > 1 and all(address in host.endpoints for host in hosts.values())
-        if managers or (holders and is_shared):
-            configured = tuple(node for node, host in hosts.items() if address in host.configured)
-            running = {node: hosts[node] for node in configured if node in managers}
-            blind = tuple(node for node, host in running.items() if host.takes_blindly or _always_wins(node, running))
-            candidates.append(ApiAddress(address, port, holders, managers, configured, blind))
-    return max(candidates, key=lambda each: bool(each.managers), default=None)
+    candidates = [_locate_address(address, port, hosts) for address, port in endpoints.items()]
+    managed = [candidate for candidate in candidates if candidate.managers]
+    held = [candidate for candidate in candidates if candidate.holders and _is_shared(candidate.address, hosts)]
+    return next(iter(managed or held), None)
+
+
+def _is_shared(address: str, hosts: Mapping[str, HostAddresses]) -> bool:
+    """Return whether all hosts reach the API at this address. Some installers point each admin.conf at its own node."""
+    return len(hosts) > 1 and all(address in host.endpoints for host in hosts.values())
+
+
+def _locate_address(address: str, port: int, hosts: Mapping[str, HostAddresses]) -> ApiAddress:
+    """Return which nodes have an address, and which could take it."""
+    configured = {node: host for node, host in hosts.items() if address in host.configured}
+    competing = {node: host for node, host in configured.items() if address in host.managers}
+    return ApiAddress(
+        address,
+        port,
+        holders=tuple(node for node, host in hosts.items() if address in host.assigned),
+        managers={node: host.managers[address] for node, host in hosts.items() if address in host.managers},
+        configured=tuple(configured),
+        blind=tuple(node for node, host in competing.items() if host.takes_blindly or _always_wins(node, competing)),
+    )
 
 
 def _always_wins(node: str, hosts: Mapping[str, HostAddresses]) -> bool:

@@ -3,7 +3,7 @@
 Counting rules (`last`, `daily`, …) select snapshots to keep. Limits (`max-age`, `max-size`) then delete the oldest of
 those, down to the minimum. Protected snapshots, such as pinned ones, are exempt from both.
 
-A snapshot is usable ("good") if its files are all present and its last drill (test restore) did not fail.
+A snapshot is good if its files are all present and its last drill (test restore) did not fail.
 """
 
 from __future__ import annotations
@@ -111,8 +111,9 @@ def evaluate(
         groups.setdefault(_cluster_key(record), []).append(record)
     results = {}
     for cluster, group in groups.items():
-        usable = {r.name for r in group if (r.drill is None or r.drill.ok) and r.name in good}
-        results[cluster] = _evaluate_cluster(group, policy, now, unfinished, usable)
+        complete = [record for record in group if record.name in good]
+        good_names = {record.name for record in complete if record.drill is None or record.drill.ok}
+        results[cluster] = _evaluate_cluster(group, policy, now, unfinished, good_names)
     return tuple(results[_cluster_key(record)][record.name] for record in newest_first)
 
 
@@ -125,48 +126,62 @@ def _age_order(record: Record) -> tuple[float, int, str]:
 
 
 def _evaluate_cluster(
-    group: Sequence[Record], policy: RetentionPolicy, now: float, unfinished: Collection[str], usable: Collection[str]
+    group: Sequence[Record],
+    policy: RetentionPolicy,
+    now: float,
+    unfinished: Collection[str],
+    good_names: Collection[str],
 ) -> Mapping[str, RetentionResult]:
-    """Return name -> result for one cluster's snapshots. `group` is newest first; `usable` names the good ones."""
-    past = [r for r in group if r.at <= now]
-    past_usable = [r for r in past if r.name in usable]
-    protected = _protected(group, past_usable, now, unfinished)
-    kept_by = _kept_by_rules(past_usable, policy)
-    # Usable snapshots were ranked among themselves, so a damaged one cannot displace them. Rank the damaged ones among
-    # all snapshots, so that they are kept as long as if they were usable.
-    kept_by |= {name: rules for name, rules in _kept_by_rules(past, policy).items() if name not in usable}
-    reasons = {r.name: protected.get(r.name, ()) + kept_by.get(r.name, ()) for r in group}
+    """Return name -> result for one cluster's snapshots. `group` is newest first."""
+    past = [record for record in group if record.at <= now]
+    past_good = [record for record in past if record.name in good_names]
+    protected = _protected(group, past_good, now, unfinished)
 
-    # If the rules keep fewer good snapshots than the minimum, add the newest of the others.
-    unclaimed = [record.name for record in past_usable if not reasons[record.name]]
-    kept_count = len(past_usable) - len(unclaimed)
-    shortfall = max(0, policy.minimum - kept_count)
-    added_for_minimum = set(unclaimed[:shortfall])
+    # Good snapshots compete only with each other, so that a damaged one cannot displace them.
+    kept_among_good = _kept_by_rules(past_good, policy)
+    kept_among_all = _kept_by_rules(past, policy)
+    reasons_to_keep = {}
+    for record in group:
+        kept_by_rules = kept_among_good if record.name in good_names else kept_among_all
+        reasons_to_keep[record.name] = protected.get(record.name, ()) + kept_by_rules.get(record.name, ())
 
-    candidates = [r for r in past if reasons[r.name] or r.name in added_for_minimum]
-    kept_over_limit, expired = _apply_limits(candidates, policy, now, protected, usable)
+    added_for_minimum = _needed_for_minimum(past_good, reasons_to_keep, policy.minimum)
+    selected = [record for record in past if reasons_to_keep[record.name] or record.name in added_for_minimum]
+    spared_for_minimum, deleted_by_limit = _apply_limits(selected, policy, now, protected, good_names)
+
     results = {}
     for record in group:
         name = record.name
-        rules = reasons[name]
-        is_needed_for_minimum = name in kept_over_limit or (name in added_for_minimum and name not in expired)
-        if is_needed_for_minimum:
-            results[name] = RetentionResult(record, keep=True, rules=(*rules, f"minimum {policy.minimum}"))
-        elif name in expired or not rules:
-            results[name] = RetentionResult(record, keep=False, rules=(expired.get(name, "no rule keeps it"),))
+        reasons = reasons_to_keep[name]
+        if name in deleted_by_limit and name not in spared_for_minimum:
+            results[name] = RetentionResult(record, keep=False, rules=(deleted_by_limit[name],))
+        elif name in added_for_minimum or name in spared_for_minimum:
+            results[name] = RetentionResult(record, keep=True, rules=(*reasons, f"minimum {policy.minimum}"))
+        elif reasons:
+            results[name] = RetentionResult(record, keep=True, rules=reasons)
         else:
-            results[name] = RetentionResult(record, keep=True, rules=rules)
+            results[name] = RetentionResult(record, keep=False, rules=("no rule keeps it",))
     return results
 
 
+def _needed_for_minimum(
+    newest_first: Sequence[Record], reasons_to_keep: Mapping[str, tuple[str, ...]], minimum: int
+) -> set[str]:
+    """Return the newest snapshots that nothing keeps, as many as it takes to reach the minimum."""
+    not_kept = [record.name for record in newest_first if not reasons_to_keep[record.name]]
+    kept_count = len(newest_first) - len(not_kept)
+    shortfall = max(0, minimum - kept_count)
+    return set(not_kept[:shortfall])
+
+
 def _protected(
-    group: Sequence[Record], past_usable: Sequence[Record], now: float, unfinished: Collection[str]
+    group: Sequence[Record], past_good: Sequence[Record], now: float, unfinished: Collection[str]
 ) -> dict[str, tuple[str, ...]]:
     """Return the snapshots that are kept regardless of rules and limits, with the reasons."""
-    last = past_usable[0] if past_usable else None
+    last = past_good[0] if past_good else None
     # After a clock jumped back, the newest snapshot has the highest revision, not the latest time. Revisions can only
     # be compared within one cluster id.
-    same_id = [r for r in past_usable if last and r.cluster_id == last.cluster_id]
+    same_id = [r for r in past_good if last and r.cluster_id == last.cluster_id]
     highest_revision = max(same_id, key=lambda r: (r.revision, *_age_order(r)), default=None)
     protected = {}
     for record in group:
@@ -211,13 +226,13 @@ def _kept_by_rules(records: Sequence[Record], policy: RetentionPolicy) -> dict[s
 
 
 def _apply_limits(
-    kept: Sequence[Record], policy: RetentionPolicy, now: float, protected: Collection[str], usable: Collection[str]
+    kept: Sequence[Record], policy: RetentionPolicy, now: float, protected: Collection[str], good_names: Collection[str]
 ) -> tuple[set[str], dict[str, str]]:
     """Apply both limits, oldest first. Return what only the minimum keeps, and what to delete, with the reason."""
-    above_minimum = len([r for r in kept if r.name in usable]) - policy.minimum
+    above_minimum = len([r for r in kept if r.name in good_names]) - policy.minimum
     total = sum(stored_bytes(r) for r in kept)
-    kept_over_limit: set[str] = set()
-    expired: dict[str, str] = {}
+    spared_for_minimum: set[str] = set()
+    deleted_by_limit: dict[str, str] = {}
     for record in reversed(kept):
         if policy.max_age_s is not None and now - record.at > policy.max_age_s:
             why = f"older than {format_age(policy.max_age_s)}"
@@ -227,14 +242,14 @@ def _apply_limits(
             continue
         if record.name in protected:
             continue
-        if record.name in usable and above_minimum <= 0:
-            kept_over_limit.add(record.name)
+        if record.name in good_names and above_minimum <= 0:
+            spared_for_minimum.add(record.name)
             continue
-        expired[record.name] = why
+        deleted_by_limit[record.name] = why
         total -= stored_bytes(record)
-        if record.name in usable:
+        if record.name in good_names:
             above_minimum -= 1
-    return kept_over_limit, expired
+    return spared_for_minimum, deleted_by_limit
 
 
 def stored_bytes(record: Record) -> int:

@@ -79,7 +79,7 @@ class _ScheduledBackup:
 
 def prepare(app: Connection, options: BackupRequest, log: Callable[[str], None]) -> Plan:
     """Plan a backup, after checking everything that could make it fail."""
-    request = _validate(options)
+    request = _resolve_options(options)
     etcd, api_is_up = _read_etcd(app, request, log)
     for name, why in etcd.unreached.items():
         log(f"{name} is unreachable: {why.removeprefix(f'{name}: ')}")
@@ -87,14 +87,12 @@ def prepare(app: Connection, options: BackupRequest, log: Callable[[str], None])
         raise HostUnreachable(etcd.unreached[request.node], remedy=suggest.orchestrator("hosts check", request.node))
     node = _choose_consistent_node(app.reader, etcd, request.node, log)
     earlier = list(_earlier_scheduled(app.session.server)) if request.reason == "scheduled" else []
-    superseded = _superseded_plans(earlier)
-    _check_local_space(etcd, node, superseded)
+    obsolete_plans = _plans_with_local_files(earlier)
+    _check_local_space(etcd, node, obsolete_plans)
     _check_destination_space(app.reader, request, etcd.hosts[node], log)
     for text in (*_warnings(etcd, node, request), *_restore_tool_warnings(app.reader, etcd)):
         log(text)
-    servers: tuple[str, ...] = ()
-    if not etcd.hosts[node].etcd_servers:  # a dedicated etcd host: the cluster's keys are on the API servers' hosts
-        servers = tuple(name for name, host in etcd.hosts.items() if host.etcd_servers)
+    api_server_hosts = _separate_api_server_hosts(etcd, node)
     lock_node = ""  # the node whose disk holds the run's lock; "" to use a Lease
     # A Lease cannot be written during an alarm or without the API, and a stray member's API server would not see it.
     if etcd.facts.alarms or etcd_status.stray_nodes(etcd) or not api_is_up:
@@ -105,27 +103,38 @@ def prepare(app: Connection, options: BackupRequest, log: Callable[[str], None])
         name=runs.plan_name(planner.KIND, app.clock.wall()),
         node=node,
         recovery=request.recovery and bool(request.recipients) and not _api_servers_are_services(etcd),
-        recovery_node=next(iter(servers), ""),  # "" means `node`
+        recovery_node=api_server_hosts[0] if api_server_hosts else "",  # "" means `node`
         hosts=recorded_hosts(app, etcd.hosts, etcd.unreached),
-        servers=servers,
+        servers=api_server_hosts,
         unfinished=unfinished_runs(),
-        superseded=superseded,
-        abandoned=_abandoned_on_hosts(app, etcd, earlier),
+        superseded=obsolete_plans,
+        abandoned=_plans_with_files_on_hosts(app, etcd, earlier),
         used=_vanished_directories(request.destinations),
         lock=lock_node,
     )
     return planner.backup(request_with_facts)
 
 
-def _validate(options: BackupRequest) -> BackupRequest:
+def _separate_api_server_hosts(etcd: Etcd, node: str) -> tuple[str, ...]:
+    """If `node` is a dedicated etcd host, return the API servers' hosts, which have the cluster's keys."""
+    api_server_hosts = tuple(name for name, host in etcd.hosts.items() if host.etcd_servers)
+    return () if node in api_server_hosts else api_server_hosts
+
+
+def _resolve_options(options: BackupRequest) -> BackupRequest:
     """Check the options without using the cluster. Return them with recipients and destinations resolved."""
     recipients = keys.check_recipients(options.recipients)
     urls = destinations(options.destinations)
-    if options.keep:
-        retention.parse(options.keep)
-    for url in urls:  # checks the URLs only; no host is used
-        open_store(parse_destination(url).url, host=lambda name: cast("Host", name))
+    _check_syntax(options.keep, urls)
     return replace(options, recipients=recipients, destinations=urls)
+
+
+def _check_syntax(policy: str, urls: Sequence[str]) -> None:
+    """Raise if the retention policy or a URL is invalid. Opening a store does not connect, so it needs no real host."""
+    if policy:
+        retention.parse(policy)
+    for url in urls:
+        open_store(parse_destination(url).url, host=lambda name: cast("Host", name))
 
 
 def _choose_consistent_node(reader: ClusterReader, etcd: Etcd, requested_node: str, log: Callable[[str], None]) -> str:
@@ -133,7 +142,10 @@ def _choose_consistent_node(reader: ClusterReader, etcd: Etcd, requested_node: s
     if not requested_node:
         _refuse_lone_member(etcd)
     corrupt = _corrupt_nodes(etcd)
-    node = _choose_node(etcd, requested_node, corrupt)
+    if _is_etcd_on_other_hosts(etcd):
+        node = _choose_client_node(etcd, requested_node, corrupt)
+    else:
+        node = _choose_member_node(etcd, requested_node, corrupt)
     try:
         _check_hashes(reader, etcd, corrupt)
     except Refused as err:
@@ -288,26 +300,30 @@ def readable_nodes(etcd: Etcd, is_healthy: Callable[[str], bool]) -> tuple[str, 
     return (*sorted(followers), *sorted(leaders))
 
 
-def _choose_node(etcd: Etcd, requested_node: str, corrupt: Sequence[str]) -> str:
-    """Return the requested node, or else preferably a follower's. Refuse an unhealthy member."""
+def _is_etcd_on_other_hosts(etcd: Etcd) -> bool:
+    """Return whether etcd is external, and can only be reached through its client URLs."""
     no_host_has_etcd = not any(host.start_method for host in etcd.hosts.values())
-    client_node = etcd.queried_from  # the control plane node whose etcdctl reaches an external etcd, if any
-    is_remote_only = bool(client_node or (etcd.external and no_host_has_etcd))
-    if is_remote_only:
-        voters = [m for m in etcd.facts.members if not m.learner and etcd.facts.status_by_id.get(m.id)]
-        # etcdctl chooses the member, so none of them may be corrupt.
-        if (
-            not corrupt
-            and (not requested_node or requested_node == client_node)
-            and any(serves_reads_despite(etcd.facts.problem_of(m)) for m in voters)
-        ):
-            return client_node
-        raise Refused(
-            f"no healthy member of the external etcd ({etcd.external}) "
-            f"can be reached from {requested_node or 'a control plane node'}",
-            remedy="install etcdctl on a control plane node, or run `etcdctl snapshot save` on an etcd host\n"
-            f"to check such a snapshot: {suggest.orchestrator('etcd verify FILE')}",
-        )
+    return bool(etcd.queried_from or (etcd.external and no_host_has_etcd))
+
+
+def _choose_client_node(etcd: Etcd, requested_node: str, corrupt: Sequence[str]) -> str:
+    """Return the control plane node whose etcdctl reaches a healthy member of the external etcd, or refuse."""
+    client_node = etcd.queried_from
+    matches_request = not requested_node or requested_node == client_node
+    voters = [m for m in etcd.facts.members if not m.learner and etcd.facts.status_by_id.get(m.id)]
+    # etcdctl chooses the member, so none of them may be corrupt.
+    if not corrupt and matches_request and any(serves_reads_despite(etcd.facts.problem_of(m)) for m in voters):
+        return client_node
+    raise Refused(
+        f"no healthy member of the external etcd ({etcd.external}) "
+        f"can be reached from {requested_node or 'a control plane node'}",
+        remedy="install etcdctl on a control plane node, or run `etcdctl snapshot save` on an etcd host\n"
+        f"to check such a snapshot: {suggest.orchestrator('etcd verify FILE')}",
+    )
+
+
+def _choose_member_node(etcd: Etcd, requested_node: str, corrupt: Sequence[str]) -> str:
+    """Return the requested node, or else preferably a follower's. Refuse an unhealthy member."""
     # A member with a NOSPACE alarm counts as healthy: that is when a snapshot is needed most.
     nodes = [node for node in readable_nodes(etcd, serves_reads_despite) if node not in corrupt]
     if requested_node and requested_node not in nodes:
@@ -382,13 +398,13 @@ def _earlier_scheduled(server: str) -> Iterator[_ScheduledBackup]:
                     yield _ScheduledBackup(step.params.plan, step.node, ended=bool(run.ended))
 
 
-def _superseded_plans(earlier: Iterable[_ScheduledBackup]) -> tuple[str, ...]:
+def _plans_with_local_files(earlier: Iterable[_ScheduledBackup]) -> tuple[str, ...]:
     """List the plans of earlier scheduled backups that left files on this machine."""
     plans = {backup.plan for backup in earlier}
     return tuple(sorted(plan for plan in plans if staged_files(default_directory() / STAGING, plan)))
 
 
-def _abandoned_on_hosts(
+def _plans_with_files_on_hosts(
     app: Connection, etcd: Etcd, earlier: Iterable[_ScheduledBackup]
 ) -> tuple[tuple[str, str], ...]:
     """List the node and plan of earlier scheduled backups that left files on a reachable host."""
@@ -401,15 +417,15 @@ def _abandoned_on_hosts(
     return tuple(abandoned)
 
 
-def _check_local_space(etcd: Etcd, node: str, superseded: Sequence[str]) -> None:
-    """Refuse if this machine has too little space. The files of superseded plans count as free."""
+def _check_local_space(etcd: Etcd, node: str, obsolete_plans: Sequence[str]) -> None:
+    """Refuse if this machine has too little space. The files of `obsolete_plans` count as free."""
     status = etcd.hosts[node].status  # another member may never have been defragmented, and be many times as large
     size_bytes = status.db_size_bytes if status else max((s.db_size_bytes for s in etcd.facts.statuses), default=0)
     directory = default_directory()
     while not directory.exists():  # a dry run creates nothing
         directory = directory.parent
     free = shutil.disk_usage(directory).free
-    for plan in superseded:
+    for plan in obsolete_plans:
         free += sum(path.stat().st_size for path in staged_files(default_directory() / STAGING, plan))
     needed = _LOCAL_SPACE_FACTOR * size_bytes
     if free < needed:

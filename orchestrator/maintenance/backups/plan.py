@@ -56,10 +56,9 @@ class BackupRequest:
 
 
 def backup(request: BackupRequest) -> Plan:
-    staged = f"staging/{request.name}.db"
-    recovery = f"staging/{request.name}.recovery.tar" if request.recovery else ""
+    staged_snapshot = f"staging/{request.name}.db"
+    staged_recovery_set = f"staging/{request.name}.recovery.tar" if request.recovery else ""
     lock_params: dict[str, Any] = {"without_api": True, "lock": request.lock} if request.lock else {}
-    store_params: dict[str, Any] = {"file": staged, "destinations": request.destinations, "recovery": recovery}
     build = PlanBuilder(plan=request.name)
 
     def in_order() -> Iterator[Step[Any]]:
@@ -71,31 +70,48 @@ def backup(request: BackupRequest) -> Plan:
             tidy = build.step(node, TidyHost.Params(), FILE_S, mark=f"/{plan}")
             yield replace(tidy, params=TidyHost.Params(plan=plan))
         snapshot = TakeSnapshot.Params(
-            file=staged, reason=request.reason, hosts=request.hosts, control_planes=request.servers, **lock_params
+            file=staged_snapshot,
+            reason=request.reason,
+            hosts=request.hosts,
+            control_planes=request.servers,
+            **lock_params,
         )
         yield step(snapshot, SNAPSHOT_S)
         if request.drill:
-            yield step(DrillSnapshot.Params(file=staged), DRILL_S)
-        if recovery:
+            yield step(DrillSnapshot.Params(file=staged_snapshot), DRILL_S)
+        if request.recovery:
             collect = steps.StoreRecoverySet.Params(
-                file=recovery, recipients=request.recipients, snapshot=staged, **lock_params
+                file=staged_recovery_set, recipients=request.recipients, snapshot=staged_snapshot, **lock_params
             )
             yield build.step(request.recovery_node or request.node, collect, RECOVERY_S)
         store = steps.StoreSnapshot.Params(
-            recipients=request.recipients, level=request.level, pin=request.pin, used=request.used, **store_params
+            recipients=request.recipients,
+            level=request.level,
+            pin=request.pin,
+            used=request.used,
+            file=staged_snapshot,
+            recovery=staged_recovery_set,
+            destinations=request.destinations,
         )
         yield step(store, STORE_S)
         if request.keep:
             yield step(
-                steps.ApplyRetention.Params(keep=request.keep, unfinished=request.unfinished, **store_params), FILE_S
+                steps.ApplyRetention.Params(
+                    keep=request.keep,
+                    unfinished=request.unfinished,
+                    file=staged_snapshot,
+                    recovery=staged_recovery_set,
+                    destinations=request.destinations,
+                ),
+                FILE_S,
             )
         yield step(steps.UnstageFiles.Params(), FILE_S)
         yield step(TidyHost.Params(), FILE_S)
         # An incomplete recovery set or a failed drill only fails the run here, so that the snapshot is still stored.
-        if recovery:
-            yield step(steps.CheckComplete.Params(file=recovery), FILE_S)
+        if request.recovery:
+            yield step(steps.CheckComplete.Params(file=staged_recovery_set), FILE_S)
         if request.drill:
-            yield step(steps.CheckComplete.Params(file=staged), FILE_S, mark="/drill")
+            yield step(steps.CheckComplete.Params(file=staged_snapshot), FILE_S, mark="/drill")
 
     build.wave(in_order())
     return build.plan(KIND, f"back up etcd from {request.node}")

@@ -3,8 +3,6 @@
 A set comes from one control plane node. The CAs, the service account key, the API server's own files and the structure
 of the manifests are the same on every control plane node, so they are copied. Certificates, kubeconfigs, names and
 addresses differ, so they are created or replaced.
-
-In this module, `files` are all paths in a set, and `texts` maps the paths of its configuration files to their text.
 """
 
 from __future__ import annotations
@@ -83,7 +81,7 @@ _SED_SPECIAL = re.compile(r"[\\.*\[\]^$#&]")
 #: A sed(1) group that matches what may follow a directory's path in YAML or JSON.
 _PATH_END = r"""\([]/"', }]\|$\)"""
 _NODE_NAME_FLAG = re.compile(r"(?P<flag>--(?:name|hostname-override|provider-id)[= ])(?P<value>[^\s\"]+)")
-_TWO_ADDRESSES = re.compile(r"--node-ip[= ][^\s\"]+,")
+_DUAL_STACK_NODE_IP = re.compile(r"--node-ip[= ][^\s\"]+,")
 _INITIAL_CLUSTER_FLAG = re.compile(r"(?P<flag>--initial-cluster=)([^\s\"]+)")
 _RUNTIME_ENDPOINT = re.compile(r"container-?runtime-?endpoint[:=]\s*\"?([^\s\"]+)", re.IGNORECASE)
 _PROVIDER_ID_FLAG = re.compile(r"--provider-id[= ]([^\s\"]+)")
@@ -123,10 +121,10 @@ class _ClusterConfiguration:
     certificates_dir: str
 
 
-def layout_of(texts: Mapping[str, str]) -> HostLayout:
+def layout_of(text_by_path: Mapping[str, str]) -> HostLayout:
     """Return where the set's host had its files."""
     try:
-        return decoder(HostLayout).decode(texts.get(LAYOUT, "{}"))
+        return decoder(HostLayout).decode(text_by_path.get(LAYOUT, "{}"))
     except msgspec.DecodeError as err:
         raise FactUnreadable(f"{LAYOUT} in the recovery set is invalid: {err}", remedy="use another set") from err
 
@@ -136,13 +134,13 @@ def kubelet_files(layout: HostLayout) -> tuple[str, ...]:
     return tuple(dict.fromkeys((*KUBELET, layout.kubelet_config, *layout.kubelet_env_files)))
 
 
-def why_not_rebuildable(texts: Mapping[str, str]) -> str:
+def why_not_rebuildable(text_by_path: Mapping[str, str]) -> str:
     """Return how the set's node differs from those that a rebuild can create, as a phrase after its name, or ""."""
-    pki = layout_of(texts).pki
-    etcd = _manifests(texts).get("etcd")
+    pki = layout_of(text_by_path).pki
+    etcd = _manifests(text_by_path).get("etcd")
     # Both the host and kubeadm's configuration must use the default directory.
-    if pki == PKI and CONFIGMAPS in texts:
-        pki = _cluster_configuration(texts[CONFIGMAPS]).certificates_dir
+    if pki == PKI and CONFIGMAPS in text_by_path:
+        pki = _cluster_configuration(text_by_path[CONFIGMAPS]).certificates_dir
     # Kubespray and minikube also bring their own kubelet unit, and names in /etc/hosts. A fresh machine has neither.
     if pki != PKI:
         return f"has its certificates in {pki}"
@@ -151,25 +149,25 @@ def why_not_rebuildable(texts: Mapping[str, str]) -> str:
     return ""
 
 
-def parse_set(texts: Mapping[str, str], files: Collection[str]) -> RecoverySetInfo:
+def parse_set(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) -> RecoverySetInfo:
     """Parse a set for a rebuild. Raise Refused if it is incomplete, or its node cannot be rebuilt."""
-    manifests = _manifests(texts)
-    if missing := missing_files(texts, files):
+    manifests = _manifests(text_by_path)
+    if missing := missing_files(text_by_path, paths_in_set):
         raise Refused(
             f"the recovery set lacks {', '.join(missing)}",
             remedy="with an external CA or an external etcd, you have to rebuild manually\n"
             f"otherwise use another snapshot's set: {suggest.orchestrator('etcd list')}",
         )
-    if why := why_not_rebuildable(texts):
+    if why := why_not_rebuildable(text_by_path):
         raise Refused(
             f"--onto creates only kubeadm's default layout, but the recovery set's node {why}",
             remedy=f"rebuild manually from the files in the set: {suggest.orchestrator('help disaster-recovery')}",
         )
     etcd = manifests["etcd"]
     server = manifests["kube-apiserver"]
-    configuration = _cluster_configuration(texts[CONFIGMAPS])
-    settings = kubelet_files(layout_of(texts))
-    kubelet = "\n".join(texts.get(path, "") for path in settings)
+    configuration = _cluster_configuration(text_by_path[CONFIGMAPS])
+    settings = kubelet_files(layout_of(text_by_path))
+    kubelet = "\n".join(text_by_path.get(path, "") for path in settings)
     return RecoverySetInfo(
         node=etcd.flag("name"),
         address=server.flag("advertise-address"),
@@ -181,35 +179,37 @@ def parse_set(texts: Mapping[str, str], files: Collection[str]) -> RecoverySetIn
         runtime=_first_match(_RUNTIME_ENDPOINT, kubelet),
         provider=_first_match(_PROVIDER_ID_FLAG, kubelet),
         hostname_override="--hostname-override" in kubelet,
-        restore_tool=_restore_tool(etcd, files),
+        restore_tool=_restore_tool(etcd, paths_in_set),
         kubelet_files=settings,
-        kubelet_config=layout_of(texts).kubelet_config,
+        kubelet_config=layout_of(text_by_path).kubelet_config,
     )
 
 
-def _restore_tool(etcd: Manifest, files: Collection[str]) -> str:
-    if TOOL in files:
+def _restore_tool(etcd: Manifest, paths_in_set: Collection[str]) -> str:
+    if TOOL in paths_in_set:
         return TOOL
     # Earlier releases stored only etcdctl if the image had no etcdutl. Source: etcd 3.6 removed its `snapshot restore`.
-    if CLIENT in files and etcd.version and etcd.version.line < (3, 6):
+    if CLIENT in paths_in_set and etcd.version and etcd.version.line < (3, 6):
         return CLIENT
     return ""
 
 
-def missing_files(texts: Mapping[str, str], files: Collection[str]) -> tuple[str, ...]:
+def missing_files(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) -> tuple[str, ...]:
     """Return the paths of required files that the set lacks, or that cannot be parsed."""
-    manifests = _manifests(texts)
+    manifests = _manifests(text_by_path)
     missing = [f"{MANIFESTS}/{name}.yaml" for name in _COMPONENTS if name not in manifests]
-    missing += [path for path in (*_in_certificate_directory(SHARED, texts), CONFIGMAPS) if path not in files]
+    missing += [
+        path for path in (*_in_certificate_directory(SHARED, text_by_path), CONFIGMAPS) if path not in paths_in_set
+    ]
     if server := manifests.get("kube-apiserver"):
         required = [path for flag, path in referenced_files(server.text) if _REQUIRED_FILE_FLAG.search(flag)]
-        missing += [path for path in required if path not in files]
+        missing += [path for path in required if path not in paths_in_set]
     return tuple(missing)
 
 
-def _in_certificate_directory(paths: Iterable[str], texts: Mapping[str, str]) -> list[str]:
+def _in_certificate_directory(paths: Iterable[str], text_by_path: Mapping[str, str]) -> list[str]:
     """Move paths from the default certificate directory to that of the set's host."""
-    return [path.replace(PKI, layout_of(texts).pki, 1) for path in paths]
+    return [path.replace(PKI, layout_of(text_by_path).pki, 1) for path in paths]
 
 
 def referenced_files(text: str, component: str = "kube-apiserver") -> tuple[tuple[str, str], ...]:
@@ -224,11 +224,16 @@ def encryption_config_path(text: str) -> str:
 
 
 def kms_socket_script(text: str) -> str:
-    """Return a script for sed(1) that replaces the sockets of KMS plugins with their paths on the host."""
+    """Return a script for sed(1) that replaces the sockets of KMS plugins with their paths on the host.
+
+    If the host's /run/kms is mounted at /kms, `unix:///kms/a.sock` becomes `unix:///run/kms/a.sock`.
+    """
     # Replaced sockets are written as `unix:@` until the end, so that a later line cannot replace them again.
     lines = []
     for container_path, host_path in Manifest("kube-apiserver", text).mounts:
-        lines.append(f"s#unix://*{_escape_for_sed(container_path)}{_PATH_END}#unix:@{_escape_for_sed(host_path)}\\1#g")
+        pattern = f"unix://*{_escape_for_sed(container_path)}{_PATH_END}"
+        replacement = f"unix:@{_escape_for_sed(host_path)}\\1"  # the group is `_PATH_END`
+        lines.append(f"s#{pattern}#{replacement}#g")
     return "".join(f"{line}\n" for line in [*lines, "s#unix:@#unix://#g"])
 
 
@@ -236,14 +241,14 @@ def _escape_for_sed(path: str) -> str:
     return _SED_SPECIAL.sub(r"\\\g<0>", path)
 
 
-def optional_files(texts: Mapping[str, str], files: Collection[str]) -> frozenset[str]:
+def optional_files(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) -> frozenset[str]:
     """Return the files that a backup may lack, as with an external CA or etcd. Such clusters are rebuilt manually."""
-    has_stacked_etcd = f"{MANIFESTS}/etcd.yaml" in files
+    has_stacked_etcd = f"{MANIFESTS}/etcd.yaml" in paths_in_set
     optional = _CA_KEYS if has_stacked_etcd else _CA_KEYS | _STACKED_ETCD_FILES
-    return frozenset(_in_certificate_directory(optional, texts))
+    return frozenset(_in_certificate_directory(optional, text_by_path))
 
 
-def rebuild_warnings(info: RecoverySetInfo, texts: Mapping[str, str]) -> tuple[str, ...]:
+def rebuild_warnings(info: RecoverySetInfo, text_by_path: Mapping[str, str]) -> tuple[str, ...]:
     """Return what an operator should know about a complete set before a rebuild."""
     node = info.node
     warnings = []
@@ -251,9 +256,9 @@ def rebuild_warnings(info: RecoverySetInfo, texts: Mapping[str, str]) -> tuple[s
         warnings.append(f"the recovery set of {node} contains no etcdutl: new machines will need their own")
     if info.kubelet_config != _DEFAULT_KUBELET_CONFIG:
         warnings.append(kubelet_unit_warning(info))
-    elif _DEFAULT_KUBELET_CONFIG not in texts:
+    elif _DEFAULT_KUBELET_CONFIG not in text_by_path:
         warnings.append(f"{node} has no {_DEFAULT_KUBELET_CONFIG}: new machines will need their own kubelet config")
-    if any(_TWO_ADDRESSES.search(text) for text in texts.values()):
+    if any(_DUAL_STACK_NODE_IP.search(text) for text in text_by_path.values()):
         warnings.append(f"{node} has two addresses: its set can rebuild only {node}; other nodes must join it")
     return tuple(warnings)
 
@@ -263,10 +268,10 @@ def kubelet_unit_warning(info: RecoverySetInfo) -> str:
     return f"the kubelet of {info.node} reads {info.kubelet_config}: new machines need the same kubelet unit to use it"
 
 
-def _manifests(texts: Mapping[str, str]) -> dict[str, Manifest]:
+def _manifests(text_by_path: Mapping[str, str]) -> dict[str, Manifest]:
     """Return the static pods that the set contains."""
     paths = {name: f"{MANIFESTS}/{name}.yaml" for name in _COMPONENTS}
-    return {name: Manifest(path, texts[path]) for name, path in paths.items() if path in texts}
+    return {name: Manifest(path, text_by_path[path]) for name, path in paths.items() if path in text_by_path}
 
 
 def _cluster_configuration(text: str) -> _ClusterConfiguration:
@@ -301,7 +306,7 @@ def _first_match(pattern: re.Pattern[str], text: str) -> str:
 def file_for_node(path: str, text: str, info: RecoverySetInfo, node: NewMember, members: Iterable[NewMember]) -> str:
     """Return a file of the set as `node` needs it. On the same node with the same members it stays as it is."""
     if node.name != info.node:
-        if _TWO_ADDRESSES.search(text):
+        if _DUAL_STACK_NODE_IP.search(text):
             raise Refused(
                 f"{path} of {info.node} sets two node addresses, and the second address of {node.name} is unknown",
                 remedy=f"rebuild only {info.node}, then run `kubeadm join --control-plane` on {node.name}",
@@ -317,7 +322,8 @@ def file_for_node(path: str, text: str, info: RecoverySetInfo, node: NewMember, 
 def _replace_whole(text: str, old: str, new: str) -> str:
     """Replace a name or an address, but not as a part of another: `10.0.0.1` in `10.0.0.11`, or `cp` in `cp-2`."""
     colon = ":" if ":" in old else ""  # part of an IPv6 address; after anything else, it introduces a port
-    return re.sub(rf"(?<![\w.{colon}-]){re.escape(old)}(?![\w.{colon}-])", lambda _: new, text)
+    name_character = rf"[\w.{colon}-]"
+    return re.sub(f"(?<!{name_character}){re.escape(old)}(?!{name_character})", lambda _: new, text)
 
 
 def provider_id_for(info: RecoverySetInfo, node: str) -> str:

@@ -240,33 +240,46 @@ def open_verified(repository: Repository, name: str) -> Iterator[VerifiedSnapsho
 
     `name` is a local file, a file at a destination (`cp-1:/opt/backup/etcd.db`), or a name, as for `Repository.find`.
     """
+    opened: contextlib.AbstractContextManager[VerifiedSnapshot]
+    if Path(name).is_file():
+        opened = _open_local_file(repository, name)
+    elif is_remote_file(name):
+        url, file = split_file(name)
+        opened = _open_stored_file(repository, url, file)
+    elif "/" in name:
+        raise BadUsage(
+            f"file {name} not found",
+            remedy=f"check the path, or list the snapshots: {suggest.orchestrator('etcd list')}",
+        )
+    else:
+        opened = _open_by_name(repository, name)
+    with opened as verified:
+        yield verified
+
+
+def _open_by_name(repository: Repository, name: str) -> contextlib.AbstractContextManager[VerifiedSnapshot]:
+    try:
+        copy = repository.find(name)
+    except BadUsage:  # no single record has this name, but a file from another tool may
+        url = repository.find_file(name) if name else ""
+        if not url:
+            raise
+        return _open_stored_file(repository, url, name)
+    return _open_recorded(repository, copy)
+
+
+@contextlib.contextmanager
+def _open_local_file(repository: Repository, name: str) -> Iterator[VerifiedSnapshot]:
     path = Path(name)
     with contextlib.ExitStack() as stack:
-        if path.is_file():
-            # Only a file that has to be unpacked needs a directory to write to.
-            packed = foreign_snapshots.is_packed(path)
-            directory = stack.enter_context(temp_directory()) if packed else path.parent
-            yield replace(_verify_file(repository, path, name, directory), location=str(path.absolute()))
-            return
-        if is_remote_file(name):
-            url, file = split_file(name)
-        elif "/" in name:
-            raise BadUsage(
-                f"file {name} not found",
-                remedy=f"check the path, or list the snapshots: {suggest.orchestrator('etcd list')}",
-            )
-        else:
-            try:
-                copy = repository.find(name)
-            except BadUsage:  # no single record has this name, but a file from another tool may
-                url = repository.find_file(name) if name else ""
-                if not url:
-                    raise
-                file = name
-            else:
-                yield stack.enter_context(_open_recorded(repository, copy))
-                return
-        directory = stack.enter_context(temp_directory())
+        # Only a file that has to be unpacked needs a directory to write to.
+        directory = stack.enter_context(temp_directory()) if foreign_snapshots.is_packed(path) else path.parent
+        yield replace(_verify_file(repository, path, name, directory), location=str(path.absolute()))
+
+
+@contextlib.contextmanager
+def _open_stored_file(repository: Repository, url: str, file: str) -> Iterator[VerifiedSnapshot]:
+    with temp_directory() as directory:
         store = repository.store(url)
         store.get(file, directory / file, limit_bytes=foreign_snapshots.LIMIT_BYTES)
         _fetch_record(store, directory / file)
@@ -364,12 +377,15 @@ def verify(repository: Repository, name: str) -> VerifiedCopies:
     if copies is None:
         with open_verified(repository, name) as verified:
             return VerifiedCopies(verified)
-    stored_copies, absent, unread = copies
+    return _verify_copies(repository, copies)
+
+
+def _verify_copies(repository: Repository, found: FoundCopies) -> VerifiedCopies:
     intact: list[VerifiedSnapshot] = []
     checked: list[Copy] = []
     failures: list[OrchestratorError] = []
-    unrecorded: list[DestinationFailure] = []
-    for copy in stored_copies:
+    failed_updates: list[DestinationFailure] = []
+    for copy in found.copies:
         try:
             with _open_recorded(repository, copy) as verified:
                 recovery_problem = _recovery_problem(repository, copy)
@@ -382,14 +398,14 @@ def verify(repository: Repository, name: str) -> VerifiedCopies:
         try:
             repository.rewrite_copy(copy, verified=repository.now())
         except DESTINATION_ERRORS as err:
-            unrecorded.append(DestinationFailure(copy.url, err))
-    failures += [err for _, err in unread]
+            failed_updates.append(DestinationFailure(copy.url, err))
+    failures += [failure.error for failure in found.unreadable]
     if not intact:
         for other in failures[1:]:
             failures[0].add_note(str(other))
         raise failures[0]
-    checked += [Copy(url, there=False) for url in absent]
-    return VerifiedCopies(intact[0], tuple(checked), tuple(failures), tuple(unrecorded))
+    checked += [Copy(url, there=False) for url in found.urls_without_copy]
+    return VerifiedCopies(intact[0], tuple(checked), tuple(failures), tuple(failed_updates))
 
 
 def _recovery_problem(repository: Repository, copy: StoredSnapshot) -> str | None:

@@ -10,6 +10,7 @@ import io
 import json
 import re
 import shlex
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,7 @@ import msgspec
 
 from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.cluster.stores import Store
 from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, read_facts, recorded
 from orchestrator.errors import ApiError, BackupError, FactUnreadable, OrchestratorError, Refused, StoreError
@@ -203,6 +205,10 @@ class StoreSnapshot(Converge):
     class Facts(StepFacts, frozen=True, kw_only=True):
         stored: dict[str, bool | str]  # destination -> whether it has the snapshot, or why it cannot be read
 
+        @property
+        def urls_with_snapshot(self) -> list[str]:
+            return [url for url, stored in self.stored.items() if stored is True]
+
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
         self._packed: dict[str, tuple[Path, Part]] = {}  # step ID -> the packed file, and its entry in the record
@@ -211,16 +217,25 @@ class StoreSnapshot(Converge):
         record = read_record(reader.local_file(step.params.file))
         if record is None:
             return self.Facts(stored={})
-        return self.Facts(stored={url: _is_stored(reader, step, url, record) for url in step.params.destinations})
+        stored: dict[str, bool | str] = {}
+        for url in step.params.destinations:
+            destination = parse_destination(url)
+            try:
+                snapshots = catalogue.read(reader.read_store(destination.url, step.node, open_store)).snapshots
+            except OrchestratorError as err:
+                stored[url] = str(err)
+            else:
+                stored[url] = _has_complete_copy(snapshots, record, destination.file)
+        return self.Facts(stored=stored)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        missing = [url for url in step.params.destinations if facts.stored.get(url) is not True]
+        missing = [url for url in step.params.destinations if url not in facts.urls_with_snapshot]
         return Needed(f"to {', '.join(missing)}") if missing else Done("at every destination")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         path, record = staged_snapshot(writer, step.params.file)
         failed: list[tuple[str, OrchestratorError]] = []
-        done = [url for url, stored in facts.stored.items() if stored is True]
+        done = list(facts.urls_with_snapshot)
         for url in step.params.destinations:
             if url in done:
                 continue
@@ -251,22 +266,17 @@ class StoreSnapshot(Converge):
                 f"{url} had snapshots at the last backup, but no longer exists",
                 remedy=f"mount its disk or share and try again; if it was deleted on purpose: {make}",
             )
-        changes: dict[str, Any] = {"pin": step.params.pin}
         if destination.file:
             # A destination that ends in `.db` is one plain file that etcdutl can restore. So it is neither compressed
             # nor encrypted, and has no recovery set.
+            source = path
             data = msgspec.structs.replace(record.data, file=destination.file)
         else:
-            path, data = self._pack(step, path, record)
-            recovery_part = None
-            if step.params.recovery and (staged := writer.local_file(step.params.recovery)):
-                recovery_part = msgspec.structs.replace(
-                    measure(staged), file=f"{record.name}{records.RECOVERY}.zst.age"
-                )
-                store.put(staged, recovery_part.file, recovery_part.sha256)
-            changes |= {"recovery": recovery_part, "recipients": step.params.recipients}
-        record = msgspec.structs.replace(record, data=data, **changes)
-        store.put(path, data.file, data.sha256)
+            source, data = self._pack(step, path, record)
+            recovery_part = _upload_recovery_set(writer, store, step.params.recovery, record.name)
+            record = msgspec.structs.replace(record, recovery=recovery_part, recipients=step.params.recipients)
+        record = msgspec.structs.replace(record, data=data, pin=step.params.pin)
+        store.put(source, data.file, data.sha256)
         name = destination.file.removesuffix(records.DATA) or record.name
         store.put_bytes(records.encode(record), name + records.RECORD)
         run.emit("etcd.stored", destination=store.url, file=data.file, size_bytes=data.size_bytes)
@@ -289,16 +299,21 @@ class StoreSnapshot(Converge):
         return self._packed[step.id]
 
 
-def _is_stored(reader: ClusterReader, step: Step[Any], url: str, record: Record) -> bool | str:
-    """Check whether a destination has all files of a snapshot. Return the error if it cannot be read."""
-    destination = parse_destination(url)
-    try:
-        stored = catalogue.read(reader.read_store(destination.url, step.node, open_store)).snapshots
-    except OrchestratorError as err:
-        return str(err)
-    copies = [copy for copy in stored if copy.is_copy_of(record) and copy.is_complete]
-    if destination.file:
-        return any(copy.record.data.file == destination.file for copy in copies)
+def _upload_recovery_set(reader: ClusterReader, store: Store, staged_file: str, snapshot_name: str) -> Part | None:
+    """Upload the recovery set, and return its entry in the record; None if no set is staged."""
+    path = reader.local_file(staged_file) if staged_file else None
+    if path is None:
+        return None
+    part = msgspec.structs.replace(measure(path), file=f"{snapshot_name}{records.RECOVERY}.zst.age")
+    store.put(path, part.file, part.sha256)
+    return part
+
+
+def _has_complete_copy(snapshots: Iterable[catalogue.StoredSnapshot], record: Record, file_name: str) -> bool:
+    """Return whether one of the snapshots is a complete copy. With an empty `file_name`, its file may have any name."""
+    copies = [copy for copy in snapshots if copy.is_copy_of(record) and copy.is_complete]
+    if file_name:
+        return any(copy.record.data.file == file_name for copy in copies)
     return bool(copies)
 
 

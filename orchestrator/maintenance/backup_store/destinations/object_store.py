@@ -107,8 +107,10 @@ class ObjectStore(StoreBase):
         self._settings = _parse_settings(url, self._cloud, parts.query)
         variables = (os.environ.get(name) for name in _ENDPOINT_VARIABLES[self._cloud])
         self._endpoint = self._settings.get("endpoint") or next(filter(None, variables), "")
-        self._unencrypted = _is_unencrypted(url, self._endpoint, self._settings)
-        self._certificates = _certificates(self._settings)
+        if self._endpoint:
+            _check_endpoint(url, self._endpoint, self._settings)
+        self._unencrypted = urlsplit(self._endpoint).scheme == "http"
+        self._certificates = _read_ca_file(self._settings)
         self._buckets: dict[int, Bucket] = {}  # a client for each timeout
 
     def get(self, name: str, target: Path, *, limit_bytes: int | None = None) -> None:
@@ -273,30 +275,22 @@ def _parse_settings(url: str, cloud: str, query: str) -> dict[str, str]:
     return settings
 
 
-def _is_unencrypted(url: str, endpoint: str, settings: Mapping[str, str]) -> bool:
-    """Check whether requests go to the endpoint without TLS.
-
-    Raise BadUsage for an invalid endpoint, and for HTTP to a non-loopback address without `allow_http=true`.
-    """
-    if not endpoint:
-        return False
+def _check_endpoint(url: str, endpoint: str, settings: Mapping[str, str]) -> None:
+    """Raise BadUsage for an invalid endpoint, and for HTTP to a non-loopback address without `allow_http=true`."""
     parts = urlsplit(endpoint)
     remedy = "use endpoint=https://HOST:PORT"
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise BadUsage("the object store's endpoint is not a URL", remedy=remedy)
     if parts.username or parts.password or parts.query:
         raise BadUsage("the object store's endpoint must not contain credentials", remedy=remedy)
-    if parts.scheme == "https":
-        return False
-    if settings.get("allow_http") != "true" and not is_loopback(parts.hostname):
+    if parts.scheme == "http" and settings.get("allow_http") != "true" and not is_loopback(parts.hostname):
         raise BadUsage(
             f"{url}: backups would be sent to {parts.hostname} without TLS",
             remedy="use an https:// endpoint, or add allow_http=true to the destination",
         )
-    return True
 
 
-def _certificates(settings: Mapping[str, str]) -> bytes:
+def _read_ca_file(settings: Mapping[str, str]) -> bytes:
     if "ca" not in settings:
         return b""
     try:

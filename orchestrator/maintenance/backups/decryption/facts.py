@@ -79,15 +79,17 @@ def group_stored(entries: Iterable[tuple[bytes, bytes]], prefix: str = DEFAULT_P
         if key.kind == "CustomResourceDefinition":
             crds.add(key.name)
         cipher = parse_cipher(value)
-        group = (_resource_of(key), cipher)
-        counts[group] += 1
-        if group not in samples:
-            samples[group] = StoredObjects(key, cipher, count=1, etcd_key=etcd_key, value=value if cipher else b"")
+        resource_and_cipher = (_resource_of(key), cipher)
+        counts[resource_and_cipher] += 1
+        if resource_and_cipher not in samples:
+            samples[resource_and_cipher] = StoredObjects(
+                key, cipher, count=1, etcd_key=etcd_key, value=value if cipher else b""
+            )
     stored = []
-    for group, objects in samples.items():
+    for resource_and_cipher, objects in samples.items():
         lacks_crd = objects.sample.custom and objects.resource not in crds
         if not lacks_crd:
-            stored.append(replace(objects, count=counts[group]))
+            stored.append(replace(objects, count=counts[resource_and_cipher]))
     return tuple(sorted(stored, key=lambda objects: (objects.resource != "secrets", objects.resource)))
 
 
@@ -148,16 +150,25 @@ class EncryptionConfiguration(msgspec.Struct, frozen=True):
         """Return each cipher that the server reads for this object, with its key. None is `identity`."""
         # Source: k8s.io/apiserver, `encryptionconfig/config.go`: the providers of all entries for a resource add up.
         # `transformerFromOverrides` takes the resource's own, else those of its group, else those of `*.*`.
-        for wanted in ((key.resource, key.group), ("*", key.group), ("*", "*")):
-            entries = [entry for entry in self.resources if wanted in map(_split_resource, entry.resources)]
-            if entries:
-                providers = chain.from_iterable(entry.providers for entry in entries)
-                return tuple(chain.from_iterable(provider.ciphers() for provider in providers))
-        return (_UNENCRYPTED,)
+        entries = (
+            self._entries_for(key.resource, key.group)
+            or self._entries_for("*", key.group)
+            or self._entries_for("*", "*")
+        )
+        if not entries:
+            return (_UNENCRYPTED,)
+        providers = [provider for entry in entries for provider in entry.providers]
+        return tuple(chain.from_iterable(provider.ciphers() for provider in providers))
+
+    def _entries_for(self, resource: str, group: str) -> list[_Entry]:
+        return [entry for entry in self.resources if (resource, group) in map(_split_resource, entry.resources)]
 
     def unreadable(self, stored: Iterable[StoredObjects]) -> tuple[StoredObjects, ...]:
         """Return the objects for which there is no provider, or no key of the right name."""
-        return tuple(objects for objects in stored if objects.cipher not in dict(self.ciphers_for(objects.sample)))
+        return tuple(objects for objects in stored if not self._can_read(objects))
+
+    def _can_read(self, objects: StoredObjects) -> bool:
+        return objects.cipher in [cipher for cipher, _ in self.ciphers_for(objects.sample)]
 
 
 def _split_resource(name: str) -> tuple[str, str]:

@@ -151,7 +151,11 @@ def check_decryption(parts: Mapping[str, list[Section]], where: str) -> None:
 
 def describe_failure(section: Section) -> str:
     """Return the stage that failed, and the end of its output."""
-    return f"{_STAGES[section.fields[0]]} failed: {' '.join(section.text.split())[-300:]}"
+    return f"{_STAGES[section.fields[0]]} failed: {_end_of_output(section)}"
+
+
+def _end_of_output(section: Section) -> str:
+    return " ".join(section.text.split())[-300:]
 
 
 # ---- the API server --------------------------------------------------------------------------------------------------
@@ -174,23 +178,21 @@ def add_api_server(result: DrillResult, output: str, kinds: Sequence[Kind]) -> D
     if "listed" not in parts:
         return replace(result, wrong=["the API server did not finish"], ok=False)
     expected = objects_by_resource(kinds)
-    server_managed = {_resource(kind) for kind in kinds if kind.kind in _SERVER_MANAGED}
     # The headings are `read RESOURCE COUNT`, and `unread RESOURCE` above an error message.
     counts = {section.fields[0]: int(section.fields[1]) for section in parts.get("read", ())}
     served = {_served_resource(line) for line in parts.text("served").splitlines()}
-    failed = {section.fields[0]: " ".join(section.text.split())[-300:] for section in parts.get("unread", ())}
+    errors = {section.fields[0]: _end_of_output(section) for section in parts.get("unread", ())}
     # These resources cannot be read on a temporary server, but they are not damaged.
     skipped = {name: "their API is not served" for name in expected if name not in served}
-    skipped |= {name: "their conversion webhook is needed" for name, error in failed.items() if _WEBHOOK in error}
-    problems = [f"{name} could not be read: {error}" for name, error in failed.items() if name not in skipped]
-    # The API server may have more objects than the snapshot, because it creates those that it needs.
-    for name, number in expected.items():
-        if name in counts and name not in server_managed and counts[name] < number:
-            problems.append(f"{name}: {counts[name]} objects, but {number} in the snapshot")
-    accounted_for = {*counts, *skipped, *failed}
+    skipped |= {name: "their conversion webhook is needed" for name, error in errors.items() if _WEBHOOK in error}
+
+    problems = [f"{name} could not be read: {error}" for name, error in errors.items() if name not in skipped]
+    problems += _missing_objects(counts, kinds)
+    accounted_for = {*counts, *skipped, *errors}
     problems += [f"{name}: not read" for name in expected if name not in accounted_for]
     if not problems and not any(counts.values()):
         problems.append("the API server read no objects: the snapshot has none, or its --etcd-prefix is unknown")
+
     version = _GIT_VERSION.search(parts.text("kubernetes"))
     server = ApiServerShape(
         version=version[1] if version else "",
@@ -201,6 +203,16 @@ def add_api_server(result: DrillResult, output: str, kinds: Sequence[Kind]) -> D
         unread={name: f"{why} ({expected[name]} in the snapshot)" for name, why in skipped.items()},
     )
     return replace(result, wrong=problems, ok=not problems, api_server=server)
+
+
+def _missing_objects(counts: Mapping[str, int], kinds: Sequence[Kind]) -> list[str]:
+    """Report resources with fewer objects than in the snapshot. More are fine: the API server creates what it needs."""
+    server_managed = {_resource(kind) for kind in kinds if kind.kind in _SERVER_MANAGED}
+    return [
+        f"{name}: {counts[name]} objects, but {in_snapshot} in the snapshot"
+        for name, in_snapshot in objects_by_resource(kinds).items()
+        if name in counts and name not in server_managed and counts[name] < in_snapshot
+    ]
 
 
 def only_encrypted(result: DrillResult) -> bool:
