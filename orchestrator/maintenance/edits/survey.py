@@ -60,11 +60,11 @@ def compare_static_pods(kubeadm: Kubeadm, files: NodeFiles) -> FoundEdits:
     current = {target: document for target, document in files.documents.items() if target != KUBELET}
     if invalid := sorted(files.manifests.keys() - current.keys()):
         return FoundEdits(problem=f"{invalid[0]}.yaml is not a valid pod")
-    planned, default = _render_both(kubeadm, current, files.patches)
+    planned, default = _render_planned_and_default(kubeadm, current, files.patches)
     edits = []
     for target, pod in current.items():
         edits += find_edits(target, pod, in_style_of(planned[target], pod), in_style_of(default[target], pod))
-    return _with_patches_tried(kubeadm, FoundEdits(tuple(edits), planned=planned), files.patches)
+    return _try_patches(kubeadm, FoundEdits(tuple(edits), planned=planned), files.patches)
 
 
 def compare_kubelet(files: NodeFiles, cluster_configuration: str) -> FoundEdits:
@@ -86,7 +86,7 @@ def compare_addons(
     kubeadm: Kubeadm, current: Mapping[str, Document], user_patches: PatchFiles
 ) -> tuple[FoundEdits, dict[str, str]]:
     """Compare addons. Also return why the API server would reject kubeadm's, by name."""
-    planned, default = _render_both(kubeadm, current, user_patches)
+    planned, default = _render_planned_and_default(kubeadm, current, user_patches)
     edits = []
     rejected = {}
     for name, addon in current.items():
@@ -103,7 +103,7 @@ def compare_addons(
         # with another manager than kubeadm count as edits.
         is_same_version = not any(edit.name == "image" for edit in differences)
         edits += [edit for edit in differences if is_same_version or _is_set_by_hand(edit, addon)]
-    return _with_patches_tried(kubeadm, FoundEdits(tuple(edits), planned=planned), user_patches), rejected
+    return _try_patches(kubeadm, FoundEdits(tuple(edits), planned=planned), user_patches), rejected
 
 
 def render_with_patches(
@@ -121,7 +121,7 @@ def read_documents(reader: ClusterReader, node: str, files: NodeFiles, targets: 
     return files.documents | {name: addon for name, addon in addons.items() if addon}
 
 
-def _render_both(
+def _render_planned_and_default(
     kubeadm: Kubeadm, targets: Iterable[str], user_patches: PatchFiles
 ) -> tuple[dict[str, Document], dict[str, Document]]:
     """Return what kubeadm would write with the user's configuration and patches, and without them."""
@@ -131,26 +131,29 @@ def _render_both(
     return planned, planned
 
 
-def _with_patches_tried(kubeadm: Kubeadm, comparison: FoundEdits, user_patches: PatchFiles) -> FoundEdits:
+def _try_patches(kubeadm: Kubeadm, comparison: FoundEdits, user_patches: PatchFiles) -> FoundEdits:
     """Find the edits that no patch can repeat. Raise FactUnreadable if kubeadm fails for another reason."""
 
-    def attempt(edits: Sequence[Edit]) -> tuple[dict[str, Document], list[Edit]]:
+    def render_edits(edits: Sequence[Edit]) -> tuple[dict[str, Document], list[Edit]]:
         return render_with_patches(kubeadm, edits, patches.patch_files(edits, comparison.planned, user_patches))
+
+    def raise_if_failing_unedited(target: str) -> None:
+        kubeadm.render([target], user_patches)
 
     def is_rejected(edit: Edit) -> bool:
         try:
-            attempt([edit])
+            render_edits([edit])
         except FactUnreadable:
-            kubeadm.render([edit.target], user_patches)  # the edit is only to blame if kubeadm works without it
+            raise_if_failing_unedited(edit.target)
             return True
         return False
 
     rejected = []
     try:
-        rendered, lost = attempt(comparison.edits)
+        rendered, lost = render_edits(comparison.edits)
     except FactUnreadable:  # one value of the wrong type fails all patches
         rejected = [edit for edit in comparison.edits if is_rejected(edit)]
-        rendered, lost = attempt([edit for edit in comparison.edits if edit not in rejected])
+        rendered, lost = render_edits([edit for edit in comparison.edits if edit not in rejected])
     return replace(comparison, unkeepable=(*rejected, *lost), with_edits={**comparison.planned, **rendered})
 
 

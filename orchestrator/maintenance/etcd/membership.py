@@ -21,7 +21,7 @@ from orchestrator.maintenance.etcd.members import (
 
 #: A flag that makes etcd start a new cluster with its data. Some people leave it in the manifest after a disaster.
 FORCED = "force-new-cluster"
-_STATE = "existing"
+_EXISTING = "existing"
 _STATE_VARIABLE = "ETCD_INITIAL_CLUSTER_STATE"
 
 
@@ -41,7 +41,7 @@ def unhealthy_members(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ..
     problems = _problems(remaining, facts)
     voters = [m for m in remaining if not m.learner]
     healthy = len(remaining) - len(problems)
-    quorum_is_enough = all(_quorum_is_enough(s) for s in answered.values())
+    quorum_is_enough = all(_adds_members_with_quorum_only(s) for s in answered.values())
     has_learners = len(voters) < len(remaining)
     keeps_quorum_with_new_member = healthy >= quorum(len(voters) + 1)
     if quorum_is_enough and keeps_quorum_with_new_member and not has_learners:
@@ -54,7 +54,7 @@ def unhealthy_members(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ..
     return tuple(problems)
 
 
-def _quorum_is_enough(status: MemberStatus) -> bool:
+def _adds_members_with_quorum_only(status: MemberStatus) -> bool:
     """Whether this version of etcd adds members as long as a quorum is connected, even if some voters are not."""
     version = parse(status.version)
     first_patch = {(3, 5): 30, (3, 6): 11}  # by `version.line`, which is (major, minor)
@@ -136,7 +136,7 @@ def joins(manifest: str, cluster: str) -> bool:
 
 def manifest_for_join(manifest: str, cluster: str) -> str:
     """Change etcd's manifest so that its member joins an existing cluster. No other setting changes."""
-    wanted = {"initial-cluster": cluster, "initial-cluster-state": _STATE}
+    wanted = {"initial-cluster": cluster, "initial-cluster-state": _EXISTING}
 
     def has_wanted_flags(text: str) -> bool:
         return all(Manifest("etcd", text).flag(name) == value for name, value in wanted.items())
@@ -152,13 +152,20 @@ def manifest_for_join(manifest: str, cluster: str) -> str:
 
 def _with_edited_lines(manifest: str, cluster: str) -> str:
     """Set both flags in the manifest's text. If the state flag is missing, add it after `--initial-cluster`."""
-    # Group 1 is the indentation and dash of a YAML list item, and group 2 is its quote, if any.
-    cluster_line = re.compile(r"^([ \t]*- )([\"']?)--initial-cluster=.*$", re.MULTILINE)
-    state_line = re.compile(r"^([ \t]*- )([\"']?)--initial-cluster-state=.*$", re.MULTILINE)
-    ending = "\r" if "\r\n" in manifest else ""
-    added_state_line = "" if state_line.search(manifest) else rf"{ending}\n\1\2--initial-cluster-state={_STATE}\2"
-    text = cluster_line.sub(rf"\1\2--initial-cluster={cluster}\2{added_state_line}{ending}", manifest, count=1)
-    return state_line.sub(rf"\1\2--initial-cluster-state={_STATE}\2{ending}", text, count=1)
+    # These match lines such as `    - "--initial-cluster=cp1=https://10.0.0.1:2380"`, with or without quotes.
+    item_start = r"""^(?P<dash>[ \t]*- )(?P<quote>["']?)"""
+    cluster_line = re.compile(item_start + "--initial-cluster=.*$", re.MULTILINE)
+    state_line = re.compile(item_start + "--initial-cluster-state=.*$", re.MULTILINE)
+    carriage_return = "\r" if "\r\n" in manifest else ""
+
+    def in_matched_style(flag: str) -> str:
+        return rf"\g<dash>\g<quote>{flag}\g<quote>{carriage_return}"
+
+    new_cluster_line = in_matched_style(f"--initial-cluster={cluster}")
+    new_state_line = in_matched_style(f"--initial-cluster-state={_EXISTING}")
+    new_lines = new_cluster_line if state_line.search(manifest) else f"{new_cluster_line}\n{new_state_line}"
+    text = cluster_line.sub(new_lines, manifest, count=1)
+    return state_line.sub(new_state_line, text, count=1)
 
 
 def _with_rewritten_yaml(manifest: str, flags: Mapping[str, str]) -> str:

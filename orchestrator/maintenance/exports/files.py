@@ -126,8 +126,8 @@ class ExportWriter:
 
     def former_content(self, path: str) -> bytes | None:
         """Return a file of the former export, or None. Also create the file's directory if it is missing."""
-        directory_existed = self._make_directory(path)
-        if directory_existed:
+        self._make_directory(path)
+        if self._existed_before[_directory_of(path)]:
             with suppress(OSError), open(f"{self._directory}/{path}", "rb") as file:  # noqa: PTH123  faster than Path
                 return file.read()
         return None
@@ -138,7 +138,7 @@ class ExportWriter:
             with self._lock:
                 if self._closed:
                     return
-                self._start()
+                self._ensure_started()
                 if self.former_content(path) != content:
                     self._write(path, content)
                 self._written.add(path)
@@ -151,7 +151,7 @@ class ExportWriter:
         `keeps` decides whether to keep an object's file although it was not written.
         """
         try:
-            self._start()
+            self._ensure_started()
             exported = _resources_in(self.former) | _resources_in(index)
             for path in self._old_files():
                 ref = parse_path(path)
@@ -166,7 +166,7 @@ class ExportWriter:
         except OSError as err:
             raise _unwritable(self._target, err) from err
 
-    def _start(self) -> None:
+    def _ensure_started(self) -> None:
         """Create the directory. Until the end, the index says that the export is not complete."""
         if _TOP_DIRECTORY in self._existed_before:  # already started
             return
@@ -178,16 +178,15 @@ class ExportWriter:
         self._existed_before[_TOP_DIRECTORY] = True
         self._write(INDEX, _index_file({**self.former, "complete": False}))
 
-    def _make_directory(self, path: str) -> bool:
-        """Create the directory of a file. Return whether it existed before this export."""
-        directory = path.rpartition("/")[0]
-        existed = self._existed_before.get(directory)
-        if existed is None:
-            full_path = self._directory / directory
-            existed = full_path.is_dir()
-            full_path.mkdir(mode=0o700 if self._private else 0o777, parents=True, exist_ok=True)
-            self._existed_before[directory] = existed
-        return existed
+    def _make_directory(self, path: str) -> None:
+        """Create the directory of a file, and record whether it existed before this export."""
+        directory = _directory_of(path)
+        if directory in self._existed_before:
+            return
+        full_path = self._directory / directory
+        existed = full_path.is_dir()
+        full_path.mkdir(mode=0o700 if self._private else 0o777, parents=True, exist_ok=True)
+        self._existed_before[directory] = existed
 
     def _write(self, path: str, content: bytes) -> None:
         self._make_directory(path)
@@ -232,6 +231,10 @@ class ExportWriter:
                 tar.add(self._directory / path, path, recursive=False, filter=normalize)
         packed.chmod(mode)
         packed.replace(self._target)
+
+
+def _directory_of(path: str) -> str:
+    return path.rpartition("/")[0]
 
 
 def _resources_in(index: Mapping[str, Any]) -> set[tuple[str, str]]:

@@ -11,7 +11,7 @@ from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.forecast import node_loss, output
-from orchestrator.maintenance.forecast.facts import NodeForecast, Verdict
+from orchestrator.maintenance.forecast.facts import ApplicationForecast, NodeForecast, Verdict
 from orchestrator.maintenance.forecast.plan import stages_of
 from orchestrator.maintenance.forecast.survey import read_facts, survey_plan
 
@@ -25,9 +25,8 @@ def _read_and_forecast(app: Connection, plan: Plan) -> NodeForecast:
     now = app.clock.wall()
     removes_nodes = any(stage.removed for stage in stages_of(plan))
     verdicts = (v for step in steps for v in classify_pods(app.reader, step.node, step.params, now).verdicts)
-    if not steps:
-        return NodeForecast(nodes=(), applications=())
-    if not removes_nodes and all(verdict.outcome is PodAction.LEAVE for verdict in verdicts):
+    affects_workloads = removes_nodes or any(verdict.outcome is not PodAction.LEAVE for verdict in verdicts)
+    if not steps or not affects_workloads:
         return NodeForecast(nodes=(), applications=())
     try:
         return survey_plan(app.reader, plan, now).forecast
@@ -61,14 +60,15 @@ def precheck_node_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
     return ()
 
 
+def _needs_warning(workload: ApplicationForecast) -> bool:
+    is_noticeable = not workload.impact.is_harmless or workload.impact.is_degraded or workload.has_side_effects
+    is_reported_as_error = workload.stops or not workload.is_evictable
+    return is_noticeable and not is_reported_as_error
+
+
 def _report(app: Connection, forecast: NodeForecast) -> None:
-    """Warn about the workloads that users will notice. Those that block the command are in its error."""
-    noticed = [
-        each
-        for each in forecast.applications
-        if not each.impact.is_harmless or each.impact.is_degraded or each.has_side_effects
-        if not each.stops and each.is_evictable
-    ]
+    """Warn about the impacts that users will notice."""
+    noticed = [each for each in forecast.applications if _needs_warning(each)]
     noticed.sort(key=lambda each: not each.data_paths)  # those that lose data come first
     for each in noticed[:SHOWN]:
         impact = each.impact

@@ -1,7 +1,5 @@
 """Forecast what the drains of a command do to each workload. Pure.
 
-A `PodVerdict` is what kubectl's rules say about a pod. A `Verdict` is the forecast, and an impact's `stops` is the
-verdict that the user must accept before the command starts. `flags.despite` lists the accepted verdicts and workloads.
 A pod "moves first" if its replacement starts before its eviction. `pod.move` is set once a run has begun such a move.
 """
 
@@ -30,8 +28,8 @@ from orchestrator.maintenance.forecast.facts import (
     Verdict,
     worst,
 )
-from orchestrator.maintenance.forecast.handlings import handlings
-from orchestrator.maintenance.forecast.impacts import ImpactRules, agree
+from orchestrator.maintenance.forecast.handlings import eviction_strategies
+from orchestrator.maintenance.forecast.impacts import ImpactRules, merge_simulations
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MoveRules
 from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate, with_new_nodes
@@ -51,9 +49,9 @@ _FIELD_DESCRIPTIONS = {
 }
 
 #: A pod that is still terminating this long after its grace period is stuck.
-_LATE_S = 60.0
+_STUCK_AFTER_S = 60.0
 
-_ByApplication = dict[ApplicationKey, list[PodImpact]]
+_ImpactsByWorkload = dict[ApplicationKey, list[PodImpact]]
 
 
 def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParams) -> NodeForecast:
@@ -62,38 +60,39 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     nodes = tuple(dict.fromkeys(node for stage in stages for node in stage.drained))
     selector = parse_selector("--pod-selector", flags.pod_selector)
     pods = [pod for node in nodes for pod in lookup.pods_on[node] if selector.holds(pod.labels)]
-    verdicts = {pod.key: _classify(lookup, pod, flags) for pod in pods}
+    kubectl_verdicts = {pod.key: _classify(lookup, pod, flags) for pod in pods}
+
+    # Decide how each pod leaves its node.
     rules = MoveRules(lookup, flags)
-    removals = {p.key: _removal(lookup, p, flags, rules) for p in pods if not _stays(verdicts[p.key])}
-    removed = {node for stage in stages for node in stage.removed}
+    removals = {p.key: _removal(lookup, p, flags, rules) for p in pods if not _stays(kubectl_verdicts[p.key])}
     # A pod that finishes by itself needs none of kubectl's flags.
-    verdicts |= {
-        key: PodVerdict(verdicts[key].pod, PodAction.EVICT)
+    kubectl_verdicts |= {
+        key: PodVerdict(kubectl_verdicts[key].pod, PodAction.EVICT)
         for key, removal in removals.items()
         if removal is Removal.FINISHES
     }
-    impacts = ImpactRules(lookup, flags, rules, removed)
+
+    # Simulate the drains for the pods that leave.
+    removed = {node for stage in stages for node in stage.removed}
+    impact_rules = ImpactRules(lookup, flags, rules, removed)
     simulations = list(simulate(lookup, stages, removals, budgets=not flags.disable_eviction))
-    outcomes = [_by_application(impacts, simulation, verdicts) for simulation in simulations]
-    by_workload: _ByApplication = defaultdict(list, agree(outcomes))
+    outcomes = [_impacts_by_workload(impact_rules, simulation, kubectl_verdicts) for simulation in simulations]
+    by_workload: _ImpactsByWorkload = defaultdict(list, merge_simulations(outcomes))
+
+    # Add what the simulations do not cover.
     for pod in pods:
         if pod.key not in removals:
-            why = "static pod" if pod.mirror else "DaemonSet pod"
-            by_workload[workload_key_of(pod)].append(
-                PodImpact(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0, routine=True)
-            )
-    for pod in _overdue(lookup, {*nodes}, flags):
+            by_workload[workload_key_of(pod)].append(_staying_impact(pod))
+    for pod in _stuck_terminating(lookup, {*nodes}, flags):
         if selector.holds(pod.labels):
-            why = f"{pod.name} has been terminating for {ago(facts.now - (pod.deleting_since or 0.0))}"
-            by_workload[workload_key_of(pod)].append(
-                PodImpact(pod.key, pod.node, Verdict.WAITS, why, _stuck_hint(pod.node))
-            )
+            by_workload[workload_key_of(pod)].append(_stuck_impact(pod, facts.now))
     # A new node has the labels of the old one, and so seems to have its disks.
     without_new_nodes = Lookup(facts) if any(stage.replaced for stage in stages) else lookup
     _add_lost_volumes(without_new_nodes, removed, by_workload)
-    applications = (_application(identity, each, flags.despite) for identity, each in by_workload.items())
+
+    applications = (_workload_forecast(identity, each, flags.despite) for identity, each in by_workload.items())
     result = NodeForecast.of(nodes, applications, [*unread_notes(facts), *_unmatched_interrupts(facts, flags)])
-    return replace(result, handlings=handlings(lookup, rules, simulations))
+    return replace(result, handlings=eviction_strategies(lookup, rules, simulations))
 
 
 def _unmatched_interrupts(facts: ClusterFacts, flags: DrainParams) -> list[str]:
@@ -102,9 +101,16 @@ def _unmatched_interrupts(facts: ClusterFacts, flags: DrainParams) -> list[str]:
     return [f"--interrupt {name} matches no workload" for name in flags.interrupt if name not in known]
 
 
-def _stuck_hint(node: str) -> str:
-    skip = suggest.orchestrator("drain", node, "--ignore-daemonsets", "--skip-wait-for-delete-timeout", 60)
-    return f"check the kubelet, or drain without waiting for the pod: {skip.keeping_options()}"
+def _staying_impact(pod: Pod) -> PodImpact:
+    why = "static pod" if pod.mirror else "DaemonSet pod"
+    return PodImpact(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0, routine=True)
+
+
+def _stuck_impact(pod: Pod, now: float) -> PodImpact:
+    why = f"{pod.name} has been terminating for {ago(now - (pod.deleting_since or 0.0))}"
+    skip = suggest.orchestrator("drain", pod.node, "--ignore-daemonsets", "--skip-wait-for-delete-timeout", 60)
+    remedy = f"check the kubelet, or drain without waiting for the pod: {skip.keeping_options()}"
+    return PodImpact(pod.key, pod.node, Verdict.WAITS, why, remedy)
 
 
 def unread_notes(facts: ClusterFacts) -> list[str]:
@@ -121,11 +127,11 @@ def _classify(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
     return classify_pod(pod, rules, missing=daemon_set_errors, budgets=budgets, now=lookup.facts.now)
 
 
-def _overdue(lookup: Lookup, nodes: set[str], flags: DrainParams) -> Iterator[Pod]:
+def _stuck_terminating(lookup: Lookup, nodes: set[str], flags: DrainParams) -> Iterator[Pod]:
     """Yield the pods that should have terminated a while ago, and for which the drain waits."""
     for pod in on_nodes(lookup.facts.pods, nodes):
         if pod.deleting_since is not None:
-            late = lookup.facts.now - pod.deleting_since > pod.deletion_grace_s + _LATE_S
+            late = lookup.facts.now - pod.deleting_since > pod.deletion_grace_s + _STUCK_AFTER_S
             if late and not _stays(_classify(lookup, pod, flags)):
                 yield pod
 
@@ -161,18 +167,17 @@ def _way_to_move(pod: Pod, flags: DrainParams, rules: MoveRules) -> Removal:
     return Removal.MOVES_FIRST if may_move else Removal.EVICTED
 
 
-def _by_application(
-    impacts: ImpactRules, simulation: Iterable[Departure], verdicts: Mapping[str, PodVerdict]
-) -> _ByApplication:
+def _impacts_by_workload(
+    impact_rules: ImpactRules, simulation: Iterable[Departure], kubectl_verdicts: Mapping[str, PodVerdict]
+) -> _ImpactsByWorkload:
     departures: dict[ApplicationKey, list[Departure]] = defaultdict(list)
     for departure in simulation:
         departures[workload_key_of(departure.pod)].append(departure)
-    return {
-        identity: [
-            _with_refusals(impact, verdicts[impact.name]) for impact in impacts.of(identity, workload_departures)
-        ]
-        for identity, workload_departures in departures.items()
-    }
+    by_workload = {}
+    for workload, its_departures in departures.items():
+        impacts = impact_rules.of(workload, its_departures)
+        by_workload[workload] = [_with_refusals(impact, kubectl_verdicts[impact.name]) for impact in impacts]
+    return by_workload
 
 
 def _with_refusals(impact: PodImpact, verdict: PodVerdict) -> PodImpact:
@@ -186,7 +191,7 @@ def _with_refusals(impact: PodImpact, verdict: PodVerdict) -> PodImpact:
     return impact
 
 
-def _add_lost_volumes(lookup: Lookup, removed: set[str], by_workload: _ByApplication) -> None:
+def _add_lost_volumes(lookup: Lookup, removed: set[str], by_workload: _ImpactsByWorkload) -> None:
     """Mark the workloads and PVCs whose data is on the disks of nodes that are removed."""
     if not removed:
         return
@@ -217,14 +222,16 @@ def _add_lost_volumes(lookup: Lookup, removed: set[str], by_workload: _ByApplica
         ]
 
 
-def _application(identity: ApplicationKey, impacts: Iterable[PodImpact], despite: Sequence[str]) -> ApplicationForecast:
+def _workload_forecast(
+    identity: ApplicationKey, impacts: Iterable[PodImpact], accepted_risks: Sequence[str]
+) -> ApplicationForecast:
     """Return the forecast of a workload, with the worst impact of each pod: a pod may have to leave several nodes."""
     by_pod: dict[str, list[PodImpact]] = defaultdict(list)
     for impact in impacts:
         by_pod[impact.name].append(impact)
     all_impacts = [impact for pod_impacts in by_pod.values() for impact in pod_impacts]
-    named = f"{identity.namespace}/{identity.name}" in despite
-    accepted = named or all(impact.stops in despite for impact in all_impacts if impact.stops)
+    is_accepted_by_name = f"{identity.namespace}/{identity.name}" in accepted_risks
+    accepted = is_accepted_by_name or all(impact.stops in accepted_risks for impact in all_impacts if impact.stops)
     # Take the refusals from the last impact: `_add_lost_volumes` puts its own first, and that has none.
     worst_impacts = (
         replace(worst(pod_impacts), refusals=pod_impacts[-1].refusals) for _, pod_impacts in sorted(by_pod.items())

@@ -1,7 +1,6 @@
 """Turn the simulations of a forecast into instructions for the drain. Pure.
 
-A departure is what became of one pod in one simulation. It is `alone` if no Ready pod of its workload stays on another
-node, `together` counts the Ready ones that leave in the same stage, and `unfit` is why no node can run its new pod.
+A `Departure` is what became of one pod in one simulation of the drains.
 A pod "moves first" if its replacement starts before its eviction.
 """
 
@@ -24,10 +23,10 @@ _NO_NODE = Obstacle("no other node can run it")
 _NO_SURGE = Obstacle("no other node has room for an extra pod")
 
 
-def handlings(
+def eviction_strategies(
     lookup: Lookup, rules: MoveRules, simulations: Iterable[Sequence[Departure]]
 ) -> dict[str, dict[str, EvictionStrategy]]:
-    """Return the handling of each pod that leaves, by node and key. A pod moves if it does in any simulation."""
+    """Return the strategy of each pod that leaves, by node and key. A pod moves if it does in any simulation."""
     departures_by_pod: dict[tuple[str, str], list[Departure]] = defaultdict(list)
     for simulation in simulations:
         for departure in simulation:
@@ -35,53 +34,62 @@ def handlings(
     by_node: dict[str, dict[str, EvictionStrategy]] = defaultdict(dict)
     autoscaled = has_autoscaler(lookup.facts)
     for (node, key), departures in departures_by_pod.items():
-        handling = _handling(lookup, rules, departures, autoscaled=autoscaled)
+        strategy = _strategy(lookup, rules, departures, autoscaled=autoscaled)
         first = departures[0]
         by_node[node][key] = replace(
-            handling,
-            moves_alone=handling.moves_first and first.alone and workload_key_of(first.pod) in lookup.webhooks,
-            goes_down=_goes_down(first, handling),
-            opens_on_demand=bool(
-                first.budget and not first.left and opening_condition(lookup, first.pod, first.budget)
-            ),
+            strategy,
+            moves_alone=strategy.moves_first and first.alone and workload_key_of(first.pod) in lookup.webhooks,
+            goes_down=_goes_down(first, strategy),
+            opens_on_demand=_waits_for_pdb_to_open(lookup, first),
         )
     return dict(by_node)
 
 
-def _goes_down(departure: Departure, handling: EvictionStrategy) -> bool:
+def _waits_for_pdb_to_open(lookup: Lookup, departure: Departure) -> bool:
+    """Return whether the pod's PDB blocks the eviction only until an operator reacts, or a Job finishes."""
+    blocking_pdb = None if departure.left else departure.budget
+    return blocking_pdb is not None and bool(opening_condition(lookup, departure.pod, blocking_pdb))
+
+
+def _goes_down(departure: Departure, strategy: EvictionStrategy) -> bool:
     """Return whether the eviction leaves the pod's workload without a Ready pod."""
-    is_protected = handling.relabels or (departure.budget is not None and departure.budget.needed > 0)
+    is_protected = strategy.relabels or (departure.budget is not None and departure.budget.needed > 0)
     if is_protected or not departure.pod.ready or departure.pod.completes or departure.removal is Removal.ASKED:
         return False
-    return departure.alone and (departure.together == 1 or not handling.has_room)
+    can_take_turns = departure.together != 1 and strategy.has_room  # one pod serves while another is replaced
+    return departure.alone and not can_take_turns
 
 
-def obstacle_of(rules: MoveRules, departure: Departure) -> Obstacle | None:
+def obstacle_to_moving_first(rules: MoveRules, departure: Departure) -> Obstacle | None:
     """Return why a pod does not move first although the flags ask for it and it would help."""
     mode = rules.mode(departure.pod)
     if departure.removal is Removal.INTERRUPTED:
         return None
-    if mode is MoveFirst.NEVER or not (departure.needs_move or mode is MoveFirst.ALWAYS):
+    wants_move = departure.needs_move or mode is MoveFirst.ALWAYS
+    if mode is MoveFirst.NEVER or not wants_move:
         return None
-    if departure.no_surge:  # no node can run the new pod while the old one runs
+    if departure.no_surge:
         return _NO_NODE if departure.unfit else _NO_SURGE
     return rules.obstacle(departure.pod)
 
 
-def _handling(
+def _strategy(
     lookup: Lookup, rules: MoveRules, departures: Sequence[Departure], *, autoscaled: bool
 ) -> EvictionStrategy:
-    def awaits_node(departure: Departure) -> bool:
+    def may_get_new_node(departure: Departure) -> bool:
         return autoscaled and departure.unfit is not None and may_add_node(departure.unfit)
+
+    def extra_pod_fits(departure: Departure) -> bool:
+        return not departure.no_surge or may_get_new_node(departure)
 
     pod = departures[0].pod
     removal = departures[0].removal
-    has_room = any(each.unfit is None or awaits_node(each) for each in departures)
+    has_room = any(each.unfit is None or may_get_new_node(each) for each in departures)
     refusal_accepted = rules.accepts_refusal(pod)
-    moves_first = any(each.tries_move and (not each.no_surge or awaits_node(each)) for each in departures)
+    moves_first = any(each.tries_move and extra_pod_fits(each) for each in departures)
     mode = rules.mode(pod)
     required = mode is MoveFirst.ALWAYS
-    obstacle = None if moves_first else obstacle_of(rules, departures[0])
+    obstacle = None if moves_first else obstacle_to_moving_first(rules, departures[0])
     abrupt = rules.exits_in_service(pod)
     # These pods keep their labels, so the drain needs no details about their Services.
     if mode is MoveFirst.NEVER or removal in (Removal.ASKED, Removal.RETURNS, Removal.INTERRUPTED):
@@ -90,7 +98,7 @@ def _handling(
     labels, _ = rules.service_labels(pod)
     # Leaving the Services helps only if other pods take the connections.
     others_serve = moves_first or not any(each.alone for each in departures)
-    may_relabel = bool(labels) and rules.may_leave_services(pod, labels, replaced=moves_first)
+    may_relabel = bool(labels) and rules.may_leave_services(pod, labels, moves_first=moves_first)
     return EvictionStrategy(
         has_room,
         refusal_accepted,
@@ -104,5 +112,5 @@ def _handling(
         deployment=lookup.deployment(pod),
         start_s=lookup.start_s(workload_key_of(pod)),
         autoscaled=autoscaled,
-        despite=rules.despite(pod),
+        despite=rules.accepts_outage(pod),
     )

@@ -1,11 +1,6 @@
 """Give each pod of a simulation its verdict, with a reason and a hint, and find what all simulations agree on. Pure.
 
-A departure is what became of one pod in one simulation. It is `alone` if no Ready pod of its workload stays on another
-node, `together` counts the Ready ones that leave in the same stage, and `unfit` is why no node can run its new pod.
-
-An impact's `stops` is the verdict that the user must accept before the command starts, `gap_s` is how long the pod is
-missing, and `routine` means that its owner expects this. `Verdict.NEVER` is shown as "blocked". A PDB is "closed" if it
-allows no eviction. A pod "moves first" if its replacement starts before its eviction.
+A `Departure` is what became of one pod in one simulation of the drains.
 """
 
 from __future__ import annotations
@@ -28,7 +23,7 @@ from orchestrator.maintenance.drain_rules.placement import may_return
 from orchestrator.maintenance.forecast import scheduler
 from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add_node
 from orchestrator.maintenance.forecast.facts import PodImpact, Verdict, worst
-from orchestrator.maintenance.forecast.handlings import obstacle_of
+from orchestrator.maintenance.forecast.handlings import obstacle_to_moving_first
 from orchestrator.maintenance.forecast.lookup import NAMESPACE_NAME, Lookup
 from orchestrator.maintenance.forecast.moves import MAX_MESSAGE_LENGTH, MoveRules
 from orchestrator.maintenance.forecast.on_demand import opening_condition, opens_on_demand, operator_of
@@ -57,11 +52,11 @@ _REQUESTS_FAIL = "a few requests may fail: it has no preStop hook, and"
 _LET_FINISH = "to let it finish first, use --wait-for-jobs 2h"
 _ADD_CONTROLLER_HINT = "run these pods under a controller, or relax the PDB so that all of them can be evicted"
 _MAY_MOVE_TWICE = "its new pods may be scheduled on nodes that are drained later"
-_DEPENDS = "its pods may not fit, depending on the eviction order and on which nodes the scheduler picks"
+_MAY_NOT_FIT = "its pods may not fit, depending on the eviction order and on which nodes the scheduler picks"
 _NO_ROOM_FOR_ALL = "there is not enough room for all pods, and this workload's may be the ones that stay Pending"
 
 
-def no_node(unfit: Unfit) -> tuple[str, str]:
+def explain_unschedulable(unfit: Unfit) -> tuple[str, str]:
     """Return why a pod cannot be scheduled, and a hint."""
     reasons = sorted(unfit.reasons, key=lambda why: (_REASON_ORDER.get(why, 0), -unfit.reasons[why], why))
     listed = ", ".join(f"{why} ({count(unfit.reasons[why], 'node')})" for why in reasons)
@@ -92,21 +87,21 @@ def _needs_unread_labels(lookup: Lookup, selector: Selector | None) -> bool:
     return "namespaces" in lookup.facts.unread and bool(keys - {NAMESPACE_NAME})
 
 
-def job_fails(lookup: Lookup, pod: Pod, pods: int, *, disrupted: bool) -> str:
-    """Return the rule that fails the pod's Job if it loses `pods` pods, or "". `disrupted`: they are evicted."""
+def why_job_fails(lookup: Lookup, pod: Pod, lost_pods: int, *, evicted: bool) -> str:
+    """Return the rule that fails the pod's Job if it loses this many pods, or ""."""
     workload = lookup.workload(pod)
     if workload is None or workload.job is None:
         return ""
     # The action of its podFailurePolicy. `Count` uses up one retry for each pod.
-    action = workload.job.on_disruption if disrupted else "Count"
+    action = workload.job.on_disruption if evicted else "Count"
     if action in ("FailJob", "FailIndex"):
         return f"podFailurePolicy: {action}"
-    return workload.job.limit if action == "Count" and pods > workload.job.retries else ""
+    return workload.job.limit if action == "Count" and lost_pods > workload.job.retries else ""
 
 
-def with_side_effects(lookup: Lookup, impact: PodImpact, pod: Pod, *, alone: bool) -> PodImpact:
-    """Add how the pod's replacement differs from it. `alone`: no other pod of its workload stays Ready."""
-    lost = {EmptyDirContent.DATA, EmptyDirContent.REPLICATED} if alone else {EmptyDirContent.DATA}
+def with_side_effects(lookup: Lookup, impact: PodImpact, pod: Pod, *, causes_outage: bool) -> PodImpact:
+    """Add how the pod's replacement differs from it. In an outage, even replicated emptyDir data is lost."""
+    lost = {EmptyDirContent.DATA, EmptyDirContent.REPLICATED} if causes_outage else {EmptyDirContent.DATA}
     mounts = () if runs_job(pod) else pod.empty_dir_mounts  # a Job's verdict covers its work
     return replace(
         impact,
@@ -130,7 +125,7 @@ def _changes_revision(workload: Workload | None, pod: Pod) -> bool:
     return revision != workload.revision and int(ordinal) >= workload.partition
 
 
-def about(seconds: float | None) -> str:
+def _describe_gap(seconds: float | None) -> str:
     """Describe for how long a pod is missing."""
     return "until its new pod is Ready" if seconds is None else f"for about {ago(max(1.0, seconds))}"
 
@@ -143,6 +138,15 @@ def _interrupt_hint(pod: Pod) -> str:
     return f"accept its downtime with `--interrupt {workload_name(pod)}`"
 
 
+def _as_blocked(impact: PodImpact, why: str, remedy: str) -> PodImpact:
+    """Return the impact with the verdict "blocked", which the user must accept before the command starts."""
+    return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
+
+
+def _as_delayed(impact: PodImpact, why: str) -> PodImpact:
+    return replace(impact, verdict=Verdict.WAITS, why=why)
+
+
 class ImpactRules:
     """Works out the impact on each pod that has to leave its node in a simulation."""
 
@@ -152,21 +156,18 @@ class ImpactRules:
         self._flags = flags
         self._rules = rules
         self._has_autoscaler = has_autoscaler(lookup.facts)
-        self._on_demand: dict[str, bool] = {}  # by the key of the PDB
+        self._opens_on_demand: dict[str, bool] = {}  # by the key of the PDB
 
     def of(self, identity: ApplicationKey, departures: Sequence[Departure]) -> list[PodImpact]:
         """Return the impact of each departure of a workload."""
-        needs_person = any(each.pod.manual_step for each in departures)
-        start_s = None if needs_person else self._lookup.start_s(identity)
-        return [
-            with_side_effects(
-                self._lookup,
-                self._impact(identity, each, len(departures), start_s),
-                each.pod,
-                alone=self._causes_outage(each),
-            )
-            for each in departures
-        ]
+        has_manual_step = any(each.pod.manual_step for each in departures)
+        start_s = None if has_manual_step else self._lookup.start_s(identity)
+        impacts = []
+        for departure in departures:
+            impact = self._impact(identity, departure, len(departures), start_s)
+            causes_outage = self._causes_outage(departure)
+            impacts.append(with_side_effects(self._lookup, impact, departure.pod, causes_outage=causes_outage))
+        return impacts
 
     def _impact(
         self, identity: ApplicationKey, departure: Departure, pod_count: int, start_s: float | None
@@ -177,8 +178,8 @@ class ImpactRules:
         if unfit:
             impact = replace(impact, pending=True, lacks=unfit.lacks, blocking_taints=unfit.blocking_taints)
         if not departure.left:
-            return self._blocked(impact, departure)
-        if (identity.kind == "Job" or runs_job(pod)) and (job := self._job(impact, departure, pod_count)):
+            return self._not_evicted(impact, departure)
+        if (identity.kind == "Job" or runs_job(pod)) and (job := self._job_impact(impact, departure, pod_count)):
             return job
         pinned = departure.removal is Removal.RETURNS
         if pinned or may_return(pod):
@@ -190,7 +191,7 @@ class ImpactRules:
             impact = replace(impact, verdict=Verdict.UNKNOWN, why=why)
         else:
             impact = self._rescheduled(impact, departure, start_s)
-        return self._with_data(self._with_admission(impact, pod), departure)
+        return self._with_lost_data(self._with_admission(impact, pod), departure)
 
     def _rescheduled(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
         """Return the impact on a pod whose replacement goes through the scheduler."""
@@ -200,14 +201,14 @@ class ImpactRules:
             impact = self._scheduled(impact, departure, start_s)
         if self._causes_outage(departure):
             return self._with_webhooks(impact, departure)
-        return self._with_requests(impact, departure)
+        return self._with_failed_requests(impact, departure)
 
-    def _with_requests(self, impact: PodImpact, departure: Departure) -> PodImpact:
+    def _with_failed_requests(self, impact: PodImpact, departure: Departure) -> PodImpact:
         """Add that requests may fail while the workload's other pods keep serving."""
         keeps_serving = impact.is_degraded or (impact.verdict is Verdict.MOVES and impact.routine)
         if departure.moved_first or not keeps_serving:
             return impact
-        why = self._rules.why_requests_fail(departure.pod, replaced=False, alone=departure.alone)
+        why = self._rules.why_requests_fail(departure.pod, moves_first=False, no_other_backend=departure.alone)
         return replace(impact, why=f"{impact.why}; {_REQUESTS_FAIL} {why}", drops_requests=True) if why else impact
 
     def _with_admission(self, impact: PodImpact, pod: Pod) -> PodImpact:
@@ -219,12 +220,12 @@ class ImpactRules:
         if refusal.by is RefusedBy.KUBERNETES:
             why = f"its new pod would be rejected: {message}"
             remedy = "fix its pod template or its namespace"
-            return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, gap_s=None, stops=Verdict.NEVER)
+            return replace(_as_blocked(impact, why, remedy), gap_s=None)
         return replace(
             impact, verdict=Verdict.UNKNOWN, why=f"a dry run of its new pod was rejected: {message}", gap_s=None
         )
 
-    def _with_data(self, impact: PodImpact, departure: Departure) -> PodImpact:
+    def _with_lost_data(self, impact: PodImpact, departure: Departure) -> PodImpact:
         """Add the data that the new pod will not have."""
         pod = departure.pod
         notes = [f"the data in its ephemeral volume {name} is deleted" for name in pod.ephemeral_volumes]
@@ -235,58 +236,62 @@ class ImpactRules:
             return impact
         return replace(impact, why="; ".join([impact.why, *notes]), leaves_data=bool(paths), routine=False)
 
-    def _moved(self, impact: PodImpact, pod: Pod) -> PodImpact:
-        why_labels_stay = self._rules.why_requests_fail(pod, replaced=True, alone=False)
+    def _replaced_first(self, impact: PodImpact, pod: Pod) -> PodImpact:
+        why_labels_stay = self._rules.why_requests_fail(pod, moves_first=True, no_other_backend=False)
         why = f"no downtime: {_MOVES_FIRST}"
         if why_labels_stay:
             why = f"{_MOVES_FIRST}, but {_REQUESTS_FAIL} {why_labels_stay}"
         return replace(impact, why=why, gap_s=0.0, routine=True, drops_requests=bool(why_labels_stay))
 
-    def _why_evicted(self, departure: Departure) -> str:
+    def _obstacle_suffix(self, departure: Departure) -> str:
         """Return the end of a reason that says why the pod does not move first; "" if nobody expects it to."""
-        obstacle = obstacle_of(self._rules, departure)
+        obstacle = obstacle_to_moving_first(self._rules, departure)
         return f"; its replacement cannot start first: {obstacle.why}" if obstacle else ""
 
     # ---- pods that leave ---------------------------------------------------------------------------------------------
 
-    def _job(self, impact: PodImpact, departure: Departure, pod_count: int) -> PodImpact | None:
+    def _job_impact(self, impact: PodImpact, departure: Departure, pod_count: int) -> PodImpact | None:
         """Return the impact on a pod that runs to completion, unless it starts again as other pods do."""
         age = ago(self._lookup.facts.now - departure.pod.created)
         kind = workload_key_of(departure.pod).kind
         if departure.removal is Removal.FINISHES:
             why = f"the drain waits up to {ago(self._flags.wait_for_jobs_s)} for the {kind}, which has run for {age}"
-            return replace(impact, verdict=Verdict.WAITS, why=why)
+            return _as_delayed(impact, why)
         if kind != "Job":
             why = f"it is interrupted after running for {age}, and its {kind} may not restart it"
             return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=_LET_FINISH)
         if "workloads" in self._lookup.facts.unread:
             return replace(impact, verdict=Verdict.UNKNOWN, why="its Job could not be read, and may not allow a retry")
-        if rule := job_fails(self._lookup, departure.pod, pod_count, disrupted=not self._flags.disable_eviction):
+        if rule := why_job_fails(self._lookup, departure.pod, pod_count, evicted=not self._flags.disable_eviction):
             why = f"the Job has run for {age}, and fails if this pod is evicted ({rule})"
             return replace(impact, verdict=Verdict.LOST, why=why, remedy=_LET_FINISH, stops=Verdict.LOST)
         return None
 
     def _causes_outage(self, departure: Departure) -> bool:
         """Return whether the pod's workload has no ready pod for a while."""
-        stranded = departure.unfit is not None and not self._may_get_new_node(departure.unfit)
-        awaits_node = departure.tries_move and departure.unfit is not None and not stranded
-        if not departure.alone or not departure.pod.ready or departure.moved_first or awaits_node:
+        fits_no_node = departure.unfit is not None
+        gets_new_node = departure.unfit is not None and self._may_get_new_node(departure.unfit)
+        replacement_starts_first = departure.moved_first or (departure.tries_move and gets_new_node)
+        is_among_last_ready = departure.alone and departure.pod.ready
+        if replacement_starts_first or not is_among_last_ready:
             return False
         if departure.budget:
             return departure.budget.needed == 0
         is_deleted = self._flags.disable_eviction or departure.removal is Removal.INTERRUPTED
         # Without a PDB, the drain keeps a workload's last Ready pods until the others have replacements.
-        keeps_last_pods = self._flags.replacement_timeout_s > 0 and not is_deleted
-        return departure.together == 1 or stranded or not (keeps_last_pods and replicated(departure.pod))
+        drain_waits = self._flags.replacement_timeout_s > 0 and not is_deleted
+        is_only_pod = departure.together == 1
+        stays_pending = fits_no_node and not gets_new_node
+        waiting_helps = not is_only_pod and not stays_pending
+        keeps_serving = drain_waits and waiting_helps and replicated(departure.pod) is not None
+        return not keeps_serving
 
     def _scheduled(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
         pod = departure.pod
         if departure.removal is Removal.ASKED:
-            return replace(
-                impact, verdict=Verdict.WAITS, why=f"the drain waits for its responders: {names(pod.responders)}"
-            )
+            return _as_delayed(impact, f"the drain waits for its responders: {names(pod.responders)}")
         if departure.moved_first:
-            return self._moved(impact, pod)
+            return self._replaced_first(impact, pod)
         if workload_key_of(pod).kind == "Job":
             age = ago(self._lookup.facts.now - pod.created)
             gap_s = None if start_s is None else start_s + _JOB_BACKOFF_S
@@ -300,43 +305,44 @@ class ImpactRules:
             return replace(
                 impact,
                 verdict=Verdict.DOWN,
-                why=f"{which}, so it is down {about(start_s)}{self._why_evicted(departure)}",
+                why=f"{which}, so it is down {_describe_gap(start_s)}{self._obstacle_suffix(departure)}",
             )
         rounds = f"; its PDB requires {departure.rounds} rounds" if departure.rounds > 1 else ""
         return replace(
-            impact, why=f"one pod fewer {about(start_s)}{rounds}{self._why_evicted(departure)}", routine=True
+            impact,
+            why=f"one pod fewer {_describe_gap(start_s)}{rounds}{self._obstacle_suffix(departure)}",
+            routine=True,
         )
 
     def _unschedulable(self, impact: PodImpact, departure: Departure, unfit: Unfit) -> PodImpact:
         pod = departure.pod
         node = departure.node
         lookup = self._lookup
-        why, remedy = no_node(unfit)
+        why, remedy = explain_unschedulable(unfit)
         is_last = departure.alone and not self._has_peers(pod)
         others_serve = pod.ready and not is_last
-        others = "; its other pods keep serving" if others_serve else ""
+        others_suffix = "; its other pods keep serving" if others_serve else ""
         down = replace(impact, verdict=Verdict.DOWN, others_serve=others_serve)
         if any(lookup.disk_of(volume) == node for volume in lookup.volumes_of(pod)):
-            return replace(down, why=f"its volume is on {node}{others}")
-        if lookup.operator(pod) and not any(n != node and lookup.selects(pod, n) for n in lookup.nodes):
-            return replace(down, why=f"{lookup.operator(pod)} keeps it on {node}{others}")
+            return replace(down, why=f"its volume is on {node}{others_suffix}")
+        operator = lookup.operator(pod)
+        if operator and not any(lookup.selects(pod, other) for other in lookup.nodes if other != node):
+            return replace(down, why=f"{operator} keeps it on {node}{others_suffix}")
         if self._may_get_new_node(unfit):
-            waits = replace(
-                impact, verdict=Verdict.WAITS, why=f"the drain waits for the autoscaler to add a node; {why}"
-            )
-            evicted = replace(down, why=f"until the autoscaler adds a node, {why}{others}")
             drain_keeps_pod = departure.alone and pod.ready and not self._causes_outage(departure)
-            return waits if departure.tries_move or drain_keeps_pod else evicted
+            delayed = _as_delayed(impact, f"the drain waits for the autoscaler to add a node; {why}")
+            evicted = replace(down, why=f"until the autoscaler adds a node, {why}{others_suffix}")
+            return delayed if departure.tries_move or drain_keeps_pod else evicted
         # A workload with one pod on each node, or in each zone, is designed to lose one for a while.
         obstacles = {*unfit.reasons} - {*scheduler.CLOSED_NODES, scheduler.SELECTOR}
         tolerates_loss = others_serve and bool(obstacles) and obstacles <= _ONE_POD_PER_NODE
         is_expected = self._only_worker == node or tolerates_loss or departure.removal is Removal.INTERRUPTED
-        finds_node_later = departure.replaced
-        if finds_node_later or (is_expected and node not in self._removed):
-            return replace(down, why=f"until {node} is back, {why}{others}", remedy=remedy)
-        if not pod.ready and node not in self._removed:
+        node_returns = node not in self._removed
+        if departure.replaced or (is_expected and node_returns):
+            return replace(down, why=f"until {node} is back, {why}{others_suffix}", remedy=remedy)
+        if not pod.ready and node_returns:
             return replace(down, why=f"it is already not Ready, and {why}", remedy=remedy)
-        return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
+        return _as_blocked(impact, why, remedy)
 
     def _has_peers(self, pod: Pod) -> bool:
         """Return whether a PDB groups the pod with Ready pods of the same operator on other nodes."""
@@ -379,120 +385,135 @@ class ImpactRules:
         matching = [w for w in admitting if w not in unsure and w.namespaces.holds(lookup.namespace(pod.namespace))]
         if certain := [webhook for webhook in matching if not webhook.conditional]:
             why = f"it is the only backend of webhook {certain[0].name}, which has to admit its new pod"
-            return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
-        if (matching or unsure) and not impact.stops:
-            why = (
-                f"it is the only backend of webhook {(matching or unsure)[0].name}, which may have to admit its new pod"
-            )
+            return _as_blocked(impact, why, remedy)
+        possible = [*matching, *unsure]
+        if possible and not impact.stops:
+            why = f"it is the only backend of webhook {possible[0].name}, which may have to admit its new pod"
             return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=remedy)
         return replace(impact, why=f"{impact.why}; webhook {webhooks[0].name} rejects new pods during that time")
 
     # ---- pods that cannot leave --------------------------------------------------------------------------------------
 
-    def _blocked(self, impact: PodImpact, departure: Departure) -> PodImpact:
+    def _not_evicted(self, impact: PodImpact, departure: Departure) -> PodImpact:
         pod = departure.pod
         budget = departure.budget
         unfit = departure.unfit
-        if budget and (on_purpose := self._blocked_on_purpose(replace(impact, verdict=Verdict.WAITS), pod, budget)):
+        if budget and (on_purpose := self._blocked_on_purpose(impact, pod, budget)):
             return on_purpose
         if unfit is None:
             assert budget is not None  # noqa: S101  nothing else keeps a pod
             return self._blocked_by_pdb(impact, departure, budget)
-        why, remedy = no_node(unfit)
+        why, remedy = explain_unschedulable(unfit)
         if unknown := why_unpredictable(self._lookup, pod, unfit):
             return replace(impact, verdict=Verdict.UNKNOWN, why=unknown)
         if self._may_get_new_node(unfit):
-            return replace(
-                impact, verdict=Verdict.WAITS, why=f"the drain waits for the autoscaler to add a node; {why}"
-            )
+            return _as_delayed(impact, f"the drain waits for the autoscaler to add a node; {why}")
         why = f"{_describe_pdb(budget) if budget else '--move-first always'} blocks the eviction, and {why}"
-        return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
+        return _as_blocked(impact, why, remedy)
 
-    def _blocked_on_purpose(self, waits: PodImpact, pod: Pod, budget: Budget) -> PodImpact | None:
+    def _blocked_on_purpose(self, impact: PodImpact, pod: Pod, budget: Budget) -> PodImpact | None:
         """Return the impact on a pod whose PDB blocks on purpose until an operator or a Job is done; else None."""
         pdb = _describe_pdb(budget)
         if serves_volumes(pod) and (volumes := self._lookup.facts.last_replicas.get(pod.node)):
             why = f"{pdb} never allows the eviction: {pod.node} has the last healthy replica of {names(volumes, 3)}"
             remedy = "add a replica on another node, or change Longhorn's setting node-drain-policy"
-            return replace(waits, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
+            return _as_blocked(impact, why, remedy)
         if condition := opening_condition(self._lookup, pod, budget):
-            if budget.key not in self._on_demand:
-                self._on_demand[budget.key] = opens_on_demand(self._lookup, budget)
-            return replace(waits, why=f"{pdb} blocks until {condition}", routine=self._on_demand[budget.key])
+            if budget.key not in self._opens_on_demand:
+                self._opens_on_demand[budget.key] = opens_on_demand(self._lookup, budget)
+            delayed = _as_delayed(impact, f"{pdb} blocks until {condition}")
+            return replace(delayed, routine=self._opens_on_demand[budget.key])
         if operator := operator_of(self._lookup, pod, budget):
             why = f"{pdb} never allows the eviction, because {operator} has no other instance that could take over"
             remedy = f"run a second instance, or {_interrupt_hint(pod)}"
-            return replace(waits, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
+            return _as_blocked(impact, why, remedy)
         return None
 
     def _blocked_by_pdb(self, impact: PodImpact, departure: Departure, budget: Budget) -> PodImpact:
         """Return the impact on a pod whose PDB has no pod to spare."""
         pod = departure.pod
-        waits = replace(impact, verdict=Verdict.WAITS)
-        never = replace(impact, verdict=Verdict.NEVER, stops=Verdict.NEVER)
         pdb = _describe_pdb(budget)
         blockage = why_closed(budget)
         covered = self._lookup.selected(budget.selector, budget.namespace)
         workload = self._lookup.workload(pod)
-        missing = max(0, (workload.wanted or 0) - len(covered)) if workload and not workload.job else 0
-        # With the extra pod of a move, a PDB that needs all pods opens once they are ready.
-        surge_opens = departure.tries_move and 0 < budget.needed <= budget.expected and not budget.failed
-        if blockage and blockage.never and not missing and not surge_opens:
-            why = f"{pdb}: {blockage.why}{self._why_evicted(departure)}"
+        wanted_pods = (workload.wanted or 0) if workload and not workload.job else 0
+        missing_pods = max(0, wanted_pods - len(covered))
+        # If the replacement starts first, even a PDB that needs all pods has one to spare.
+        extra_pod_helps = departure.tries_move and 0 < budget.needed <= budget.expected and not budget.failed
+        may_allow_later = missing_pods > 0 or extra_pod_helps
+        if blockage and blockage.never and not may_allow_later:
+            why = f"{pdb}: {blockage.why}{self._obstacle_suffix(departure)}"
             is_only_pod = pod.controller is not None and len(covered) == 1
-            return replace(
-                never,
-                why=why,
-                remedy=f"{blockage.remedy}; or {_interrupt_hint(pod)}" if is_only_pod else blockage.remedy,
-            )
+            remedy = f"{blockage.remedy}; or {_interrupt_hint(pod)}" if is_only_pod else blockage.remedy
+            return _as_blocked(impact, why, remedy)
         if unready := [other for other in covered if not other.ready]:
             unready_names = names(
                 [f"{p.name} ({p.waiting_reason})" if p.waiting_reason else p.name for p in unready], 2
             )
             remedy = "fix the unready pods" if pod.ready else f"fix the unready pods, or {ALLOW_UNHEALTHY}"
-            return replace(
-                waits, why=f"{pdb} blocks until more pods are Ready; not Ready: {unready_names}", remedy=remedy
-            )
-        if missing:
-            return replace(waits, why=f"{pdb} blocks until its {count(missing, 'missing pod')} can be created")
+            why = f"{pdb} blocks until more pods are Ready; not Ready: {unready_names}"
+            return replace(_as_delayed(impact, why), remedy=remedy)
+        if missing_pods:
+            return _as_delayed(impact, f"{pdb} blocks until its {count(missing_pods, 'missing pod')} can be created")
         # The PDB allows evictions now, but the simulation has used them up.
         if budget.allowed > 0:
-            return replace(
-                never,
-                why=f"{pdb} blocks the last evictions, because evicted pods are not replaced",
-                remedy=_ADD_CONTROLLER_HINT,
-            )
-        return replace(waits, why=f"{pdb} blocks until its status is up to date")
+            why = f"{pdb} blocks the last evictions, because evicted pods are not replaced"
+            return _as_blocked(impact, why, _ADD_CONTROLLER_HINT)
+        return _as_delayed(impact, f"{pdb} blocks until its status is up to date")
 
 
-def _any_stops(impacts: Sequence[PodImpact]) -> bool:
-    return any(impact.stops for impact in impacts)
+# ---- merging simulations ---------------------------------------------------------------------------------------------
+
+#: The impacts on the pods of one workload in one simulation.
+_Outcome = list[PodImpact]
 
 
-def _any_pending(impacts: Sequence[PodImpact]) -> bool:
-    return any(impact.pending for impact in impacts)
-
-
-def _outcomes_differ(outcomes: Sequence[Sequence[PodImpact]]) -> bool:
-    return len({(_any_stops(impacts), _any_pending(impacts)) for impacts in outcomes}) > 1
-
-
-def agree(simulations: Sequence[Mapping[ApplicationKey, list[PodImpact]]]) -> dict[ApplicationKey, list[PodImpact]]:
+def merge_simulations(simulations: Sequence[Mapping[ApplicationKey, _Outcome]]) -> dict[ApplicationKey, _Outcome]:
     """Return for each workload the impacts of its worst simulation, or "unknown" if only some simulations go wrong."""
-    by_workload = {identity: [simulation[identity] for simulation in simulations] for identity in simulations[0]}
-    unsure = {identity for identity, outcomes in by_workload.items() if _outcomes_differ(outcomes)}
-    # If each simulation has some workload that goes wrong, one will: nobody knows which, but commands stop.
-    lacks_room = all(any(_any_stops(simulation[identity]) for identity in unsure) for simulation in simulations)
-    agreed = {}
-    for identity, outcomes in by_workload.items():
-        decisive = worst(map(worst, outcomes))
-        agreed[identity] = next(impacts for impacts in outcomes if decisive in impacts)
-        if identity in unsure and not all(map(_any_stops, outcomes)):
-            stops = decisive.stops if lacks_room else None
-            why_unsure = _DEPENDS if any(map(_any_pending, outcomes)) else _MAY_MOVE_TWICE
-            why = _NO_ROOM_FOR_ALL if stops else why_unsure
-            agreed[identity] = [
-                replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=decisive.remedy, gap_s=None, stops=stops)
-                for impact in agreed[identity]
-            ]
-    return agreed
+    by_workload = {workload: [simulation[workload] for simulation in simulations] for workload in simulations[0]}
+    uncertain = {workload for workload, outcomes in by_workload.items() if _outcomes_differ(outcomes)}
+
+    def blocks_uncertain_workload(simulation: Mapping[ApplicationKey, _Outcome]) -> bool:
+        return any(_blocks_command(simulation[workload]) for workload in uncertain)
+
+    # If each simulation blocks some workload, the real drain will too, even though nobody knows which.
+    lacks_room = all(blocks_uncertain_workload(simulation) for simulation in simulations)
+    merged = {}
+    for workload, outcomes in by_workload.items():
+        if workload in uncertain and not all(_blocks_command(outcome) for outcome in outcomes):
+            merged[workload] = _unknown_outcome(outcomes, lacks_room=lacks_room)
+        else:
+            merged[workload] = _worst_outcome(outcomes)
+    return merged
+
+
+def _worst_outcome(outcomes: Sequence[_Outcome]) -> _Outcome:
+    worst_impact = worst(impact for outcome in outcomes for impact in outcome)
+    return next(outcome for outcome in outcomes if worst_impact in outcome)
+
+
+def _unknown_outcome(outcomes: Sequence[_Outcome], *, lacks_room: bool) -> _Outcome:
+    """Return the worst outcome with the verdict "unknown". It blocks the command only if the cluster lacks room."""
+    impacts = _worst_outcome(outcomes)
+    worst_impact = worst(impacts)
+    to_accept = worst_impact.stops if lacks_room else None
+    may_stay_pending = any(_has_pending_pod(outcome) for outcome in outcomes)
+    why_uncertain = _MAY_NOT_FIT if may_stay_pending else _MAY_MOVE_TWICE
+    why = _NO_ROOM_FOR_ALL if to_accept else why_uncertain
+    return [
+        replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=worst_impact.remedy, gap_s=None, stops=to_accept)
+        for impact in impacts
+    ]
+
+
+def _outcomes_differ(outcomes: Sequence[_Outcome]) -> bool:
+    distinct = {(_blocks_command(outcome), _has_pending_pod(outcome)) for outcome in outcomes}
+    return len(distinct) > 1
+
+
+def _blocks_command(outcome: _Outcome) -> bool:
+    return any(impact.stops for impact in outcome)
+
+
+def _has_pending_pod(outcome: _Outcome) -> bool:
+    return any(impact.pending for impact in outcome)

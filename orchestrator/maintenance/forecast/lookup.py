@@ -47,7 +47,7 @@ _FEW_PODS = 100
 
 _CLAIM = attrgetter("claim")
 _IS_CORDONED = attrgetter("unschedulable")
-_NAME = attrgetter("namespace", "name")
+_NAMESPACE_AND_NAME = attrgetter("namespace", "name")
 _IDENTITY = attrgetter("namespace", "kind", "name")
 
 
@@ -68,7 +68,7 @@ def _priority_if_active(pod: Pod) -> int | None:
     return pod.scheduling.priority if _is_active(pod) else None
 
 
-def _repelled_namespace(pod: Pod) -> str | None:
+def _anti_affinity_namespace(pod: Pod) -> str | None:
     """Return the namespace that the pod's anti-affinity is about; None if it has none, or is not active."""
     terms = pod.scheduling.anti_affinity
     if not terms or not _is_active(pod):
@@ -79,12 +79,12 @@ def _repelled_namespace(pod: Pod) -> str | None:
 
 # `grouped` keeps an index for each key function, so these two must return the same function for the same label.
 @cache
-def _node_label(key: str) -> Callable[[Node], str | None]:
+def _node_label_getter(key: str) -> Callable[[Node], str | None]:
     return lambda node: node.name if key == NODE_NAME else node.labels.get(key)
 
 
 @cache
-def _pod_label(key: str, *, namespaced: bool) -> Callable[[Pod], tuple[str, str] | None]:
+def _pod_label_getter(key: str, *, namespaced: bool) -> Callable[[Pod], tuple[str, str] | None]:
     return lambda pod: (pod.namespace if namespaced else _ANY_NAMESPACE, pod.labels[key]) if key in pod.labels else None
 
 
@@ -102,7 +102,7 @@ def _total_length(lists: Iterable[Sized]) -> int:
     return sum(map(len, lists))
 
 
-def _namespaces(term: PodTerm, owner: Pod) -> Iterable[str]:
+def _term_namespaces(term: PodTerm, owner: Pod) -> Iterable[str]:
     """Return the namespaces in which a term of the pod `owner` may select pods; "" means all."""
     return (
         (_ANY_NAMESPACE,)
@@ -120,12 +120,17 @@ class BySelector(Generic[T]):
         self._buckets: dict[tuple[str, str, str], list[tuple[Selector, T]]] = defaultdict(list)
         for namespace, selector, item in items:
             if selector is not None:
-                # One required label is enough to find the item. Use the one that the fewest other selectors share.
-                choices = (
-                    [self._buckets[namespace, key, v] for v in {*values}] for key, values in _required_labels(selector)
-                )
-                for bucket in min(choices, key=_total_length, default=[self._buckets[namespace, "", ""]]):
+                for bucket in self._emptiest_buckets(namespace, selector):
                     bucket.append((selector, item))
+
+    def _emptiest_buckets(self, namespace: str, selector: Selector) -> list[list[tuple[Selector, T]]]:
+        """Return a bucket for each value of the least used label that the selector requires. One label is enough."""
+        without_label = [self._buckets[namespace, "", ""]]
+        buckets_per_label = (
+            [self._buckets[namespace, key, value] for value in set(values)]
+            for key, values in _required_labels(selector)
+        )
+        return min(buckets_per_label, key=_total_length, default=without_label)
 
     def selecting(self, pod: Pod) -> list[T]:
         """Return those that select the pod."""
@@ -134,22 +139,23 @@ class BySelector(Generic[T]):
     def matching(self, namespace: str, labels: Mapping[str, str]) -> list[T]:
         """Return those that select a pod with these labels."""
         bucket_labels = (("", ""), *labels.items())  # the first finds the selectors that require no label
-        lists = (
-            self._buckets.get((where, key, value), ())
-            for where in (namespace, _ANY_NAMESPACE)
-            for key, value in bucket_labels
-        )
-        return [item for bucket in lists for selector, item in bucket if selector.holds(labels)]
+        items: list[T] = []
+        for scope in (namespace, _ANY_NAMESPACE):
+            for key, value in bucket_labels:
+                if bucket := self._buckets.get((scope, key, value)):
+                    items += [item for selector, item in bucket if selector.holds(labels)]
+        return items
 
 
 def _candidates(
     selector: Selector, with_label: Callable[[str, str], Collection[T]], all_items: Collection[T]
 ) -> list[T]:
     """Return a small superset of what the selector matches: the items that have its rarest required label."""
-    choices = (
+    buckets_per_label = (
         [with_label(key, value) for value in dict.fromkeys(values)] for key, values in _required_labels(selector)
     )
-    return [item for bucket in min(choices, key=_total_length, default=[all_items]) for item in bucket]
+    rarest = min(buckets_per_label, key=_total_length, default=[all_items])
+    return [item for bucket in rarest for item in bucket]
 
 
 class Lazy(Generic[K, T]):
@@ -167,7 +173,11 @@ class Lazy(Generic[K, T]):
 
 def _selectors_by_namespace(items: Iterable[T], selector: Callable[[T], Selector | None]) -> Lazy[str, BySelector[T]]:
     groups = by_namespace(items)
-    return Lazy(lambda where: BySelector((where, selector(each), each) for each in groups.get(where, ())))
+
+    def index_namespace(namespace: str) -> BySelector[T]:
+        return BySelector((namespace, selector(item), item) for item in groups.get(namespace, ()))
+
+    return Lazy(index_namespace)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -235,9 +245,9 @@ class Lookup:
         )
         self._node_candidates: dict[str, Sequence[str]] = {}
         self._groups: dict[tuple[str, str, str], PodGroup] = {}
-        self._repelling: dict[str, BySelector[tuple[PodTerm, PodGroup]]] = {}
+        self._anti_affinity_indexes: dict[str, BySelector[tuple[PodTerm, PodGroup]]] = {}
         self._workloads = grouped(facts.workloads, _IDENTITY)
-        self._deployments = grouped(facts.deployments, _NAME)
+        self._deployments = grouped(facts.deployments, _NAMESPACE_AND_NAME)
 
     # ---- nodes and volumes -------------------------------------------------------------------------------------------
 
@@ -250,7 +260,7 @@ class Lookup:
         return self._node_candidates[cache_key]
 
     def _nodes_with(self, key: str, value: str) -> Collection[Node]:
-        return self._nodes_by[_node_label(key)].get(value, ())
+        return self._nodes_by[_node_label_getter(key)].get(value, ())
 
     def matches(self, terms: Sequence[Selector] | None, node: str) -> bool:
         """Return whether the node matches one of the terms. None means any node."""
@@ -313,7 +323,7 @@ class Lookup:
             return []
 
         def with_label(key: str, value: str) -> Collection[Pod]:
-            return self._pods_by[_pod_label(key, namespaced=bool(namespace))].get((namespace, value), ())
+            return self._pods_by[_pod_label_getter(key, namespaced=bool(namespace))].get((namespace, value), ())
 
         pods = self._in_namespace.get(namespace, ()) if namespace else self.facts.pods
         if len(pods) > _FEW_PODS:
@@ -339,36 +349,34 @@ class Lookup:
         cache_key = topology_key, repr(terms), owner.namespace
         if cache_key not in self._groups:
             candidates = (
-                pod for where in _namespaces(terms[0], owner) for pod in self.selected(terms[0].selector, where)
+                pod for where in _term_namespaces(terms[0], owner) for pod in self.selected(terms[0].selector, where)
             )
             pods = [pod for pod in candidates if all(self.in_term(term, owner, pod) for term in terms)]
             self._groups[cache_key] = PodGroup(topology_key, pods)
         return self._groups[cache_key]
 
     def _anti_affinity_terms(self, namespace: str) -> BySelector[tuple[PodTerm, PodGroup]]:
-        """Return the terms of the pods with this `_repelled_namespace`, each with the pods that have it."""
-        if namespace in self._repelling:
-            return self._repelling[namespace]
+        """Return the terms of the pods with this `_anti_affinity_namespace`, each with the pods that have it."""
+        if namespace in self._anti_affinity_indexes:
+            return self._anti_affinity_indexes[namespace]
         index: dict[tuple[str, str], tuple[PodTerm, PodGroup]] = {}
-        for pod in self._pods_by[_repelled_namespace].get(namespace, ()):
+        for pod in self._pods_by[_anti_affinity_namespace].get(namespace, ()):
             for term in pod.scheduling.anti_affinity:
                 _, group = index.setdefault((repr(term), pod.namespace), (term, PodGroup(term.topology_key, [])))
                 group.pods.append(pod)
-        self._repelling[namespace] = BySelector(
+        self._anti_affinity_indexes[namespace] = BySelector(
             (where, term.selector, (term, group))
             for term, group in index.values()
-            for where in _namespaces(term, group.pods[0])
+            for where in _term_namespaces(term, group.pods[0])
         )
-        return self._repelling[namespace]
+        return self._anti_affinity_indexes[namespace]
 
     def repelling(self, pod: Pod) -> list[PodGroup]:
         """Return the pods that must not share a domain with `pod`, by their rules or its own."""
-        terms = (
-            each
-            for where in (pod.namespace, _ANY_NAMESPACE)
-            for each in self._anti_affinity_terms(where).selecting(pod)
-        )
-        theirs = (group for term, group in terms if self.in_term(term, group.pods[0], pod))
+        theirs: list[PodGroup] = []
+        for namespace in (pod.namespace, _ANY_NAMESPACE):
+            terms = self._anti_affinity_terms(namespace).selecting(pod)
+            theirs += [owners for term, owners in terms if self.in_term(term, owner=owners.pods[0], pod=pod)]
         own = (self.group(term.topology_key, (term,), pod) for term in pod.scheduling.anti_affinity)
         return [group for group in (*theirs, *own) if group.pods]
 
@@ -405,7 +413,7 @@ class Lookup:
     @cached_property
     def webhooks(self) -> Mapping[ApplicationKey, list[Webhook]]:
         """The webhooks for which each workload is the only backend."""
-        services = grouped(self.facts.services, _NAME)
+        services = grouped(self.facts.services, _NAMESPACE_AND_NAME)
         index: dict[ApplicationKey, list[Webhook]] = {}
         for webhook in self.facts.webhooks:
             for service in services.get((webhook.namespace, webhook.service), ()):

@@ -3,8 +3,7 @@
 A move starts a pod's replacement before the eviction, by removing the label that ties the pod to its ReplicaSet.
 A move must do nothing that the workload's own rollout would not do. Anything in doubt is evicted as kubectl would.
 
-`pod.move` is set once a run has begun to move the pod. An `Obstacle` with `risk` is ignored by `--move-first always`.
-One with `refused` is caused by a permission or an admission policy.
+`pod.move` is set once a run has begun to move the pod.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ from orchestrator.text import shorten
 #: The longest message of the API server in a reason.
 MAX_MESSAGE_LENGTH = 120
 #: Fields of `ClusterFacts` without which a move is not known to be safe.
-_NEEDED = {"workloads": "the other controllers", "services": "the Services"}
+_REQUIRED_FACTS = {"workloads": "the other controllers", "services": "the Services"}
 
 
 class MoveRules:
@@ -67,11 +66,11 @@ class MoveRules:
             self._obstacles[pod.key] = self._first_obstacle(pod, without_hash(pod))
         return self._obstacles[pod.key]
 
-    def may_leave_services(self, pod: Pod, labels: Mapping[str, str], *, replaced: bool) -> bool:
-        """Return whether a pod may have these labels changed. Unless it is `replaced`, that starts its replacement."""
+    def may_leave_services(self, pod: Pod, labels: Mapping[str, str], *, moves_first: bool) -> bool:
+        """Return whether a pod may have these labels changed. That starts its replacement, if it has none yet."""
         # The pod would keep its replacement out of its zone. If it is gone before it has its labels back, the scheduler
         # does not retry for 5 minutes. Source: kube-scheduler, `plugins/interpodaffinity`, isSchedulableAfterPodChange.
-        if not replaced and any(term.topology_key != HOSTNAME for term in pod.scheduling.anti_affinity):
+        if not moves_first and any(term.topology_key != HOSTNAME for term in pod.scheduling.anti_affinity):
             return False
         return self._first_obstacle(pod, without_hash(pod) | dict.fromkeys(labels, DISCONNECTED_VALUE)) is None
 
@@ -91,7 +90,7 @@ class MoveRules:
             yield from map(Obstacle, self._selector_obstacles(pod))
             yield from self._admission_obstacles(pod)
             yield from (Obstacle(why, risk=True) for why in self._risks(pod, deployment, labels))
-            for field, what in _NEEDED.items():
+            for field, what in _REQUIRED_FACTS.items():
                 if field in self._facts.unread:
                     yield Obstacle(f"{what} could not be read", risk=True, refused=True)
 
@@ -128,7 +127,7 @@ class MoveRules:
         for budget in lookup.budgets_of(pod):
             if budget.selector and not budget.selector.holds(labels):
                 yield f"PDB {budget.name} selects it by {HASH_LABEL}"
-        if policy := self._policy_noticing(pod, HASH_LABEL, labels):
+        if policy := self._policy_affected_by(pod, HASH_LABEL, labels):
             yield f"{policy} selects it by {HASH_LABEL}"
         # Source: `pkg/controller/controller_ref_manager.go`: a controller adopts each pod that matches its selector
         # and has no controller. It then deletes the pod, or one of its own.
@@ -173,9 +172,9 @@ class MoveRules:
     def accepts_refusal(self, pod: Pod) -> bool:
         """Return whether the pod's replacement is certain to be refused, and the user accepts that."""
         refusal = self.refusal_of_new_pod(pod)
-        return refusal is not None and refusal.by is RefusedBy.KUBERNETES and self.despite(pod)
+        return refusal is not None and refusal.by is RefusedBy.KUBERNETES and self.accepts_outage(pod)
 
-    def despite(self, pod: Pod) -> bool:
+    def accepts_outage(self, pod: Pod) -> bool:
         """Return whether the user accepts that the pod's workload does not come back."""
         accepted = self._flags.despite  # verdicts and workloads, from `--accept ApplicationsAtRisk=`
         return "never" in accepted or f"{pod.namespace}/{workload_key_of(pod).name}" in accepted
@@ -187,17 +186,15 @@ class MoveRules:
         plain = self._flags.move_first in ("", MoveFirst.NEVER)  # runs of earlier versions have ""
         return not plain and not pod.pre_stop and bool(self._lookup.services_of(pod))
 
-    def why_requests_fail(self, pod: Pod, *, replaced: bool, alone: bool) -> str:
-        """Return why a pod without a preStop hook is evicted while in its Services; "" if it is not.
-
-        `replaced`: its replacement starts first. `alone`: no pod on another node can take its connections.
-        """
+    def why_requests_fail(self, pod: Pod, *, moves_first: bool, no_other_backend: bool) -> str:
+        """Return why a pod without a preStop hook is evicted while in its Services; "" if it is not."""
         if pod.pre_stop or not self._lookup.services_of(pod):
             return ""
-        labels, why = self.service_labels(pod)
-        if alone or self.mode(pod) is MoveFirst.NEVER or not self.may_leave_services(pod, labels, replaced=replaced):
-            return why if why and deployment_of(pod) else "cannot leave its Services first"
-        return why
+        labels, why_kept = self.service_labels(pod)
+        tries_to_leave = not no_other_backend and self.mode(pod) is not MoveFirst.NEVER
+        if tries_to_leave and self.may_leave_services(pod, labels, moves_first=moves_first):
+            return why_kept  # "" if its labels can change
+        return why_kept if why_kept and deployment_of(pod) else "cannot leave its Services first"
 
     def service_labels(self, pod: Pod) -> tuple[dict[str, str], str]:
         """Return the fewest labels without which no Service selects the pod; or no labels, and why they have to stay.
@@ -225,19 +222,19 @@ class MoveRules:
         while selectors:
             uses = Counter(key for selector in selectors for key in selector if key != HASH_LABEL)
             policies = {
-                key: self._policy_noticing(pod, key, current | {key: DISCONNECTED_VALUE}) for key in sorted(uses)
+                key: self._policy_affected_by(pod, key, current | {key: DISCONNECTED_VALUE}) for key in sorted(uses)
             }
             changeable = [key for key, policy in policies.items() if not policy]
             if not uses:
                 return {}, f"a Service selects it by {HASH_LABEL}"
             if not changeable:
                 return {}, f"{next(iter(policies.values()))} depends on its labels"
-            key = max(changeable, key=uses.__getitem__)
+            key = max(changeable, key=lambda label: uses[label])
             chosen[key] = current[key]
             selectors = [selector for selector in selectors if key not in selector]
         return chosen, ""
 
-    def _policy_noticing(self, pod: Pod, key: str, changed: Mapping[str, str]) -> str:
+    def _policy_affected_by(self, pod: Pod, key: str, changed: Mapping[str, str]) -> str:
         """Describe a policy that treats the pod differently if the label `key` changes like this; "" if none."""
         before = original_labels(pod)
         for each in self._lookup.policies_about(key, pod.namespace):

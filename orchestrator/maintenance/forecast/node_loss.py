@@ -25,7 +25,13 @@ from orchestrator.maintenance.forecast.facts import (
     PodImpact,
     Verdict,
 )
-from orchestrator.maintenance.forecast.impacts import agree, job_fails, no_node, why_unpredictable, with_side_effects
+from orchestrator.maintenance.forecast.impacts import (
+    explain_unschedulable,
+    merge_simulations,
+    why_job_fails,
+    why_unpredictable,
+    with_side_effects,
+)
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate
 from orchestrator.output.text import ago
@@ -41,15 +47,16 @@ def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False)
     lookup = Lookup(replace(facts, nodes=tuple(replace(n, ready=False) if n.name in lost else n for n in facts.nodes)))
     pods = [pod for node in nodes for pod in lookup.pods_on[node]]
     loss = _Loss(lookup, lost, fenced=fenced)
-    unreplaced = {pod.key: loss.without_new_pod(pod) for pod in pods}
+    unreplaced = {pod.key: loss.impact_if_not_replaced(pod) for pod in pods}
     removals = {key: Removal.EVICTED for key, impact in unreplaced.items() if impact is None}
     simulations: list[dict[ApplicationKey, list[PodImpact]]] = []
     # To the scheduler, the loss is like a drain that ignores PDBs.
     for simulation in simulate(lookup, [NodeStage(drained=tuple(nodes))], removals, budgets=False):
-        simulations.append(defaultdict(list))
+        simulated: dict[ApplicationKey, list[PodImpact]] = defaultdict(list)
         for departure in simulation:
-            simulations[-1][workload_key_of(departure.pod)].append(loss.with_new_pod(departure))
-    by_workload: dict[ApplicationKey, list[PodImpact]] = defaultdict(list, agree(simulations))
+            simulated[workload_key_of(departure.pod)].append(loss.impact_of_replacement(departure))
+        simulations.append(simulated)
+    by_workload: dict[ApplicationKey, list[PodImpact]] = defaultdict(list, merge_simulations(simulations))
     for pod in pods:
         if impact := unreplaced[pod.key]:
             by_workload[workload_key_of(pod)].append(impact)
@@ -57,10 +64,10 @@ def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False)
         ApplicationForecast(key, tuple(sorted(impacts, key=lambda impact: impact.name)))
         for key, impacts in by_workload.items()
     )
-    return NodeForecast.of(nodes, applications, (*_notes(facts, lost), *unread_notes(facts)))
+    return NodeForecast.of(nodes, applications, (*_api_downtime_notes(facts, lost), *unread_notes(facts)))
 
 
-def _notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
+def _api_downtime_notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
     control_planes = [node for node in facts.nodes if node.control_plane]
     members = [node for node in facts.nodes if rancher.ETCD_ROLE in node.roles]  # k3s and RKE2 label them
 
@@ -105,38 +112,38 @@ class _Loss:
         )
         if impact.given_up_s is None:  # the pod is never deleted, so it keeps its data and template
             return impact
-        return with_side_effects(self._lookup, impact, pod, alone=not others_serve)
+        return with_side_effects(self._lookup, impact, pod, causes_outage=not others_serve)
 
-    def _returning(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> PodImpact:
+    def _impact_until_node_returns(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> PodImpact:
         """Return the impact on a pod that runs on the lost node again once that is back."""
         return replace(self._impact(pod, verdict, why, remedy), returns=True)
 
     def _serves_elsewhere(self, pod: Pod) -> bool:
         return any(other.ready and other.node not in self._lost for other in self._lookup.members(workload_key_of(pod)))
 
-    def without_new_pod(self, pod: Pod) -> PodImpact | None:
+    def impact_if_not_replaced(self, pod: Pod) -> PodImpact | None:
         """Return the impact on a pod that gets no new pod on another node; None if it gets one."""
         lookup = self._lookup
         identity = workload_key_of(pod)
         workload = self._lookup.workload(pod)
         if pod.mirror or identity.kind == "DaemonSet":
             what = "static pod" if pod.mirror else "DaemonSet pod"
-            return self._returning(pod, Verdict.STAYS, f"{what}: restarts when the node is back")
+            return self._impact_until_node_returns(pod, Verdict.STAYS, f"{what}: restarts when the node is back")
         if self._deleted_after_s(pod) is None or (workload and workload.node):
             why = "it is bound to the node, and restarts when the node is back"
-            return self._returning(pod, Verdict.DOWN, why)
+            return self._impact_until_node_returns(pod, Verdict.DOWN, why)
         if identity.kind == "Pod":
             return self._impact(pod, Verdict.LOST, "it has no controller, so nothing would recreate it")
         lost_pods = sum(other.node in self._lost for other in lookup.members(identity))
-        if rule := job_fails(lookup, pod, lost_pods, disrupted=True):
+        if rule := why_job_fails(lookup, pod, lost_pods, evicted=True):
             return self._impact(pod, Verdict.LOST, f"the Job fails without this pod ({rule})")
         if any(lookup.disk_of(volume) == pod.node for volume in lookup.volumes_of(pod)):
-            return self._returning(
+            return self._impact_until_node_returns(
                 pod, Verdict.DOWN, f"its volume is on {pod.node}: this pod is down until the node is back"
             )
-        return None if self._fenced else self._hangs(pod)
+        return None if self._fenced else self._impact_if_stuck(pod)
 
-    def _hangs(self, pod: Pod) -> PodImpact | None:
+    def _impact_if_stuck(self, pod: Pod) -> PodImpact | None:
         """Return the impact on a pod whose new pod cannot start until the kubelet confirms that the old one is gone."""
         workload = self._lookup.workload(pod)
         shared = {v.claim for v in self._lookup.volumes_of(pod) if v.shared}
@@ -159,13 +166,16 @@ class _Loss:
             self._impact(pod, verdict, f"stuck: {why}", f"power off the node, then run: {fence}"), hangs=True
         )
 
-    def with_new_pod(self, departure: Departure) -> PodImpact:
+    def impact_of_replacement(self, departure: Departure) -> PodImpact:
         """Return the impact on a pod that its controller replaces."""
         pod = departure.pod
         if why := why_unpredictable(self._lookup, pod, departure.unfit):
             return self._impact(pod, Verdict.UNKNOWN, why)
         if departure.unfit:
-            return replace(self._returning(pod, Verdict.NEVER, *no_node(departure.unfit)), pending=True)
+            return replace(
+                self._impact_until_node_returns(pod, Verdict.NEVER, *explain_unschedulable(departure.unfit)),
+                pending=True,
+            )
         gap_s = (self._deleted_after_s(pod) or 0.0) + (self._lookup.start_s(workload_key_of(pod)) or 0.0)
         rounded_s = round(gap_s / 60) * 60 if gap_s > 120 else gap_s
         when = "immediately" if self._fenced else f"after about {ago(rounded_s)}"

@@ -1,8 +1,4 @@
-"""A forecast as text and as a document.
-
-A workload `stops` a command until the user accepts its verdict. Its `refusals` are the reasons why kubectl's rules
-refuse its pods, each with the `flag` that overrides it.
-"""
+"""A forecast as text and as a document."""
 
 from __future__ import annotations
 
@@ -70,12 +66,12 @@ def _summary_of_fine(fine: Sequence[ApplicationForecast], width: int | None) -> 
     return lines
 
 
-def _accept_flags(stopping: Sequence[ApplicationForecast]) -> list[str]:
+def _accept_flags(blocking: Sequence[ApplicationForecast]) -> list[str]:
     """Return the flags that accept these workloads: by name, or by verdict if there are many."""
-    if len(stopping) <= _MAX_ACCEPTED:
-        workloads = ",".join(dict.fromkeys(each.name for each in stopping))
+    if len(blocking) <= _MAX_ACCEPTED:
+        workloads = ",".join(dict.fromkeys(each.name for each in blocking))
         return [accept_flag(AT_RISK, workloads)] if workloads else []
-    verdicts = {impact.stops for each in stopping for impact in each.impacts if impact.stops}
+    verdicts = {impact.stops for each in blocking for impact in each.impacts if impact.stops}
     return sorted(accept_flag(AT_RISK, verdict.shown.replace(" ", "-")) for verdict in verdicts)
 
 
@@ -90,23 +86,23 @@ def _remedies(applications: Sequence[ApplicationForecast]) -> list[str]:
 
 def blocked(forecast: NodeForecast) -> Blocked:
     """Return the refusal of a command that would hang, leave a workload down, or lose data."""
-    stopping = [each for each in forecast.applications if each.stops]
-    verdicts = {impact.stops for each in stopping for impact in each.impacts}
-    at_risk = f"{count(len(stopping), 'workload')} {'is' if len(stopping) == 1 else 'are'} at risk"
+    blocking = [each for each in forecast.applications if each.stops]
+    verdicts = {impact.stops for each in blocking for impact in each.impacts}
+    at_risk = f"{count(len(blocking), 'workload')} {'is' if len(blocking) == 1 else 'are'} at risk"
     lines = [f"cannot drain {names(forecast.nodes, 3)}: {at_risk}"]
-    lines += [f"  {each.name} ({each.impact.verdict.shown}): {each.impact.why}" for each in stopping[:_MAX_LISTED]]
-    if len(stopping) > _MAX_LISTED:
-        lines.append(f"  and {len(stopping) - _MAX_LISTED} more")
+    lines += [f"  {each.name} ({each.impact.verdict.shown}): {each.impact.why}" for each in blocking[:_MAX_LISTED]]
+    if len(blocking) > _MAX_LISTED:
+        lines.append(f"  and {len(blocking) - _MAX_LISTED} more")
     risks = {Verdict.NEVER: "the drain may hang or leave pods down", Verdict.LOST: "data is lost"}
     effect = ", and ".join(risk for verdict, risk in risks.items() if verdict in verdicts)
-    hints = [*_remedies(stopping), f"--accept starts anyway, but {effect}"]
-    return Blocked("\n".join(lines), "\n".join(hints), with_flags=tuple(_accept_flags(stopping)))
+    hints = [*_remedies(blocking), f"--accept starts anyway, but {effect}"]
+    return Blocked("\n".join(lines), "\n".join(hints), with_flags=tuple(_accept_flags(blocking)))
 
 
 def refusal(forecast: NodeForecast) -> tuple[str, str]:
     """Return the message and the hint of `blocked` for a finding, which has no command line to add flags to."""
-    stopping = [each for each in forecast.applications if each.stops]
-    hints = [*_remedies(stopping), f"to continue anyway, add `{' '.join(_accept_flags(stopping))}`"]
+    blocking = [each for each in forecast.applications if each.stops]
+    hints = [*_remedies(blocking), f"to continue anyway, add `{' '.join(_accept_flags(blocking))}`"]
     return blocked(forecast).why, "\n".join(hints)
 
 
@@ -127,24 +123,21 @@ def text(
     counts = Counter(each.label for each in ordered)
     summary = ", ".join(f"{number} {_COUNTED.get(label, label)}" for label, number in counts.items())
     verb, noun = _EVENTS[event]
+    headline = f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}"
     parts = [
-        _wrap(
-            f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}",
-            indent=2,
-            width=width,
-        ),
+        _wrap(headline, indent=2, width=width),
         _table([*_rows(listed, pods=pods, brief=brief)], width) if listed else [],
         _summary_of_fine(fine, width) if fine else [],
         _timeline(forecast, width) if event == "lost" else [],
-        [
-            line
-            for remedy in _remedies(forecast.applications)
-            for line in _wrap(f"hint: {remedy}", indent=2, width=width)
-        ],
-        [line for note in forecast.notes for line in _wrap(f"note: {note}", indent=2, width=width)],
+        _labeled_lines("hint", _remedies(forecast.applications), width),
+        _labeled_lines("note", forecast.notes, width),
         _conclusion(forecast, noun, command) if forecast.applications and event != "lost" else [],
     ]
     return "\n\n".join("\n".join(lines) for lines in parts if lines)
+
+
+def _labeled_lines(label: str, messages: Sequence[str], width: int | None) -> list[str]:
+    return [line for message in messages for line in _wrap(f"{label}: {message}", indent=2, width=width)]
 
 
 def _table(rows: Sequence[tuple[str, str, str, str]], width: int | None) -> list[str]:
