@@ -61,7 +61,7 @@ class Unfit:
     @property
     def lacks(self) -> tuple[str, ...]:
         """The reasons that are a matter of room."""
-        return tuple(sorted(why for why in self.reasons if why == FULL or why.startswith(INSUFFICIENT)))
+        return tuple(sorted(why for why in self.reasons if _is_lack_of_room(why)))
 
     @property
     def blocking_taints(self) -> bool:
@@ -79,43 +79,43 @@ class Scheduler:
         self._moved: dict[str, str] = {}  # key of a pod -> its node now; "" for none
         self._pods: dict[str, dict[str, Pod]] = {}  # of the nodes that were looked at
         self._free: dict[str, dict[str, float]] = {}
-        self._unfit: dict[object, Unfit] = {}  # cached failures of `find`
-        self._domains: dict[object, Tally] = {}  # of nodes, for topology spread
-        self._tallies: dict[tuple[PodGroup, object], Tally] = {}  # of pods
-        self._counted_in: dict[str, list[Tally]] = defaultdict(list)  # key of a pod -> the tallies that have it
-        self._next = 0  # each search continues at the node after the last one that was checked
+        self._unfit_cache: dict[object, Unfit] = {}  # the failures of `find`
+        self._node_tallies: dict[object, Tally] = {}  # for topology spread
+        self._pod_tallies: dict[tuple[PodGroup, object], Tally] = {}
+        self._tallies_by_pod: dict[str, list[Tally]] = defaultdict(list)  # the tallies that count each pod
+        self._search_position = 0  # each search continues at the node after the last one that was checked
 
     # ---- changes -----------------------------------------------------------------------------------------------------
 
     def set_cordoned(self, node: str, *, cordoned: bool) -> None:
         """Cordon a node, or put it back as it was found."""
-        self._recount(node, -1)
+        self._add_to_tallies(node, -1)
         if cordoned or self._lookup.nodes[node].unschedulable:
             self._cordoned.add(node)
         else:
             self._cordoned.discard(node)
-        self._recount(node, 1)
+        self._add_to_tallies(node, 1)
 
     def set_present(self, node: str, *, present: bool) -> None:
         """Let a node join, or remove it."""
-        self._recount(node, -1)
+        self._add_to_tallies(node, -1)
         if present:
             self._absent.discard(node)
         else:
             self._absent.add(node)
-        self._recount(node, 1)
+        self._add_to_tallies(node, 1)
 
-    def _recount(self, node: str, times: int) -> None:
+    def _add_to_tallies(self, node: str, sign: int) -> None:
         """Take a node and its pods out of all tallies before it changes (-1), or put them back afterwards (1)."""
-        self._unfit.clear()
+        self._unfit_cache.clear()
         if node not in self._absent:
-            of_pods = (tally for key in self._pods_on(node) for tally in self._counted_in.get(key, ()))
-            for tally in (*self._domains.values(), *of_pods):
-                tally.add(node, times)
+            of_pods = (tally for key in self._pods_on(node) for tally in self._tallies_by_pod.get(key, ()))
+            for tally in (*self._node_tallies.values(), *of_pods):
+                tally.add(node, sign)
 
     def move(self, pod: Pod, to: str) -> None:
         """Take the pod off its node, and put it on another one; "" for none."""
-        tallies = self._counted_in.get(pod.key, ())
+        tallies = self._tallies_by_pod.get(pod.key, ())
         if old := self.node_of(pod):
             _add_requests(self._free_on(old), pod, _RELEASE)
             del self._pods_on(old)[pod.key]
@@ -128,13 +128,13 @@ class Scheduler:
                 tally.add(to, 1)
         self._moved[pod.key] = to
 
-    def linger(self, pod: Pod, node: str) -> Callable[[], None]:
+    def count_old_pod(self, pod: Pod, node: str) -> Callable[[], None]:
         """Count a pod that has moved on its old node, too, until the returned function is called."""
-        tallies = tuple(self._counted_in.get(pod.key, ()))
+        tallies = tuple(self._tallies_by_pod.get(pod.key, ()))
 
-        def add(times: int) -> None:
+        def add(sign: int) -> None:
             for tally in tallies:
-                tally.add(node, times)
+                tally.add(node, sign)
 
         add(1)
         return partial(add, -1)
@@ -165,18 +165,18 @@ class Scheduler:
         if "nodes" in self._lookup.facts.unread:  # nothing is known that would keep the pod off a node
             return [self.node_of(pod) or pod.node]
         inter_pod_filters = self._inter_pod_filters(pod)
-        cache_key = (*self._selection(pod), pod.namespace, pod.claims, *pod.requests.items())
-        if not inter_pod_filters and cache_key in self._unfit:
-            return self._unfit[cache_key]
-        narrowed_by, candidates = self._candidates(pod)
+        cache_key = (*self._selection_cache_key(pod), pod.namespace, pod.claims, *pod.requests.items())
+        if not inter_pod_filters and cache_key in self._unfit_cache:
+            return self._unfit_cache[cache_key]
+        why_not_candidate, candidates = self._candidates(pod)
         feasible = []
         refused = {}
         for _ in candidates:
-            self._next += 1
-            node = candidates[self._next % len(candidates)]
+            self._search_position += 1
+            node = candidates[self._search_position % len(candidates)]
             if node in self._absent:
                 continue
-            if why := self._refusal(pod, node, inter_pod_filters):
+            if why := self._why_unfit(pod, node, inter_pod_filters):
                 refused[node] = why
                 continue
             feasible.append(node)
@@ -184,13 +184,16 @@ class Scheduler:
                 break
         if feasible:
             return feasible
-        ruled_out = len(self._lookup.nodes) - len(self._absent) - len(refused)
-        reasons = Counter(refused.values()) + Counter({narrowed_by: ruled_out})
-        self._unfit[cache_key] = Unfit(reasons, self._preempts(pod, refused))
-        # Do not keep a result that depends on where other pods are.
-        return self._unfit.pop(cache_key) if inter_pod_filters else self._unfit[cache_key]
+        non_candidates = len(self._lookup.nodes) - len(self._absent) - len(refused)
+        reasons = Counter(refused.values()) + Counter({why_not_candidate: non_candidates})
+        unfit = Unfit(reasons, preempts=self._fits_by_preemption(pod, refused))
+        if inter_pod_filters:  # the result depends on where other pods are
+            self._unfit_cache.pop(cache_key, None)
+        else:
+            self._unfit_cache[cache_key] = unfit
+        return unfit
 
-    def _selection(self, pod: Pod) -> tuple[object, ...]:
+    def _selection_cache_key(self, pod: Pod) -> tuple[object, ...]:
         """Return a cache key that is equal for pods that select and tolerate the same nodes."""
         # Such pods share one `scheduling` object.
         return id(pod.scheduling), pod.tolerations, *pod.node_selector.items()
@@ -204,13 +207,13 @@ class Scheduler:
 
     # ---- filters that look at one node -------------------------------------------------------------------------------
 
-    def _refusal(self, pod: Pod, node: str, inter_pod_filters: Iterable[_Filter]) -> str:
+    def _why_unfit(self, pod: Pod, node: str, inter_pod_filters: Iterable[_Filter]) -> str:
         """Describe why the node cannot run the pod. Room comes last: more of it helps only if no rule objects."""
         if why := _why_excluded(pod, self._lookup.nodes[node], self._cordoned):
             return why
         if not self._lookup.selects(pod, node):
             return SELECTOR
-        if pod.claims and not self._mounts(pod, node):
+        if pod.claims and not self._can_mount_volumes(pod, node):
             return VOLUME
         if wanted := pod.scheduling.ports:
             taken = (port for other in self._pods_on(node).values() for port in other.scheduling.ports)
@@ -221,7 +224,7 @@ class Scheduler:
                 return why
         return _insufficient_resource(pod, self._free_on(node))
 
-    def _mounts(self, pod: Pod, node: str) -> bool:
+    def _can_mount_volumes(self, pod: Pod, node: str) -> bool:
         """Return whether the node can mount the pod's volumes. Their `places` are their zone and region labels."""
         labels = self._lookup.labels[node]
         return all(
@@ -230,12 +233,12 @@ class Scheduler:
             for volume in self._lookup.volumes_of(pod)
         )
 
-    def _preempts(self, pod: Pod, refused: Mapping[str, str]) -> bool:
+    def _fits_by_preemption(self, pod: Pod, refused: Mapping[str, str]) -> bool:
         """Return whether the pod would have room on a node without the pods of a lower priority."""
         priority = pod.scheduling.priority
         if not pod.scheduling.preempts or priority <= self._lookup.lowest_priority:
             return False
-        for node in (name for name, why in refused.items() if why == FULL or why.startswith(INSUFFICIENT)):
+        for node in (name for name, why in refused.items() if _is_lack_of_room(why)):
             free = dict(self._free_on(node))
             for other in self._pods_on(node).values():
                 if other.scheduling.priority < priority:
@@ -260,85 +263,93 @@ class Scheduler:
 
     def _inter_pod_filters(self, pod: Pod) -> list[_Filter]:
         repelling = self._lookup.repelling(pod)
-        filters = [self._anti_affinity(repelling)] if repelling else []
+        filters = [self._anti_affinity_filter(repelling)] if repelling else []
         if pod.scheduling.affinity:
-            filters.append(self._affinity(pod))
-        return [*filters, *(self._spread(pod, constraint) for constraint in pod.scheduling.spread)]
+            filters.append(self._affinity_filter(pod))
+        return [*filters, *(self._spread_filter(pod, constraint) for constraint in pod.scheduling.spread)]
 
-    def _tally(self, group: PodGroup, rule: object = None, is_counted: Callable[[str], bool] = lambda _: True) -> Tally:
-        """Return the number of the group's pods in each domain. `rule` is the cache key for `is_counted`."""
-        if (group, rule) not in self._tallies:
-            tally = self._count(group.topology_key, is_counted, filter(None, map(self.node_of, group.pods)))
-            self._tallies[group, rule] = tally
+    def _track_pods(
+        self, group: PodGroup, cache_key: object = None, is_eligible: Callable[[str], bool] = lambda _: True
+    ) -> Tally:
+        """Return a tally of the group's pods on eligible nodes. From now on, every change updates it."""
+        if (group, cache_key) not in self._pod_tallies:
+            nodes_of_pods = filter(None, map(self.node_of, group.pods))
+            tally = Tally(self._domain_getter(group.topology_key, is_eligible), nodes_of_pods)
+            self._pod_tallies[group, cache_key] = tally
             for pod in group.pods:
-                self._counted_in[pod.key].append(tally)
-        return self._tallies[group, rule]
+                self._tallies_by_pod[pod.key].append(tally)
+        return self._pod_tallies[group, cache_key]
 
-    def _count(self, key: str, is_counted: Callable[[str], bool], nodes: Iterable[str]) -> Tally:
-        return Tally(self._domain_of(key, is_counted), nodes)
-
-    def _domain_of(self, key: str, is_counted: Callable[[str], bool]) -> Callable[[str], str | None]:
+    def _domain_getter(self, key: str, is_eligible: Callable[[str], bool]) -> Callable[[str], str | None]:
+        """Return a function from a node to its domain, or to None if the node does not count."""
         nodes = self._lookup.nodes
-        return lambda node: nodes[node].labels.get(key) if is_counted(node) else None
+        return lambda node: nodes[node].labels.get(key) if is_eligible(node) else None
 
     def _count_nodes(self, pod: Pod, constraint: Spread) -> Tally:
         """Return the number of nodes in each domain. Simulations share one count, and recount what they changed."""
         lookup = self._lookup
         key = constraint.topology_key
-        rule = _spread_cache_key(pod, constraint)
-        before = self._domain_of(key, _counted_by(lookup, lookup.cordoned, pod, constraint))
-        if rule not in lookup.domains:
-            # `before` refers to the lookup. A reference cycle would keep this state of the cluster in memory.
-            lookup.domains[rule] = Tally(before, lookup.nodes).copy(lambda _: None)
-        tally = lookup.domains[rule].copy(before)
+        cache_key = _spread_cache_key(pod, constraint)
+        original_domain_of = self._domain_getter(key, _spread_eligibility(lookup, lookup.cordoned, pod, constraint))
+        current_domain_of = self._domain_getter(key, _spread_eligibility(lookup, self._cordoned, pod, constraint))
+        shared_tallies = lookup.domains
+        if cache_key not in shared_tallies:
+            # Store only the numbers: the function refers to the lookup, and that cycle would keep it in memory.
+            shared_tallies[cache_key] = Tally(original_domain_of, lookup.nodes).copy(domain_of=lambda _: None)
+
         # Subtract the changed nodes as they counted at first, then add them as they count now.
         changed = self._absent | (self._cordoned ^ lookup.cordoned)
+        unchanged_tally = shared_tallies[cache_key].copy(domain_of=original_domain_of)
         for node in changed:
-            tally.add(node, -1)
-        tally = tally.copy(self._domain_of(key, _counted_by(lookup, self._cordoned, pod, constraint)))
+            unchanged_tally.add(node, -1)
+        tally = unchanged_tally.copy(domain_of=current_domain_of)
         for node in changed - self._absent:
             tally.add(node, 1)
         return tally
 
-    def _anti_affinity(self, repelling: Sequence[PodGroup]) -> _Filter:
-        taken = [(group.topology_key, self._tally(group).counts) for group in repelling]
+    def _anti_affinity_filter(self, repelling: Sequence[PodGroup]) -> _Filter:
+        taken = [(group.topology_key, self._track_pods(group).counts) for group in repelling]
         labels = self._lookup.labels
         return lambda node: ANTI_AFFINITY if any(labels[node].get(key) in domains for key, domains in taken) else ""
 
-    def _affinity(self, pod: Pod) -> _Filter:
+    def _affinity_filter(self, pod: Pod) -> _Filter:
         terms = pod.scheduling.affinity
         lookup = self._lookup
         # Only pods that match all terms count. If there are none, a pod that matches its own terms may go anywhere.
-        near = {term.topology_key: self._tally(lookup.group(term.topology_key, terms, pod)).counts for term in terms}
-        is_first_pod = not any(near.values()) and all(lookup.in_term(term, pod, pod) for term in terms)
+        matches = {
+            term.topology_key: self._track_pods(lookup.group(term.topology_key, terms, pod)).counts for term in terms
+        }
+        is_first_pod = not any(matches.values()) and all(lookup.in_term(term, pod, pod) for term in terms)
 
         def refusal(node: str) -> str:
             labels = lookup.labels[node]
-            return "" if all(key in labels and (is_first_pod or labels[key] in near[key]) for key in near) else AFFINITY
+            is_satisfied = all(key in labels and (is_first_pod or labels[key] in matches[key]) for key in matches)
+            return "" if is_satisfied else AFFINITY
 
         return refusal
 
-    def _spread(self, pod: Pod, constraint: Spread) -> _Filter:
+    def _spread_filter(self, pod: Pod, constraint: Spread) -> _Filter:
         key = constraint.topology_key
         labels = self._lookup.labels
-        selector = constraint.selector
-        if selector is not None:
-            pod_labels = {name: pod.labels[name] for name in constraint.label_keys if name in pod.labels}
-            selector = Selector({**selector.labels, **pod_labels}, selector.expressions)
+        selector = _spread_selector(pod, constraint)
         # An empty selector counts no pods here, like a missing one.
         counting_selector = selector if selector != Selector() else None
         others = self._lookup.group(key, (PodTerm(key, counting_selector),), pod)
-        rule = _spread_cache_key(pod, constraint)
-        is_counted = _counted_by(self._lookup, self._cordoned, pod, constraint)
-        if rule not in self._domains:
-            self._domains[rule] = self._count_nodes(pod, constraint)
-        pods = self._tally(others, rule, is_counted)
-        domains = len(self._domains[rule].counts)
+        cache_key = _spread_cache_key(pod, constraint)
+        is_eligible = _spread_eligibility(self._lookup, self._cordoned, pod, constraint)
+        if cache_key not in self._node_tallies:
+            self._node_tallies[cache_key] = self._count_nodes(pod, constraint)
+        pods = self._track_pods(others, cache_key, is_eligible)
+        domains = len(self._node_tallies[cache_key].counts)
         all_domains_have_pods = len(pods.counts) == domains
         min_pods = pods.min_count if all_domains_have_pods and domains >= constraint.min_domains else 0
         self_match = 1 if selector is not None and selector.holds(pod.labels) else 0
         max_pods = min_pods + constraint.max_skew - self_match
         return lambda node: "" if key in labels[node] and pods.counts[labels[node][key]] <= max_pods else SPREAD
+
+
+def _is_lack_of_room(reason: str) -> bool:
+    return reason == FULL or reason.startswith(INSUFFICIENT)
 
 
 def _why_excluded(pod: Pod, node: Node, cordoned: Container[str]) -> str:
@@ -351,7 +362,18 @@ def _why_excluded(pod: Pod, node: Node, cordoned: Container[str]) -> str:
     return "" if all(any(t.covers(taint) for t in pod.tolerations) for taint in repelling) else TAINT
 
 
-def _counted_by(lookup: Lookup, cordoned: Container[str], pod: Pod, constraint: Spread) -> Callable[[str], bool]:
+def _spread_selector(pod: Pod, constraint: Spread) -> Selector | None:
+    """Return the constraint's `labelSelector`, plus the pod's values of its `matchLabelKeys`."""
+    selector = constraint.selector
+    if selector is not None:
+        pod_labels = {name: pod.labels[name] for name in constraint.label_keys if name in pod.labels}
+        selector = Selector({**selector.labels, **pod_labels}, selector.expressions)
+    return selector
+
+
+def _spread_eligibility(
+    lookup: Lookup, cordoned: Container[str], pod: Pod, constraint: Spread
+) -> Callable[[str], bool]:
     """Return a test for whether a node counts for the constraint. By default a cordoned or tainted one does."""
     keys = {each.topology_key for each in pod.scheduling.spread}
     restricts_nodes = constraint.honors_affinity and (pod.node_selector or pod.scheduling.node_terms is not None)
@@ -369,11 +391,11 @@ def _spread_cache_key(pod: Pod, constraint: Spread) -> tuple[object, ...]:
     return constraint.topology_key, keys, selection, pod.tolerations if constraint.honors_taints else None
 
 
-def _add_requests(free: dict[str, float], pod: Pod, times: int) -> None:
-    """Add the pod's requests, multiplied by `times`."""
+def _add_requests(free: dict[str, float], pod: Pod, sign: int) -> None:
+    """Add the pod's requests, multiplied by `sign`."""
     for name, amount in (*pod.requests.items(), (PODS, 1.0)):
         if name in free:
-            free[name] += times * amount
+            free[name] += sign * amount
 
 
 def _insufficient_resource(pod: Pod, free: Mapping[str, float]) -> str:

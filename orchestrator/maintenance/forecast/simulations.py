@@ -3,8 +3,7 @@
 The order of the pods and the choice among nodes that fit are not known beforehand. So there are several simulations,
 each with a different order and choice. Whatever differs between them cannot be predicted.
 
-A pod "moves first" if its replacement starts before its eviction. `pod.move` is set once a run has begun such a move.
-A PDB is "closed" if it allows no eviction.
+A pod "moves first" if its replacement starts before its eviction.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.scheduler import PODS, Scheduler, Unfit
 
 #: About this many evictions are simulated in total, so large drains get fewer simulations.
-_EVICTIONS = 2000
+_TOTAL_EVICTIONS = 2000
 _MIN_SIMULATIONS = 2
 _MAX_SIMULATIONS = 24
 _NO_NODE = ""
@@ -56,7 +55,7 @@ class Departure:
     budget: Budget | None
     alone: bool  # no ready pod of its workload stays on another node
     together: int  # the number of ready pods of its workload that leave in this stage
-    needs_move: bool = False  # its workload has no ready pod on a node that stays in service, or its PDB is closed
+    needs_move: bool = False  # an eviction would interrupt its workload, or its PDB would block it
     left: bool = False  # it has left its node
     no_surge: bool = False  # no node can run its new pod while the old one runs
     moved_first: bool = False
@@ -99,7 +98,7 @@ def simulate(
     lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal], *, budgets: bool
 ) -> Iterator[list[Departure]]:
     """Yield the departures of each simulation. `removals` is by pod key. With `budgets`, PDBs are respected."""
-    simulations = min(_MAX_SIMULATIONS, max(_MIN_SIMULATIONS, _EVICTIONS // max(1, len(removals))))
+    simulations = min(_MAX_SIMULATIONS, max(_MIN_SIMULATIONS, _TOTAL_EVICTIONS // max(1, len(removals))))
     if simulations > _MIN_SIMULATIONS and _fit_in_any_order(lookup, stages, removals):
         simulations = _MIN_SIMULATIONS
     for number in range(simulations):
@@ -145,10 +144,10 @@ class _Simulation:
         self._number = number
         self._respects_pdbs = budgets
         self._scheduler = Scheduler(lookup, (name + _NEW for stage in stages for name in stage.replaced))
-        self._missing: Counter[str] = Counter()  # PDB -> ready pods that have left, and have no new ones
+        self._unreplaced_by_pdb: Counter[str] = Counter()  # ready pods that have left, and have no new ones
         self._pending: list[Departure] = []
         # For each moved pod that still counts on its old node, the function that removes it from there.
-        self._lingering: dict[ApplicationKey, list[Callable[[], None]]] = defaultdict(list)
+        self._old_pod_removers: dict[ApplicationKey, list[Callable[[], None]]] = defaultdict(list)
 
     def run(self) -> list[Departure]:
         departures = []
@@ -168,22 +167,27 @@ class _Simulation:
 
     def _drain(self, nodes: Sequence[str]) -> list[Departure]:
         """Evict and place pods until nothing changes any more."""
-        waiting = departures = self._departures(nodes)
+        departures = self._departures(nodes)
+        waiting = departures
         changed = True
         while changed:
-            before = len(waiting)
-            waiting = [departure for departure in waiting if not self._leave(departure)]
-            for identity in self._lingering:
-                self._end_lingering(identity)
-            self._lingering.clear()
-            changed = self._schedule_pending() or len(waiting) < before
+            for departure in waiting:
+                self._try_to_leave(departure)
+            still_waiting = [departure for departure in waiting if not departure.left]
+            for workload in self._old_pod_removers:
+                self._remove_old_pods(workload)
+            self._old_pod_removers.clear()
+            any_scheduled = self._schedule_pending()
+            changed = any_scheduled or len(still_waiting) < len(waiting)
+            waiting = still_waiting
         for departure in departures:
             if departure.replaced:
                 departure.unfit = None
         # A pod that its PDB keeps is waiting for another pod's replacement, so report why that one has no node.
-        unfit = {each.budget.key: each.unfit for each in self._pending if each.budget and each.pod.ready}
+        unfit_by_pdb = {each.budget.key: each.unfit for each in self._pending if each.budget and each.pod.ready}
         for departure in waiting:
-            departure.unfit = unfit.get(departure.budget.key, departure.unfit) if departure.budget else departure.unfit
+            if departure.budget:
+                departure.unfit = unfit_by_pdb.get(departure.budget.key, departure.unfit)
         return departures
 
     def _departures(self, nodes: Sequence[str]) -> list[Departure]:
@@ -191,121 +195,138 @@ class _Simulation:
         scheduler = self._scheduler
         lookup = self._lookup
         leaving = {pod.key: (pod, n) for n in nodes for pod in scheduler.pods_on(n) if pod.key in self._removals}
-        ready = Counter(workload_key_of(pod) for pod, _ in leaving.values() if pod.ready)
+        ready_leaving = Counter(workload_key_of(pod) for pod, _ in leaving.values() if pod.ready)
 
         def serves_elsewhere(pod: Pod) -> bool:
             return pod.ready and pod.key not in leaving and bool(scheduler.node_of(pod))
 
-        alone = {identity for identity in ready if not any(map(serves_elsewhere, lookup.members(identity)))}
-        only_on_cordoned = {identity for identity in ready if not any(map(self._stays_ready, lookup.members(identity)))}
+        all_ready_leave = {
+            workload for workload in ready_leaving if not any(map(serves_elsewhere, lookup.members(workload)))
+        }
+        only_on_cordoned = {
+            workload for workload in ready_leaving if not any(map(self._stays_ready, lookup.members(workload)))
+        }
         departures = []
         for pod, node in leaving.values():
-            # Source: `pkg/registry/core/pod/storage/eviction.go`: PDBs do not keep pods that are pending.
-            is_protected = (
-                self._respects_pdbs and pod.phase != "Pending" and self._removals[pod.key] is not Removal.INTERRUPTED
-            )
-            budgets = lookup.budgets_of(pod) if is_protected else []
-            identity = workload_key_of(pod)
-            budget = next(iter(budgets), None)
-            removal = self._removals[pod.key]
-            closed = budget is not None and self._spare(budget) <= 0
-            needs_move = identity in only_on_cordoned or closed or pod.move is not None
+            workload = workload_key_of(pod)
+            budget = self._protecting_pdb(pod)
+            pdb_blocks = budget is not None and self._spare_pods(budget) <= 0
+            has_begun_move = pod.move is not None
             departures.append(
                 Departure(
-                    pod, node, removal, budget, alone=identity in alone, together=ready[identity], needs_move=needs_move
+                    pod,
+                    node,
+                    self._removals[pod.key],
+                    budget,
+                    alone=workload in all_ready_leave,
+                    together=ready_leaving[workload],
+                    needs_move=workload in only_on_cordoned or pdb_blocks or has_begun_move,
                 )
             )
-        covered = Counter(each.budget.key for each in departures if each.budget and each.pod.ready)
+        self._set_eviction_rounds(departures)
+        return sorted(departures, key=lambda each: self._eviction_order(each.pod))
+
+    def _protecting_pdb(self, pod: Pod) -> Budget | None:
+        # Source: `pkg/registry/core/pod/storage/eviction.go`: PDBs do not keep pods that are pending.
+        if not self._respects_pdbs or pod.phase == "Pending" or self._removals[pod.key] is Removal.INTERRUPTED:
+            return None
+        return next(iter(self._lookup.budgets_of(pod)), None)
+
+    def _set_eviction_rounds(self, departures: Sequence[Departure]) -> None:
+        """Set `rounds`, and also `needs_move` if a second round may never begin."""
+        ready_by_pdb = Counter(each.budget.key for each in departures if each.budget and each.pod.ready)
         for each in departures:
             if each.budget:
-                each.rounds = math.ceil(covered[each.budget.key] / max(1, self._spare(each.budget)))
-                # Hard spread counts the cordoned node, so a replacement may stay pending and keep the PDB closed.
+                each.rounds = math.ceil(ready_by_pdb[each.budget.key] / max(1, self._spare_pods(each.budget)))
+                # Hard spread counts the cordoned node, so a replacement may stay pending and block further evictions.
                 each.needs_move |= each.rounds > 1 and bool(each.pod.scheduling.spread)
-        return sorted(departures, key=lambda each: self._eviction_order(each.pod))
 
     def _stays_ready(self, pod: Pod) -> bool:
         """Return whether the pod is ready on a node that is not cordoned. Cordoned nodes may be drained any moment."""
         node = self._scheduler.node_of(pod)
         return pod.ready and bool(node) and not self._scheduler.is_cordoned(node)
 
-    def _leave(self, departure: Departure) -> bool:
-        """Take the pod off its node, if its PDB allows that. Return whether it has left."""
+    def _try_to_leave(self, departure: Departure) -> None:
+        """Take the pod off its node, if its PDB allows that. Record the result in `departure`."""
         pod = departure.pod
         budget = departure.budget
         removal = departure.removal
         # A move adds a Ready pod first, so the PDB only has to be satisfied, and needs no pod to spare.
-        if departure.tries_move and (budget is None or self._spare(budget) >= 0):
-            departure.left = departure.moved_first = self._move_first(departure)
-            departure.no_surge = not departure.left
-            if departure.left or removal is Removal.MOVES_OR_STAYS:
-                return departure.left
-        if budget and removal not in (Removal.FINISHES, Removal.ASKED) and not self._allows(budget, pod):
-            return False
+        if departure.tries_move and (budget is None or self._spare_pods(budget) >= 0):
+            moved = self._try_to_move_first(departure)
+            departure.left = moved
+            departure.moved_first = moved
+            departure.no_surge = not moved
+            if moved or removal is Removal.MOVES_OR_STAYS:
+                return
+        if budget and removal not in (Removal.FINISHES, Removal.ASKED) and not self._allows_eviction(budget, pod):
+            return
         departure.left = True
         if removal is Removal.RETURNS:
-            return True
+            return
         self._scheduler.move(pod, to=_NO_NODE)
-        self._count_missing(departure, 1)
+        self._add_unreplaced(departure, 1)
+        if removal in (Removal.DELETED, Removal.FINISHES):  # it gets no new pod
+            return
         # In half of the simulations, each new pod is placed before the next pod is evicted.
         places_immediately = self._number % 2 == 0
-        gets_new_pod = removal not in (Removal.DELETED, Removal.FINISHES)
-        is_placed = gets_new_pod and places_immediately and self._replace(departure)
-        if gets_new_pod and not is_placed:
-            self._pending.append(departure)
-        return True
+        if places_immediately and self._try_to_replace(departure):
+            return
+        self._pending.append(departure)
 
-    def _move_first(self, departure: Departure) -> bool:
+    def _try_to_move_first(self, departure: Departure) -> bool:
         """Place a new pod while the old one runs. Return whether a node can run it.
 
         Topology spread counts the old pods of all moves that are in progress: as many as `maxSurge` allows.
         """
-        if departure.pod.move:  # its new pod exists already
+        if departure.pod.move:  # a run has begun the move, so the new pod exists already
             self._scheduler.move(departure.pod, to=_NO_NODE)
             departure.replaced = True
             return True
         pod = departure.pod
-        scheduled = self._schedule(departure)
+        scheduled = self._try_to_schedule(departure)
         if scheduled and pod.scheduling.spread:
-            identity = workload_key_of(pod)
+            workload = workload_key_of(pod)
             deployment = self._lookup.deployment(pod)
-            self._lingering[identity].append(self._scheduler.linger(pod, departure.node))
-            if len(self._lingering[identity]) >= (deployment.max_surge if deployment else 1):
+            self._old_pod_removers[workload].append(self._scheduler.count_old_pod(pod, departure.node))
+            if len(self._old_pod_removers[workload]) >= (deployment.max_surge if deployment else 1):
                 # In half of the simulations, the next move begins before the last old pod has ended.
-                self._end_lingering(identity, keep=self._number % 2)
+                self._remove_old_pods(workload, keep=self._number % 2)
         return scheduled
 
-    def _end_lingering(self, identity: ApplicationKey, keep: int = 0) -> None:
-        while len(self._lingering[identity]) > keep:
-            remove_old_pod = self._lingering[identity].pop(0)
+    def _remove_old_pods(self, workload: ApplicationKey, keep: int = 0) -> None:
+        while len(self._old_pod_removers[workload]) > keep:
+            remove_old_pod = self._old_pod_removers[workload].pop(0)
             remove_old_pod()
 
-    def _spare(self, budget: Budget) -> int:
+    def _spare_pods(self, budget: Budget) -> int:
         """Return how many ready pods the PDB has beyond those that it needs; -1 if its status is unusable."""
         has_valid_status = budget.observed and budget.expected and not budget.failed
-        return budget.healthy - budget.needed - self._missing[budget.key] if has_valid_status else -1
+        return budget.healthy - budget.needed - self._unreplaced_by_pdb[budget.key] if has_valid_status else -1
 
-    def _allows(self, budget: Budget, pod: Pod) -> bool:
+    def _allows_eviction(self, budget: Budget, pod: Pod) -> bool:
         # Source: `pkg/registry/core/pod/storage/eviction.go`: a pod that is not ready may go while enough others are.
-        if not pod.ready and (budget.always_allow_unhealthy or (budget.needed > 0 and self._spare(budget) >= 0)):
+        if not pod.ready and (budget.always_allow_unhealthy or (budget.needed > 0 and self._spare_pods(budget) >= 0)):
             return True
-        return self._spare(budget) > 0
+        return self._spare_pods(budget) > 0
 
-    def _count_missing(self, departure: Departure, missing: int) -> None:
+    def _add_unreplaced(self, departure: Departure, change: int) -> None:
         if departure.budget and departure.pod.ready:
-            self._missing[departure.budget.key] += missing
+            self._unreplaced_by_pdb[departure.budget.key] += change
 
     def _schedule_pending(self) -> bool:
         """Find nodes for the new pods that have none. Return whether one has found a node."""
         before = len(self._pending)
-        self._pending = [departure for departure in self._pending if not self._replace(departure)]
+        self._pending = [departure for departure in self._pending if not self._try_to_replace(departure)]
         return len(self._pending) < before
 
-    def _replace(self, departure: Departure) -> bool:
-        if scheduled := self._schedule(departure):
-            self._count_missing(departure, -1)
+    def _try_to_replace(self, departure: Departure) -> bool:
+        """Schedule the new pod of an evicted one, and count it for its PDB. Return whether it has found a node."""
+        if scheduled := self._try_to_schedule(departure):
+            self._add_unreplaced(departure, -1)
         return scheduled
 
-    def _schedule(self, departure: Departure) -> bool:
+    def _try_to_schedule(self, departure: Departure) -> bool:
         pod = departure.pod
         nodes = self._scheduler.find(pod)
         if isinstance(nodes, Unfit):

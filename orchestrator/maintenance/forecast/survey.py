@@ -1,4 +1,4 @@
-"""Read what a forecast needs, and make it. The forecast, the plan and the drain all use this result.
+"""Read what a forecast needs, and compute it. The forecast, the plan and the drain all use this result.
 
 A pod "moves first" if its replacement starts before its eviction. `pod.move` is set once a run has begun such a move.
 """
@@ -54,8 +54,8 @@ from orchestrator.maintenance.forecast.replacements import ReplacementForecast
 #: At most this many workloads get dry runs, the smallest first. The others get theirs when their node is drained.
 MAX_CHECKED = 200
 _ALL_NAMESPACES = ""
-#: The number of concurrent reads. Each needs a connection of its own.
-_AT_ONCE = 4
+#: Each needs a connection of its own.
+_CONCURRENT_READS = 4
 
 
 class ReplacementSource(Protocol):
@@ -107,24 +107,28 @@ def survey(source: FactSource, stages: Sequence[NodeStage], flags: DrainParams, 
     recent = source.recent_reads()
     flags = msgspec.structs.replace(flags, cordon="")  # a step ID, which must not be part of the cache key
 
-    def make() -> DrainSurvey:
+    def compute() -> DrainSurvey:
         drained = {node for stage in stages for node in stage.drained}
         removed = any(stage.removed for stage in stages)
         current = source.as_of_now()
         facts = _read(current, recent, now, drained=drained, removed=removed)
         has_responders = any(pod.responders for pod in on_nodes(facts.pods, drained))
-        requests = (
-            flags.eviction_requests and not flags.disable_eviction and has_responders and _serves_requests(source)
+        uses_eviction_requests = (
+            flags.eviction_requests
+            and not flags.disable_eviction
+            and has_responders
+            and _serves_eviction_requests(source)
         )
-        effective = msgspec.structs.replace(flags, eviction_requests=requests)
-        facts = _with_move_checks(current, recent, facts, drained, effective)
-        known = {node.name for node in facts.nodes}  # without those that join
-        return DrainSurvey(facts, drains.forecast(facts, [stage.among(known) for stage in stages], effective))
+        effective_flags = msgspec.structs.replace(flags, eviction_requests=uses_eviction_requests)
+        facts = _with_move_checks(current, recent, facts, drained, effective_flags)
+        existing_nodes = {node.name for node in facts.nodes}
+        stages_without_new_nodes = [stage.among(existing_nodes) for stage in stages]
+        return DrainSurvey(facts, drains.forecast(facts, stages_without_new_nodes, effective_flags))
 
-    return recent.get((tuple(stages), flags), make)
+    return recent.get((tuple(stages), flags), compute)
 
 
-def _serves_requests(source: FactSource) -> bool:
+def _serves_eviction_requests(source: FactSource) -> bool:
     """Return whether the drain can use EvictionRequests."""
     try:
         return source.eviction_requests("") is not None  # any node name will do: None means that the API is missing
@@ -140,13 +144,13 @@ def survey_node(source: FactSource, node: str, flags: DrainParams, now: float) -
 def survey_plan(source: FactSource, plan: Plan, now: float) -> DrainSurvey:
     """Forecast the drains of a plan."""
 
-    def make() -> DrainSurvey:
+    def compute() -> DrainSurvey:
         if (first := next(plan.steps_of(DrainParams), None)) is None:
             return DrainSurvey(read_facts(source, now, drained=()), NodeForecast(nodes=(), applications=()))
         return survey(source, stages_of(plan), first.params, now)
 
-    # A preview asks once for each node. The entry holds on to the plan, so that no other one gets its ID.
-    _, result = source.recent_reads().get(("plan", id(plan)), lambda: (plan, make()))
+    # A preview asks once for each node. The cache keeps the plan alive, so that Python cannot reuse its `id()`.
+    _, result = source.recent_reads().get(("plan", id(plan)), lambda: (plan, compute()))
     return result
 
 
@@ -160,7 +164,7 @@ def survey_replacements(
     """
     recent = RecentReads()  # workloads that were read before the pods could lack a new controller
     facts = ClusterFacts(nodes=(), pods=tuple(pod for pod in pods if not pod.mirror), now=now)
-    facts = _read_fields(
+    facts = _read_optional_fields(
         facts,
         recent,
         nodes=source.nodes,
@@ -168,7 +172,7 @@ def survey_replacements(
         deployments=lambda: source.deployments(_ALL_NAMESPACES),
     )
     if any(pod.claims for pod in facts.pods):
-        facts = _read_fields(facts, recent, volumes=source.volumes)
+        facts = _read_optional_fields(facts, recent, volumes=source.volumes)
     checked = [pod for pod in Lookup(facts).pods if pod.node and (replicated(pod) or of_daemon_set(pod))]
     refused = _refusals(checked, partial(_check_new_pod, source), max_workloads=None)
     return replacements.forecast(replace(facts, refused_pods=refused), rollout=rollout)
@@ -200,7 +204,7 @@ def _read(
         nodes = tuple(Node(name, "", "", unschedulable=False, ready=True) for name in names)
         facts = ClusterFacts(nodes, pods, budgets, now=now, unread=frozenset({"nodes"}))
     # Read after the pods, or a new controller would seem to be missing.
-    facts = _read_fields(
+    facts = _read_optional_fields(
         facts,
         recent,
         workloads=source.workloads,
@@ -212,20 +216,20 @@ def _read(
     )
     leaving = on_nodes(pods, drained)
     if removed or any(pod.claims for pod in leaving):
-        facts = _read_fields(facts, recent, volumes=source.volumes)
+        facts = _read_optional_fields(facts, recent, volumes=source.volumes)
     if any(map(serves_volumes, leaving)):
-        facts = _read_fields(facts, recent, last_replicas=source.last_replicas)
+        facts = _read_optional_fields(facts, recent, last_replicas=source.last_replicas)
     return facts
 
 
-def _read_fields(facts: ClusterFacts, recent: RecentReads, **readers: Callable[[], Any]) -> ClusterFacts:
+def _read_optional_fields(facts: ClusterFacts, recent: RecentReads, **readers: Callable[[], Any]) -> ClusterFacts:
     """Add the fields that these functions read, or note that they are forbidden.
 
     `policy_engines` may fail in any way, because it needs API discovery, which can be unavailable.
     """
 
     def read() -> dict[str, Any]:
-        outcomes = attempt_all(readers, lambda field: readers[field](), at_once=_AT_ONCE)
+        outcomes = attempt_all(readers, lambda field: readers[field](), at_once=_CONCURRENT_READS)
         for outcome in outcomes:
             may_stay_unread = isinstance(outcome.error, ApiForbidden) or outcome.item == "policy_engines"
             if outcome.error and not may_stay_unread:
@@ -244,9 +248,9 @@ def _with_move_checks(
     rules = MoveRules(Lookup(facts), flags)
     movable = [pod for pod in pods if rules.mode(pod) is not MoveFirst.NEVER and not rules.obstacle(pod)]
     if movable:
-        facts = _read_fields(facts, recent, policies=source.policies)
+        facts = _read_optional_fields(facts, recent, policies=source.policies)
     if any(not pod.pre_stop for pod in movable):  # only these have their Service labels changed
-        facts = _read_fields(facts, recent, policy_engines=source.policy_engines)
+        facts = _read_optional_fields(facts, recent, policy_engines=source.policy_engines)
 
     def check_relabel(pod: Pod) -> Refusal | None:
         return source.check_relabel(pod, {HASH_LABEL: None}, record_of_move(pod, serving=0, run="", now=facts.now))
@@ -270,5 +274,5 @@ def _refusals(
     for pod in pods:
         members[workload_key_of(pod)].append(pod)
     checked = sorted(members, key=lambda key: len(members[key]))[:max_workloads]
-    answers = run_all(checked, lambda key: check(members[key][0]), at_once=_AT_ONCE)
+    answers = run_all(checked, lambda key: check(members[key][0]), at_once=_CONCURRENT_READS)
     return {key: refusal for key, refusal in answers.items() if refusal}

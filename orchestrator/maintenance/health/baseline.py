@@ -53,12 +53,17 @@ class Baseline(StepFacts, frozen=True, kw_only=True):
         )
 
 
-def problems_if_temporary(err: OrchestratorError) -> list[str]:
-    """Return the error's text if waiting may help: a restarting host or etcd responds only partly, or not at all."""
+def raise_unless_temporary(err: OrchestratorError) -> None:
+    """Raise the error unless waiting may help: a restarting host or etcd responds only partly, or not at all."""
     # Seen: a kubelet's first start with a new minor restarted etcd between two requests to the same member.
-    if err.retryable or isinstance(err, FactUnreadable | HostError):
-        return [str(err)]
-    raise err
+    if not err.retryable and not isinstance(err, FactUnreadable | HostError):
+        raise err
+
+
+def problems_if_temporary(err: OrchestratorError) -> list[str]:
+    """Return the text of a temporary error. Raise any other."""
+    raise_unless_temporary(err)
+    return [str(err)]
 
 
 # ---- what is compared with the baseline -----------------------------------------------------------------------------
@@ -93,7 +98,7 @@ class PodShortage(NamedTuple):
     why: str  # "" except for the first `MAX_EXPLAINED` workloads
 
 
-def ready_pods(reader: ClusterReader) -> dict[str, PodShortage]:
+def read_pod_shortages(reader: ClusterReader) -> dict[str, PodShortage]:
     """Return the workloads that lack Ready pods, by `KIND namespace/name`."""
     owners = replicated_workloads(having(reader.workloads(), _lacks_pods))
     # A Deployment lacks what its ReplicaSet does, and no pod has the Deployment as its owner.
@@ -127,7 +132,7 @@ def unready_daemons(reader: ClusterReader, node: str) -> list[tuple[str, str]]:
     return unready
 
 
-def read_budgets(reader: ClusterReader) -> dict[str, list[int]]:
+def read_unsatisfied_pdbs(reader: ClusterReader) -> dict[str, list[int]]:
     """Return each unsatisfied PDB -> Ready and needed pods."""
     return {
         budget.key: [budget.healthy, budget.needed] for budget in having(reader.as_of_now().budgets(), _is_unsatisfied)
@@ -138,7 +143,7 @@ def _is_unsatisfied(budget: Budget) -> bool:
     return budget.healthy < budget.needed
 
 
-def short_budgets(before: Mapping[str, int] | None, now: Mapping[str, Sequence[int]]) -> Iterator[str]:
+def degraded_pdbs(before: Mapping[str, int] | None, now: Mapping[str, Sequence[int]]) -> Iterator[str]:
     """Yield the PDBs with fewer Ready pods than they need and than they had: some are unsatisfied for weeks."""
     # `now` has ready and needed pods. `before` is None in a journal of an older version: then every PDB must be
     # satisfied.

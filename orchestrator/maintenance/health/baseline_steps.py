@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import RunOnce, StepContext, Tools
@@ -12,7 +12,7 @@ from orchestrator.errors import OrchestratorError
 from orchestrator.kube.model import Budget, Workload
 from orchestrator.kube.snapshot import by_namespace
 from orchestrator.maintenance.health import baseline as compare
-from orchestrator.maintenance.health.baseline import Baseline, problems_if_temporary
+from orchestrator.maintenance.health.baseline import Baseline, raise_unless_temporary
 from orchestrator.maintenance.health.etcd import find_absent_members
 from orchestrator.maintenance.health.excuses import workload_key
 from orchestrator.maintenance.health.reachability import (
@@ -41,8 +41,8 @@ class NoteBaseline(RunOnce):
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
-        self._reached: dict[str, tuple[KubeletReach, PodReach]] = {}  # node -> what was reachable when the run began
-        self._first_without_access = ""  # the step that reports that kubelets are not checked
+        self._initial_reach: dict[str, tuple[KubeletReach, PodReach]] = {}  # by node
+        self._no_access_step_id = ""  # the step that reports that kubelets are not checked
         self._mutex = threading.Lock()
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Baseline:
@@ -63,42 +63,45 @@ class NoteBaseline(RunOnce):
         budgets_in: Mapping[str, Collection[Budget]],
     ) -> Baseline:
         pods = reader.pods_on(step.node).pods
-        owner_of = {p.key: f"{p.controller.kind} {p.namespace}/{p.controller.name}" for p in pods if p.controller}
+        owner_by_pod = {p.key: f"{p.controller.kind} {p.namespace}/{p.controller.name}" for p in pods if p.controller}
         namespaces = sorted({pod.namespace for pod in pods})
-        listed = [each for namespace in namespaces for each in workloads_in.get(namespace, ())]
+        controllers = [each for namespace in namespaces for each in workloads_in.get(namespace, ())]
+        workload_by_owner = _workloads_by_owner(owner_by_pod.values(), controllers)
         budgets_in_namespaces = (each for namespace in namespaces for each in budgets_in.get(namespace, ()))
-        # Controller -> its workload. They differ for a ReplicaSet, which counts as its Deployment.
-        keys = {f"{each.kind} {each.namespace}/{each.name}": workload_key(each) for each in listed}
-        workloads = {owner: keys.get(owner, owner) for owner in owner_of.values()}
         budgets = [budget for budget in budgets_in_namespaces if any(budget.covers(pod) for pod in pods)]
-        kubelet, reachable_pods = self._read_reached(reader, step)
+
+        def covered_workloads(budget: Budget) -> list[str]:
+            owners = (owner_by_pod[pod.key] for pod in pods if pod.controller and budget.covers(pod))
+            return sorted({workload_by_owner[owner] for owner in owners})
+
+        replicated = compare.replicated_workloads(controllers)
+        kubelet, reachable_pods = self._check_reach_once(reader, step)
         return Baseline(
-            owners={key: each.ready for key, each in compare.replicated_workloads(listed).items() if key in workloads},
-            workloads=workloads,
+            owners={owner: each.ready for owner, each in replicated.items() if owner in workload_by_owner},
+            workloads=workload_by_owner,
             unready=sorted({owner for owner, _ in compare.unready_daemons(reader, step.node)}),
             budgets={budget.key: budget.healthy for budget in budgets},
-            covered={
-                budget.key: sorted({workloads[owner_of[p.key]] for p in pods if p.controller and budget.covers(p)})
-                for budget in budgets
-            },
+            covered={budget.key: covered_workloads(budget) for budget in budgets},
             watches=compare.count_watches(reader, step.params.control_planes),
             members=_absent_etcd_peers(reader, step),
             kubelet=kubelet,
             pods=reachable_pods,
-            reports_no_access=step.id == self._first_without_access,
+            reports_no_access=step.id == self._no_access_step_id,
         )
 
-    def _read_reached(self, reader: ClusterReader, step: Step[Params]) -> tuple[KubeletReach, PodReach]:
+    def _check_reach_once(self, reader: ClusterReader, step: Step[Params]) -> tuple[KubeletReach, PodReach]:
+        """Check what is reachable, and remember it, as well as the first step that may not check its kubelet."""
         with self._mutex:
-            known = self._reached.get(step.node)
-        if known is None:
-            pods = self.tools.shared(PodConnections).read(reader, step.node, step.params.control_planes)
-            kubelet = read_kubelet(reader, step.node)
-            with self._mutex:
-                known = self._reached[step.node] = kubelet, pods
-                if kubelet.result is None:  # the check is not permitted
-                    self._first_without_access = self._first_without_access or step.id
-        return known
+            if step.node in self._initial_reach:
+                return self._initial_reach[step.node]
+        pods = self.tools.shared(PodConnections).read(reader, step.node, step.params.control_planes)
+        kubelet = read_kubelet(reader, step.node)
+        is_forbidden = kubelet.result is None
+        with self._mutex:
+            self._initial_reach[step.node] = kubelet, pods
+            if is_forbidden and not self._no_access_step_id:
+                self._no_access_step_id = step.id
+        return kubelet, pods
 
     def decide(self, facts: Baseline, step: Step[Params], history: History) -> Decision:
         note = f"; {KUBELETS_UNASKED}" if facts.reports_no_access else ""
@@ -111,10 +114,16 @@ class NoteBaseline(RunOnce):
         return f"recorded the health of {count(len(facts.owners), 'workload')}"
 
 
+def _workloads_by_owner(owners: Iterable[str], controllers: Iterable[Workload]) -> dict[str, str]:
+    """Map a ReplicaSet to its Deployment, and any other owner to itself. Both are `KIND namespace/name`."""
+    known = {f"{each.kind} {each.namespace}/{each.name}": workload_key(each) for each in controllers}
+    return {owner: known.get(owner, owner) for owner in owners}
+
+
 def _absent_etcd_peers(reader: ClusterReader, step: Step[NoteBaseline.Params]) -> list[str]:
     try:
         absent = find_absent_members(reader, step.params.control_planes)
     except OrchestratorError as err:
-        problems_if_temporary(err)  # raises the error unless it is temporary
+        raise_unless_temporary(err)
         return []
     return sorted(absent.keys() - {step.node})

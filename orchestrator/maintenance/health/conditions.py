@@ -89,8 +89,8 @@ def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
         ),
         "owners": HealthCondition(
             comparison=Comparison(
-                lambda reader, _: compare.ready_pods(reader),
-                lambda ready, baseline, *_: compare.missing_pods(baseline.owners, ready),
+                lambda reader, _: compare.read_pod_shortages(reader),
+                lambda shortages, baseline, *_: compare.missing_pods(baseline.owners, shortages),
             )
         ),
         "daemons": HealthCondition(
@@ -100,8 +100,8 @@ def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
         ),
         "budgets": HealthCondition(
             comparison=Comparison(
-                lambda reader, _: compare.read_budgets(reader),
-                lambda budgets, baseline, *_: compare.short_budgets(baseline.budgets, budgets),
+                lambda reader, _: compare.read_unsatisfied_pdbs(reader),
+                lambda budgets, baseline, *_: compare.degraded_pdbs(baseline.budgets, budgets),
             )
         ),
         "watches": HealthCondition(

@@ -32,9 +32,10 @@ from orchestrator.maintenance.custom_checks.watch import CheckWatch
 from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
 from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.health.baseline import Baseline, problems_if_temporary
+from orchestrator.maintenance.health.baseline import Baseline, problems_if_temporary, raise_unless_temporary
 from orchestrator.maintenance.health.conditions import (
     CUSTOM,
+    HealthCondition,
     Scope,
     api_server_problems,
     conditions,
@@ -87,9 +88,9 @@ class HealthGate(Wait):
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
         self._conditions = conditions(self.tools)
-        self._watch = self.tools.shared(CheckWatch, self.clock)
-        self._healthy_since: dict[str, float] = {}
-        self._waiting_since: dict[str, float] = {}
+        self._custom_checks = self.tools.shared(CheckWatch, self.clock)
+        self._healthy_since: dict[str, float] = {}  # by step ID; `watch` sets it, and `probe` clears it on a problem
+        self._waiting_since: dict[str, float] = {}  # step ID -> the first call of `watch`
         self._mutex = threading.Lock()
 
     def describe(self, step: Step[Any]) -> str:
@@ -100,9 +101,7 @@ class HealthGate(Wait):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Read the problems, what `decide` compares with the baseline, and for how long the cluster was healthy."""
         params = step.params
-        wanted = step.params.checks
-        if params.drain is not None and not self._would_evict_pods(reader, step):
-            wanted = tuple(name for name in wanted if name == "api")
+        chosen = self._choose_conditions(reader, step)
         scope = Scope(
             node=step.node,
             control_planes=params.control_planes,
@@ -113,13 +112,7 @@ class HealthGate(Wait):
             disrupted=params.disrupted,
             mirrors_may_lag=params.mirrors_may_lag,
         )
-        chosen = {name: self._conditions[name] for name in wanted}
-        checks = {name: partial(each.problems, reader, scope) for name, each in chosen.items() if each.problems}
-        problems_by_check = run_all(checks, lambda name: _problems(checks[name]))
-        problems = [
-            *_crashes(reader, step, problems_by_check),
-            *(text for texts in problems_by_check.values() for text in texts),
-        ]
+        problems = _find_problems(reader, step, scope, chosen)
         observed = {}
         current_revisions = {}
         excuse_after_s = min(EXCUSE_AFTER_S, (step.timeout_s or math.inf) / 2)
@@ -138,7 +131,7 @@ class HealthGate(Wait):
                 self._healthy_since.pop(step.id, None)
             well_s = now - self._healthy_since.get(step.id, now)
             waited_s = now - self._waiting_since.get(step.id, now)
-        old = self._watch.old_problems(step.id)
+        old = self._custom_checks.old_problems(step.id)
         return self.Facts(
             wrong=problems,
             observed=observed,
@@ -158,36 +151,23 @@ class HealthGate(Wait):
         baseline = baseline.without_excused(accepted, changed_workloads(history, facts.revisions))
         # A control plane node always has to work, because the next one could cost etcd its quorum.
         if step.node in accepted and step.node not in step.params.control_planes:
-            others = {name: seen for name, seen in facts.observed.items() if name not in _NODE_CONDITIONS}
-            wrong = [text for text in facts.wrong if not text.startswith(f"{step.node} ")]
-            facts = msgspec.structs.replace(facts, observed=others, wrong=wrong)
+            facts = _without_problems_of(step.node, facts)
         problems = list(facts.wrong)
         for name, condition in self._conditions.items():
             if condition.comparison and name in facts.observed:
                 problems += condition.comparison.regressions(facts.observed[name], baseline, step.node, facts.waited_s)
-        preexisting = sorted({owner for owner, _ in facts.observed.get("daemons", ()) if owner in baseline.unready})
-        if remaining := facts.old_problems.remaining:
-            # A problem from before the run counts again once an earlier step has seen it resolved.
-            resolved = {key for each in history.values() for key in each.get("old_problems", {}).get("resolved", ())}
-            problems += [text for key, text in remaining.items() if key in resolved]
-            preexisting += list(remaining.values())[:MAX_PROBLEMS]
+        problems += _recurring_problems(facts.old_problems, history)
         if problems:
             return Needed("; ".join(problems[:MAX_PROBLEMS]), again=lasts_s > 0)
         if facts.well_s < lasts_s:
             return Needed(f"healthy for {elapsed(facts.well_s)} of {elapsed(lasts_s)}", again=True)
-        healthy = f"healthy for {elapsed(facts.well_s)}" if lasts_s else "healthy"
-        if step.params.custom:
-            healthy += f": {check_names(step.params.custom)}"
-        return Done(
-            f"{healthy}, except for what was already failing: {', '.join(preexisting)}" if preexisting else healthy
-        )
+        return Done(_describe_health(facts, step.params, baseline))
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Check until everything has been healthy for `lasts_s`."""
         # Each host asks its own API server twice a second. The node asks the cluster's endpoint, and this machine asks
         # the endpoint of the kubeconfig.
         lasts_s = step.params.lasts_s
-        wrong = facts.wrong
         problems = ["nothing was checked yet"]
         with self._mutex:
             self._waiting_since.setdefault(step.id, self.clock.now())
@@ -195,20 +175,26 @@ class HealthGate(Wait):
             return  # the runner repeats `probe` and `decide`
         while run.deadline is None or self.clock.now() < run.deadline:
             run.guard()
-            problems = wrong or self._interruptions(reader, step)
+            problems = facts.wrong or self._monitor_api(reader, step)
             if not problems:
                 with self._mutex:
                     self._healthy_since[step.id] = self.clock.now() - lasts_s
                 return
             run.emit("gate.waiting", why="; ".join(problems[:MAX_PROBLEMS]))
             self.clock.sleep(PAUSE_S)
-            wrong = self.probe(reader, step).wrong
+            facts = self.probe(reader, step)
         why = "; ".join(problems[:MAX_PROBLEMS])
         raise GoalNotReached(
             f"{step.node}: not healthy after {elapsed(step.timeout_s or 0)}: {why}\n"
             + describe_static_pods(reader, step.node),
             remedy=recovery_commands(step, run.run, control_plane=True),
         )
+
+    def _choose_conditions(self, reader: ClusterReader, step: Step[Params]) -> dict[str, HealthCondition]:
+        names = step.params.checks
+        if step.params.drain is not None and not self._would_evict_pods(reader, step):
+            names = tuple(name for name in names if name == "api")
+        return {name: self._conditions[name] for name in names}
 
     def _has_waited(self, step: Step[Params], duration_s: float) -> bool:
         now = self.clock.now()
@@ -220,13 +206,13 @@ class HealthGate(Wait):
         try:
             pods = classify_pods(reader, step.node, convert(step.params.drain, DrainParams), self.clock.wall())
         except OrchestratorError as err:
-            problems_if_temporary(err)  # raises the error unless it is temporary
+            raise_unless_temporary(err)
             return True
         # A finished pod is deleted immediately, without its kubelet: kubeadm's own health check often leaves one.
         # Source: Kubernetes 1.36, `pkg/registry/core/pod/strategy.go`, `CheckGracefulDelete`.
         return any(not verdict.pod.finished for verdict in pods.having(PodAction.EVICT))
 
-    def _interruptions(self, reader: ClusterReader, step: Step[Params]) -> list[str]:
+    def _monitor_api(self, reader: ClusterReader, step: Step[Params]) -> list[str]:
         """Ask every API server and both endpoints for `lasts_s`. Return the failures."""
         lasts_s = step.params.lasts_s
 
@@ -243,10 +229,49 @@ class HealthGate(Wait):
 
         servers = (partial(api_server_problems, reader, lasts_s, name) for name in step.params.control_planes)
         asked: list[Callable[[], list[str]]] = [*servers, ask_from_node, ask_from_here]
-        return [text for problems in run_all(asked, _problems).values() for text in problems]
+        return [text for problems in run_all(asked, _run_check).values() for text in problems]
 
 
-def _problems(check: Callable[[], list[str]]) -> list[str]:
+def _without_problems_of(node: str, facts: HealthGate.Facts) -> HealthGate.Facts:
+    observed = {name: seen for name, seen in facts.observed.items() if name not in _NODE_CONDITIONS}
+    problems = [text for text in facts.wrong if not text.startswith(f"{node} ")]
+    return msgspec.structs.replace(facts, observed=observed, wrong=problems)
+
+
+def _recurring_problems(old_problems: OldProblems, history: History) -> list[str]:
+    """Return the problems from before the run that count again, because an earlier step has seen them resolved."""
+    if not old_problems.remaining:
+        return []
+    resolved: set[str] = set()
+    for stored_facts in history.values():
+        resolved.update(stored_facts.get("old_problems", {}).get("resolved", ()))
+    return [text for key, text in old_problems.remaining.items() if key in resolved]
+
+
+def _describe_health(facts: HealthGate.Facts, params: HealthGate.Params, baseline: Baseline) -> str:
+    """Return the message of a check that has passed."""
+    message = f"healthy for {elapsed(facts.well_s)}" if params.lasts_s else "healthy"
+    if params.custom:
+        message += f": {check_names(params.custom)}"
+    unready_daemon_sets = {owner for owner, _problem in facts.observed.get("daemons", ())}
+    preexisting = sorted(unready_daemon_sets.intersection(baseline.unready))
+    preexisting += list(facts.old_problems.remaining.values())[:MAX_PROBLEMS]
+    if preexisting:
+        message += f", except for what was already failing: {', '.join(preexisting)}"
+    return message
+
+
+def _find_problems(
+    reader: ClusterReader, step: Step[HealthGate.Params], scope: Scope, chosen: Mapping[str, HealthCondition]
+) -> list[str]:
+    """Run the checks that need no baseline, in parallel. Crashes of static pods are listed first."""
+    checks = {name: partial(each.problems, reader, scope) for name, each in chosen.items() if each.problems}
+    problems_by_check = run_all(checks, lambda name: _run_check(checks[name]))
+    problems = [text for texts in problems_by_check.values() for text in texts]
+    return _crashes(reader, step, problems_by_check) + problems
+
+
+def _run_check(check: Callable[[], list[str]]) -> list[str]:
     """Return what a check found, or its error if waiting may help."""
     try:
         return check()

@@ -115,26 +115,23 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     say(f"Checking {names(options.nodes)}")
     _refuse_unreachable(reader, selected)
     refuse_unfinished(reader, "node run" if options.hosts.command else options.kind, options.nodes, nodes.values())
+
     control_planes = find_control_planes(reader, nodes, options.nodes)
     selected_control_planes = set(control_planes) & set(options.nodes)
     etcd = read_members(reader, control_planes) if selected_control_planes else EtcdFacts()
     etcd_leaders = leading_hosts(reader, control_planes, etcd)
+
     worker_count = sum(1 for node in selected if node.name not in control_planes)
-    options, why = resolve_strategy(options, nodes.values(), worker_count)
+    options, strategy_reason = resolve_strategy(options, nodes.values(), worker_count)
     replaces_workers = options.strategy == "replace"
     work = read_work(reader, selected, options.hosts, control_planes, etcd_leaders, replaces_workers=replaces_workers)
-    # A k3s or RKE2 server may run only etcd or only the API server, so counting servers is not enough.
     if rancher.distribution(selected) and len(control_planes) > 1:
-        needed = indispensable_servers(nodes.values(), etcd)
-        outages = tuple(target.name for target in work.targets if target.name in needed and target.may_reboot)
-        work = replace(work, outages=outages, outage_reason="no other server can take over")
-    new_workers = (
-        _new_workers(app, options, work, nodes, ReleaseFiles(options.files, say)) if replaces_workers else None
-    )
-    if new_workers:
-        work = replace(
-            work, replaced={replacement.old: replacement.new.name for replacement in new_workers.replacements}
-        )
+        work = _with_rancher_outages(work, nodes, etcd)
+    new_workers = None
+    if replaces_workers:
+        new_workers = _new_workers(app, options, work, nodes, ReleaseFiles(options.files, say))
+        work = replace(work, replaced={each.old: each.new.name for each in new_workers.replacements})
+
     at_once = min(worker_count, options.max_unavailable)
     unfinished = unfinished_run(options.kind, app.session.server)
     safeguards = read_safeguards(
@@ -144,13 +141,21 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     if len(control_planes) > 1 and any(target.control_plane and not target.idle for target in work.targets):
         address = find_address(reader, control_planes, app.session.server)
     options = replace(options, safeguards=safeguards, api_address=address)
+
     plan = planner.system(work.targets, control_planes, options, new_workers)
     findings = _run_checks(
         app, options, work, nodes=nodes, control_planes=control_planes, etcd=etcd, plan=plan, say=say
     )
     return PreparedMaintenance(
-        plan=plan, work=work, strategy=options.strategy, why=why, findings=findings, api_address=address
+        plan=plan, work=work, strategy=options.strategy, why=strategy_reason, findings=findings, api_address=address
     )
+
+
+def _with_rancher_outages(work: HostWork, nodes: Mapping[str, Node], etcd: EtcdFacts) -> HostWork:
+    """Recompute the API downtime for k3s or RKE2, whose servers may run only etcd or only the API server."""
+    needed = indispensable_servers(nodes.values(), etcd)
+    outages = tuple(target.name for target in work.targets if target.name in needed and target.may_reboot)
+    return replace(work, outages=outages, outage_reason="no other server can take over")
 
 
 def _run_checks(
@@ -339,32 +344,37 @@ def read_work(
 ) -> HostWork:
     """Read what the hosts of `nodes` need. Refuse a reboot that cannot work. Replaced workers are not rebooted."""
     staying = [node for node in nodes if node.name in control_planes or not replaces_workers]
-    refusals = _reboot_refusals(reader, staying, options) if options.policy is not RebootPolicy.NEVER else {}
-    hosts = run_all([node.name for node in nodes], partial(_read_host, reader, options, refusals))
+    reboot_refusals = _reboot_refusals(reader, staying, options) if options.policy is not RebootPolicy.NEVER else {}
+    hosts = run_all([node.name for node in nodes], partial(_read_host, reader, options, reboot_refusals))
     targets = []
     versions = {node.name: node.kubelet_version for node in nodes}
     for name, host in hosts.items():
         reboot = planner.needs_reboot(host, options.policy)
-        if reboot and name in refusals:
-            raise refusals[name]
+        if reboot and name in reboot_refusals:
+            raise reboot_refusals[name]
         target = HostTask(
             name,
-            reboot=False if name in refusals else reboot,
+            reboot=False if name in reboot_refusals else reboot,
             updates=tuple(f"{update.name}={update.new}" for update in host.updates),
             restarts=bool(host.restarts),
             control_plane=name in control_planes,
             etcd_leader=name in etcd_leaders,
         )
         if options.command:
-            target = _with_command(target, options, versions[name], can_reboot=name not in refusals)
+            target = _with_command(target, options, versions[name], can_reboot=name not in reboot_refusals)
         targets.append(target)
-    reason = ""
-    if len(control_planes) == 1:
-        reason = "the only control plane node"
-    elif len(control_planes) == 2 and etcd_leaders:  # without a leader among them, etcd runs elsewhere
-        reason = "etcd needs both of its members"
+    reason = _why_reboot_stops_api(control_planes, etcd_leaders)
     outages = tuple(target.name for target in targets if reason and target.control_plane and target.may_reboot)
     return HostWork(hosts, tuple(targets), outages, reason)
+
+
+def _why_reboot_stops_api(control_planes: Sequence[str], etcd_leaders: Collection[str]) -> str:
+    if len(control_planes) == 1:
+        return "the only control plane node"
+    has_stacked_etcd = bool(etcd_leaders)
+    if len(control_planes) == 2 and has_stacked_etcd:
+        return "etcd needs both of its members"
+    return ""
 
 
 def _with_command(target: HostTask, options: HostOptions, kubelet: str, *, can_reboot: bool) -> HostTask:
@@ -376,7 +386,9 @@ def _with_command(target: HostTask, options: HostOptions, kubelet: str, *, can_r
     return replace(target, command=options.command, restarts=True, reboot=None if asks_afterwards else target.reboot)
 
 
-def _read_host(reader: ClusterReader, options: HostOptions, refusals: Mapping[str, Refused], name: str) -> HostUpdates:
+def _read_host(
+    reader: ClusterReader, options: HostOptions, reboot_refusals: Mapping[str, Refused], name: str
+) -> HostUpdates:
     """Return the host's pending updates, and whether it already needs a reboot."""
     if options.selection:
         return read_updates(reader, name, options.selection)
@@ -384,7 +396,7 @@ def _read_host(reader: ClusterReader, options: HostOptions, refusals: Mapping[st
         return HostUpdates(system="")  # nothing to ask: the policy decides, or the host is asked after the command
     answer = parse_reboot(reader.ask(name, REBOOT))
     if answer.required is None:
-        raise refusals.get(name) or Refused(
+        raise reboot_refusals.get(name) or Refused(
             f"{name}: cannot determine whether it needs a reboot: {answer.unknown}",
             remedy=f"fix that on {name}, or reboot it anyway: {suggest.orchestrator('reboot', name)}",
         )
@@ -395,7 +407,7 @@ def _reboot_refusals(reader: ClusterReader, nodes: Sequence[Node], options: Host
     """Return the error for each of these nodes whose host must not be rebooted."""
     no_reboot_flags = ("--reboot", "never") if options.selection or options.command else ()
     containers = find_unbootable(reader, [node.name for node in nodes])
-    refusals = {}
+    reboot_refusals = {}
     for node in nodes:
         if node.name in containers:
             problem = f"{node.name} cannot reboot: it is a container that shares its host's kernel"
@@ -407,5 +419,5 @@ def _reboot_refusals(reader: ClusterReader, nodes: Sequence[Node], options: Host
             continue
         if no_reboot_flags:
             remedy += "; or update it without a reboot"
-        refusals[node.name] = Refused(problem, remedy=remedy, with_flags=no_reboot_flags)
-    return refusals
+        reboot_refusals[node.name] = Refused(problem, remedy=remedy, with_flags=no_reboot_flags)
+    return reboot_refusals

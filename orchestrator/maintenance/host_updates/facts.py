@@ -47,20 +47,33 @@ _NETWORK = frozenset(
 #: Packages whose update only takes effect after a reboot. Others request a reboot in their maintainer scripts.
 #: Source: `/etc/kernel/postinst.d/unattended-upgrades` for kernels; `NEED_REBOOT` in `needs_restarting.py` of
 #: dnf-plugins-core 4.3, plus Debian's names for them; needrestart 3.6, which compares the microcode.
-_REBOOTS = re.compile(
+_NEEDS_REBOOT = re.compile(
     r"linux-image-.*|kernel(-rt)?(-core)?|libc6|glibc|systemd|dbus(-broker|-daemon)?|linux-firmware"
     r"|intel-microcode|amd64-microcode|microcode_ctl"
 )
 
 #: A package's name, or a pattern with `*` and `?`. Source: Debian Policy 5.6.1; rpm allows capitals and `_`, too.
-_NAME = re.compile(r"[A-Za-z0-9*?][A-Za-z0-9+._*?-]*")
+_PACKAGE_NAME = re.compile(r"[A-Za-z0-9*?][A-Za-z0-9+._*?-]*")
 
 #: Source: Debian and RHEL: the packages that contain a kernel and generate its initrd.
 _KERNEL = re.compile(r"linux-image-.*|kernel(-rt)?(-core)?")
 
-_UNITS = {"": 1.0, "k": 1e3, "M": 1e6, "G": 1e9, "Ki": 2.0**10, "Mi": 2.0**20, "Gi": 2.0**30}
+_BYTES_PER_UNIT = {"": 1.0, "k": 1e3, "M": 1e6, "G": 1e9, "Ki": 2.0**10, "Mi": 2.0**20, "Gi": 2.0**30}
 #: Source: apt 2.6, `private-install.cc`.
-_GROWS = re.compile(r"^After this operation, (?P<number>[\d.,]+) (?P<unit>[kMG]?)B of additional", re.MULTILINE)
+_APT_DISK_GROWTH = re.compile(
+    r"^After this operation, (?P<number>[\d.,]+) (?P<unit>[kMG]?)B of additional", re.MULTILINE
+)
+
+#: The output of a maintainer script that failed.
+_DPKG_FAILED_SCRIPT = re.compile(
+    r"^Setting up [^\n]*\n"
+    r"((?:(?!Setting up |dpkg: )[^\n]*\n)*)"  # the lines in between, none of which is from dpkg itself
+    r"dpkg: error processing",
+    re.MULTILINE,
+)
+#: How many lines of that output are shown.
+_MAX_SCRIPT_LINES = 4
+_DNF_NO_MATCH = re.compile(r"^No match for argument: (\S+)$", re.MULTILINE)
 
 #: What a host would install. `query_arguments` returns the arguments.
 UPDATES = define("updates", script(__file__, "updates.sh"), 300.0)
@@ -126,7 +139,7 @@ def _names(flag: str, text: str) -> tuple[str, ...]:
     stripped = (part.strip() for part in text.split(","))
     names = tuple(dict.fromkeys(name for name in stripped if name))
     for name in names:
-        if not _NAME.fullmatch(name):
+        if not _PACKAGE_NAME.fullmatch(name):
             raise BadUsage(f'invalid {flag} "{name}": not a package name', remedy="use names such as `openssl,curl`")
     return names
 
@@ -140,7 +153,7 @@ def query_arguments(selection: UpdateSelection) -> tuple[str, ...]:
 
 def needs_reboot(names: Iterable[str]) -> tuple[str, ...]:
     """Return the packages whose update only takes effect after a reboot."""
-    return tuple(name for name in names if _REBOOTS.fullmatch(name))
+    return tuple(name for name in names if _NEEDS_REBOOT.fullmatch(name))
 
 
 def parse_updates(node: str, output: str) -> HostUpdates:
@@ -182,7 +195,7 @@ def parse_updates(node: str, output: str) -> HostUpdates:
     )
 
 
-def _check_known(node: str, absent: list[str]) -> None:
+def _refuse_unknown_packages(node: str, absent: list[str]) -> None:
     if absent:
         raise BadUsage(
             f"{node}: unknown package {', '.join(absent)}", remedy="check the names in --packages and --exclude"
@@ -195,8 +208,8 @@ def _check_space(node: str, parts: Sections, updates: Iterable[Update]) -> None:
     # A new kernel and its initrd are installed next to the old ones.
     has_kernel = any(_KERNEL.fullmatch(update.name) for update in updates)
     kernel = int(parts.text("kernel") or 0) * 1024 if has_kernel else 0
-    grows = _GROWS.search(parts.text("download"))
-    growth = int(float(grows["number"].replace(",", "")) * _UNITS[grows["unit"]]) if grows else 0
+    grows = _APT_DISK_GROWTH.search(parts.text("download"))
+    growth = int(float(grows["number"].replace(",", "")) * _BYTES_PER_UNIT[grows["unit"]]) if grows else 0
     needed: Counter[str] = Counter()  # by mount point: the three directories may share a file system
     free: dict[str, int] = {}
     df_rows = parts.text("free").splitlines()[1:]
@@ -255,7 +268,7 @@ def no_longer_offered(output: str) -> list[str]:
     # dnf also reports "no match" for a new dependency, which it cannot upgrade because it is not installed yet.
     not_installed = re.findall(r"^Package (\S+) available, but not installed", output, re.MULTILINE)
     prefixes = tuple(f"{name}-" for name in not_installed)
-    gone += [package for package in _NO_MATCH.findall(output) if not package.startswith(prefixes)]
+    gone += [package for package in _DNF_NO_MATCH.findall(output) if not package.startswith(prefixes)]
     return gone
 
 
@@ -268,7 +281,7 @@ def explain(output: str) -> str:
     errors = [
         line for line in lines if line.startswith(("E: ", "dpkg: error", "Error", "Problem", "Transaction failed"))
     ]
-    script_output = "\n".join(_FAILED.findall(output))
+    script_output = "\n".join(_DPKG_FAILED_SCRIPT.findall(output))
     script_lines = [line.strip() for line in script_output.splitlines() if line.strip()]
     relevant = script_lines[-_MAX_SCRIPT_LINES:] + errors
     return "; ".join(relevant or lines[-1:]) or "the command failed without any output"
@@ -277,26 +290,23 @@ def explain(output: str) -> str:
 # ---- apt ------------------------------------------------------------------------------------------------------------
 
 # Source of the format: apt-get 2.6 on Debian 12, seen. `RelStr` in apt's `pkgcache.cc` makes `LABEL:VERSION/SUITE`.
-#: `Inst NAME [OLD] (NEW ARCHIVES [ARCH])`
-_INSTALLS = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) (.*?) ?\[(\w+)\]\)", re.MULTILINE)
+#: `Inst NAME [OLD] (NEW ARCHIVES [ARCH])`, as in `Inst curl [7.88.1-9] (7.88.1-10 Debian:12/stable [amd64])`.
+_APT_INSTALL = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) (.*?) ?\[(\w+)\]\)", re.MULTILINE)
 #: Without `Inst`, the package was unpacked before, and dpkg was interrupted.
-_CONFIGURES = re.compile(r"^Conf (\S+) \((\S+) ", re.MULTILINE)
+_APT_CONFIGURE = re.compile(r"^Conf (\S+) \((\S+) ", re.MULTILINE)
 #: A line of `--print-uris`: `'URI' NAME_VERSION_ARCH.deb SIZE`
-_FILE = re.compile(r"^'[^']*' ([^_ ]+)_[^_ ]+_(\w+)\.deb (\d+)", re.MULTILINE)
+_APT_URI = re.compile(r"^'[^']*' ([^_ ]+)_[^_ ]+_(\w+)\.deb (\d+)", re.MULTILINE)
 #: Source: apt since 2.7 lists Ubuntu's phased updates separately.
-_KEPT = re.compile(
+_APT_KEPT_BACK = re.compile(
     r"^The following (?:packages have been kept back|upgrades have been deferred due to phasing):\n((?: .*\n?)*)",
     re.MULTILINE,
 )
-#: The output of a maintainer script that failed.
-_FAILED = re.compile(r"^Setting up [^\n]*\n((?:(?!Setting up |dpkg: )[^\n]*\n)*)dpkg: error processing", re.MULTILINE)
-#: How many lines of that output are shown.
-_MAX_SCRIPT_LINES = 4
-_SECURITY = re.compile(r"(^|, )Debian-Security:|-security(,|$)")
+#: Matches `Debian-Security:12/stable-security` or `Ubuntu:24.04/noble-security` in a comma-separated list.
+_SECURITY_ARCHIVE = re.compile(r"(^|, )Debian-Security:|-security(,|$)")
 
 
 def _parse_apt(node: str, parts: Sections) -> _Simulation:
-    _check_known(node, parts.text("absent").split())
+    _refuse_unknown_packages(node, parts.text("absent").split())
     simulated = parts["simulated"][0]
     exited_with_0 = simulated.fields == ("0",)
     if not exited_with_0:
@@ -306,19 +316,23 @@ def _parse_apt(node: str, parts: Sections) -> _Simulation:
             remedy=f"run `apt-get -s upgrade` on {node} to see why, or change --packages or --exclude",
         )
     # apt calls a package of another architecture `NAME:ARCH`, but its file name has only `NAME`.
-    sizes = {(name, arch): int(size) for name, arch, size in _FILE.findall(parts.text("download"))}
+    sizes = {(name, arch): int(size) for name, arch, size in _APT_URI.findall(parts.text("download"))}
     updates = tuple(
         Update(
-            name, old, new, size=sizes.get((name.partition(":")[0], arch), 0), security=bool(_SECURITY.search(archives))
+            name,
+            old,
+            new,
+            size=sizes.get((name.partition(":")[0], arch), 0),
+            security=bool(_SECURITY_ARCHIVE.search(archives)),
         )
-        for name, old, new, archives, arch in _INSTALLS.findall(simulated.text)
+        for name, old, new, archives, arch in _APT_INSTALL.findall(simulated.text)
     )
     unconfigured = tuple(
         Update(name, old=version, new=version, size=0, security=False)
-        for name, version in _CONFIGURES.findall(simulated.text)
+        for name, version in _APT_CONFIGURE.findall(simulated.text)
         if not any(name == update.name for update in updates)
     )
-    kept_back = " ".join(_KEPT.findall(simulated.text)).split()
+    kept_back = " ".join(_APT_KEPT_BACK.findall(simulated.text)).split()
     return _Simulation(updates + unconfigured, tuple(kept_back))
 
 
@@ -327,24 +341,22 @@ def _parse_apt(node: str, parts: Sections) -> _Simulation:
 # Source of the format: dnf 4.14 and 5.4, seen. In dnf 4, a long name has a line of its own. dnf 5 prints an epoch
 # of 0, and the sizes of installed packages; for the download it prints only the total.
 #: A heading of the transaction table, and its indented rows.
-_TABLE = re.compile(r"^(Installing|Upgrading)[\w ]*:\n((?: .*\n)*)", re.MULTILINE)
-#: ` NAME ARCH VERSION REPOSITORY SIZE UNIT`
-_ROW = re.compile(r"^ (\S+)\s+(\w+)\s+(?:0:)?(\S+)\s+\S+\s+([\d.]+) *([kKMG]?i?)B?$", re.MULTILINE)
-_DOWNLOAD = re.compile(r"Need to download (?P<number>[\d.]+) (?P<unit>[KMG]i|)B")
-_NO_MATCH = re.compile(r"^No match for argument: (\S+)$", re.MULTILINE)
+_DNF_TABLE = re.compile(r"^(Installing|Upgrading)[\w ]*:\n((?: .*\n)*)", re.MULTILINE)
+#: ` NAME ARCH VERSION REPOSITORY SIZE UNIT`, as in ` curl  x86_64  7.76.1-31.el9  baseos  294 k`.
+_DNF_ROW = re.compile(r"^ (\S+)\s+(\w+)\s+(?:0:)?(\S+)\s+\S+\s+([\d.]+) *([kKMG]?i?)B?$", re.MULTILINE)
+_DNF_DOWNLOAD_TOTAL = re.compile(r"Need to download (?P<number>[\d.]+) (?P<unit>[KMG]i|)B")
 #: An error and its indented details. Having nothing to upgrade is not an error.
-_ERROR = re.compile(
+_DNF_ERROR = re.compile(
     r"^(?:Error:(?! *No packages marked)|Failed to resolve the transaction:\n)(.*(?:\n .*)*)", re.MULTILINE
 )
 
 
 def _parse_dnf(node: str, parts: Sections) -> _Simulation:
     output = parts["simulated"][0].text + "\n"
-    _check_known(
-        node,
-        [name for name in _NO_MATCH.findall(output) if f"Package {name} available, but not installed" not in output],
-    )
-    if failed := _ERROR.search(output):
+    unmatched = _DNF_NO_MATCH.findall(output)
+    unknown = [name for name in unmatched if f"Package {name} available, but not installed" not in output]
+    _refuse_unknown_packages(node, unknown)
+    if failed := _DNF_ERROR.search(output):
         raise Refused(
             f"{node}: dnf cannot install the updates: {' '.join(failed[1].split())}",
             remedy=f"run `dnf upgrade --assumeno` on {node} to see why, or change --packages or --exclude",
@@ -377,16 +389,16 @@ class _DnfRow(NamedTuple):
 
 
 def _dnf_rows(output: str) -> Iterator[_DnfRow]:
-    for heading, table in _TABLE.findall(output):
-        for name, arch, version, number, unit in _ROW.findall(table):
-            yield _DnfRow(name, arch, version, float(number) * _UNITS[unit], is_upgrade=heading == "Upgrading")
+    for heading, table in _DNF_TABLE.findall(output):
+        for name, arch, version, number, unit in _DNF_ROW.findall(table):
+            yield _DnfRow(name, arch, version, float(number) * _BYTES_PER_UNIT[unit], is_upgrade=heading == "Upgrading")
 
 
 def _download_sizes(rows: Sequence[_DnfRow], output: str) -> list[float]:
     """Return the download size of each row. dnf 5 only prints the total, which is split by installed size."""
-    total = _DOWNLOAD.search(output)
+    total = _DNF_DOWNLOAD_TOTAL.search(output)
     if not total:
         return [row.size_bytes for row in rows]
-    total_bytes = float(total["number"]) * _UNITS[total["unit"]]
+    total_bytes = float(total["number"]) * _BYTES_PER_UNIT[total["unit"]]
     weights = [row.size_bytes + 1 for row in rows]  # packages can be empty, and the sum must not be zero
     return [total_bytes * weight / sum(weights) for weight in weights]

@@ -64,12 +64,14 @@ from orchestrator.text import elapsed
 from orchestrator.transport.locate import node_at_destination, parse_destination
 
 #: Source: Kubernetes, "Labels and Selectors", syntax; "Taints and Tolerations", effects.
-_KEY = r"(?:[a-z0-9](?:[-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9](?:[-\w.]{0,61}[A-Za-z0-9])?"
-_VALUE = r"(?:[A-Za-z0-9](?:[-\w.]{0,61}[A-Za-z0-9])?)?"
+_PREFIX = r"[a-z0-9](?:[-a-z0-9.]{0,251}[a-z0-9])?"  # `example.com`
+_NAME = r"[A-Za-z0-9](?:[-\w.]{0,61}[A-Za-z0-9])?"  # `disk`
+_KEY = f"(?:{_PREFIX}/)?{_NAME}"  # `disk` or `example.com/disk`
+_VALUE = f"(?:{_NAME})?"
 _LABEL = re.compile(f"{_KEY}={_VALUE}", re.ASCII)
 _TAINT = re.compile(f"{_KEY}(?:={_VALUE})?:(?:NoSchedule|PreferNoSchedule|NoExecute)", re.ASCII)
 
-#: A single check. `all` would also hide unexpected failures.
+#: A name such as `Port-6443`, but not `all`, which would also hide unexpected failures.
 _PREFLIGHT_CHECK = re.compile("(?!(?i:all)$)[A-Za-z][A-Za-z0-9-]*")
 _PLACEHOLDER_TOKEN_ID = "000000"  # noqa: S105  not a secret
 INSTALLING = "https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/install-kubeadm/"
@@ -114,7 +116,9 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
         edits = read_manual_edits(reader, source.name, version)
         warnings += edits.warnings
     files = ReleaseFiles(options.files, say)
-    machines, host_warnings = _check_machines(app, options, plan_name, nodes, cluster, _parse_version(version))
+    machines, host_warnings = _check_and_register_hosts(
+        app, options, plan_name, nodes, cluster, _parse_version(version)
+    )
     machines = [with_files(machine, files, version) for machine in machines]
     peers = tuple(node.name for node in control_planes)
     request = planner.AddRequest(version, peers, options.labels, options.taints, options.accept)
@@ -174,7 +178,7 @@ def read_workers(
     """Check the hosts that will become workers of the cluster with these nodes. Raise the same errors as `prepare`."""
     _check_options(options)
     cluster = _read_cluster(app.reader, find_source_node(app.reader, nodes).name, options.role)
-    machines, _ = _check_machines(app, options, plan, nodes, cluster, _parse_version(version))
+    machines, _ = _check_and_register_hosts(app, options, plan, nodes, cluster, _parse_version(version))
     return machines
 
 
@@ -257,10 +261,10 @@ def _configuration(reader: ClusterReader) -> dict[str, object]:
     return configuration if isinstance(configuration, dict) else {}
 
 
-def _check_machines(
+def _check_and_register_hosts(
     app: Connection, options: AddOptions, plan: str, nodes: Sequence[Node], cluster: ClusterToJoin, version: Version
 ) -> tuple[list[planner.NewMachine], tuple[str, ...]]:
-    """Check the hosts. Return them, and warnings about them."""
+    """Check the hosts, register them under their node names, and return them with warnings."""
     reader = app.reader
     hosts = tuple(dict.fromkeys(options.hosts))
     names_taken = [node.name for node in nodes]
@@ -279,28 +283,7 @@ def _check_machines(
     )
     states = run_all(hosts, lambda host: read_machine(reader, host, plan, needs))
     routes = run_all(hosts, lambda host: _read_route(reader, host, cluster.endpoint))
-    offsets_s = run_all((control_plane, *hosts), lambda host: _read_clock_offset_s(app, host))
-    remedy_by_problem: dict[str, str] = {}
-    host_by_name: dict[str, str] = {}
-    for host, state in states.items():
-        problem = machine_problem(state, names_taken, cluster, needs)
-        if not problem and state.name in host_by_name:
-            problem = HostProblem(
-                f"it has the same hostname as {host_by_name[state.name]}: {state.name}", "give each host a unique name"
-            )
-        if not problem and not routes[host].is_reachable:
-            problem = HostProblem(
-                f"it cannot reach the API server at {cluster.endpoint}", "check its DNS, routes and firewalls"
-            )
-        if not problem:
-            problem = _role_problem(reader, host, cluster, needs)
-        if not problem:
-            problem = _clock_problem(control_plane, behind_s=offsets_s[control_plane] - offsets_s[host])
-        if problem:
-            remedy_by_problem[f"{host}: {problem.text}"] = problem.remedy
-        host_by_name.setdefault(state.name, host)
-    if remedy_by_problem:
-        raise Refused("\n".join(remedy_by_problem), remedy="\n".join(dict.fromkeys(remedy_by_problem.values())))
+    _refuse_unsuitable_hosts(app, states, routes, needs, cluster, control_plane=control_plane, names_taken=names_taken)
     machines = [
         planner.NewMachine(
             name=state.name,
@@ -320,6 +303,41 @@ def _check_machines(
             f"SELinux becomes permissive on {', '.join(enforcing)}, because {control_plane} does not enforce it",
         )
     return machines, (*warnings, *_single_stack_warnings(reader, hosts, control_plane, cluster))
+
+
+def _refuse_unsuitable_hosts(
+    app: Connection,
+    states: Mapping[str, HostState],
+    routes: Mapping[str, Route],
+    needs: RoleNeeds,
+    cluster: ClusterToJoin,
+    *,
+    control_plane: str,
+    names_taken: Sequence[str],
+) -> None:
+    """Raise one error with the first problem of each host. Clocks are compared with that of `control_plane`."""
+    offsets_s = run_all((control_plane, *states), lambda host: _read_clock_offset_s(app, host))
+    remedy_by_problem: dict[str, str] = {}
+    host_by_name: dict[str, str] = {}
+    for host, state in states.items():
+        problem = machine_problem(state, names_taken, cluster, needs)
+        if not problem and state.name in host_by_name:
+            problem = HostProblem(
+                f"it has the same hostname as {host_by_name[state.name]}: {state.name}", "give each host a unique name"
+            )
+        if not problem and not routes[host].is_reachable:
+            problem = HostProblem(
+                f"it cannot reach the API server at {cluster.endpoint}", "check its DNS, routes and firewalls"
+            )
+        if not problem:
+            problem = _role_problem(app.reader, host, cluster, needs)
+        if not problem:
+            problem = _clock_problem(control_plane, behind_s=offsets_s[control_plane] - offsets_s[host])
+        if problem:
+            remedy_by_problem[f"{host}: {problem.text}"] = problem.remedy
+        host_by_name.setdefault(state.name, host)
+    if remedy_by_problem:
+        raise Refused("\n".join(remedy_by_problem), remedy="\n".join(dict.fromkeys(remedy_by_problem.values())))
 
 
 def _clock_problem(control_plane: str, *, behind_s: float) -> HostProblem | None:

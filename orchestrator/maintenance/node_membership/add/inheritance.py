@@ -34,32 +34,45 @@ class Inheritance:
 def read_inheritance(reader: ClusterReader, peers: Sequence[str], host: str, address: str) -> Inheritance:
     """Return what the host with this address gets from the control plane nodes `peers`."""
     inventories = run_all(peers, lambda node: read_inventory(reader, node))
-    addresses = {node: network_address(reader.node(node)) for node in peers}
-    by_name = {node: {pod.pod_name: pod for pod in inventory.pods} for node, inventory in inventories.items()}
-    pods = {}
-    skipped_pods = {}
-    all_pods: dict[str, Manifest] = {}
-    for node in reversed(peers):  # so that the first peer's version of a pod wins
-        all_pods |= by_name[node]
-    for name, pod in all_pods.items():
-        variants = {node: (addresses[node], by_name[node].get(name)) for node in peers}
-        text, why = manifest_for_new_node(variants, address)
-        why = why or _missing_interface(reader, host, pod)
-        if not why:
-            pods[posixpath.basename(pod.path)] = text
-        else:
-            skipped_pods[posixpath.basename(pod.path)] = why
+    pods_by_peer = {node: {pod.pod_name: pod for pod in inventory.pods} for node, inventory in inventories.items()}
+    pods, skipped_pods = _adapt_static_pods(reader, peers, pods_by_peer, host, address)
 
-    source = inventories[peers[0]]
-    copied = [pod for pod in source.pods if posixpath.basename(pod.path) in pods]
+    first_peer = inventories[peers[0]]
+    copied = [pod for pod in first_peer.pods if posixpath.basename(pod.path) in pods]
     # Outside of /etc/kubernetes, a pod may mount what belongs to each host. So nothing is overwritten there.
     pod_mounts = take_inventory(copied, reader.layout(peers[0]).pki).pod_settings
     present = list_paths(reader, host, pod_mounts).existing
-    files = (*source.settings, *(path for path in pod_mounts if path not in present))
-    return Inheritance(pods, files, source.directories, skipped_pods)
+    files = (*first_peer.settings, *(path for path in pod_mounts if path not in present))
+    return Inheritance(pods, files, first_peer.directories, skipped_pods)
 
 
-def _missing_interface(reader: ClusterReader, host: str, pod: Manifest) -> str:
+def _adapt_static_pods(
+    reader: ClusterReader,
+    peers: Sequence[str],
+    pods_by_peer: Mapping[str, Mapping[str, Manifest]],
+    host: str,
+    address: str,
+) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the manifests for the new host, and why each other pod is skipped. Both are by file name."""
+    peer_addresses = {node: network_address(reader.node(node)) for node in peers}
+    all_pods: dict[str, Manifest] = {}
+    for node in reversed(peers):  # so that the first peer's version of a pod wins
+        all_pods.update(pods_by_peer[node])
+    manifests = {}
+    skipped = {}
+    for name, pod in all_pods.items():
+        address_and_pod_by_peer = {node: (peer_addresses[node], pods_by_peer[node].get(name)) for node in peers}
+        manifest, why_not_adaptable = manifest_for_new_node(address_and_pod_by_peer, address)
+        why_skipped = why_not_adaptable or _interface_problem(reader, host, pod)
+        file_name = posixpath.basename(pod.path)
+        if why_skipped:
+            skipped[file_name] = why_skipped
+        else:
+            manifests[file_name] = manifest
+    return manifests, skipped
+
+
+def _interface_problem(reader: ClusterReader, host: str, pod: Manifest) -> str:
     """Return why a kube-vip pod could not put the API's address on this host, or ""."""
     wanted = kube_vip_interface(pod)
     if not wanted:

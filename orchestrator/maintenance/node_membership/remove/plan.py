@@ -80,15 +80,7 @@ def remove_steps(
     # Source: kubeadm's documentation, "Remove the node": drain, reset, delete the node. `kubeadm reset` also removes
     # the etcd member, but continues if that fails, and does not check the quorum. So the member is removed first.
     name = target.name
-    options = MaintenanceOptions(
-        name="",  # `build` already has the plan's name
-        owner=request.owner,
-        flags=request.flags,
-        drain_timeout_s=request.drain_timeout_s,
-        hooks=request.hooks,
-        safeguards=request.safeguards,
-    )
-    steps = MaintenanceSteps(build, control_planes=(), options=options, reason=_REASON)
+    steps = _maintenance_steps(build, request, request.safeguards)
     yield from steps.begin_node(name)
     drain_id = ""
     if target.reachable:
@@ -99,6 +91,30 @@ def remove_steps(
         yield build.step(name, WaitForVolumes.Params(), GRACE_S + PATCH_TIMEOUT_S)
         yield from await_interrupted(build, name, request.flags, cordoned=True)
         yield from handover.hand_over(build, name, request.api_address, leaving=(name, *leaving))
+    yield from _leave_etcd_and_reset(build, target, request, drain_id)
+    yield from _delete_node_with_hook(build, name, request.hooks)
+    checks = tuple(check for check in request.safeguards.checks if check.name not in target.failing_checks)
+    steps_after_removal = _maintenance_steps(build, request, replace(request.safeguards, checks=checks))
+    yield from steps_after_removal.custom_checks(name, "checks-after", disrupted=True)
+
+
+def _maintenance_steps(build: PlanBuilder, request: RemoveRequest, safeguards: Safeguards) -> MaintenanceSteps:
+    """Return a builder for the steps that all node maintenance shares: hooks, the drain and health checks."""
+    options = MaintenanceOptions(
+        name="",  # `build` already has the plan's name
+        owner=request.owner,
+        flags=request.flags,
+        drain_timeout_s=request.drain_timeout_s,
+        hooks=request.hooks,
+        safeguards=safeguards,
+    )
+    return MaintenanceSteps(build, control_planes=(), options=options, reason=_REASON)
+
+
+def _leave_etcd_and_reset(
+    build: PlanBuilder, target: RemoveTarget, request: RemoveRequest, drain_id: str
+) -> Iterator[Step[Any]]:
+    name = target.name
     has_etcd_member = bool(target.ids)
     # keepalived is disabled right after the first step that cannot be undone: leaving etcd, or else the reset.
     has_keepalived = request.api_address is not None and name in request.api_address.configured
@@ -116,20 +132,18 @@ def remove_steps(
         if target.files:
             yield build.step(name, DeleteSiteFiles.Params(files=target.files), FILE_S)
         yield build.step(name, TidyHost.Params(), FILE_S)
+
+
+def _delete_node_with_hook(build: PlanBuilder, name: str, hooks: NodeHooks) -> Iterator[Step[Any]]:
     # The host's address is in the Node object, so a hook on the node cannot come after its deletion.
-    after = request.hooks.after_steps(build, name)
+    after = hooks.after_steps(build, name)
     delete = build.step(name, DeleteNode.Params(), PATCH_TIMEOUT_S)
-    if request.hooks.after and request.hooks.after.on_node:
+    if hooks.after and hooks.after.on_node:
         yield from after
         yield delete
     else:
         yield delete
         yield from after
-    checks = tuple(check for check in request.safeguards.checks if check.name not in target.failing_checks)
-    options = replace(options, safeguards=replace(request.safeguards, checks=checks))
-    yield from MaintenanceSteps(build, control_planes=(), options=options, reason=_REASON).custom_checks(
-        name, "checks-after", disrupted=True
-    )
 
 
 def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -> Plan:
