@@ -20,13 +20,13 @@ from orchestrator.features import Run, load, run_kind
 from orchestrator.maintenance.packages.hold_steps import hold_again
 from orchestrator.maintenance.probe.cleanup_steps import remove_probes
 
-#: The planner that uncordons the nodes.
-_DEFAULT_UNDO = Run().undo
+#: The default for all kinds of runs.
+_UNCORDON_PLANNER = Run().undo
 _CORDON = "node.cordon"
-_RETURN = "node.return"
+_UNCORDON = "node.return"
 _BASELINE = "cluster.baseline"
 #: The step with which a playbook undoes the run of its current command.
-_UNDO_COMMAND = "playbook.release"
+_UNDO_CHILD_RUN = "playbook.release"
 
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
@@ -52,7 +52,7 @@ def undo_or_abandon(run: str, plan: Plan, history: History) -> Plan:
     except Refused:
         if not kind.maintenance:
             raise
-    return _plan_with(_DEFAULT_UNDO, run, plan, history)
+    return _plan_with(_UNCORDON_PLANNER, run, plan, history)
 
 
 def _plan_with(planner: str, run: str, plan: Plan, history: History) -> Plan:
@@ -69,7 +69,7 @@ def undoes_everything(kind: str, undo_plan: Plan) -> bool:
     if declared.keeps_versions:
         return False
     # The default undo only knows about cordons, so it has no steps for other work.
-    return declared.undo != _DEFAULT_UNDO or bool(undo_plan.waves)
+    return declared.undo != _UNCORDON_PLANNER or bool(undo_plan.waves)
 
 
 def has_begun_work(run: Contents) -> bool:
@@ -89,11 +89,12 @@ def would_undo(run: str) -> bool:
         return False
     except KeyError:  # the journal lacks a fact. That must not hide the error that is being reported
         return True
-    if any(step.action == _UNDO_COMMAND for step in undo_plan.steps()):
+    if any(step.action == _UNDO_CHILD_RUN for step in undo_plan.steps()):
         return any(would_undo(child.id) for child in runs.listing() if child.playbook == run and child.open)
     changed = {step.node for step in undo_plan.steps()}
     if run_kind(contents.plan.kind).keeps_versions:
-        changed -= {node for node, cordoned in _cordons(contents).items() if not cordoned}  # back in service
+        back_in_service = {node for node, cordoned in _still_cordoned_by_node(contents).items() if not cordoned}
+        changed -= back_in_service
     return bool(changed)
 
 
@@ -110,13 +111,13 @@ def would_stay_open(run: str) -> bool:
     return not undoes_everything(contents.plan.kind, undo(run, contents.plan, contents.history))
 
 
-def _cordons(run: Contents) -> dict[str, bool]:
+def _still_cordoned_by_node(run: Contents) -> dict[str, bool]:
     """Return each node that the run began to cordon, and whether the run has left it cordoned."""
     is_cordoned = {}
     for step in run.plan.steps():
-        if step.id in run.history and step.action in (_CORDON, _RETURN):
-            has_returned = step.action == _RETURN and step.id in run.done
-            is_cordoned[step.node] = not has_returned
+        if step.id in run.history and step.action in (_CORDON, _UNCORDON):
+            was_uncordoned = step.action == _UNCORDON and step.id in run.done
+            is_cordoned[step.node] = not was_uncordoned
     return is_cordoned
 
 
@@ -127,7 +128,7 @@ def next_commands(run: str) -> list[tuple[str, str]]:
     if would_undo(run):
         label = "To undo the cordons (the nodes keep their versions)" if kind.keeps_versions else "To undo"
         commands.append((label, suggest.orchestrator("undo", run)))
-    elif kind.maintenance and any(_cordons(journal.read(runs.directory(run))).values()):
+    elif kind.maintenance and any(_still_cordoned_by_node(journal.read(runs.directory(run))).values()):
         commands.append(("To give up and only uncordon the nodes", suggest.orchestrator("undo", run, "--abandon")))
     return [(label, str(command)) for label, command in commands]
 

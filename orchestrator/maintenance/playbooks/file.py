@@ -34,7 +34,7 @@ NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 MAX_VALUE_BYTES = 120_000
 MAX_VARIABLES_BYTES = 400_000
 #: Replaces a value that is past a limit.
-_PLACEHOLDER = "..."
+_REJECTED_VALUE = "..."
 #: Where a mistake is reported if it has no line of its own.
 _FIRST_LINE = 0
 #: A `run` step without a name is labeled with this much of its script.
@@ -111,7 +111,7 @@ class _Reader:
         if isinstance(root, yaml.SequenceNode) and _is_ansible(root):
             self._report(root, "this is an Ansible playbook; here, `steps` lists orchestrator's commands")
             return _empty_playbook()
-        keys = self._mapping(root, "a playbook must be a mapping with keys such as `steps:`")
+        keys = self._read_mapping(root, "a playbook must be a mapping with keys such as `steps:`")
         self._report_unknown_keys(keys, _TOP_KEYS)
         self._read_variables(keys.get("vars"), given)
         for name in given:
@@ -125,23 +125,26 @@ class _Reader:
             items = []
         else:
             items = steps.value
-        tasks = tuple(task for node in items if (task := self._task(node)))
-        name, cluster, window = (self._text(keys[key]) if key in keys else "" for key in ("name", "cluster", "window"))
+        tasks = tuple(task for node in items if (task := self._read_task(node)))
+        name, cluster, window = (
+            self._read_text(keys[key]) if key in keys else "" for key in ("name", "cluster", "window")
+        )
         try:
             if window:
                 check_window(window)
         except BadUsage as err:
             self._report(keys["window"], str(err))
-        settings, mistakes = roll_settings.read(root, self._path, self._text)
+        settings, mistakes = roll_settings.read(root, self._path, self._read_text)
         self.mistakes += mistakes
         return Playbook(name, cluster, window, self._variables, tasks, settings)
 
     def _read_variables(self, variables: yaml.Node | None, given: Mapping[str, str]) -> None:
         total = 0
-        for name, node in self._mapping(variables, "`vars` must have a line `NAME: VALUE` for each variable").items():
+        nodes = self._read_mapping(variables, "`vars` must have a line `NAME: VALUE` for each variable")
+        for name, node in nodes.items():
             if not NAME.fullmatch(name):
                 self._report(node, f"`{name}` is not a valid variable name: use letters, digits and _")
-            value = self._within_limits(node, given[name]) if name in given else self._text(node)
+            value = self._enforce_limits(node, given[name]) if name in given else self._read_text(node)
             if not value:
                 self._report(node, f"`{name}` has no value: set it with -e {name}=VALUE")
                 value = f"${{{name}}}"  # a placeholder, so that each use is not reported as empty too
@@ -149,28 +152,28 @@ class _Reader:
             total += _size(f"{VARIABLE_PREFIX}{name}={value}")
             if had_room and total > MAX_VARIABLES_BYTES:
                 self._report(node, f"the variables are larger than {MAX_VARIABLES_BYTES // 1000} kB in total")
-            self._variables[name] = value if had_room else _PLACEHOLDER
+            self._variables[name] = value if had_room else _REJECTED_VALUE
 
-    def _within_limits(self, node: yaml.Node, text: str, added_bytes: int = 0) -> str:
-        """Return a value if it can be passed to a program. `added_bytes` is what its variables will add."""
+    def _enforce_limits(self, node: yaml.Node, text: str, added_bytes: int = 0) -> str:
+        """Return the text, or report that no program can receive it. `added_bytes` is what its variables will add."""
         if _size(text) + added_bytes > MAX_VALUE_BYTES:
             self._report(node, f"the value is larger than {MAX_VALUE_BYTES // 1000} kB: put it in a file instead")
         elif "\0" in text:
             self._report(node, "the value contains a NUL character")
         else:
             return text
-        return _PLACEHOLDER
+        return _REJECTED_VALUE
 
-    def _task(self, node: yaml.Node) -> Task | None:
+    def _read_task(self, node: yaml.Node) -> Task | None:
         if isinstance(node, yaml.ScalarNode):  # `- status`
-            command = " ".join(self._text(node).split())
+            command = " ".join(self._read_text(node).split())
             return Task(node.start_mark.line, name=command, command=command)
-        keys = self._mapping(node, "a step must be a command, such as `- drain: node-1`")
-        when = self._text(keys["when"]).lower() if "when" in keys else "ok"
+        keys = self._read_mapping(node, "a step must be a command, such as `- drain: node-1`")
+        when = self._read_text(keys["when"]).lower() if "when" in keys else "ok"
         if when not in WHEN:
             self._report(keys["when"], f"`when: {when}` must be one of {', '.join(WHEN)}")
         commands = [name for name in keys if name not in _STEP_KEYS]
-        name = self._text(keys["name"]) if "name" in keys else ""
+        name = self._read_text(keys["name"]) if "name" in keys else ""
         line = node.start_mark.line
         if "run" in keys:
             for extra in commands:
@@ -178,27 +181,30 @@ class _Reader:
                     keys[extra],
                     f"`{extra}` cannot be combined with `run`: a step has one command{foreign_keyword_hint(extra)}",
                 )
-            shell = self._script(keys["run"])
+            shell = self._read_script(keys["run"])
             first_line = shell.strip().partition("\n")[0]
             return Task(line, name or first_line[:_MAX_LABEL_LENGTH], shell=shell, when=when)
-        # A command without a value, followed by another key: that key is probably one of its flags.
-        if len(commands) > 1 and not keys[commands[0]].value:
-            self._report(keys[commands[1]], f"indent `{commands[1]}`: it belongs below `{commands[0]}`")
-            return None
         if len(commands) != 1:
-            what = (
-                f"a step must have one command, but this one has {', '.join(commands)}"
-                if commands
-                else "this step has no command"
-            )
-            self._report(node, f"{what}{''.join(map(foreign_keyword_hint, commands))}")
+            self._report_command_count(node, keys, commands)
             return None
         command = " ".join(commands[0].split())
-        return Task(line, name or command, command, self._flags(keys[commands[0]]), when=when)
+        return Task(line, name or command, command, self._read_flags(keys[commands[0]]), when=when)
 
-    def _script(self, node: yaml.Node) -> str:
+    def _report_command_count(self, step: yaml.Node, keys: Mapping[str, yaml.Node], commands: list[str]) -> None:
+        """Report a step with no command, or with several."""
+        if not commands:
+            self._report(step, "this step has no command")
+            return
+        first, second = commands[:2]
+        if keys[first].value:
+            hints = "".join(map(foreign_keyword_hint, commands))
+            self._report(step, f"a step must have one command, but this one has {', '.join(commands)}{hints}")
+        else:  # the second key is probably a flag of the first
+            self._report(keys[second], f"indent `{second}`: it belongs below `{first}`")
+
+    def _read_script(self, node: yaml.Node) -> str:
         """Return the script of a `run` step."""
-        script = self._within_limits(node, str(node.value)) if isinstance(node, yaml.ScalarNode) else ""
+        script = self._enforce_limits(node, str(node.value)) if isinstance(node, yaml.ScalarNode) else ""
         if isinstance(node, yaml.SequenceNode):
             self._report(node, "`run` must be a string: write several lines below `run: |`")
         elif not script.strip():
@@ -208,19 +214,21 @@ class _Reader:
             self._report(node, why)
         return script
 
-    def _flags(self, node: yaml.Node) -> dict[str, tuple[Text, ...]]:
+    def _read_flags(self, node: yaml.Node) -> dict[str, tuple[Text, ...]]:
         if not isinstance(node, yaml.MappingNode) or _unquoted_template(node):
-            values = self._values(node)
+            values = self._read_values(node)
             is_empty_list = not values
             return {"": values} if is_empty_list or any(value.text for value in values) else {}
-        return {str(key.value).strip(): self._values(value, str(key.value)) for key, value in node.value}
+        return {str(key.value).strip(): self._read_values(value, str(key.value)) for key, value in node.value}
 
-    def _values(self, node: yaml.Node, key: str = "") -> tuple[Text, ...]:
+    def _read_values(self, node: yaml.Node, key: str = "") -> tuple[Text, ...]:
         items = node.value if isinstance(node, yaml.SequenceNode) else [node]
         is_shell_command = option_name(key.strip()).removeprefix("--") in SHELL_FLAGS
-        return tuple(Text(self._text(item, is_shell_command=is_shell_command), item.start_mark.line) for item in items)
+        return tuple(
+            Text(self._read_text(item, is_shell_command=is_shell_command), item.start_mark.line) for item in items
+        )
 
-    def _text(self, node: yaml.Node, *, is_shell_command: bool = False) -> str:
+    def _read_text(self, node: yaml.Node, *, is_shell_command: bool = False) -> str:
         """Return a value as written, with its variables filled in. In a shell command, the shell fills them in."""
         text = str(node.value) if isinstance(node, yaml.ScalarNode) else _unquoted_template(node)
         if not text and not isinstance(node, yaml.ScalarNode):
@@ -230,15 +238,20 @@ class _Reader:
         if foreign := list(foreign_variables(text, form="${NAME}")):
             self.mistakes += [(node.start_mark.line, why) for why in foreign]
             return "".join(text.split())  # one word, so that it is not also reported as several values
-        sizes = {name: _size(self._variables.get(name.strip(), "")) for name in set(_VARIABLE.findall(text))}
-        added_bytes = sum(sizes[reference[1]] - len(reference[0]) for reference in _VARIABLE.finditer(text))
-        text = self._within_limits(node, text, added_bytes)
+        text = self._enforce_limits(node, text, self._bytes_added_by_variables(text))
         # If the text is only `${NAME}`, its value is the command itself, and is filled in below.
         if is_shell_command and not is_one_variable(text):
             command, mistakes = with_references(text, self._variables)
             self.mistakes += [(node.start_mark.line, why) for why in mistakes]
-            return self._within_limits(node, command)
+            return self._enforce_limits(node, command)
+        return self._substitute_variables(node, text)
 
+    def _bytes_added_by_variables(self, text: str) -> int:
+        """Return how much the text will grow, without building a result that may be huge."""
+        value_bytes = {name: _size(self._variables.get(name.strip(), "")) for name in set(_VARIABLE.findall(text))}
+        return sum(value_bytes[name] - len("${" + name + "}") for name in _VARIABLE.findall(text))
+
+    def _substitute_variables(self, node: yaml.Node, text: str) -> str:
         def value(match: re.Match[str]) -> str:
             name = match[1].strip()
             if name not in self._variables:
@@ -247,7 +260,7 @@ class _Reader:
 
         return _VARIABLE.sub(value, text)
 
-    def _mapping(self, node: yaml.Node | None, mistake: str) -> dict[str, yaml.Node]:
+    def _read_mapping(self, node: yaml.Node | None, mistake: str) -> dict[str, yaml.Node]:
         if node is None or (isinstance(node, yaml.ScalarNode) and not node.value):
             return {}
         if not isinstance(node, yaml.MappingNode):

@@ -25,19 +25,23 @@ _EXPANDED_NAME = re.compile(r"\$\{[\s#]*([A-Za-z_]\w*)")
 _ASSIGNMENT = re.compile(r"(?<![\w-])(\w+)=|\b(?:for|read|local|unset|getopts)[ \t]([^\n;|&<]*)")
 _PATH = re.compile(r"[\w./+@ -]+")
 #: Without quotes around the variable, it is unclear whether this in its value is meant as syntax or as text.
-_AMBIGUOUS = re.compile(r"""[`$;|<>"'\\\n]|&(?!\w)|(?:^| )~""")
+_SHELL_SYNTAX = re.compile(r"""[`$;|<>"'\\\n]|&(?!\w)|(?:^| )~""")
 #: What is special even in double quotes: `${NAME}`, an escaped character, `$(` and `$((`.
 _EXPANSIONS = r"(?P<reference>\$\{\s*\w+\s*\})|\\.|\$\(\(?"
 _QUOTED_TOKEN = re.compile(rf"{_EXPANSIONS}|.", re.DOTALL)
-#: A token outside quotes. In order: an expansion, `sh -c 'SCRIPT'`, a string in single quotes, a here-string, the start
-#: of a here-document, the start of `case ... in`, and any other word or character.
-_TOKEN = re.compile(
+_COMMAND_START = r"(?:^|(?<=[\n;&|(]))[ \t]*"
+_WORD_END = r"(?![^\s;&|)])"
+#: `sh -c ` or `/usr/bin/bash -e -xc `.
+_SHELL_DASH_C = r"(?:/usr)?(?:/bin/)?(?:ba|da)?sh(?:[ ]+-\w+)*[ ]+-\w*c[ ]+"
+#: `EOF`, `'EOF'`, `"EOF"` or `\EOF`.
+_DELIMITER = r"""(?:'[^']*'|"[^"\\]*"|\\.|[^\s;&|<>()'"\\])+"""
+_UNQUOTED_TOKEN = re.compile(
     rf"""{_EXPANSIONS}
-    | (?P<shell>(?:^|(?<=[\n;&|(]))[ \t]*(?:/usr)?(?:/bin/)?(?:ba|da)?sh(?:[ ]+-\w+)*[ ]+-\w*c[ ]+)
-      '(?P<script>[^']*)'(?![^\s;&|)])
-    | '(?P<literal>[^']*)'
-    | <<< | (?P<redirection><<-?)[ \t]*(?P<delimiter>(?:'[^']*'|"[^"\\]*"|\\.|[^\s;&|<>()'"\\])+)
-    | (?P<case>case(?=\s[^\n]{{1,200}}\sin\b))
+    | (?P<shell>{_COMMAND_START}{_SHELL_DASH_C}) '(?P<script>[^']*)' {_WORD_END}  # sh -c 'echo hello'
+    | '(?P<literal>[^']*)'                                                        # 'hello'
+    | <<<                                                                         # a here-string
+    | (?P<redirection><<-?) [ \t]* (?P<delimiter>{_DELIMITER})                    # <<EOF
+    | (?P<case>case(?=\s[^\n]{{1,200}}\sin\b))                                    # the first word of: case $x in
     | \w+ | .""",
     re.DOTALL | re.VERBOSE,
 )
@@ -48,7 +52,7 @@ _ARITHMETIC = "$(("
 #: Each token that opens a nested construct, and the one that closes it.
 _CLOSING = {'"': '"', "`": "`", "(": ")", "$(": ")", _ARITHMETIC: ")", "case": "esac"}
 #: The delimiter of a here-document whose quotes are removed. Its own may need them.
-_END = "ORCHESTRATOR_END_OF_DOCUMENT"
+_UNQUOTED_DELIMITER = "ORCHESTRATOR_END_OF_DOCUMENT"
 
 
 def is_one_variable(text: str) -> bool:
@@ -68,15 +72,16 @@ def with_references(text: str, variables: Mapping[str, str]) -> tuple[str, list[
             hint = near(name, variables) or f"; for one of the shell, write `${name}`"
             mistakes.append(f"unknown variable `{name}`{hint}")
     without_references = _REFERENCE.sub("x", text)  # any ordinary word will do
-    is_plain = not needs_shell(without_references)
-    if is_plain:
-        text = _with_program(text, variables)
+    is_argument_list = not needs_shell(without_references)
+    if is_argument_list:
+        text = _fill_in_program_path(text, variables)
     if _REFERENCE.search(text):
-        text = _Rewriter(variables, MACHINE_VARIABLES | assigned, mistakes).script(text, is_plain=is_plain)
+        rewriter = _Rewriter(variables, shadowed=MACHINE_VARIABLES | assigned, mistakes=mistakes)
+        text = rewriter.rewrite(text, is_argument_list=is_argument_list)
     return text, mistakes
 
 
-def _with_program(text: str, variables: Mapping[str, str]) -> str:
+def _fill_in_program_path(text: str, variables: Mapping[str, str]) -> str:
     """Fill in the path of the program, which `node run` may have to copy."""
 
     def path(reference: re.Match[str]) -> str:
@@ -87,57 +92,66 @@ def _with_program(text: str, variables: Mapping[str, str]) -> str:
 
 
 @dataclass(frozen=True, slots=True)
+class _HereDocument:
+    redirection: str  # such as `<<EOF`
+    lines: str  # the body and the closing delimiter
+    end_position: int  # in the original script
+
+
+@dataclass(frozen=True, slots=True)
 class _Rewriter:
-    """Follows the quoting of a script."""
+    """Rewrites each `${NAME}` to suit the quoting around it, and appends to `mistakes`."""
 
     variables: Mapping[str, str]
     shadowed: frozenset[str]  # names that have another value in the shell
     mistakes: list[str]
 
-    def script(self, text: str, *, inside: str = "", is_plain: bool = False) -> str:
-        """Rewrite a script. With `is_plain`, it is a program with arguments, in which `#` and `&` are text.
+    def rewrite(self, text: str, *, inside: str = "", is_argument_list: bool = False) -> str:
+        """Rewrite a script. With `is_argument_list`, it is only a program call, in which `#` and `&` are text.
 
         `inside` is the construct that encloses the text; "" at the top level.
         """
         pieces: list[str] = []
         nesting = [inside]
-        documents: dict[int, re.Match[str]] = {}  # index in `pieces` -> a `<<WORD` whose body begins on the next line
+        pending_redirections: dict[int, re.Match[str]] = {}  # index in `pieces` -> a `<<EOF` on the current line
         position = 0
         while position < len(text):
             is_quoted = nesting[-1] in ('"', _HERE_DOCUMENT)
             in_arithmetic = _ARITHMETIC in nesting[-3:]  # directly, or up to two parentheses deep
             is_code = not is_quoted and not in_arithmetic
-            comment = _COMMENT.match(text, position) if is_code and not is_plain else None
-            token = comment or (_TOKEN if is_code else _QUOTED_TOKEN).match(text, position)
+            comment = _COMMENT.match(text, position) if is_code and not is_argument_list else None
+            token = comment or (_UNQUOTED_TOKEN if is_code else _QUOTED_TOKEN).match(text, position)
             assert token is not None  # noqa: S101  both patterns match any character
             position = token.end()
-            if is_plain and is_code and token[0] in "#&()?*":
+            if is_argument_list and is_code and token[0] in "#&()?*":
                 pieces.append(f"\\{token[0]}")
                 continue
             if token.lastgroup == "delimiter":
-                documents[len(pieces)] = token
-            pieces.append(self._token(token, is_quoted=is_quoted))
+                pending_redirections[len(pieces)] = token
+            pieces.append(self._rewrite_token(token, is_quoted=is_quoted))
             _follow_nesting(nesting, token)
             if is_code and token[0] == "\n":
-                for index, start in documents.items():
-                    pieces[index], body, position = self._here_document(start, text, position)
-                    pieces.append(body)
-                documents.clear()
+                for index, start in pending_redirections.items():
+                    document = self._rewrite_here_document(start, text, position)
+                    pieces[index] = document.redirection
+                    pieces.append(document.lines)
+                    position = document.end_position
+                pending_redirections.clear()
         return "".join(pieces)
 
-    def _token(self, token: re.Match[str], *, is_quoted: bool) -> str:
+    def _rewrite_token(self, token: re.Match[str], *, is_quoted: bool) -> str:
         if token.lastgroup == "reference":
             name = token[0].removeprefix("${").removesuffix("}").strip()
             value = self.variables.get(name, "")
             is_unset = value == f"${{{name}}}"  # the placeholder for a variable without a value
-            if not is_quoted and _AMBIGUOUS.search(value) and not is_unset:
+            if not is_quoted and _SHELL_SYNTAX.search(value) and not is_unset:
                 self.mistakes.append(
                     f'the value of `{name}` has shell syntax: write "${{{name}}}" to pass it as text, '
                     f'or eval "${{{name}}}" to run it'
                 )
             return self._reference(name)
         if token.lastgroup == "script" and not is_one_variable(token["script"]):
-            return f"{token['shell']}'{self.script(token['script'])}'"  # the inner shell has the variables, too
+            return f"{token['shell']}'{self.rewrite(token['script'])}'"  # the inner shell has the variables, too
         if token.lastgroup in ("script", "literal"):
             quoted = _REFERENCE.sub(self._between_single_quotes, token[0])
             return quoted.replace("''", "") or "''"  # drop empty pairs of quotes, but keep an empty argument
@@ -152,24 +166,28 @@ class _Rewriter:
         prefix = VARIABLE_PREFIX if name in self.variables and name in self.shadowed else ""
         return f"${{{prefix}{name}}}"
 
-    def _here_document(self, start: re.Match[str], text: str, position: int) -> tuple[str, str, int]:
-        """Rewrite the here-document at `position`. Return its redirection, its lines, and where it ends."""
+    def _rewrite_here_document(self, start: re.Match[str], text: str, position: int) -> _HereDocument:
+        """Rewrite the here-document whose body is at `position`. `start` is its `<<EOF`."""
         delimiter = "".join(shlex.split(start["delimiter"]))
         tabs = "\t*" if start["redirection"] == "<<-" else ""
         end = re.compile(rf"^{tabs}{re.escape(delimiter)}$\n?|\Z", re.MULTILINE).search(text, position)
         assert end is not None  # noqa: S101  the end of the text matches
         body = text[position : end.start()]
         if delimiter == start["delimiter"]:  # not quoted, so the shell expands the body
-            return start[0], self.script(body, inside=_HERE_DOCUMENT) + end[0], end.end()
+            return _HereDocument(start[0], self.rewrite(body, inside=_HERE_DOCUMENT) + end[0], end.end())
         if self.variables.keys().isdisjoint(_REFERENCE.findall(body)):
-            return start[0], body + end[0], end.end()
+            return _HereDocument(start[0], body + end[0], end.end())
         # Make it an unquoted here-document, and escape everything that would expand except the playbook's variables.
         escaped = re.sub(
             rf"{_REFERENCE.pattern}|[\\$`]",
             lambda match: self._reference(match[1]) if match[1] in self.variables else f"\\{match[0]}",
             body,
         )
-        return start["redirection"] + _END, escaped + (f"{_END}\n" if end[0] else ""), end.end()
+        return _HereDocument(
+            start["redirection"] + _UNQUOTED_DELIMITER,
+            escaped + (f"{_UNQUOTED_DELIMITER}\n" if end[0] else ""),
+            end.end(),
+        )
 
 
 def _follow_nesting(nesting: list[str], token: re.Match[str]) -> None:

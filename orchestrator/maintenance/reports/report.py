@@ -77,8 +77,8 @@ def build(
 
     The output of a command is the name of its file, in the run's directory.
     """
-    end = {} if running else _end_record(records)
-    ended = None if running else _last_activity(records)
+    end_record = {} if running else _end_record(records)
+    ended_at = None if running else _last_activity(records)
     meta = contents.meta
     steps = _Steps(contents, records, events, running=running)
     unwatched = unwatched_s(events)
@@ -98,16 +98,16 @@ def build(
         id=contents.run,
         title=contents.plan.title,
         state="running" if running else contents.state,
-        exit_code=0 if end.get("kind") == "ended" else end.get("exit_code"),
-        error=end.get("message", ""),
-        remedy=end.get("remedy", ""),
+        exit_code=0 if end_record.get("kind") == "ended" else end_record.get("exit_code"),
+        error=end_record.get("message", ""),
+        remedy=end_record.get("remedy", ""),
         owner=meta.get("owner") or "",
         machine=meta.get(runs.MACHINE) or "",
         server=meta.get("server") or "",
         context=meta.get("context") or "",
         started=utc(contents.started),
-        ended=None if ended is None else utc(ended),
-        took_s=None if ended is None else round(ended - contents.started, 3),
+        ended=None if ended_at is None else utc(ended_at),
+        took_s=None if ended_at is None else round(ended_at - contents.started, 3),
         interruptions=list(_interruptions(records)),
         nodes=[steps.of_node(node) for node in contents.plan.nodes()],
         availability=None if unwatched is None else list(availability(events)),
@@ -137,6 +137,23 @@ def _interruptions(records: Sequence[Record]) -> Iterator[RunInterruption]:
             yield RunInterruption(at=utc(before["at"]), why=why, resumed=utc(record["at"]))
 
 
+def _errors_since_resume(
+    records: Iterable[Record], events: Iterable[Mapping[str, Any]]
+) -> dict[str, tuple[float, str]]:
+    """Return step ID -> when and why it failed in the run's latest attempt. The journal wins over the events."""
+    errors: dict[str, tuple[float, str]] = {}
+    resumed_at = 0.0
+    for record in records:
+        if record["kind"] == "failed" and record["step"]:
+            errors[record["step"]] = (record["at"], record["message"])
+        elif record["kind"] == "resumed":
+            resumed_at = record["at"]
+    for event in events:
+        if event["event"] == "step.failed":
+            errors.setdefault(event["step"], (_timestamp(event["at"]), event["why"]))
+    return {step: (at, error) for step, (at, error) in errors.items() if at >= resumed_at}
+
+
 class _Steps:
     """The steps of a run, according to its records and events."""
 
@@ -146,22 +163,14 @@ class _Steps:
         self._contents = contents
         self._running = running
         self._events = [event for event in events if "step" in event]
-        self._started: dict[str, float] = {}
-        self._finished: dict[str, Record] = {}
-        self._errors: dict[str, tuple[float, str]] = {}
-        resumed = 0.0
+        self._started_at: dict[str, float] = {}
+        self._finish_records: dict[str, Record] = {}
+        self._errors = _errors_since_resume(records, self._events)
         for record in records:
             if record["kind"] == "started":
-                self._started.setdefault(record["step"], record["at"])
+                self._started_at.setdefault(record["step"], record["at"])
             elif record["kind"] == "finished":
-                self._finished[record["step"]] = record
-            elif record["kind"] == "failed" and record["step"]:
-                self._errors[record["step"]] = (record["at"], record["message"])
-            elif record["kind"] == "resumed":
-                resumed = record["at"]
-        for event in self._events:
-            if event["event"] == "step.failed":
-                self._errors.setdefault(event["step"], (_seconds(event["at"]), event["why"]))
+                self._finish_records[record["step"]] = record
         # A step that records the fact `needed` decides whether later steps run, so its reason is worth showing.
         # The others just say that they are done.
         self._results = {
@@ -169,8 +178,6 @@ class _Steps:
             for event in self._events
             if event["event"] == "step.finished" and "needed" in contents.history.get(event["step"], {})
         }
-        # Errors from before the last resume no longer apply.
-        self._errors = {step: (at, error) for step, (at, error) in self._errors.items() if at >= resumed}
 
     def of_node(self, node: str) -> RunNode:
         """Return a node with its steps, in the order of the plan."""
@@ -183,12 +190,12 @@ class _Steps:
         )
 
     def _step(self, step: Step[Any]) -> RunStep:
-        start = self._started.get(step.id)
-        finished = self._finished.get(step.id)
-        ended, error = self._errors.get(step.id, (None, ""))
+        start = self._started_at.get(step.id)
+        finished = self._finish_records.get(step.id)
+        ended_at, error = self._errors.get(step.id, (None, ""))
         if finished:
             state = "skipped" if finished["outcome"] == "skipped" else "finished"
-            ended = finished["at"]
+            ended_at = finished["at"]
             error = ""
         elif error:
             state = "failed"
@@ -211,7 +218,7 @@ class _Steps:
             what=format_command([arg for arg in args if arg != "--"], OUTPUT_CHARACTERS) if args else "",
             result=result,
             start_s=None if start is None else round(start - self._contents.started, 3),
-            took_s=None if start is None or ended is None else round(ended - start, 3),
+            took_s=None if start is None or ended_at is None else round(ended_at - start, 3),
             error=error,
             waits=waits([event for event in self._events if event["step"] == step.id], self._contents.started),
         )
@@ -228,7 +235,7 @@ class _Steps:
                 version = versions.setdefault(
                     component, RunVersion(component=component, before=_version(before), after=None)
                 )
-                if step.id in self._finished:
+                if step.id in self._finish_records:
                     version.after = _version(step.params["version"])
         return list(versions.values())
 
@@ -236,12 +243,12 @@ class _Steps:
         """Return the packages that the run was to install, with the versions before."""
         packages = {}
         for step in steps:
-            if step.action == "system.install" and step.id in self._started:
+            if step.action == "system.install" and step.id in self._started_at:
                 facts = self._contents.history.get(step.id, {})
                 before = dict(package.split("=", 1) for package in facts.get("versions", ()))
                 for update in step.params["updates"]:
                     name, version = update.split("=", 1)
-                    after = version if step.id in self._finished else None
+                    after = version if step.id in self._finish_records else None
                     packages[name] = RunVersion(component=name, before=before.get(name, ""), after=after)
         return list(packages.values())
 
@@ -258,9 +265,9 @@ def waits(events: Iterable[Mapping[str, Any]], started: float) -> list[RunWait]:
     If the process died during a wait, the wait ends when it was last reported.
     """
     all_waits: list[RunWait] = []
-    ongoing: dict[str, RunWait] = {}
+    ongoing: dict[str, RunWait] = {}  # by subject: the blocking PDB, or the reason without its numbers
     for event in events:
-        elapsed_s = _seconds(event["at"]) - started
+        elapsed_s = _timestamp(event["at"]) - started
         reported = event_log.waits(event["event"], event) if event_log.is_wait(event["event"]) else []
         if event["event"] == "step.started":  # again, after a stop
             ongoing = {}
@@ -271,13 +278,12 @@ def waits(events: Iterable[Mapping[str, Any]], started: float) -> list[RunWait]:
                 ended = ongoing.pop(subject)
                 ended.took_s = round(elapsed_s - ended.start_s, 3)
         for report in reported:
-            if report["subject"] not in ongoing:
+            wait = ongoing.get(report["subject"])
+            if wait is None:
                 start_s = round(max(0.0, elapsed_s - report["for_s"]), 3)
-                ongoing[report["subject"]] = RunWait(
-                    why="", budget=report["budget"], pods=[], count=0, start_s=start_s, took_s=0.0
-                )
-                all_waits.append(ongoing[report["subject"]])
-            wait = ongoing[report["subject"]]
+                wait = RunWait(why="", budget=report["budget"], pods=[], count=0, start_s=start_s, took_s=0.0)
+                ongoing[report["subject"]] = wait
+                all_waits.append(wait)
             wait.why = report["why"]
             wait.took_s = round(elapsed_s - wait.start_s, 3)
             if report["count"] >= wait.count:
@@ -318,5 +324,5 @@ def _version(text: str) -> str:
     return f"v{text.removeprefix('v')}"
 
 
-def _seconds(time: str) -> float:
+def _timestamp(time: str) -> float:
     return datetime.fromisoformat(time).timestamp()

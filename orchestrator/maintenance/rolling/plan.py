@@ -6,7 +6,7 @@ A gate is a step that waits for named health conditions. The less obvious names:
 - `owners`, `budgets`: workloads and PDBs have recovered.
 - `leaders`, `watches`: the control plane has elected its leaders, and the kubelets watch their pods again.
 
-`noted` is the ID of the baseline step that a gate compares with. A soak watches the cluster for a set time.
+A soak watches the cluster for a set time.
 """
 
 from __future__ import annotations
@@ -125,18 +125,20 @@ class MaintenanceSteps:
             *self.options.hooks.before_steps(self.build, node),
         ]
 
-    def end_node(self, node: str, *settling: Step[Any], disrupted: bool = True) -> list[Step[Any]]:
+    def end_node(self, node: str, *recovery_gates: Step[Any], disrupted: bool = True) -> list[Step[Any]]:
         """Run the hook, which pods may need in order to become Ready. Then wait until the next node may start.
 
-        `settling` has the steps that wait for the cluster to recover. With those, the workloads of `--interrupt` are
-        awaited first. `disrupted`: the node was just out of service.
+        If there are `recovery_gates`, the workloads of `--interrupt` are awaited before them.
+        `disrupted`: the node was just out of service.
         """
         hook = self.options.hooks.after_steps(self.build, node)
-        await_workloads = await_interrupted(self.build, node, self.options.flags, cordoned=False) if settling else []
+        await_workloads = (
+            await_interrupted(self.build, node, self.options.flags, cordoned=False) if recovery_gates else []
+        )
         return [
             *hook,
             *await_workloads,
-            *settling,
+            *recovery_gates,
             *self.custom_checks(node, "checks-after", disrupted=disrupted),
         ]
 
@@ -177,25 +179,26 @@ class MaintenanceSteps:
 
     def soak(self, node: str, *, replaces: str = "") -> Step[Soak.Params]:
         """Watch a canary and the whole cluster for the soak time. The canary may have replaced another node."""
-        return self._soak(node, ("node", "kubelet", "pods"), self.build.latest(replaces or node, NoteBaseline.Params))
+        checks: tuple[str, ...] = ("node", "kubelet", "pods")
+        if node in self.control_planes:
+            checks += ("components", "api", "etcd")
+        return self._soak(node, checks, baseline_node=replaces or node)
 
     def soak_control_plane(self, host: str) -> Step[Soak.Params]:
         """Watch the whole cluster before its first worker is upgraded. The host need not be a node."""
-        return self._soak(host, checks=(), noted=self.build.latest(host, NoteBaseline.Params))
+        checks = ("api",) if host in self.control_planes else ()
+        return self._soak(host, checks, baseline_node=host)
 
-    def _soak(self, node: str, checks: tuple[str, ...], noted: str) -> Step[Soak.Params]:
+    def _soak(self, node: str, checks: tuple[str, ...], baseline_node: str) -> Step[Soak.Params]:
         custom = self.options.safeguards.checks
         soak_s = self.options.soak_s
-        if node in self.control_planes:
-            is_canary = bool(checks)  # `soak_control_plane` passes none
-            checks += ("components", "api", "etcd") if is_canary else ("api",)
         params = Soak.Params(
             checks=(*checks, CUSTOM) if custom else checks,
             custom=custom,
             version="",
             control_planes=self.control_planes,
             lasts_s=0.0,
-            noted=noted,
+            noted=self.build.latest(baseline_node, NoteBaseline.Params),
             soak_s=soak_s,
         )
         return self.build.step(node, params, 2 * soak_s + GATE_S)  # a problem restarts the timer

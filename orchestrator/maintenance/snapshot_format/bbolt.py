@@ -23,7 +23,7 @@ from orchestrator.errors import SnapshotInvalid
 
 #: An element of a leaf page: flags, key, and the start and end of the value. On a branch page, the first two are the
 #: child's page number and first key. This is a plain tuple for speed: a database has millions of them.
-_Pair = tuple[int, bytes, int, int]
+_Element = tuple[int, bytes, int, int]
 
 #: bbolt uses the page size of the machine. Source: Go's ports to Linux.
 PAGE_SIZES = (4096, 8192, 16384, 32768, 65536)
@@ -147,17 +147,13 @@ def newest_meta(source: Source, size_bytes: int) -> MetaPage:
     # Source: bbolt `db.go`: if the first is damaged, the second is looked for after one page of each usual size.
     if size_bytes < 3 * PAGE_SIZES[0]:
         raise source.invalid(f"has {size_bytes} bytes of data, too few for two meta pages and a bucket page")
-    first = _parse_meta(source.read(0, _HEADER.size + _META.size))
-    sizes = (first.page_size_bytes,) if isinstance(first, MetaPage) else PAGE_SIZES
-    metas = [first] if isinstance(first, MetaPage) else []
-    for size in sizes:
-        if size + _HEADER.size + _META.size > size_bytes:
-            continue
-        second = _parse_meta(source.read(size, _HEADER.size + _META.size))
-        if isinstance(second, MetaPage) and second.page_size_bytes == size:
-            metas.append(second)
-    if not metas:
-        raise source.invalid(f"has no valid meta page; the one at byte 0 {first}")
+    first = _meta_or_problem(source.read(0, _HEADER.size + _META.size))
+    if isinstance(first, MetaPage):
+        metas = [first, *_second_metas(source, size_bytes, (first.page_size_bytes,))]
+    else:
+        metas = list(_second_metas(source, size_bytes, PAGE_SIZES))
+        if not metas:
+            raise source.invalid(f"has no valid meta page; the one at byte 0 {first}")
     best = max(metas, key=lambda meta: meta.txid)
     if best.high_water * best.page_size_bytes > size_bytes:
         raise source.invalid(
@@ -167,7 +163,17 @@ def newest_meta(source: Source, size_bytes: int) -> MetaPage:
     return best
 
 
-def _parse_meta(page: bytes) -> MetaPage | str:
+def _second_metas(source: Source, size_bytes: int, page_sizes: tuple[int, ...]) -> Iterator[MetaPage]:
+    """Try each page size, and yield the second meta page if it is valid with that size."""
+    for page_size in page_sizes:
+        if page_size + _HEADER.size + _META.size > size_bytes:
+            continue
+        meta = _meta_or_problem(source.read(page_size, _HEADER.size + _META.size))
+        if isinstance(meta, MetaPage) and meta.page_size_bytes == page_size:
+            yield meta
+
+
+def _meta_or_problem(page: bytes) -> MetaPage | str:
     """Parse a meta page, or return why it is invalid."""
     magic, version, size, _, root, _, freelist, high_water, txid, checksum = _META.unpack_from(page, _HEADER.size)
     if magic == int.from_bytes(_MAGIC.to_bytes(4, "little"), "big"):
@@ -212,7 +218,7 @@ class Bucket:
 class Leaf:
     number: int
     body: bytes
-    pairs: list[_Pair]  # sorted by key
+    pairs: list[_Element]  # sorted by key
 
 
 class Walk:
@@ -222,8 +228,7 @@ class Walk:
         self.meta = newest_meta(source, size_bytes)
         self._source = source
         self._page_states = bytearray(self.meta.high_water)  # 512 KiB for 2 GiB
-        # The two meta pages. A damaged file may claim to have fewer pages than that.
-        self._page_states[:2] = bytes((_VISITED, _VISITED))[: len(self._page_states)]
+        self._mark_visited(0, pages=min(_META_PAGES, self.meta.high_water))  # a damaged file may claim fewer pages
         if self.meta.freelist is not None:
             self._mark_free(self.meta.freelist)
 
@@ -232,7 +237,7 @@ class Walk:
 
     def buckets(self) -> dict[bytes, Bucket]:
         buckets: dict[bytes, Bucket] = {}
-        for leaf in self._tree(self.meta.root):
+        for leaf in self._tree_leaves(self.meta.root):
             for flags, name, start, stop in leaf.pairs:
                 if flags != _BUCKET:
                     raise self.invalid(leaf.number, f"has flags {flags:#x} for {name[:32]!r}, which must be a bucket")
@@ -248,38 +253,38 @@ class Walk:
 
     def leaves(self, bucket: Bucket) -> Iterator[Leaf]:
         """Return the leaf pages of a bucket, sorted by key."""
-        for leaf in self._tree(bucket.root) if bucket.root else self._inline(bucket):
+        for leaf in self._tree_leaves(bucket.root) if bucket.root else self._inline_leaves(bucket):
             for flags, key, _, _ in leaf.pairs:
                 if flags:  # etcd has no nested buckets
                     problem = f"has flags {flags:#x} for {key[:32]!r} in bucket {bucket.name[:32]!r}"
                     raise self.invalid(leaf.number, problem)
             yield leaf
 
-    def _inline(self, bucket: Bucket) -> Iterator[Leaf]:
+    def _inline_leaves(self, bucket: Bucket) -> Iterator[Leaf]:
         body = bucket.inline
         if len(body) < _HEADER.size:
             raise self.invalid(bucket.page, f"has {len(body)} bytes for the pairs of bucket {bucket.name[:32]!r}")
         _, flags, count, _ = _HEADER.unpack_from(body)
         if flags != _LEAF:
             raise self.invalid(bucket.page, f"has flags {flags:#x} for the pairs of bucket {bucket.name[:32]!r}")
-        yield Leaf(bucket.page, body, self._pairs(bucket.page, body, count))
+        yield Leaf(bucket.page, body, self._parse_elements(bucket.page, body, count))
 
-    def _tree(self, root: int) -> Iterator[Leaf]:
+    def _tree_leaves(self, root: int) -> Iterator[Leaf]:
         """Return the leaf pages below `root`. Their keys must be in the range set by the parent, so all are sorted."""
         # Page number, lowest allowed key, exclusive upper bound (None for no bound), and depth.
         stack: list[tuple[int, bytes, bytes | None, int]] = [(root, b"", None, 1)]
         while stack:
             number, low, high, depth = stack.pop()
-            flags, count, body = self._page(number)
+            flags, count, body = self._visit_page(number)
             if depth > MAX_DEPTH:
                 raise self.invalid(number, f"is more than {MAX_DEPTH} levels down")
             if flags == _LEAF:
-                leaf = Leaf(number, body, self._pairs(number, body, count))
+                leaf = Leaf(number, body, self._parse_elements(number, body, count))
                 if leaf.pairs:
                     self._check_range(number, leaf.pairs, low, high)
                 yield leaf
                 continue
-            children = self._pairs(number, body, count, branch=True)
+            children = self._parse_elements(number, body, count, branch=True)
             self._check_range(number, children, low, high)
             # Each child's range ends at the first key of the next one. The first child must end up on top.
             upper_bound = high
@@ -287,7 +292,7 @@ class Walk:
                 stack.append((page, first_key, upper_bound, depth + 1))
                 upper_bound = first_key
 
-    def _check_range(self, number: int, pairs: list[_Pair], low: bytes, high: bytes | None) -> None:
+    def _check_range(self, number: int, pairs: list[_Element], low: bytes, high: bytes | None) -> None:
         _, first, _, _ = pairs[0]
         _, last, _, _ = pairs[-1]
         if first < low:
@@ -295,7 +300,7 @@ class Walk:
         if high is not None and last >= high:
             raise self.invalid(number, f"ends with key {last[:32].hex()}, not below the next page's {high[:32].hex()}")
 
-    def _page(self, number: int) -> tuple[int, int, bytes]:
+    def _visit_page(self, number: int) -> tuple[int, int, bytes]:
         """Return flags, count and bytes of a branch or leaf page, with its overflow pages."""
         size = self.meta.page_size_bytes
         self._check_unvisited(number, pages=1)
@@ -311,8 +316,11 @@ class Walk:
                 raise self.invalid(number, f"has {total_bytes} bytes, more than an etcd page can have")
             self._check_unvisited(number, overflow + 1)
             body = self._source.read(number * size, total_bytes)
-        self._page_states[number : number + overflow + 1] = bytes([_VISITED]) * (overflow + 1)
+        self._mark_visited(number, overflow + 1)
         return flags, count, body
+
+    def _mark_visited(self, number: int, pages: int) -> None:
+        self._page_states[number : number + pages] = bytes([_VISITED]) * pages
 
     def _check_unvisited(self, number: int, pages: int) -> None:
         top = self.meta.high_water
@@ -322,7 +330,7 @@ class Walk:
             state = "free" if _FREE in self._page_states[number : number + pages] else "referenced twice"
             raise self.invalid(number, f"(length {pages}) is in use and {state}")
 
-    def _pairs(self, number: int, body: bytes, count: int, *, branch: bool = False) -> list[_Pair]:
+    def _parse_elements(self, number: int, body: bytes, count: int, *, branch: bool = False) -> list[_Element]:
         """Return the pairs of a leaf page: flags, key, start and end of the value; or page and first key of children.
 
         Keys must be strictly ascending. Pairs may neither overlap nor leave the page.
@@ -331,14 +339,16 @@ class Walk:
         element_offset = _HEADER.size
         size = len(body)
         used_until = element_offset + _ELEMENT_BYTES * count
-        if used_until > size or (branch and not count):
-            raise self.invalid(number, f"has {count} {nouns}" + (f", too many for its {size} bytes" if count else ""))
+        if branch and not count:
+            raise self.invalid(number, "has 0 children")
+        if used_until > size:
+            raise self.invalid(number, f"has {count} {nouns}, too many for its {size} bytes")
         elements = memoryview(body)[element_offset:used_until]
         rows: Iterator[tuple[int, int, int, int]] = _LEAF_ELEMENT.iter_unpack(elements)
         if branch:
             rows = ((page, position, length, 0) for position, length, page in _BRANCH_ELEMENT.iter_unpack(elements))
         previous_key = b""
-        pairs: list[_Pair] = []
+        pairs: list[_Element] = []
         for flags_or_child, position, key_size, value_size in rows:
             start = element_offset + position
             value_start = start + key_size
@@ -372,7 +382,7 @@ class Walk:
             offset += _PAGE_NUMBER_BYTES
         if count * _PAGE_NUMBER_BYTES > stop - offset:
             raise self.invalid(number, f"lists {count} free pages, too many for its {overflow + 1} pages")
-        self._page_states[number : number + overflow + 1] = bytes([_VISITED]) * (overflow + 1)
+        self._mark_visited(number, overflow + 1)
         stop = offset + count * _PAGE_NUMBER_BYTES
         for begin in range(offset, stop, _CHUNK_BYTES):
             for (page,) in struct.iter_unpack("<Q", self._source.read(begin, min(_CHUNK_BYTES, stop - begin))):

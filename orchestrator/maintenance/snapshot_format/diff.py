@@ -6,7 +6,7 @@ import contextlib
 import sqlite3
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -16,7 +16,7 @@ from orchestrator.errors import BackupError, FactUnreadable
 from orchestrator.maintenance.snapshot_format.contents import OTHER, Key, find_root, parse_key
 from orchestrator.maintenance.snapshot_format.snapshot import entries
 
-#: Key, revision, and the `version` that is compared: a hash of the value, or the revision again.
+#: Key, revision, and the fingerprint that is compared: a hash of the value, or the revision again.
 _Rows = Iterable[tuple[bytes, int, int]]
 
 _ROUTINE = frozenset({"Event", "MasterLease", "PeerServerLease"})
@@ -63,7 +63,7 @@ def compare(before: Path, after: Path, *, trailer: bool = True) -> Iterator[Chan
     """
     old = ((entry.key, entry.mod_revision, hash(entry.value)) for entry in entries(before))
     new = ((entry.key, entry.mod_revision, hash(entry.value)) for entry in entries(after, trailer=trailer))
-    return _changes(old, new, differs="version != excluded.version", root=find_root(before))
+    return _changes(old, new, changed_if="!=", root=find_root(before))
 
 
 def compare_live(before: Path, live: Iterable[LiveKey]) -> Iterator[Change]:
@@ -74,27 +74,30 @@ def compare_live(before: Path, live: Iterable[LiveKey]) -> Iterator[Change]:
     """
     old = ((entry.key, entry.mod_revision, entry.mod_revision) for entry in entries(before, prefix=b"/"))
     new = ((entry.key, entry.mod_revision, entry.mod_revision) for entry in live)
-    return _changes(old, new, differs="version < excluded.version", root=find_root(before))
+    return _changes(old, new, changed_if="<", root=find_root(before))
 
 
-def _changes(old: _Rows, new: _Rows, differs: str, root: str) -> Iterator[Change]:
-    """Compare the keys in a database on disk, because their number is unbounded. `differs` is a condition in SQL."""
+def _changes(old: _Rows, new: _Rows, changed_if: Literal["!=", "<"], root: str) -> Iterator[Change]:
+    """Compare the keys in a database on disk, because their number is unbounded."""
     # Source: SQLite: a database without a name becomes a file in `$TMPDIR` or `/var/tmp` once it outgrows its cache.
     # Nobody else can open it.
-    # Every key starts as changed. If both sides have it, `differs` decides, where `excluded` is the new side's row.
     # Revision 0 means that a side lacks the key, so a key that exists gets at least 1.
-    add = "INSERT INTO object (key, {0}, version) VALUES (?, max(1, ?), ?)"
-    update = f" ON CONFLICT DO UPDATE SET after = excluded.after, changed = {differs}"
+    insert_old = "INSERT INTO object (key, before, fingerprint) VALUES (?, max(1, ?), ?)"
+    # Every key starts as changed. If both sides have it, their fingerprints decide. `excluded` is the new side's row.
+    merge_new = (
+        "INSERT INTO object (key, after, fingerprint) VALUES (?, max(1, ?), ?)"  # noqa: S608  the operator is a literal
+        f" ON CONFLICT DO UPDATE SET after = excluded.after, changed = fingerprint {changed_if} excluded.fingerprint"
+    )
     try:
         with contextlib.closing(sqlite3.connect("")) as database:
             database.create_function("sort_key", 1, lambda key: _sort_key(key, root), deterministic=True)
             database.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
             database.execute(
-                "CREATE TABLE object (key BLOB PRIMARY KEY, before DEFAULT 0, after DEFAULT 0, version,"
+                "CREATE TABLE object (key BLOB PRIMARY KEY, before DEFAULT 0, after DEFAULT 0, fingerprint,"
                 " changed DEFAULT 1) WITHOUT ROWID"
             )
-            database.executemany(add.format("before"), old)
-            database.executemany(add.format("after") + update, new)
+            database.executemany(insert_old, old)
+            database.executemany(merge_new, new)
             changed = "SELECT key, before, after FROM object WHERE changed ORDER BY sort_key(key), key"
             for key, before, after in database.execute(changed):
                 yield Change(parse_key(key, root), before, after)

@@ -52,14 +52,19 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False):
     mod_revision: int
 
 
-def main_revision(key: bytes) -> int:
-    """Return the main part of a revision, which etcd writes as 8 bytes, `_` and 8 bytes of the sub part."""
+def check_revision(revision: bytes) -> int:
+    """Validate a stored revision, and return its main part. etcd writes 8 bytes, `_` and 8 bytes of the sub part."""
     # Both parts are signed, so a first byte above 0x7F would make them negative.
-    if len(key) not in {_REVISION_BYTES, _TOMBSTONE_BYTES} or key[8] != _SEPARATOR or key[0] > 0x7F or key[9] > 0x7F:
-        raise ValueError(f"{key[:32].hex()} is not a revision")
-    if len(key) == _TOMBSTONE_BYTES and key[17] != _TOMBSTONE_MARK:
-        raise ValueError(f"{key.hex()} is a revision with an unknown mark")
-    return int.from_bytes(key[:8], "big")
+    if (
+        len(revision) not in {_REVISION_BYTES, _TOMBSTONE_BYTES}
+        or revision[8] != _SEPARATOR
+        or revision[0] > 0x7F
+        or revision[9] > 0x7F
+    ):
+        raise ValueError(f"{revision[:32].hex()} is not a revision")
+    if len(revision) == _TOMBSTONE_BYTES and revision[17] != _TOMBSTONE_MARK:
+        raise ValueError(f"{revision.hex()} is a revision with an unknown mark")
+    return int.from_bytes(revision[:8], "big")
 
 
 def fields(body: bytes, offset: int, stop: int) -> list[tuple[int, int, int]]:
@@ -108,7 +113,7 @@ def _varint(body: bytes, offset: int) -> tuple[int, int]:
             raise ValueError("a number of more than ten bytes")
 
 
-def _key(body: bytes, offset: int, stop: int) -> bytes:
+def _client_key(body: bytes, offset: int, stop: int) -> bytes:
     """Return the client's key in a record; b"" in the record that `--bump-revision` writes, which no client can see."""
     # Source: etcd `etcdutl/snapshot/v3_snapshot.go`, `unsafeBumpBucketsRevision`: an empty value.
     for tag, start, end in fields(body, offset, stop):
@@ -138,8 +143,8 @@ class KeyCounter:
         revision = b""
         for _, revision, start, stop in leaf.pairs:
             try:
-                self.revision = main_revision(revision)
-                key = _key(body, start, stop)
+                self.revision = check_revision(revision)
+                key = _client_key(body, start, stop)
             except ValueError as err:
                 raise _damaged(walk, leaf, revision, err) from err
             if not key:
@@ -157,7 +162,8 @@ class KeyCounter:
         """Return the number of live keys under each prefix. Keys without a prefix are under `OTHER`."""
         totals: Counter[int] = Counter()
         for hashes, prefix_ids in zip(self._hashes, self._prefix_ids, strict=True):
-            totals.update(dict(zip(hashes, prefix_ids, strict=True)).values())  # the last record of a key stays
+            prefix_id_by_hash = dict(zip(hashes, prefix_ids, strict=True))  # later records win
+            totals.update(prefix_id_by_hash.values())
         names = {number: prefix.decode(errors="backslashreplace") for prefix, number in self._id_by_prefix.items()}
         names[_OTHER_ID] = OTHER
         live: Counter[str] = Counter()
@@ -187,7 +193,7 @@ def has_record(walk: Walk, bucket: Bucket, key: bytes) -> bool:
     for leaf in walk.leaves(bucket):
         for _, revision, start, stop in leaf.pairs:
             try:
-                if _key(leaf.body, start, stop) == key:
+                if _client_key(leaf.body, start, stop) == key:
                     return True
             except ValueError as err:
                 raise _damaged(walk, leaf, revision, err) from err
@@ -202,8 +208,8 @@ def last_records(walk: Walk, bucket: Bucket, prefix: bytes) -> bytearray:
     for leaf in walk.leaves(bucket):
         for _, revision, start, stop in leaf.pairs:
             try:
-                main_revision(revision)  # only to validate it
-                key = _key(leaf.body, start, stop)
+                check_revision(revision)
+                key = _client_key(leaf.body, start, stop)
             except ValueError as err:
                 raise _damaged(walk, leaf, revision, err) from err
             if key and key.startswith(prefix):

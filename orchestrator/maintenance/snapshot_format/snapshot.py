@@ -254,7 +254,7 @@ def _alarms(walk: Walk, bucket: Bucket | None) -> tuple[str, ...]:
 def _compacted_revision(walk: Walk, meta: _Meta, key: bytes) -> int:
     page, value = meta.get(key, (_NO_PAGE, b""))
     try:
-        return mvcc.main_revision(value) if value else 0
+        return mvcc.check_revision(value) if value else 0
     except ValueError as err:
         raise walk.invalid(page, f"has a damaged {key.decode()}: {err}") from err
 

@@ -24,7 +24,7 @@ from orchestrator.maintenance.verification.notes import RunBaseline
 from orchestrator.maintenance.verification.soak_steps import Soak
 from orchestrator.maintenance.verification.steps import ProbeNode, VerifyCluster
 
-_CHECKS = frozenset({HealthGate.name, ProbeNode.name, VerifyCluster.name, Soak.name})
+_CHECK_ACTIONS = frozenset({HealthGate.name, ProbeNode.name, VerifyCluster.name, Soak.name})
 
 
 def unfinished_run(kind: str, server: str) -> Contents | None:
@@ -32,10 +32,10 @@ def unfinished_run(kind: str, server: str) -> Contents | None:
     last = next((run for run in runs.journals_of(kind, server) if run.done), None)
     if last is None or last.ended:
         return None
-    return last if _stopped_in(last) or last.state == "failed" else None
+    return last if _unfinished_actions(last) or last.state == "failed" else None
 
 
-def _stopped_in(run: Contents) -> set[str]:
+def _unfinished_actions(run: Contents) -> set[str]:
     """Return the actions of the steps that have begun, and have not finished."""
     return {step.action for step in run.plan.steps() if step.id in run.history and step.id not in run.done}
 
@@ -44,7 +44,7 @@ def unfinished_upgrade(rollback: Plan, server: str) -> Contents | None:
     """Return the upgrade whose damage a rollback has to repair, unless it leaves some of that upgrade in place."""
     upgrade = unfinished_run("upgrade", server)
     # In any other step, a node may be drained. The rollback keeps its cordon, so some pods may have no node.
-    if upgrade is None or _stopped_in(upgrade).isdisjoint({VerifyCluster.name, Soak.name}):
+    if upgrade is None or _unfinished_actions(upgrade).isdisjoint({VerifyCluster.name, Soak.name}):
         return None
     baseline = inherited_baseline(upgrade)
     return upgrade if baseline and set(baseline.changed_nodes) <= set(rollback.nodes()) else None
@@ -61,7 +61,8 @@ def inherited_baseline(run: Contents) -> RunBaseline | None:
 def refuse_if_unverified(run: Contents) -> None:
     """Raise Refused if a run has changed nodes and then failed a check. For a command that finds no work left."""
     baseline = inherited_baseline(run)
-    if run.state == "failed" and baseline and baseline.changed_nodes and _stopped_in(run) & _CHECKS:
+    failed_in_check = run.state == "failed" and bool(_unfinished_actions(run) & _CHECK_ACTIONS)
+    if failed_in_check and baseline and baseline.changed_nodes:
         raise Refused(
             f"run {run.run} left the cluster unhealthy, and has not been verified since",
             remedy=f"to check again: {suggest.orchestrator('resume', run.run)}\n"
@@ -78,7 +79,8 @@ def broken_since(run: Contents, results: Iterable[CheckResult]) -> Iterator[Find
             continue
         # `known` is what already failed before that run. Older releases stored alerts by fingerprint, not by subject.
         known = tuple(result.fingerprints.get(key, key) for key in earlier[name].known)
-        if failure := CheckResult(replace(earlier[name], known=known), result.problems).failure:
+        earlier_check = replace(earlier[name], known=known)
+        if failure := CheckResult(earlier_check, result.problems).failure:
             text = f"health check {name} has failed since run {run.run} began, which has not finished: {failure}"
             remedy = f"fix that, then continue that run: {suggest.orchestrator('resume', run.run)}"
             yield Finding(BROKEN_SINCE_EARLIER_RUN, Severity.ERROR, CLUSTER, text, remedy)

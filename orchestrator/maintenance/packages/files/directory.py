@@ -21,16 +21,21 @@ ARCHIVES = (".tar.gz", ".tgz", ".tar.xz", ".tar.bz2")
 class FoundFile:
     """A binary or an image archive, not verified yet."""
 
-    name: str  # of the binary; "" for an image archive
+    binary_name: str  # "" for an image archive
     version: Version | None  # None if unknown
     architecture: str  # "" for an image archive without one in its path
     path: Path
-    root: Path | None  # checksums are searched up to here; None if the file is from something that was verified
+    checksum_root: Path | None  # checksums are searched up to here; None if its origin was already verified
 
-    def verified(self) -> str:
+    @property
+    def is_image_archive(self) -> bool:
+        """Whether the file contains images, and is not a binary."""
+        return not self.binary_name
+
+    def verify(self) -> str:
         """Return the file's SHA-256, or raise if that is not the one that comes with the file."""
         try:
-            return _verify(self.path, self.root) if self.root else checksums.digest(self.path)
+            return _verify(self.path, self.checksum_root) if self.checksum_root else checksums.digest(self.path)
         except OSError as err:
             raise _unreadable(self.path, err) from err
 
@@ -52,7 +57,8 @@ def read_directory(root: Path, *, trusted: bool = False, label: str = "") -> Ite
                 yield from read_archive(path, root)
             elif (name in BINARIES or name.endswith(".tar")) and path.is_file():
                 labeled_path = f"{label or root.resolve().name}/{path.relative_to(root)}"
-                yield from _describe(path, root, labeled_path, trusted=trusted)
+                if file := _identify(path, root, labeled_path, trusted=trusted):
+                    yield file
 
 
 def read_archive(path: Path, root: Path) -> Iterator[FoundFile]:
@@ -62,10 +68,12 @@ def read_archive(path: Path, root: Path) -> Iterator[FoundFile]:
     except OSError as err:
         raise _unreadable(path, err) from err
     label = f"{root.resolve().name}/{path.relative_to(root)}"
-    return read_directory(cache.cached(sha256, partial(cache.unpack, path, str(path))), trusted=True, label=label)
+    unpacked = cache.cached(sha256, fill=partial(cache.unpack, path, str(path)))
+    return read_directory(unpacked, trusted=True, label=label)
 
 
-def _describe(path: Path, root: Path, labeled_path: str, *, trusted: bool) -> Iterator[FoundFile]:
+def _identify(path: Path, root: Path, labeled_path: str, *, trusted: bool) -> FoundFile | None:
+    """Read a file's version and architecture. Return None if it is neither an image archive nor a Linux binary."""
     is_image = path.suffix == ".tar"
     name = "" if is_image else path.name
     try:
@@ -76,12 +84,13 @@ def _describe(path: Path, root: Path, labeled_path: str, *, trusted: bool) -> It
     # The name of an image archive may have the image's own version, as `coredns-v1.12.1.tar`.
     version = version_in(labeled_path.rpartition("/")[0], name)
     if name not in ETCD:  # a `version` file has the version of Kubernetes, and not of etcd
-        version = _stated_version(path, root) or version
-    if is_image or architecture:  # any other file without an architecture is not a Linux binary
-        yield FoundFile(name, version, architecture, path, None if trusted else root)
+        version = _read_version_file(path, root) or version
+    if not is_image and not architecture:
+        return None
+    return FoundFile(name, version, architecture, path, checksum_root=None if trusted else root)
 
 
-def _stated_version(path: Path, root: Path) -> Version | None:
+def _read_version_file(path: Path, root: Path) -> Version | None:
     # Source: Kubernetes, `build/lib/release.sh`: the archives of a release have the file `kubernetes/version`.
     for directory in path.relative_to(root).parents:
         if content := _read(root, f"{directory}/version"):

@@ -31,7 +31,7 @@ class ReleaseFiles:
         self._node_images: dict[str, set[str]] = {}  # image -> the architectures that were read, or tried
         self._say = say
         self._mutex = threading.Lock()
-        self._verified = cache(FoundFile.verified)
+        self._verified_sha256 = cache(FoundFile.verify)
         self._download = cache(mirror.Mirror.file)
         self._image_names = cache(_image_names)
         for location in locations:
@@ -65,7 +65,7 @@ class ReleaseFiles:
         """
         asked = list(wanted)
         exact = [parse(text) for text in asked if text.count(".") > 1]
-        versions = [file.version for file in self._files if file.name == name]
+        versions = [file.version for file in self._files if file.binary_name == name]
         if None in versions:
             versions += exact
         if name not in ETCD:  # a mirror only lists Kubernetes versions
@@ -75,13 +75,13 @@ class ReleaseFiles:
 
     def binary(self, name: str, version: Version, architecture: str) -> BinaryFile:
         """Return a verified binary."""
-        self._read_node_images(architecture)
-        binaries = [file for file in self._files if file.name == name and file.architecture == architecture]
+        self._add_node_image_files(architecture)
+        binaries = [file for file in self._files if file.binary_name == name and file.architecture == architecture]
         candidates = [file for file in binaries if file.version == version]
         candidates += [file for file in binaries if file.version is None]
-        file = candidates[0] if candidates else self._from_mirror(name, version, architecture)
+        file = candidates[0] if candidates else self._download_from_mirrors(name, version, architecture)
         if file:
-            return BinaryFile(name, str(version), str(file.path), self._verified(file))
+            return BinaryFile(name, str(version), str(file.path), self._verified_sha256(file))
         raise Refused(
             f"{self.shown} does not contain {name} {version} for linux/{architecture}; nothing was changed",
             remedy=f"add it with its checksum, as {version}/bin/linux/{architecture}/{name} and {name}.sha256",
@@ -89,40 +89,36 @@ class ReleaseFiles:
 
     def images(self, version: Version, architecture: str) -> tuple[ImageArchive, ...]:
         """Return the verified image archives of a Kubernetes version, and those without a version."""
-        self._read_node_images(architecture)
-        files = [file for file in self._files if _is_image_archive(file) and file.version in (version, None)]
+        self._add_node_image_files(architecture)
+        files = [file for file in self._files if file.is_image_archive and file.version in (version, None)]
         files = [file for file in files if file.architecture in (architecture, _UNKNOWN_ARCHITECTURE)]
         for name in mirror.IMAGES:
-            if downloaded := self._from_mirror(f"{name}.tar", version, architecture):
+            if downloaded := self._download_from_mirrors(f"{name}.tar", version, architecture):
                 files.append(downloaded)
         archives = [file for file in files if self._image_names(file.path)]
         return tuple(
-            ImageArchive(self._image_names(file.path), str(file.path), self._verified(file)) for file in archives
+            ImageArchive(self._image_names(file.path), str(file.path), self._verified_sha256(file)) for file in archives
         )
 
     def images_of_node(self, version: Version, architecture: str, *, control_plane: bool) -> tuple[ImageArchive, ...]:
         """Return the image archives that a control plane node or a worker needs."""
         return tuple(each for each in self.images(version, architecture) if control_plane or each.for_workers)
 
-    def _read_node_images(self, architecture: str) -> None:
+    def _add_node_image_files(self, architecture: str) -> None:
         """Read the node images again for a host's architecture, unless some location has its binaries already."""
         with self._mutex:
-            if any(file.name == "kubelet" and file.architecture == architecture for file in self._files):
+            if any(file.binary_name == "kubelet" and file.architecture == architecture for file in self._files):
                 return
             for image, architectures in self._node_images.items():
                 if architecture not in architectures:
                     self._files += read_node_image(image, self._say, architecture)
                     architectures.add(architecture)
 
-    def _from_mirror(self, name: str, version: Version, architecture: str) -> FoundFile | None:
+    def _download_from_mirrors(self, name: str, version: Version, architecture: str) -> FoundFile | None:
         for server in self._mirrors:
             if file := self._download(server, name, version, architecture):
                 return file
         return None
-
-
-def _is_image_archive(file: FoundFile) -> bool:
-    return not file.name  # only binaries have a name
 
 
 def _image_names(path: Path) -> tuple[str, ...]:

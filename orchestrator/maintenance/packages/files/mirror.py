@@ -54,20 +54,19 @@ class Mirror:
         path = f"{version}/bin/linux/{architecture}/{name}"
         if not self._has(path):
             return None
-        directory = self._fetch(path, lambda file, into: file.rename(into / name))
+        directory = self._download_verified(path, lambda file, into: file.rename(into / name))
         binary_name = "" if name.endswith(".tar") else name
-        # `root` is where to look for a checksum, and `_fetch` has already verified it.
-        return FoundFile(binary_name, version, architecture, directory / name, root=None)
+        return FoundFile(binary_name, version, architecture, directory / name, checksum_root=None)
 
     def archive(self, name: str) -> Iterator[FoundFile]:
         """Download a tar archive, and find what is in it."""
         file_url = f"{self.url}/{name}"
         if not self._has(name):
             raise Refused(f"{file_url} was not found", remedy="check the URL")
-        directory = self._fetch(name, lambda file, into: unpack(file, file_url, into))
+        directory = self._download_verified(name, lambda file, into: unpack(file, file_url, into))
         return read_directory(directory, trusted=True, label=unquote(urlsplit(file_url).path))
 
-    def _fetch(self, path: str, store: Callable[[Path, Path], object]) -> Path:
+    def _download_verified(self, path: str, store: Callable[[Path, Path], object]) -> Path:
         """Download and verify a file, and return its cache directory. `store(file, directory)` fills that."""
         file_url = f"{self.url}/{path}"
         expected = checksums.expected_checksum(path, self._read, file_url)

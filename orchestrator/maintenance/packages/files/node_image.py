@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import BinaryIO
 
 from orchestrator import child_process
 from orchestrator.errors import BadUsage, Refused
@@ -19,6 +19,7 @@ from orchestrator.maintenance.packages.files.facts import qualified_image
 from orchestrator.shell import script
 
 _EXPORT = script(__file__, "export_node_image.sh")
+_PRINT_IMAGE_ID = ("image", "inspect", "--format={{.Id}}")
 
 
 def container_engine() -> str:
@@ -41,29 +42,32 @@ def read_node_image(image: str, say: Callable[[str], None], architecture: str = 
     if shutil.which(engine) is None:
         raise BadUsage(f"--files image:… needs {engine} on this machine", remedy="install it, or pass a directory")
 
-    def run(*args: str, failure: str = "", **options: Any) -> str:
-        """Return the engine's output. If it fails, raise with the text `failure`; without one, return ""."""
-        options.setdefault("stdout", subprocess.PIPE)
-        result = child_process.run([engine, *args], stderr=subprocess.PIPE, stdin=subprocess.DEVNULL, **options)
-        if result.returncode and failure:
-            reason = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-            remedy = "kind's release notes list the available node images"
-            if architecture:
-                remedy = "use the release's binaries instead: --files https://dl.k8s.io/release"
-            raise Refused(f"{image} {failure}: {reason}", remedy=remedy)
-        return "" if result.returncode else str((result.stdout or b"").decode().strip())
+    remedy = "kind's release notes list the available node images"
+    if architecture:
+        remedy = "use the release's binaries instead: --files https://dl.k8s.io/release"
 
-    inspect = ("image", "inspect", "--format={{.Id}}")
+    def try_run(*args: str, stdout: int | BinaryIO = subprocess.PIPE) -> subprocess.CompletedProcess[bytes]:
+        return child_process.run([engine, *args], stdout=stdout, stderr=subprocess.PIPE, stdin=subprocess.DEVNULL)
+
+    def run(*args: str, failure: str, stdout: int | BinaryIO = subprocess.PIPE) -> str:
+        result = try_run(*args, stdout=stdout)
+        if result.returncode:
+            last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            raise Refused(f"{image} {failure}: {last_line}", remedy=remedy)
+        return _output(result)
+
     platform = [f"--platform=linux/{architecture}"] if architecture else []
-    local_id = run(*inspect, image)
-    image_id = local_id
-    if platform or not local_id:
+    inspection = try_run(*_PRINT_IMAGE_ID, image)
+    local_id = "" if inspection.returncode else _output(inspection)
+    if local_id and not architecture:
+        image_id = local_id
+    else:
         say(f"Pulling {image} for {architecture}" if architecture else f"Pulling {image}")
         name = qualified_image(image)  # podman has no default registry
         run("pull", "--quiet", *platform, name, failure="cannot be pulled")
-        image_id = run(*inspect, name, failure="cannot be read")
+        image_id = run(*_PRINT_IMAGE_ID, name, failure="cannot be read")
         if local_id and local_id != image_id:
-            run("tag", local_id, name)  # the pull has moved the tag, and kind needs this machine's architecture
+            try_run("tag", local_id, name)  # the pull has moved the tag, and kind needs this machine's architecture
 
     def fill(into: Path) -> None:
         say(f"Copying binaries and images from {image}")
@@ -78,6 +82,10 @@ def read_node_image(image: str, say: Callable[[str], None], architecture: str = 
     # With containerd's image store, all architectures of an image have one ID.
     key = hashlib.sha256(f"{image_id} {architecture}".encode()).hexdigest() if architecture else image_id
     files = list(read_directory(cached(key, fill), trusted=True, label="."))
-    binaries = (file for file in files if file.name)  # image archives have no name
-    actual = next((binary.architecture for binary in binaries), "")
-    return [replace(file, architecture=actual) for file in files]  # the image archives do not show theirs
+    # Only binaries show their architecture. The image archives have the same one.
+    binary_architecture = next((file.architecture for file in files if not file.is_image_archive), "")
+    return [replace(file, architecture=binary_architecture) for file in files]
+
+
+def _output(result: subprocess.CompletedProcess[bytes]) -> str:
+    return (result.stdout or b"").decode().strip()
