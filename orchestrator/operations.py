@@ -96,10 +96,7 @@ class App(Connection):
         if dry:
             return RunOutcome(WORK_NEEDED if needed else DONE, plan, run="", previews=previews)
         if not needed:
-            for each in previews:
-                fields = {"node": each.step.node, "step": each.step.id, "action": each.step.action}
-                result = {"outcome": "skipped", "took_s": 0.0, "why": each.decision.why}
-                self.sink.emit(Event("step.skipped", {**fields, **result}))
+            self._report_skipped(previews)
             return RunOutcome(DONE, plan, run="", previews=previews)
         HoldGate(self, plan).check()  # an operator may have paused maintenance with `hold`
         on_ready()
@@ -109,6 +106,12 @@ class App(Connection):
         began = self.clock.now()
         run = self._start(plan, metadata)
         return RunOutcome(DONE, plan, run, previews, took_s=self.clock.now() - began)
+
+    def _report_skipped(self, previews: Iterable[Preview]) -> None:
+        for each in previews:
+            fields = {"node": each.step.node, "step": each.step.id, "action": each.step.action}
+            result = {"outcome": "skipped", "took_s": 0.0, "why": each.decision.why}
+            self.sink.emit(Event("step.skipped", {**fields, **result}))
 
     def _start(self, plan: Plan, metadata: Mapping[str, Any] | None) -> str:
         """Carry out a confirmed plan as a new run, and return the run's ID."""
@@ -265,8 +268,7 @@ class App(Connection):
         if _lock_location(plan) == "api":
             return self._api_lock(plan)
 
-        named_lock_nodes = (step.params.lock for step in plan.steps() if step.params.lock)
-        node = next(named_lock_nodes, min(plan.nodes()))
+        node = _explicit_lock_node(plan) or min(plan.nodes())
         return NodeLock(self.host(node), self.clock)
 
     def _api_lock(self, plan: Plan) -> LeaseStore:
@@ -309,7 +311,7 @@ class App(Connection):
             return contextlib.nullcontext()
 
         # Unless the plan names the node for its lock, as a backup does, expect it to revert etcd, and so the Lease.
-        may_revert_etcd = not any(step.params.lock for step in plan.steps())
+        may_revert_etcd = not _explicit_lock_node(plan)
         store = self._api_lock(plan)
         sink = FilteredSink(self.sink)
         lease = Lease(
@@ -347,16 +349,19 @@ class App(Connection):
             raise Refused(f"{title}: not confirmed; nothing was changed", remedy=remedy)
 
 
+def _explicit_lock_node(plan: Plan) -> str:
+    """Return the node that a step has chosen for the run's lock, or ""."""
+    return next((step.params.lock for step in plan.steps() if step.params.lock), "")
+
+
 def _lock_location(plan: Plan) -> str:
     """Return where the run's lock has to be: `api`, `host` or `both`."""
-    params = [step.params for step in plan.steps()]
-    locations = {p.LOCK for p in params}  # what each kind of step requires
-    names_lock_node = any(p.lock for p in params)
-    if names_lock_node:
+    if _explicit_lock_node(plan):
         return "both"
-    if "host" in locations or any(p.without_api for p in params):
+    required_locations = {step.params.LOCK for step in plan.steps()}
+    if "host" in required_locations or any(step.params.without_api for step in plan.steps()):
         return "host"
-    return "both" if "both" in locations else "api"
+    return "both" if "both" in required_locations else "api"
 
 
 def _ignores_budgets(plan: Plan) -> bool:

@@ -28,18 +28,21 @@ def without_passwords(text: str) -> str:
     return _PASSWORD.sub(r"\1***@", text)
 
 
-#: Text that is pasted: code in backticks, and a command at the start of a line or after a colon.
-#: A sentence that only begins with a program's name is recognized by its punctuation.
-_PASTED = re.compile(
-    r"`[^`]*`|(?:^ *|(?<=: ) *)(?:KUBECONFIG=.+? |sudo )?(?:kubectl|orchestrator) "
-    r"(?![^`]*(?:\. [A-Z]|[a-z]\.$|, [a-z]))[^`]*$"
+_CODE_IN_BACKTICKS = r"`[^`]*`"
+#: Matches the command in `hint: sudo kubectl get pods`, but nothing in `kubectl is missing, so install it.`
+_COMMAND = (
+    r"(?:^ *|(?<=: ) *)"  # at the start of the line, or after a colon
+    r"(?:KUBECONFIG=.+? |sudo )?(?:kubectl|orchestrator) "
+    r"(?![^`]*(?:\. [A-Z]|[a-z]\.$|, [a-z]))"  # without the periods and commas of a sentence
+    r"[^`]*$"  # up to the end of the line
 )
+_UNBREAKABLE = re.compile(f"{_CODE_IN_BACKTICKS}|{_COMMAND}")
 _NO_BREAK = "\N{NO-BREAK SPACE}"
 
 
 def wrap(text: str, width: int, indent: int = 0) -> list[str]:
     """Break a line between words, but never within a command. The lines after the first are indented."""
-    joined = _PASTED.sub(lambda pasted: pasted[0].replace(" ", _NO_BREAK), text)
+    joined = _UNBREAKABLE.sub(lambda match: match[0].replace(" ", _NO_BREAK), text)
     lines = textwrap.wrap(joined, width, subsequent_indent=" " * indent, break_long_words=False, break_on_hyphens=False)
     return [line.replace(_NO_BREAK, " ") for line in lines]
 
@@ -61,7 +64,7 @@ _PREAMBLE = re.compile(
 #: Source: kube-scheduler, `framework/types.go`, FitError: the reasons are sorted alphabetically.
 _SCHEDULER = re.compile(r"^0/\d+ nodes are available: (.+?)\.?( no new claims to deallocate,)?( preemption: .*)?$")
 #: The scheduler's reasons for nodes that are meant to accept no pods.
-_INTENDED = ("were unschedulable", "had untolerated taint")
+_CORDON_OR_TAINT = ("were unschedulable", "had untolerated taint")
 
 
 def without_preamble(message: str) -> str:
@@ -77,9 +80,8 @@ def shorten(message: str, max_length: int) -> str:
     """
     text = without_preamble(message)
     if unschedulable := _SCHEDULER.match(text):
-        text = ", ".join(
-            sorted(unschedulable[1].split(", "), key=lambda reason: any(phrase in reason for phrase in _INTENDED))
-        )
+        reasons = unschedulable[1].split(", ")
+        text = ", ".join(sorted(reasons, key=_is_cordon_or_taint))
     if len(text) <= max_length:
         return text
     if unschedulable and (complete_reasons := text[: max_length - 1].rpartition(", ")[0]):
@@ -90,6 +92,10 @@ def shorten(message: str, max_length: int) -> str:
         root_cause = ""
     beginning = text[: max_length - len(root_cause) - 2].rpartition(" ")[0].rstrip(":,")
     return f"{beginning} … {root_cause}".rstrip()
+
+
+def _is_cordon_or_taint(reason: str) -> bool:
+    return any(phrase in reason for phrase in _CORDON_OR_TAINT)
 
 
 def elapsed(seconds: float) -> str:

@@ -47,63 +47,72 @@ class Pace:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._lines: dict[_WaitKey, _Line] = {}
+        self._last_lines: dict[_WaitKey, _Line] = {}
         self._explained_reasons: set[str] = set()
 
     def shown(self, event: Event) -> Event | None:
-        """Return the event in the form to show; None to drop it."""
+        """Return the event in the form to show, and record it as shown; None to drop it."""
         if event.name == "step.waiting" and event.fields.get("action") == "cluster.gate":
             event = replace(event, name="gate.waiting")
         fields = event.fields
         wait = _WaitKey(event.name, str(fields.get("node", "")))
         if event.name in _STEP_CHANGES:
-            self._lines = {key: line for key, line in self._lines.items() if key.node != wait.node}
+            self._last_lines = {key: line for key, line in self._last_lines.items() if key.node != wait.node}
             return event
         if event.name == "drain.progress":
-            return self._drain(event, wait)
+            return self._throttle_drain(event, wait)
         if event.name in ("gate.waiting", "etcd.waiting"):
-            return event if self._record_if_due(wait, _DURATION.sub("", str(fields["why"])), MIN_GAP_S) else None
-        if event.name == "retry.scheduled":
-            # Details, such as the request, vary during a single outage.
+            reason = _DURATION.sub("", str(fields["why"]))
+        elif event.name == "retry.scheduled":
+            # Details in parentheses, such as the request, vary during a single outage.
             reason = "API down" if fields.get("api_down") else _DURATION.sub("", str(fields["why"])).partition(" (")[0]
-            return event if self._record_if_due(wait, reason, pause_s=0.0) else None
+        else:
+            return event
+        now = self._clock.now()
+        if not self._is_due(wait, reason, now):
+            return None
+        self._record_shown(wait, reason, now)
         return event
 
-    def _drain(self, event: Event, wait: _WaitKey) -> Event | None:
+    def _throttle_drain(self, event: Event, wait: _WaitKey) -> Event | None:
         fields = event.fields
-        last = self._lines.get(wait)
+        last = self._last_lines.get(wait)
         waiting = [w for w in fields["waiting"] if not _is_transient(w)]
         causes = sorted(_NUMBER.sub("", cause["says"]) for w in waiting for cause in w.get("causes", ()))
         content = (fields["left"], *sorted(_reason(w) for w in waiting), *causes)
         has_transient_waits = len(waiting) < len(fields["waiting"])
         if has_transient_waits and last and last.pods_left == fields["left"]:
             return None  # the next event has a lasting reason
-        is_finished = not fields["left"]  # the last line of a drain is always shown
-        if not is_finished and not self._record_if_due(wait, content, MIN_GAP_S, fields["left"]):
-            return None
-        return replace(event, fields={**fields, "waiting": [self._abridged(w) for w in waiting]})
+        if fields["left"]:  # the last line of a drain, with no pods left, is always shown
+            now = self._clock.now()
+            if not self._is_due(wait, content, now):
+                return None
+            self._record_shown(wait, content, now, pods_left=fields["left"])
+        return replace(event, fields={**fields, "waiting": [self._explain_once(w) for w in waiting]})
 
-    def _record_if_due(self, wait: _WaitKey, content: object, pause_s: float, pods_left: int = 0) -> bool:
-        """Return whether a line is due, and if so, record it as shown. Changed content waits at least `pause_s`."""
-        now = self._clock.now()
-        last = self._lines.get(wait)
+    def _is_due(self, wait: _WaitKey, content: object, now: float) -> bool:
+        last = self._last_lines.get(wait)
         if last is None:
-            self._lines[wait] = _Line(
-                content, since=now, shown_at=now, repeat_after_s=FIRST_REPEAT_S, pods_left=pods_left
-            )
             return True
-        unchanged = content == last.content
-        # Without a pause, changed content is shown at once, however long the wait has lasted.
-        min_s = max(pause_s, MIN_GAP_SHARE * (now - last.since)) if pause_s else 0.0
-        if now - last.shown_at < (last.repeat_after_s if unchanged else min_s):
-            return False
-        repeat_after_s = 2 * last.repeat_after_s if unchanged else FIRST_REPEAT_S
-        self._lines[wait] = _Line(
-            content, since=last.since, shown_at=now, repeat_after_s=repeat_after_s, pods_left=pods_left
-        )
-        return True
+        if content == last.content:
+            gap_s = last.repeat_after_s
+        elif wait.event_name == "retry.scheduled":
+            gap_s = 0.0  # a new error is shown at once
+        else:
+            gap_s = max(MIN_GAP_S, MIN_GAP_SHARE * (now - last.since))
+        return now - last.shown_at >= gap_s
 
-    def _abridged(self, waiting: Mapping[str, Any]) -> Mapping[str, Any]:
+    def _record_shown(self, wait: _WaitKey, content: object, now: float, pods_left: int = 0) -> None:
+        last = self._last_lines.get(wait)
+        self._last_lines[wait] = _Line(
+            content,
+            since=last.since if last else now,
+            shown_at=now,
+            repeat_after_s=2 * last.repeat_after_s if last and content == last.content else FIRST_REPEAT_S,
+            pods_left=pods_left,
+        )
+
+    def _explain_once(self, waiting: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the wait with all its details the first time, and later only up to the first semicolon."""
         reason = _reason(waiting)
         if reason not in self._explained_reasons:

@@ -55,7 +55,7 @@ class Hop:
     proxy_command: str  # the command that makes the connection; "" for a direct one
     debug_command: str  # the ssh command that helps to debug a problem
     connect_s: float
-    instead: Hop | None = None  # the same host at its next address, to try if this one does not respond
+    fallback: Hop | None = None  # the same host at its next address, to try if this one does not respond
     destination: str = ""  # the argument for `hosts trust`: the alias, with the port unless the settings have it
 
     def __str__(self) -> str:
@@ -97,7 +97,7 @@ class SshConfig:
                 remedy="fix ProxyJump in ~/.ssh/config",
             )
         settings = self._settings(alias, next(iter(addresses), ""), user, port)
-        target = _hop(settings, alias, addresses, port)
+        target = _hop_with_fallbacks(settings, alias, addresses, port)
         if not (jump := settings.one("proxyjump")):
             return (target,)
         # As in ssh, the first jump host can have its own ProxyJump. Each later one is reached through the previous one.
@@ -105,7 +105,7 @@ class SshConfig:
         hops = list(self._route(first.alias, addresses=(), user=first.user, port=first.port, depth=depth + 1))
         for host in later:
             host_settings = self._read(host.alias, host.user, host.port)
-            hops.append(_hop(host_settings, host.alias, addresses=(), port=host.port))
+            hops.append(_hop_with_fallbacks(host_settings, host.alias, addresses=(), port=host.port))
         return (*hops, target)
 
     def _settings(self, alias: str, address: str, user: str, port: int) -> SshSettings:
@@ -114,23 +114,22 @@ class SshConfig:
             return self._read(alias, user, port)
         with contextlib.suppress(BadUsage):  # ssh may refuse the name only; it reports a bad file for the address, too
             by_name = self._read(alias, user, port)
-            has_own_block = by_name.named or by_name.one("hostname") != alias
-            if has_own_block:
+            if by_name.has_own_block or by_name.one("hostname") != alias:
                 return by_name
         return self._read(address, user, port)
 
 
-def _hop(settings: SshSettings, alias: str, addresses: Sequence[str], port: int) -> Hop:
+def _hop_with_fallbacks(settings: SshSettings, alias: str, addresses: Sequence[str], port: int) -> Hop:
     """Return the hop at the host's first address, with the other addresses chained to it as fallbacks."""
     host_name = settings.one("hostname")
     # Without a HostName setting, ssh repeats what it was asked for. Any other value overrides the given addresses.
     if not addresses or host_name not in (alias, addresses[0]):
         addresses = (host_name,)
     first, *others = (_hop_at(settings, alias, address.strip("[]")) for address in addresses)
-    instead = None
+    fallback = None
     for hop in reversed(others):
-        instead = replace(hop, key_name=first.key_name, instead=instead)
-    return replace(first, instead=instead, destination=format_destination(alias, port))
+        fallback = replace(hop, key_name=first.key_name, fallback=fallback)
+    return replace(first, fallback=fallback, destination=format_destination(alias, port))
 
 
 def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:

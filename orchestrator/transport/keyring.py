@@ -43,19 +43,20 @@ class Keyring:
         # Source: ssh_config(5), IdentitiesOnly, IdentityFile and CertificateFile; sshconnect2.c, `pubkey_prepare`.
         default_certificates = [path.with_name(f"{path.name.removesuffix('.pub')}-cert.pub") for path in hop.key_files]
         certificates = [blob for path in hop.certificate_files or default_certificates if (blob := _read_public(path))]
-        in_files = {_public_half(path) for path in hop.key_files} | {c.key_blob for c in certificates}
-        offered: set[bytes] = set()  # public keys and certificates; `_with_certificates` adds each one that it yields
+        configured = {_public_half(path) for path in hop.key_files} | {c.key_blob for c in certificates}
+        offered: set[bytes] = set()  # public keys and certificates
         with _agent_keys(hop.agent) as keys:
-            for key in sorted(keys, key=lambda key: key.blob not in in_files):
-                if key.blob in in_files or not hop.identities_only:
+            configured_first = sorted(keys, key=lambda key: key.blob not in configured)
+            for key in configured_first:
+                if key.blob in configured or not hop.identities_only:
                     name = f"{HostKey(key.get_name(), key.blob)} of the agent"
-                    yield from _with_certificates(name, key, key.blob, certificates, offered)
+                    yield from _offer_once(name, key, key.blob, certificates, offered)
         for path, key in self._keys_in_files(hop.key_files, offered):
             if isinstance(key, HostAuthFailed):
                 yield str(path), key
             else:
-                # A copy, because threads share the loaded key, and `_with_certificates` changes it.
-                yield from _with_certificates(str(path), copy.copy(key), key.asbytes(), certificates, offered)
+                # A copy, because threads share the loaded key, and `_offer_once` changes it.
+                yield from _offer_once(str(path), copy.copy(key), key.asbytes(), certificates, offered)
 
     def _keys_in_files(self, paths: Iterable[Path], offered: set[bytes]) -> Iterator[tuple[Path, Any]]:
         """Yield each file with its key or its error. Files that need a passphrase come last."""
@@ -114,10 +115,10 @@ class Keyring:
         )
 
 
-def _with_certificates(
+def _offer_once(
     name: str, key: Any, blob: bytes, certificates: Sequence[paramiko.PublicBlob], offered: set[bytes]
 ) -> Iterator[tuple[str, Any]]:
-    """Yield a key with each of its certificates, then alone, without those that were `offered` before."""
+    """Yield a key with each of its certificates, then alone, and add each to `offered`. Skip repeats."""
     for certificate in certificates:
         if _certifies(certificate, blob) and certificate.key_blob not in offered:
             offered.add(certificate.key_blob)

@@ -213,25 +213,31 @@ def check_known(entries: Sequence[KnownHost], alias: str, name: str, key: HostKe
     store the key; "" if it could.
     """
     verdict, reasons = evaluate_key(entries, name, key)
-    if verdict is HostKeyVerdict.KNOWN:
-        return
+    if verdict is not HostKeyVerdict.KNOWN:
+        raise _key_error(verdict, reasons, alias, name, key, problem=problem)
+
+
+def _key_error(
+    verdict: HostKeyVerdict, reasons: Sequence[KnownHost], alias: str, name: str, key: HostKey, *, problem: str = ""
+) -> HostKeyChanged | HostKeyUnknown:
+    """Return the error for a key that is revoked, changed or unknown."""
     locations = ", ".join(entry.where for entry in reasons)
     host = alias if alias.lower() == name else f"{alias} ({name})"
     if verdict is HostKeyVerdict.REVOKED:
-        raise HostKeyChanged(f"the host key of {host} is revoked in {locations}: {key}", remedy=_REVOKED_HINT)
+        return HostKeyChanged(f"the host key of {host} is revoked in {locations}: {key}", remedy=_REVOKED_HINT)
     family = _key_family(key)
     compare = f"verify the key on the host's console with `ssh-keygen -lf /etc/ssh/ssh_host_{family}_key.pub`"
     if verdict is HostKeyVerdict.CHANGED:
         known = ", ".join(str(entry.key) for entry in reasons)
         replace_key = suggest.orchestrator("hosts trust", alias, *accept_flag("HostKeyChanged").split())
-        raise HostKeyChanged(
+        return HostKeyChanged(
             f"the host key of {host} has changed: it is now {key}, but {locations} has {known}",
             remedy=f"if the host was reinstalled, {compare}\nif it matches, run: {replace_key}",
         )
     # For an unknown key, `reasons` has only the `@cert-authority` lines that match the host.
     by_ca = f" ({locations} trusts a CA, but host certificates are not supported)" if reasons else ""
     first = f"{_OWN_FILE_HINT} ({problem}), then " if problem else ""
-    raise HostKeyUnknown(
+    return HostKeyUnknown(
         f"the host key of {host} is not known: {key}{by_ca}",
         remedy=f"{compare}\nif it matches, {first}run: {suggest.orchestrator('hosts trust', alias)}",
     )
@@ -251,12 +257,7 @@ def key_states(
 
     Raise an error for a revoked key, and for a changed one unless `replace` is set.
     """
-    host = _without_port(name)
-    stored: set[HostKey] = set()
-    for entry in entries:
-        matches_without_port = host and entry.key in keys and entry.covers(host)
-        if not entry.marker and (entry.covers(name) or matches_without_port):
-            stored.add(entry.key)
+    stored = _stored_keys(entries, name, presented=keys)
     outdated_kinds = {key.kind for key in stored - set(keys)}
     all_outdated = bool(stored) and stored.isdisjoint(keys)
     states = {}
@@ -267,10 +268,21 @@ def key_states(
             states[key] = "changed"
         else:
             states[key] = "new"
-        verdict, _ = evaluate_key(entries, name, key)
+        verdict, reasons = evaluate_key(entries, name, key)
         if verdict is HostKeyVerdict.REVOKED or (states[key] == "changed" and not replace):
-            check_known(entries, alias, name, key)  # raises the error for this verdict
+            raise _key_error(verdict, reasons, alias, name, key)
     return states
+
+
+def _stored_keys(entries: Sequence[KnownHost], name: str, presented: Sequence[HostKey]) -> set[HostKey]:
+    """Return the host's keys in known_hosts. An entry without the port only counts if the host presents its key."""
+    host = _without_port(name)
+    stored: set[HostKey] = set()
+    for entry in entries:
+        matches_without_port = host and entry.key in presented and entry.covers(host)
+        if not entry.marker and (entry.covers(name) or matches_without_port):
+            stored.add(entry.key)
+    return stored
 
 
 # ---- change files ---------------------------------------------------------------------------------------------

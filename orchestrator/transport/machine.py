@@ -133,13 +133,10 @@ class Machine:
                     repeatable=repeatable,
                 )
             if (other_boot_id := commands.find_other_boot(output.noise, mark)) is not None:
-                if self.recognize:  # raises OtherMachine unless it is the right host after a reboot
-                    unchecked_host = replace(self, boot_id="")
-                    self.recognize(unchecked_host, other_boot_id)
-                self._identity_confirmed = True
-                return attempt()
+                self._confirm_identity(other_boot_id)
+                return attempt()  # this time without the boot ID check
             if not output.began:
-                raise self._not_started(output.noise, rc, sudo_mode)
+                raise self._not_started_error(output.noise, rc, sudo_mode)
             self._identity_confirmed = True
             return Completed(tuple(argv), rc, output.stdout, output.stderr, self.clock.now() - began)
 
@@ -151,6 +148,13 @@ class Machine:
             )
         return done
 
+    def _confirm_identity(self, other_boot_id: str) -> None:
+        """Accept a host that has only rebooted. `recognize` raises OtherMachine for any other."""
+        if self.recognize:
+            unchecked_host = replace(self, boot_id="")
+            self.recognize(unchecked_host, other_boot_id)
+        self._identity_confirmed = True
+
     def ask_whether_up(self) -> Answer:
         """Run an empty command, without retries. A refused connection also proves that the machine is up."""
         once = replace(self, retry_timeout_s=0.0)
@@ -161,11 +165,11 @@ class Machine:
             return Answer(alive=refused or not isinstance(err, HostUnreachable), text=str(err))
         return Answer(alive=True, text=f"{self.name} is up and runs commands")
 
-    def _not_started(self, message: str, rc: int, sudo_mode: Sudo) -> HostError:
+    def _not_started_error(self, message: str, rc: int, sudo_mode: Sudo) -> HostError:
         """Return the error for a command that the login shell or sudo did not start."""
         last = message.splitlines()[-1][:256] if message else f"exit status {rc}"
         if sudo_mode is not Sudo.NONE and "sudo" in last:
-            return self._sudo_refuses(message)
+            return self._sudo_error(message)
         return HostLacks(
             f"{self.name}: {self._user} can log in, but cannot run commands: {last}",
             remedy=f"log in as another user, or check the login shell on {self.name}: `getent passwd {self._user}`",
@@ -264,7 +268,7 @@ class Machine:
             case "free":  # sudo needs no password
                 return Sudo.FREE
             case "password":
-                self._check_password()
+                self._ask_until_password_works()
                 return Sudo.PASSWORD
             case "tty":
                 raise HostAuthFailed(
@@ -276,8 +280,8 @@ class Machine:
             remedy="log in as root, or install sudo and allow it for the user",
         )
 
-    def _check_password(self) -> None:
-        """Test the password with an empty command. sudo reads up to three lines, which could be real input."""
+    def _ask_until_password_works(self) -> None:
+        """Test each password with an empty command. sudo reads up to three lines, which could be real input."""
         argv = ("sudo", "-k", "-S", "-p", "", "--", "sh", "-c", ":")
         while True:
             prompt = self._sudo_prompt
@@ -293,11 +297,14 @@ class Machine:
                 continue
             works_on_another_host = prompt != self._host_sudo_prompt and self.secrets.accepted(prompt)
             if not works_on_another_host:
-                raise self._sudo_refuses(output.stderr.decode(errors="replace"))
-            # Ask for a separate password for this host. From now on, `_sudo_prompt` returns this prompt.
-            self.secrets.secret(self._host_sudo_prompt)
+                raise self._sudo_error(output.stderr.decode(errors="replace"))
+            self._switch_to_host_password()
 
-    def _sudo_refuses(self, message: str) -> HostAuthFailed:
+    def _switch_to_host_password(self) -> None:
+        """Ask for a password for this host alone. Once it was asked for, it replaces the one that all hosts share."""
+        self.secrets.secret(self._host_sudo_prompt)
+
+    def _sudo_error(self, message: str) -> HostAuthFailed:
         """Return the error for a message of sudo. The login shell may have printed something before."""
         lines = [line for line in message.splitlines() if line.strip()] or ["no message"]
         why = next((line for line in reversed(lines) if "sudo" in line), lines[-1])
@@ -317,9 +324,9 @@ class Machine:
     @property
     def _sudo_prompt(self) -> str:
         """The password prompt: shared by all hosts, until this host rejects a password that another one accepted."""
-        return (
-            self._host_sudo_prompt if self.secrets.asked(self._host_sudo_prompt) else f"sudo password for {self._user}"
-        )
+        if self.secrets.asked(self._host_sudo_prompt):
+            return self._host_sudo_prompt
+        return f"sudo password for {self._user}"
 
     def _password(self) -> str:
         if password := self.secrets.secret(self._sudo_prompt):

@@ -37,7 +37,7 @@ class CommandOutput:
         self._file: IO[bytes] | None = None
         self._stdout_head = bytearray()
         self._stdout_tail = bytearray()
-        self._half_bytes = keep_bytes // 2 if keep_bytes is not None else None
+        self._bytes_per_end = keep_bytes // 2 if keep_bytes is not None else None
         self._omitted_bytes = 0
         self._stderr = bytearray()
         self._lines = (_LineSplitter(on_line), _LineSplitter(on_line)) if on_line else None
@@ -55,26 +55,26 @@ class CommandOutput:
             self._file.close()
 
     def out(self, chunk: bytes) -> None:
-        chunk = self._command_output(_STDOUT, chunk)
+        chunk = self._unwrap_and_forward(_STDOUT, chunk)
         if self._file is not None:
             self._file.write(chunk)
-        elif self._half_bytes is None:
+        elif self._bytes_per_end is None:
             self._stdout_head += chunk
         else:
-            first = chunk[: self._half_bytes - len(self._stdout_head)]
+            first = chunk[: self._bytes_per_end - len(self._stdout_head)]
             self._stdout_head += first
             self._stdout_tail += chunk[len(first) :]
             # Trim only at twice the limit, instead of for every chunk.
-            if len(self._stdout_tail) > 2 * self._half_bytes:
-                self._omitted_bytes += len(self._stdout_tail) - self._half_bytes
-                del self._stdout_tail[: -self._half_bytes]
+            if len(self._stdout_tail) > 2 * self._bytes_per_end:
+                self._omitted_bytes += len(self._stdout_tail) - self._bytes_per_end
+                del self._stdout_tail[: -self._bytes_per_end]
 
     def err(self, chunk: bytes) -> None:
-        self._stderr += self._command_output(_STDERR, chunk)
+        self._stderr += self._unwrap_and_forward(_STDERR, chunk)
         if len(self._stderr) > 2 * STDERR_BYTES:
             del self._stderr[:-STDERR_BYTES]
 
-    def _command_output(self, stream: int, chunk: bytes) -> bytes:
+    def _unwrap_and_forward(self, stream: int, chunk: bytes) -> bytes:
         """Return the part of a chunk that the command printed, and pass on its lines."""
         if self._marked:
             chunk = self._marked[stream].feed(chunk)
@@ -91,8 +91,10 @@ class CommandOutput:
     @property
     def noise(self) -> str:
         """The last text before the mark, preferably of stderr: from a login shell, sudo or a container runtime."""
-        texts = [stream.before.decode(errors="replace").strip() for stream in reversed(self._marked or ())]
-        return next((text for text in texts if text), "")
+        if self._marked is None:
+            return ""
+        on_stdout, on_stderr = (stream.noise.decode(errors="replace").strip() for stream in self._marked)
+        return on_stderr or on_stdout
 
     @property
     def stdout(self) -> bytes:
@@ -111,32 +113,33 @@ class _MarkedStream:
     def __init__(self, begin: bytes, end: bytes) -> None:
         self._begin = begin
         self._end = end
-        self._rest = b""
+        self._buffer = b""
         self._ended = False
         self.began = False
-        self.before = b""
+        self.noise = b""
 
     def feed(self, chunk: bytes) -> bytes:
         """Return the new output. Bytes that may be the beginning of a mark come with the next chunk."""
-        self._rest += chunk
+        self._buffer += chunk
         if not self.began:
-            before, self.began, self._rest = self._split(self._begin)
-            self.before = (self.before + before)[-NOISE_BYTES:]
+            noise, self.began = self._consume_until(self._begin)
+            self.noise = (self.noise + noise)[-NOISE_BYTES:]
         if not self.began or self._ended:
             return b""
-        output, self._ended, self._rest = self._split(self._end)
+        output, self._ended = self._consume_until(self._end)
         return output
 
-    def _split(self, mark: bytes) -> tuple[bytes, bool, bytes]:
-        """Return the bytes before `mark`, whether the mark is complete, and the bytes that are left."""
-        before, found, after = self._rest.partition(mark)
+    def _consume_until(self, mark: bytes) -> tuple[bytes, bool]:
+        """Take the bytes before `mark` out of the buffer. Return them, and whether the mark was found."""
+        consumed, found, self._buffer = self._buffer.partition(mark)
         if found:
-            return before, True, after
-        # If the data ends with the first bytes of the mark, hold those back until the next chunk.
-        start = before.rfind(mark[:1], -len(mark))
-        if start < 0 or not mark.startswith(before[start:]):
-            return before, False, b""
-        return before[:start], False, before[start:]
+            return consumed, True
+        mark_start = consumed.rfind(mark[:1], -len(mark))
+        ends_with_partial_mark = mark_start >= 0 and mark.startswith(consumed[mark_start:])
+        if ends_with_partial_mark:
+            self._buffer = consumed[mark_start:]
+            return consumed[:mark_start], False
+        return consumed, False
 
 
 class _LineSplitter:
@@ -144,19 +147,19 @@ class _LineSplitter:
 
     def __init__(self, on_line: Callable[[str], None]) -> None:
         self._on_line = on_line
-        self._rest = b""
+        self._buffer = b""
 
     def feed(self, chunk: bytes) -> None:
-        *lines, self._rest = (self._rest + chunk).split(b"\n")
+        *lines, self._buffer = (self._buffer + chunk).split(b"\n")
         for line in lines:
             self._pass_on(line)
-        if len(self._rest) > LINE_BYTES:
+        if len(self._buffer) > LINE_BYTES:
             self.flush()
 
     def flush(self) -> None:
-        if self._rest:
-            self._pass_on(self._rest)
-        self._rest = b""
+        if self._buffer:
+            self._pass_on(self._buffer)
+        self._buffer = b""
 
     def _pass_on(self, line: bytes) -> None:
         self._on_line(line.removesuffix(b"\r").decode(errors="backslashreplace"))

@@ -41,7 +41,9 @@ _HOSTS = re.compile(r"^[ \t]*host[ \t=]+(.+)", re.IGNORECASE | re.MULTILINE)
 _SPECIFIC_HOST_BLOCK = re.compile(
     r"line \d+: (?:Applying options for (?![*?]+$)|Skipping Host block because of negated match)"
 )
+#: Such as `checking match for 'host node-*,cp-1' host cp-1 originally cp-1`.
 _MATCH_LINE = re.compile(r"checking match for '(?:.*?\bhost[\s=]+\"?(?P<patterns>[^\"'\s]+))?", re.IGNORECASE)
+#: Such as `config line 3: not matched '!host "cp-1"'`.
 _MATCH_RESULT = re.compile(r"line \d+: (?P<failed>not )?matched '(?P<negated>!?)(?:original)?host\b", re.IGNORECASE)
 
 
@@ -51,7 +53,7 @@ class SshSettings:
 
     name: str  # what ssh was asked for
     values: Mapping[str, Sequence[str]]
-    named: bool  # a Host or Match line is for this name, not for all hosts
+    has_own_block: bool  # a Host or Match line is for this name, not for all hosts
 
     def all(self, key: str) -> tuple[str, ...]:
         """Return all values of a keyword. Source: ssh_config(5): `none` means no value."""
@@ -114,7 +116,7 @@ class SettingsReader:
             values: dict[str, list[str]] = {}
             for key, _, value in (line.partition(" ") for line in done.stdout.splitlines()):
                 values.setdefault(key.lower(), []).append(value)
-            return SshSettings(name, values, _is_named(messages))
+            return SshSettings(name, values, _has_own_block(messages))
         if any(line.startswith("No user exists for uid") for line in messages):
             return self._read_without_ssh(name, user, port, f"ssh needs an account with a name ({messages[-1]})")
         why = [line for line in messages if line and not re.match(r"debug\d: |OpenSSH_|.*: terminating, ", line)]
@@ -165,27 +167,36 @@ class SettingsReader:
             ) from err
         values = {key: tuple(value) if isinstance(value, list) else (str(value),) for key, value in settings.items()}
         overrides = {key: (str(value),) for key, value in (("user", user), ("port", port)) if value}
-        specific_patterns = [pattern for pattern in patterns if pattern.strip("*?")]  # more than wildcards
-        named = any(fnmatch(name, pattern) for pattern in specific_patterns)
-        return SshSettings(name, {**_DEFAULTS, "user": (account,), **values, **overrides}, named)
+        specific_patterns = [pattern for pattern in patterns if not _is_only_wildcards(pattern)]
+        has_own_block = any(fnmatch(name, pattern) for pattern in specific_patterns)
+        return SshSettings(name, {**_DEFAULTS, "user": (account,), **values, **overrides}, has_own_block)
 
 
-def _is_named(messages: Sequence[str]) -> bool:
+def _has_own_block(messages: Sequence[str]) -> bool:
     """Return whether a Host or Match line is for the name that ssh was asked for, and not for all hosts."""
     is_catch_all = False  # the current Match line has a pattern of only wildcards, or none
     for line in messages:
         if _SPECIFIC_HOST_BLOCK.search(line):
             return True
         if match := _MATCH_LINE.search(line):
-            is_catch_all = any(not pattern.strip("*?") for pattern in (match["patterns"] or "").split(","))
-        if match := _MATCH_RESULT.search(line):
-            condition_holds = not match["failed"]  # for `!host`, ssh logs the result after the negation
-            pattern_matches = not condition_holds if match["negated"] else condition_holds
-            # The name is singled out if a specific pattern matches it, or if a catch-all pattern excludes it.
-            singled_out = not pattern_matches if is_catch_all else pattern_matches
-            if singled_out:
+            is_catch_all = any(_is_only_wildcards(pattern) for pattern in (match["patterns"] or "").split(","))
+        if result := _MATCH_RESULT.search(line):
+            name_matches = _name_matches_patterns(result)
+            if name_matches and not is_catch_all:  # `Match host cp-1`
+                return True
+            if is_catch_all and not name_matches:  # `Match host *,!cp-1`
                 return True
     return False
+
+
+def _name_matches_patterns(result: re.Match[str]) -> bool:
+    if result["negated"]:  # `Match !host cp-1` fails for the name cp-1
+        return bool(result["failed"])
+    return not result["failed"]
+
+
+def _is_only_wildcards(pattern: str) -> bool:
+    return not pattern.strip("*?")
 
 
 def account_home() -> Path:

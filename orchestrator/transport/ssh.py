@@ -99,7 +99,9 @@ class ConnectionPool:
         keys: dict[str, HostKey] = {}
         with contextlib.suppress(paramiko.ssh_exception.IncompatiblePeer):
             for _ in _ALGORITHMS:
-                transport = self._handshake(route, [kind for kind in _ALGORITHMS if kind not in keys], only=True)
+                transport = self._handshake(
+                    route, [kind for kind in _ALGORITHMS if kind not in keys], only_these_kinds=True
+                )
                 key = _host_key(transport)
                 transport.close()
                 keys[key.kind] = key
@@ -111,22 +113,22 @@ class ConnectionPool:
                 transport.close()
             self._jumps.clear()
 
-    def _handshake(self, route: Route, kinds: Sequence[str], *, only: bool = False) -> paramiko.Transport:
+    def _handshake(self, route: Route, kinds: Sequence[str], *, only_these_kinds: bool = False) -> paramiko.Transport:
         """Connect to a host at the first of its addresses that responds. Its key is not checked yet."""
-        # Ask for host keys of these `kinds` first, or `only` for them. Source: sshconnect2.c, `order_hostkeyalgs`.
+        # Ask for host keys of these `kinds` first. Source: sshconnect2.c, `order_hostkeyalgs`.
         hop: Hop | None = route[-1]
         errors = []
         while hop is not None:
             try:
                 self._backoff.check((route, hop.address))
                 with self._backoff.counting_failures((route, hop.address)):
-                    return self._handshake_at((*route[:-1], hop), kinds, only=only)
+                    return self._handshake_at((*route[:-1], hop), kinds, only_these_kinds=only_these_kinds)
             except HostUnreachable as err:
                 errors.append(err)
-                hop = hop.instead  # the same host at its next address, or None
+                hop = hop.fallback  # the same host at its next address, or None
         raise merge_errors(errors)
 
-    def _handshake_at(self, route: Route, kinds: Sequence[str], *, only: bool) -> paramiko.Transport:
+    def _handshake_at(self, route: Route, kinds: Sequence[str], *, only_these_kinds: bool) -> paramiko.Transport:
         hop = route[-1]
         sock = self._socket(route)
         transport = _ClosingTransport(sock, default_window_size=_WINDOW_BYTES)
@@ -136,7 +138,7 @@ class ConnectionPool:
         options.ciphers = _CIPHERS
         options.digests = _MACS
         kinds = [kind for kind in kinds if kind in _ALGORITHMS]
-        if not only:
+        if not only_these_kinds:
             kinds = [*kinds, *_ALGORITHMS]
         options.key_types = tuple(dict.fromkeys(algorithm for kind in kinds for algorithm in _ALGORITHMS[kind]))
         done = threading.Event()
@@ -146,7 +148,7 @@ class ConnectionPool:
                 raise transport.get_exception() or paramiko.SSHException("the SSH handshake timed out")
         except paramiko.ssh_exception.IncompatiblePeer as err:
             transport.close()
-            if only:
+            if only_these_kinds:
                 raise  # tells `keys` that the host has none of these types
             raise HostError(
                 f"{hop.alias} ({hop}): no common SSH algorithms: {err}", remedy="upgrade the SSH server on that host"
@@ -161,7 +163,7 @@ class ConnectionPool:
         """Return a TCP connection to the last host of a route, or an equivalent through a proxy or jump host."""
         *jumps, hop = route
         if jumps:
-            return self._forwarded(tuple(jumps), hop)
+            return self._open_tunnel(tuple(jumps), hop)
         if hop.proxy_command:
             return ProxyCommandSocket(hop.proxy_command)
         try:
@@ -174,7 +176,7 @@ class ConnectionPool:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(UNACKNOWLEDGED_S * 1000))
         return sock
 
-    def _forwarded(self, jumps: Route, hop: Hop) -> Any:
+    def _open_tunnel(self, jumps: Route, hop: Hop) -> Any:
         with self._mutex:
             lock = self._locks.setdefault(jumps, threading.Lock())
         with lock:
@@ -236,10 +238,10 @@ class SshTransport:
                 rc = Exchange(channel, stdin, output, deadline).run(commands.line(argv))
             except ssh_channel.RequestRefused as err:
                 if self._has_run_a_command:  # so commands are allowed, but the host may have too many processes now
-                    raise self._lost(err) from err
-                raise self._lacks("ForceCommand", "does not allow commands") from err
+                    raise self._handle_lost_connection(err) from err
+                raise self._unsupported_error("ForceCommand", "does not allow commands") from err
             except BROKEN as err:
-                raise self._lost(err, repeatable=repeatable) from err
+                raise self._handle_lost_connection(err, repeatable=repeatable) from err
             self._has_run_a_command = True
             return rc
 
@@ -249,18 +251,20 @@ class SshTransport:
             try:
                 ssh_channel.open_service(channel, service, silence_s)
             except ssh_channel.RequestRefused as err:
-                raise self._lacks(f"`Subsystem {service} internal-{service}`", f"does not offer {service}") from err
+                raise self._unsupported_error(
+                    f"`Subsystem {service} internal-{service}`", f"does not offer {service}"
+                ) from err
             except BROKEN as err:
-                raise self._lost(err) from err
-            return talk(ChannelStream(channel, self._lost))
+                raise self._handle_lost_connection(err) from err
+            return talk(ChannelStream(channel, self._handle_lost_connection))
 
-    def _lacks(self, setting: str, what: str) -> HostLacks:
+    def _unsupported_error(self, setting: str, what: str) -> HostLacks:
         alias = self._host.alias
         return HostLacks(
             f"{alias}: its SSH server {what}", remedy=f"see {setting} in {alias}'s sshd_config, or use another host"
         )
 
-    def _lost(self, err: BaseException, *, repeatable: bool = True) -> HostError:
+    def _handle_lost_connection(self, err: BaseException, *, repeatable: bool = True) -> HostError:
         if isinstance(err, TimeoutError):
             self.close()  # the host would not respond on another channel either
         return connection_lost(self._host.alias, error_text(err), repeatable=repeatable)
@@ -367,15 +371,18 @@ class ProxyCommandSocket(socket.socket):
     def message(self) -> str:
         """Return the end of the command's stderr."""
         with self._lock:
-            if not self._stderr.closed:
-                self._stderr.seek(0)
-                self._message = self._stderr.read().decode(errors="replace").strip()[-256:]
+            self._save_stderr()
             return self._message
+
+    def _save_stderr(self) -> None:
+        if not self._stderr.closed:
+            self._stderr.seek(0)
+            self._message = self._stderr.read().decode(errors="replace").strip()[-256:]
 
     def close(self) -> None:
         super().close()
         with self._lock:
-            self.message()  # saves the text before its file is closed
+            self._save_stderr()
             if self._process.poll() is None:
                 self._process.terminate()
                 with contextlib.suppress(subprocess.TimeoutExpired):

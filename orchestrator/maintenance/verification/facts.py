@@ -20,6 +20,8 @@ STABLE_S = 30.0
 _REMOVAL_TAINTS = ("ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted")
 _KEEP_PODS_RUNNING = ("ReplicaSet", "StatefulSet", "DaemonSet", "ReplicationController")
 
+ProblemsByNode = dict[str, dict[str, str]]
+
 
 class WorkloadHealth(msgspec.Struct, frozen=True, omit_defaults=True):
     """The pods of one workload. Those that keep restarting do not count as Ready."""
@@ -34,9 +36,9 @@ class WorkloadHealth(msgspec.Struct, frozen=True, omit_defaults=True):
 class ClusterHealth(msgspec.Struct, frozen=True, kw_only=True):
     """A cluster at one moment. Journals and rollouts store this, so never rename a field."""
 
-    nodes: dict[str, dict[str, str]] = {}  # node -> condition -> its problem
+    nodes: ProblemsByNode = {}  # node -> condition -> its problem
     workloads: dict[str, WorkloadHealth] = {}  # by `workload_key`; Jobs and pods without a controller are left out
-    daemons: dict[str, dict[str, str]] = {}  # node -> DaemonSet or static pod -> its problem there
+    daemons: ProblemsByNode = {}  # node -> DaemonSet or static pod -> its problem there
     restarts: dict[str, int] = {}  # UID of a pod -> its restarts, if it has any
     checks: dict[str, str] = {}  # `CHECK: SUBJECT` -> the problem that one of the user's checks reports
 
@@ -45,13 +47,13 @@ def cluster_health(
     nodes: Collection[Node], pods: Collection[Pod], workloads: Collection[Workload], restarting: Collection[str]
 ) -> ClusterHealth:
     """Sum up a cluster. `restarting` has the UIDs of pods that are only Ready between their crashes."""
-    keys = {workload.uid: workload_key(workload) for workload in workloads}
+    key_by_uid = {workload.uid: workload_key(workload) for workload in workloads}
     wanted: Counter[str] = Counter()
     for workload in workloads:
         if workload.kind in _KEEP_PODS_RUNNING and workload.wanted is not None:
-            wanted[keys[workload.uid]] += workload.wanted
-    members: dict[str, list[Pod]] = {key: [] for key in wanted}
-    daemons: dict[str, dict[str, str]] = {}
+            wanted[key_by_uid[workload.uid]] += workload.wanted
+    pods_by_workload: dict[str, list[Pod]] = {key: [] for key in wanted}
+    daemons: ProblemsByNode = {}
     for pod in pods:
         if pod.finished or pod.completes or pod.deleting_since is not None:  # `completes`: like a Job's pod
             continue
@@ -59,15 +61,15 @@ def cluster_health(
             if pod.waiting_reason == "CrashLoopBackOff" and not pod.ready:
                 daemons.setdefault(pod.node, {})[f"Pod {pod.key}"] = _pod_problem(pod, restarting)
         elif owner := pod.controller:
-            key = keys.get(owner.uid, f"{owner.kind} {pod.namespace}/{owner.name}")
-            members.setdefault(key, []).append(pod)
+            key = key_by_uid.get(owner.uid, f"{owner.kind} {pod.namespace}/{owner.name}")
+            pods_by_workload.setdefault(key, []).append(pod)
             if owner.kind == "DaemonSet" and (problem := _pod_problem(pod, restarting)):
                 daemons.setdefault(pod.node, {})[key] = problem
 
     revision_of = revisions(workloads)
-    failures = {keys[workload.uid]: workload.failure for workload in workloads if workload.failure}
+    failures = {key_by_uid[workload.uid]: workload.failure for workload in workloads if workload.failure}
     health = {}
-    for key, workload_pods in members.items():
+    for key, workload_pods in pods_by_workload.items():
         problems = [problem for pod in workload_pods if (problem := _pod_problem(pod, restarting))]
         health[key] = WorkloadHealth(
             ready=len(workload_pods) - len(problems),
@@ -103,20 +105,20 @@ class HealthTracker:
             namespace_pods = pods_in.get(name, ())
             namespace_workloads = workloads_in.get(name, ())
             inputs = namespace_pods, namespace_workloads, restarting_in.get(name)
-            previous, part = self._namespaces.get(name, (None, None))
-            if part is None or inputs != previous:
-                part = cluster_health((), namespace_pods, namespace_workloads, restarting)
-            namespaces[name] = inputs, part
-            total.workloads.update(part.workloads)
-            total.restarts.update(part.restarts)
-            for node, problems in part.daemons.items():
+            previous_inputs, namespace_health = self._namespaces.get(name, (None, None))
+            if namespace_health is None or inputs != previous_inputs:
+                namespace_health = cluster_health((), namespace_pods, namespace_workloads, restarting)
+            namespaces[name] = inputs, namespace_health
+            total.workloads.update(namespace_health.workloads)
+            total.restarts.update(namespace_health.restarts)
+            for node, problems in namespace_health.daemons.items():
                 total.daemons.setdefault(node, {}).update(problems)
         self._namespaces = dict(namespaces)
         return total
 
 
-def _node_health(nodes: Collection[Node]) -> dict[str, dict[str, str]]:
-    health: dict[str, dict[str, str]] = {node.name: {} for node in nodes}
+def _node_health(nodes: Collection[Node]) -> ProblemsByNode:
+    health: ProblemsByNode = {node.name: {} for node in nodes}
     for node in having(nodes, _has_problems):
         health[node.name] = node.problems
     for node in having(nodes, _is_being_removed):
@@ -261,22 +263,24 @@ def _spec_change_excuse(key: str, before: ClusterHealth, now: ClusterHealth, sco
 
 def with_earlier(now: ClusterHealth, earlier: ClusterHealth) -> ClusterHealth:
     """Return the baseline of a run that follows an unfinished one: what has broken since then still counts."""
-
-    def common_problems(new: dict[str, dict[str, str]], old: dict[str, dict[str, str]]) -> dict[str, dict[str, str]]:
-        """Keep only the problems that both have. A node that the earlier run did not know keeps all of its own."""
-        by_node = dict(new)
-        for node in new.keys() & earlier.nodes.keys():
-            by_node[node] = {key: text for key, text in new[node].items() if key in old.get(node, ())}
-        return by_node
-
     workloads = dict(now.workloads)
     for key, previous in earlier.workloads.items():
         if key in workloads and previous.ready > workloads[key].ready:
             workloads[key] = previous
     return ClusterHealth(
-        nodes=common_problems(now.nodes, earlier.nodes),
+        nodes=_preexisting_problems(now.nodes, earlier.nodes, earlier_nodes=earlier.nodes),
         workloads=workloads,
-        daemons=common_problems(now.daemons, earlier.daemons),
+        daemons=_preexisting_problems(now.daemons, earlier.daemons, earlier_nodes=earlier.nodes),
         restarts=earlier.restarts,
         checks={key: text for key, text in now.checks.items() if key in earlier.checks},
     )
+
+
+def _preexisting_problems(
+    now: ProblemsByNode, earlier: ProblemsByNode, *, earlier_nodes: Collection[str]
+) -> ProblemsByNode:
+    """Drop the problems that are new since the earlier run. A node that has joined since then keeps all of them."""
+    by_node = dict(now)
+    for node in set(earlier_nodes).intersection(now):
+        by_node[node] = {key: text for key, text in now[node].items() if key in earlier.get(node, ())}
+    return by_node

@@ -55,29 +55,37 @@ def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
         waves = list(plan.waves)  # the run leaves the cluster stopped, so it only records the baseline
     else:
         final = VerifyCluster.Params(changed=plan.nodes(), probes_sample=True, may_lack_access=True)
-        waves = [*plan.waves, _single_step_wave(_step_next_to(list(plan.steps())[-1], final, request))]
+        last = list(plan.steps())[-1]
+        waves = [*plan.waves, _single_step_wave(_step_next_to(last, final, request))]
 
-    verified = [step.params for step in replace(plan, waves=tuple(waves)).steps_of(VerifyCluster.Params)]
-    probed = tuple(dict.fromkeys(node for each in verified for node in each.changed))
-    # The other modes get None, which turns off all probes before the run, even those of the sample.
-    probed_by_mode: dict[Verification, tuple[str, ...]] = {Verification.EACH_NODE: probed, Verification.AT_THE_END: ()}
+    cluster_checks = [step.params for step in replace(plan, waves=tuple(waves)).steps_of(VerifyCluster.Params)]
+    baseline = _step_next_to(first, _baseline_params(plan, cluster_checks, request), request)
+    return replace(plan, waves=(_single_step_wave(baseline), *waves))
+
+
+def _baseline_params(
+    plan: Plan, cluster_checks: Collection[VerifyCluster.Params], request: VerificationRequest
+) -> RecordBaseline.Params:
+    """Return what to record before the run, so that the cluster checks can compare with it."""
+    changed_nodes = tuple(dict.fromkeys(node for check in cluster_checks for node in check.changed))
+    nodes_to_probe = changed_nodes if request.mode is Verification.EACH_NODE else ()
+    probes_before_run = request.mode in (Verification.EACH_NODE, Verification.AT_THE_END)
     gates_run_user_checks = any(step.params.custom for step in plan.steps_of(HealthGate.Params))
-    baseline = RecordBaseline.Params(
+    return RecordBaseline.Params(
         probes_enabled=request.probes_enabled,
-        probed=probed_by_mode.get(request.mode),
-        probes_sample=any(each.probes_sample for each in verified),
+        probed=nodes_to_probe if probes_before_run else None,
+        probes_sample=any(check.probes_sample for check in cluster_checks),
         api_may_be_down=request.mode is not Verification.EACH_NODE,
         checks=() if gates_run_user_checks else request.checks,
         displaced=request.displaced,
         earlier=request.earlier,
     )
-    return replace(plan, waves=(_single_step_wave(_step_next_to(first, baseline, request)), *waves))
 
 
 def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
     """Check what an unfinished run has changed, unless this one starts with the same nodes, and so may repair them."""
     changed = request.earlier.changed_nodes if request.earlier else ()
-    first_nodes = next(filter(None, map(_changed_nodes, plan.waves)), ())
+    first_nodes = next(filter(None, map(_nodes_finished_in, plan.waves)), ())
     starts_with_changed_nodes = set(first_nodes) <= set(changed)
     if changed and not starts_with_changed_nodes:
         yield _single_step_wave(
@@ -87,8 +95,8 @@ def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wav
 
 def _waves_with_checks(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
     """Yield the plan's waves with a probe before each uncordon, and a cluster check after each batch of nodes."""
-    batches = {number: nodes for number, wave in enumerate(plan.waves) if (nodes := _changed_nodes(wave))}
-    ends_of_control_plane = _ends_of_control_plane(plan, batches)
+    batches = {number: nodes for number, wave in enumerate(plan.waves) if (nodes := _nodes_finished_in(wave))}
+    last_control_plane_batches = _last_control_plane_batches(plan, batches)
     last_batch = max(batches, default=None)
     for number, original in enumerate(plan.waves):
         wave = Wave(tuple(_with_probe(lane, request) for lane in original.lanes))
@@ -102,45 +110,43 @@ def _waves_with_checks(plan: Plan, request: VerificationRequest) -> Iterator[Wav
             params = VerifyCluster.Params(
                 changed=changed,
                 probes=tuple(step.id for step in steps if step.action == ProbeNode.name),
-                probes_sample=number in ends_of_control_plane,
+                probes_sample=number in last_control_plane_batches,
                 precondition=True,  # a resumed run repeats the check
             )
             yield _single_step_wave(_step_next_to(steps[0], params, request))
 
 
-def _changed_nodes(wave: Wave) -> tuple[str, ...]:
+def _nodes_finished_in(wave: Wave) -> tuple[str, ...]:
     """Return the nodes whose work ends in this wave with a health check, and that stay in the cluster."""
     changed = []
     for lane in wave.lanes:
         gates = [step for step in lane.steps if step.action == HealthGate.name]
         leaves_service = any(step.params.takes_out for step in lane.steps)
-        # A gate with the health condition "node" waits for the lane's own node, so that node was changed too.
-        has_worked = leaves_service or any("node" in gate.params.checks for gate in gates)
-        if gates and has_worked and not any(step.action == REMOVE_NODE for step in lane.steps):
+        waits_for_own_node = any("node" in gate.params.checks for gate in gates)
+        is_removed = any(step.action == REMOVE_NODE for step in lane.steps)
+        if gates and (leaves_service or waits_for_own_node) and not is_removed:
             changed.append(lane.node)
     return tuple(changed)
 
 
-def _ends_of_control_plane(plan: Plan, batches: Collection[int]) -> set[int]:
+def _last_control_plane_batches(plan: Plan, batches: Collection[int]) -> set[int]:
     """Return the waves that finish a control plane's upgrade, which replaces kube-proxy and CoreDNS everywhere."""
     control_planes = plan.control_planes
-    upgrading: set[int] = set()
+    control_plane_batches: set[int] = set()
     for number in batches:
         steps = (step for lane in plan.waves[number].lanes if lane.node in control_planes for step in lane.steps)
         if any(step.action in _CHANGE_COMPONENTS for step in steps):
-            upgrading.add(number)
-    unfinished = {number for number, next_batch in pairwise(batches) if next_batch in upgrading}
-    return upgrading - unfinished
+            control_plane_batches.add(number)
+    followed_by_another = {number for number, next_batch in pairwise(batches) if next_batch in control_plane_batches}
+    return control_plane_batches - followed_by_another
 
 
 def _with_probe(lane: Lane, request: VerificationRequest) -> Lane:
     steps = [_with_timeout(step, request) for step in lane.steps]
     back_in_service = next((step for step in steps if step.action in _BACK_IN_SERVICE), None)
     if back_in_service and request.probes_enabled:
-        steps.insert(
-            steps.index(back_in_service),
-            _step_next_to(back_in_service, ProbeNode.Params(only_if=back_in_service.params.only_if), request),
-        )
+        probe = ProbeNode.Params(only_if=back_in_service.params.only_if)
+        steps.insert(steps.index(back_in_service), _step_next_to(back_in_service, probe, request))
     return Lane(lane.node, tuple(steps))
 
 

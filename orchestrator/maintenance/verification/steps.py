@@ -5,6 +5,7 @@ The baseline is the cluster's health before the run. The sample is a few healthy
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -63,7 +64,6 @@ class RecordBaseline(RunOnce):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:
         params = step.params
-        baseline = RunBaseline(probes_enabled=params.probes_enabled, displaced=params.displaced)
         try:
             if params.api_may_be_down:
                 writer.ping_api()
@@ -72,18 +72,13 @@ class RecordBaseline(RunOnce):
             if not (params.api_may_be_down or isinstance(err, ApiForbidden)):
                 raise
             why = str(err) if isinstance(err, ApiForbidden) else "the API was not available before the run"
-            if params.earlier and params.earlier.health:
-                # Reuse the earlier baseline, with those of its checks that the user still asks for.
-                unchanged = tuple(check for check in params.earlier.checks if _as_configured(check) in params.checks)
-                run.note(
-                    notes.BASELINE, replace(params.earlier, probes_enabled=params.probes_enabled, checks=unchanged)
-                )
-            else:
-                run.note(notes.BASELINE, replace(baseline, unread=why))
+            run.note(notes.BASELINE, _baseline_without_api(params, why))
             return
+
+        baseline = RunBaseline(probes_enabled=params.probes_enabled, displaced=params.displaced)
         results = [result for result in first_results(writer, params.checks, self.clock.wall) if not result.error]
         health = replace(health, checks=check_problems(results))
-        probes = self._probe(writer, params, run)
+        probes = self._run_probe_pods(writer, params, run)
         if params.earlier and params.earlier.health:
             health = with_earlier(health, params.earlier.health)
             baseline = replace(baseline, changed_nodes=params.earlier.changed_nodes)
@@ -92,7 +87,7 @@ class RecordBaseline(RunOnce):
         checks = tuple(replace(result.check, needs_watchdog=result.has_watchdog) for result in results)
         run.note(notes.BASELINE, replace(baseline, health=health, probes=probes, checks=checks))
 
-    def _probe(self, writer: ClusterWriter, params: Params, run: StepContext) -> dict[str, ProbeResult] | None:
+    def _run_probe_pods(self, writer: ClusterWriter, params: Params, run: StepContext) -> dict[str, ProbeResult] | None:
         """Return the probe results by node, or None. An earlier run's result is reused if its pod started."""
         earlier: dict[str, ProbeResult] = {}
         if params.earlier and params.earlier.probes:
@@ -100,22 +95,37 @@ class RecordBaseline(RunOnce):
         if not params.probes_enabled or params.probed is None:
             return earlier or None
         nodes = writer.nodes()
-        wanted = {node.name for node in nodes if not node.problems}.intersection(params.probed)
-        if params.probes_sample:
-            wanted.update(node.name for node in sample_of(nodes))
-        elif params.probed and not wanted:  # new nodes are compared with one that exists
-            wanted.update(node.name for node in sample_of(nodes)[:1])
+        wanted = _nodes_to_probe(nodes, params.probed, with_sample=params.probes_sample)
         results = {name: result for name, result in earlier.items() if START in result.passed}
-        chosen = [node for node in nodes if node.name in wanted and node.name not in results]
+        to_probe = [node for node in nodes if node.name in wanted and node.name not in results]
         checks = dict.fromkeys(wanted, ALL_CHECKS)
-        results |= run_probes(writer, run, chosen, checks)
+        results |= run_probes(writer, run, to_probe, checks)
         # One lost packet must not turn off a check for the whole run.
         outliers = nodes_to_retry(results)
-        results |= run_probes(writer, run, [node for node in chosen if node.name in outliers], checks)
+        results |= run_probes(writer, run, [node for node in to_probe if node.name in outliers], checks)
         return results or None
 
     def result(self, facts: StepFacts, step: Step[Any]) -> str:
         return "recorded"
+
+
+def _nodes_to_probe(nodes: Sequence[Node], requested: Sequence[str], *, with_sample: bool) -> set[str]:
+    """Return the requested nodes that exist and are healthy, plus nodes of the sample if needed."""
+    names = {node.name for node in nodes if not node.problems}.intersection(requested)
+    if with_sample:
+        names.update(node.name for node in sample_of(nodes))
+    elif requested and not names:  # new nodes are compared with one that exists
+        names.update(node.name for node in sample_of(nodes)[:1])
+    return names
+
+
+def _baseline_without_api(params: RecordBaseline.Params, why: str) -> RunBaseline:
+    """Return the earlier run's baseline, or else an empty one that says why the cluster could not be read."""
+    earlier = params.earlier
+    if earlier and earlier.health:
+        still_configured = tuple(check for check in earlier.checks if _as_configured(check) in params.checks)
+        return replace(earlier, probes_enabled=params.probes_enabled, checks=still_configured)
+    return RunBaseline(probes_enabled=params.probes_enabled, displaced=params.displaced, unread=why)
 
 
 def _as_configured(check: HealthCheck) -> HealthCheck:

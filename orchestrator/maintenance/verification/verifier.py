@@ -84,7 +84,7 @@ class Verifier:
         )
         self.summary = HealthSummary(not_compared=self.baseline.unread)
         self.passed_nodes: set[str] = set()  # they are not probed again
-        self._passed_anywhere: set[str] = set()  # checks that no policy forbids, since all probe pods are alike
+        self._checks_passed_on_any_node: set[str] = set()  # no policy blocks these: all probe pods are alike
 
     def compare(self) -> list[Regression]:
         """Compare the whole cluster with the baseline."""
@@ -115,18 +115,10 @@ class Verifier:
         if not self.baseline.probes_enabled:
             return []
         before = self.baseline.probes
-        checks = {}
-        for name in (node.name for node in nodes if node.name not in self.passed_nodes):
-            required = BASIC_CHECKS if before is None else required_checks(before, name)
-            if name in self._scope.accepted:
-                self._record_pass(name, ProbeResult(not_checked="accepted"))
-            elif START in required:
-                checks[name] = required
-            else:  # the baseline does not show that a probe pod can start here, so nothing is required
-                self._record_pass(name, ProbeResult())
+        checks = self._assign_checks_or_pass(nodes)
         regressions = []
         results = run_probes(self._writer, self._run, [node for node in nodes if node.name in checks], checks)
-        self._passed_anywhere.update(check for result in results.values() for check in result.passed)
+        self._checks_passed_on_any_node.update(check for result in results.values() for check in result.passed)
         for name, result in results.items():
             if cordoned and result.needs_workloads:
                 continue  # neither passed nor failed: DNS or webhook pods may be waiting for the uncordon
@@ -143,6 +135,20 @@ class Verifier:
                 regressions.append(Regression(name, f"{name}: {result.problem}"))
         return regressions
 
+    def _assign_checks_or_pass(self, nodes: Sequence[Node]) -> Mapping[str, Collection[str]]:
+        """Return the checks that each node still has to pass. Record a pass for the nodes that need none."""
+        before = self.baseline.probes
+        checks = {}
+        for name in (node.name for node in nodes if node.name not in self.passed_nodes):
+            required = BASIC_CHECKS if before is None else required_checks(before, name)
+            if name in self._scope.accepted:
+                self._record_pass(name, ProbeResult(not_checked="accepted"))
+            elif START in required:
+                checks[name] = required
+            else:  # the baseline does not show that a probe pod can start here, so nothing is required
+                self._record_pass(name, ProbeResult())
+        return checks
+
     def _policy_explains(self, result: ProbeResult) -> bool:
         """Return whether a failed probe can be put down to a network policy instead of the run."""
         if self.baseline.probes is not None:  # only checks that passed before the run were tried
@@ -150,7 +156,7 @@ class Verifier:
         has_other_cause = START in result.failed or result.needs_workloads
         if has_other_cause:
             return False
-        if any(check in self._passed_anywhere for check in result.failed):
+        if any(check in self._checks_passed_on_any_node for check in result.failed):
             return False
         policy_after_s = min(POLICY_AFTER_S, self._run.step.timeout_s or POLICY_AFTER_S)
         return self._run.clock.now() - self._began >= policy_after_s and may_be_blocked_by_policy(self._writer)
