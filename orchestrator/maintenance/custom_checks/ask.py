@@ -52,26 +52,37 @@ def first_results(
         if not check.objects:
             runnable.append(check)
             continue
-        kind, _ = objects.kind_and_name(check)
         try:
-            # Most clusters have none of the built-in checks' groups, which is much cheaper to find out.
-            if check.optional and _is_group_missing(kind, groups):
-                continue
-            if check.optional and not any(each.is_called(kind) for each in types()):
-                if check.source != BUILT_IN and (meant := references.misspelled_type(kind, types())):
-                    why = f"the cluster has no resource type `{kind}`: did you mean `{meant}`?"
-                    failed.append(CheckResult(check, error=why))
-                continue
-            resource = objects.find_type(kind, types())
+            if resource := _resolve_type(check, groups, types):
+                namespace = check.namespace if resource.namespaced else ""
+                runnable.append(msgspec.structs.replace(check, path=resource.path(namespace)))
         except ValueError as err:
             failed.append(CheckResult(check, error=str(err), mistaken=True))
-        except OrchestratorError as err:
+        except (_LikelyTypoError, OrchestratorError) as err:
             failed.append(CheckResult(check, error=str(err)))
-        else:
-            namespace = check.namespace if resource.namespaced else ""
-            runnable.append(msgspec.structs.replace(check, path=resource.path(namespace)))
-    results = run_all(runnable, _FirstRound(source, types, wall()).ask)
+    results = run_all(runnable, _ValidatingRunner(source, types, wall()).run)
     return [*results.values(), *failed]
+
+
+class _LikelyTypoError(Exception):
+    """The cluster lacks the type of an optional check, but has one with almost the same name."""
+
+
+def _resolve_type(
+    check: HealthCheck, served_groups: Callable[[], Iterable[str]], served_types: Callable[[], Sequence[ResourceType]]
+) -> ResourceType | None:
+    """Return the type of the check's objects; None to skip the check. Raise ValueError if unknown or ambiguous."""
+    kind, _ = objects.kind_and_name(check)
+    if not check.optional:
+        return objects.find_type(kind, served_types())
+    # Most clusters have none of the built-in checks' groups, which is much cheaper to find out.
+    if _is_group_missing(kind, served_groups):
+        return None
+    if any(resource.is_called(kind) for resource in served_types()):
+        return objects.find_type(kind, served_types())
+    if check.source != BUILT_IN and (meant := references.misspelled_type(kind, served_types())):
+        raise _LikelyTypoError(f"the cluster has no resource type `{kind}`: did you mean `{meant}`?")
+    return None
 
 
 def _is_group_missing(kind: str, served_groups: Callable[[], Iterable[str]]) -> bool:
@@ -79,7 +90,7 @@ def _is_group_missing(kind: str, served_groups: Callable[[], Iterable[str]]) -> 
     return "." in kind and not any(kind.endswith(f".{group}") for group in served_groups())
 
 
-class _FirstRound:
+class _ValidatingRunner:
     """Runs checks, and verifies what the user's own checks refer to. A schema is read once, and only if needed."""
 
     def __init__(self, source: CheckSource, types: Callable[[], Sequence[ResourceType]], now: float) -> None:
@@ -89,7 +100,7 @@ class _FirstRound:
         self._documents: dict[str, OpenApiDocument] = {}
         self._documents_lock = threading.Lock()
 
-    def ask(self, check: HealthCheck) -> CheckResult:
+    def run(self, check: HealthCheck) -> CheckResult:
         find_mistake = None if check.source == BUILT_IN else self._find_mistake
         result = _run_check(self._source, self._now, check, find_mistake)
         why = result.problems.get(NO_SUBJECT, "")
@@ -103,7 +114,7 @@ class _FirstRound:
         if why := references.unknown_condition(check, resource, manifests):
             return why
         for field in references.unseen_fields(check, manifests):
-            if why := self._schema(resource).why_impossible(field.path, field.value):
+            if why := self._load_schema(resource).why_impossible(field.path, field.value):
                 return why
         passes_without_objects = not manifests and wait_for.DELETE in map(str.lower, check.wait_for)
         namespace_must_exist = resource.namespaced and check.namespace and not check.optional
@@ -113,7 +124,7 @@ class _FirstRound:
                     return f"there is no namespace `{check.namespace}`; if that is expected, add `optional: true`"
         return ""
 
-    def _schema(self, resource: ResourceType) -> KindSchema:
+    def _load_schema(self, resource: ResourceType) -> KindSchema:
         version = resource.api_version
         with self._documents_lock:
             if version not in self._documents:

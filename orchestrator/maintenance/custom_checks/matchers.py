@@ -8,13 +8,22 @@ from dataclasses import dataclass
 
 #: What word processors and chats make of quotes.
 TYPOGRAPHIC_QUOTES = "\u2018\u2019\u201a\u201c\u201d\u201e\u00ab\u00bb"
-_QUOTES = f"'`{TYPOGRAPHIC_QUOTES}"
-_LABEL_AND_OPERATOR = r"(?P<label>[A-Za-z_][\w.]*)\s*(?P<sign>=~|!~|!=|=)\s*+"
-#: A label, an operator, and a value in double quotes or without quotes.
-_MATCHER = re.compile(rf'{_LABEL_AND_OPERATOR}(?P<value>"(?:\\.|[^"\\])*"|[^"=,]*)')
-_IN_OTHER_QUOTES = re.compile(rf'{_LABEL_AND_OPERATOR}[{_QUOTES}](?P<value>[^"{_QUOTES}]*)[{_QUOTES}]')
-#: In a value without quotes, these are meant as syntax.
-_STRAY_SYNTAX = re.compile(rf"^[~{_QUOTES}]|[{_QUOTES}]$|\s(?:or|and)\s", re.IGNORECASE)
+_OTHER_QUOTES = f"'`{TYPOGRAPHIC_QUOTES}"  # all but the double quote
+_LABEL_AND_OPERATOR = r"(?P<label>[A-Za-z_][\w.]*)\s*(?P<operator>=~|!~|!=|=)\s*+"
+_QUOTED_VALUE = r'"(?:\\.|[^"\\])*"'
+_BARE_VALUE = r'[^"=,]*'
+#: `severity="critical"` or `severity=critical`
+_MATCHER = re.compile(rf"{_LABEL_AND_OPERATOR}(?P<value>{_QUOTED_VALUE}|{_BARE_VALUE})")
+#: `severity='critical'`
+_IN_OTHER_QUOTES = re.compile(
+    rf'{_LABEL_AND_OPERATOR}[{_OTHER_QUOTES}](?P<value>[^"{_OTHER_QUOTES}]*)[{_OTHER_QUOTES}]'
+)
+#: Bare values that contain what was meant as syntax: `~critical`, `'critical`, `critical or warning`
+_STRAY_SYNTAX = re.compile(rf"^[~{_OTHER_QUOTES}]|[{_OTHER_QUOTES}]$|\s(?:or|and)\s", re.IGNORECASE)
+_REGEX_SYNTAX = re.compile(r"[|*]|\.\+")  # `a|b`, `a*` or `a.+`
+_SPACE_AROUND_PIPE = re.compile(r"\w \| ?\w|\w\| \w")  # `a | b`
+_POSIX_CLASS = re.compile(r"\[:\^?[a-z]+:\]")  # `[:digit:]`
+_ESCAPED_CHARACTER = re.compile(r'\\([\\"])')  # `\"` or `\\`
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +45,7 @@ def parse_matcher(text: str) -> Matcher:
     label, operator, value = _split(text)
     negated = operator.startswith("!")
     if value.startswith('"'):
-        value = re.sub(r'\\([\\"])', r"\1", value[1:-1])
+        value = _ESCAPED_CHARACTER.sub(r"\1", value[1:-1])
     if "~" not in operator:
         return Matcher(label, re.compile(re.escape(value)), negated, (value,))
     try:
@@ -51,7 +60,7 @@ def parse_matcher(text: str) -> Matcher:
 def with_double_quotes(text: str) -> str:
     """Replace PromQL's other quotes and typographic ones, which would become part of the value."""
     match = _IN_OTHER_QUOTES.fullmatch(text)
-    return f'{match["label"]}{match["sign"]}"{match["value"]}"' if match else text
+    return f'{match["label"]}{match["operator"]}"{match["value"]}"' if match else text
 
 
 def check_matcher(text: str) -> None:
@@ -59,28 +68,32 @@ def check_matcher(text: str) -> None:
     label, operator, value = _split(text)
     if not value.startswith('"') and _STRAY_SYNTAX.search(value):
         raise ValueError(f'`{text}` needs one value in double quotes, such as `{label}="a"` or `{label}=~"a|b"`')
-    if "~" not in operator and re.search(r"[|*]|\.\+", value):
+    if "~" not in operator and _REGEX_SYNTAX.search(value):
         raise ValueError(f"`{text}` compares the exact text: for a regular expression, use `{operator[0]}~`")
-    if re.search(r"\w \| ?\w|\w\| \w", value):
+    if _SPACE_AROUND_PIPE.search(value):
         raise ValueError(f"in `{text}`, the spaces around `|` would be part of the values: remove them")
-    if "~" in operator and re.search(r"\[:\^?[a-z]+:\]", value):
+    if "~" in operator and _POSIX_CLASS.search(value):
         raise ValueError("classes such as `[:digit:]` are not supported: use a range, such as `[0-9]`")
-    parse_matcher(text)
+    parse_matcher(text)  # raises for an invalid regular expression
 
 
 def contradicted_label(matchers: Sequence[Matcher]) -> str:
     """Return a label for which no value meets all matchers; "" if none is found."""
     for matcher in matchers:
-        label = matcher.label
-        related = [each for each in matchers if each.label == label]
-        if matcher.negated:
-            required_patterns = [other.pattern.pattern for other in related if not other.negated]
-            excludes_everything = matcher.pattern.pattern == ".*"
-            if excludes_everything or matcher.pattern.pattern in required_patterns:
-                return label
-        elif matcher.values and not any(_all_hold(related, {label: value}) for value in matcher.values):
-            return label
+        same_label = [each for each in matchers if each.label == matcher.label]
+        if _contradicts(matcher, same_label):
+            return matcher.label
     return ""
+
+
+def _contradicts(matcher: Matcher, same_label: Sequence[Matcher]) -> bool:
+    if matcher.negated:  # `a!~".*"`, or `a!="x"` with `a="x"`
+        excluded = matcher.pattern.pattern
+        required = [other.pattern.pattern for other in same_label if not other.negated]
+        return excluded == ".*" or excluded in required
+    # `a=~"x|y"` with `a="z"`
+    some_value_passes = any(_all_hold(same_label, {matcher.label: value}) for value in matcher.values)
+    return bool(matcher.values) and not some_value_passes
 
 
 def _all_hold(matchers: Sequence[Matcher], labels: Mapping[str, str]) -> bool:
@@ -91,4 +104,4 @@ def _split(text: str) -> tuple[str, str, str]:
     match = _MATCHER.fullmatch(text.strip())
     if match is None:
         raise ValueError(f'`{text}` must be one matcher, such as `severity="critical"`; list several as separate items')
-    return match["label"], match["sign"], match["value"]
+    return match["label"], match["operator"], match["value"]

@@ -1,7 +1,6 @@
 """Evaluate a health check against Kubernetes objects. Pure.
 
-Problems are keyed by their subject: an object's `NAMESPACE/NAME`, followed by the reason if there is one. A problem is
-"unsettled" if it comes from a normal transition, such as a Longhorn volume that is being attached.
+Problems are keyed by their subject: an object's `NAMESPACE/NAME`, followed by the reason if there is one.
 """
 
 from __future__ import annotations
@@ -39,38 +38,51 @@ def evaluate(check: HealthCheck, manifests: Sequence[Mapping[str, Any]], now: fl
     """
     wanted = [text.lower() for text in check.wait_for]
     if wait_for.DELETE in wanted:
-        return CheckResult(
-            check, {_namespaced_name(manifest): f"{_namespaced_name(manifest)} exists" for manifest in manifests}
-        )
+        return CheckResult(check, {name: f"{name} exists" for name in map(_namespaced_name, manifests)})
     if not manifests and not check.optional:
         missing = f"no object matches {check.objects}"
-        return (
-            CheckResult(check, {NO_SUBJECT: missing})
-            if wait_for.CREATE in wanted
-            else CheckResult(check, error=missing)
-        )
+        if wait_for.CREATE in wanted:
+            return CheckResult(check, {NO_SUBJECT: missing})
+        return CheckResult(check, error=missing)
+    return _evaluate_conditions(check, manifests, now)
+
+
+def _evaluate_conditions(check: HealthCheck, manifests: Sequence[Mapping[str, Any]], now: float | None) -> CheckResult:
     kind, _ = kind_and_name(check)
     ceph_clusters = manifests if kind == storage.CEPH else ()
-    status_time_path = check.updated  # a JSONPath, or ""
-    for ceph in ceph_clusters:
-        if status_time_path and now is not None and (why := storage.why_stale(ceph, now)):
-            return CheckResult(check, error=f"{_namespaced_name(ceph)}: {why}")
     longhorn_volumes = manifests if kind == storage.LONGHORN else ()
-    changing = filter(storage.is_in_transition, longhorn_volumes)
+    if why := _why_ceph_is_stale(check, ceph_clusters, now):
+        return CheckResult(check, error=why)
     try:
-        unsettled = dict(_problems(check, changing))
-        problems = {subject: text for subject, text in _problems(check, manifests) if subject not in unsettled}
+        # A volume that is being attached or detached is reported separately, and does not fail the check.
+        transient = dict(_problems(check, filter(storage.is_in_transition, longhorn_volumes)))
+        problems = {subject: text for subject, text in _problems(check, manifests) if subject not in transient}
     except wait_for.AmbiguousPath as err:
         return CheckResult(check, error=str(err))
-    versions = {}
-    for manifest in manifests:
-        for version in _values_at_path(status_time_path, manifest):
-            versions[_namespaced_name(manifest)] = version
+
+    status_times = _status_times(check, manifests)
     if not problems:
-        return CheckResult(check, versions=versions, unsettled=unsettled)
+        return CheckResult(check, versions=status_times, unsettled=transient)
     # A run tolerates the problems that Ceph had before it began, but only while they do not get worse.
     numbers, worse = _compare_numbers(check, ceph_clusters)
-    return CheckResult(check, problems | worse, versions=versions, unsettled=unsettled, numbers=numbers)
+    return CheckResult(check, problems | worse, versions=status_times, unsettled=transient, numbers=numbers)
+
+
+def _why_ceph_is_stale(check: HealthCheck, ceph_clusters: Iterable[Mapping[str, Any]], now: float | None) -> str:
+    tracks_status_time = bool(check.updated)
+    for ceph in ceph_clusters:
+        if tracks_status_time and now is not None and (why := storage.why_stale(ceph, now)):
+            return f"{_namespaced_name(ceph)}: {why}"
+    return ""
+
+
+def _status_times(check: HealthCheck, manifests: Iterable[Mapping[str, Any]]) -> dict[str, str]:
+    """Return when each object's status was last updated, if the check has a JSONPath for that."""
+    times = {}
+    for manifest in manifests:
+        for time in _values_at_path(check.updated, manifest):
+            times[_namespaced_name(manifest)] = time
+    return times
 
 
 def _compare_numbers(

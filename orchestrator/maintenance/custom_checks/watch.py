@@ -22,9 +22,34 @@ class _WaitState:
 
     checked_at: float = -math.inf
     problems: list[str] = field(default_factory=list)
-    old: OldProblems = field(default_factory=OldProblems)  # those from before the run
-    first_versions: dict[str, Mapping[str, str]] = field(default_factory=dict)  # object -> its first status time
+    preexisting: OldProblems = field(default_factory=OldProblems)
+    first_status_times: dict[str, Mapping[str, str]] = field(default_factory=dict)  # then by object
     passing_since: dict[str, float] = field(default_factory=dict)
+
+    def record(self, results: Sequence[CheckResult], now: float, *, disrupted: bool) -> None:
+        """Record one round of results. `disrupted` means that a node has just been down."""
+        self.checked_at = now
+        self.preexisting = old_problems(results)
+        self.problems = []
+        for result in results:
+            name = result.check.name
+            problem = result.failure or result.undecided
+            if disrupted and not result.error:
+                self.first_status_times.setdefault(name, result.versions)
+                problem = problem or self._why_outdated(result)
+            if problem:
+                self.passing_since.pop(name, None)
+                self.problems.append(f"{name}: {problem}")
+                continue
+            self.passing_since.setdefault(name, now)
+            required_s = result.check.stable_for_s
+            if disrupted and required_s and now - self.passing_since[name] < required_s:
+                self.problems.append(f"{name}: passing, but not yet for {elapsed(required_s)}")
+
+    def _why_outdated(self, result: CheckResult) -> str:
+        first = self.first_status_times[result.check.name]
+        unchanged = [key for key, status_time in result.versions.items() if first.get(key) == status_time]
+        return f"waiting for a new status of {names(unchanged)}" if unchanged else ""
 
 
 class CheckWatch:
@@ -35,7 +60,7 @@ class CheckWatch:
         self._waits: dict[str, _WaitState] = {}  # by step ID; each step runs in one thread
 
     def problems(self, source: CheckSource, step: str, checks: Sequence[HealthCheck], *, disrupted: bool) -> list[str]:
-        """Return why the checks do not pass.
+        """Run the checks, unless they have just failed, and return why they do not pass.
 
         After a node was `disrupted`, a good result may simply be out of date. Then a check only passes once its
         objects have a newer status than at the start of the wait, and it has passed for `stable_for_s`.
@@ -44,31 +69,9 @@ class CheckWatch:
         has_just_failed = bool(wait.problems) and self._clock.now() - wait.checked_at < PAUSE_S
         if not has_just_failed:
             results = ask_all(source, checks)
-            wait.checked_at = self._clock.now()
-            wait.old = old_problems(results)
-            wait.problems = []
-            for result in results:
-                if problem := self._problem(wait, result, disrupted=disrupted):
-                    wait.problems.append(f"{result.check.name}: {problem}")
+            wait.record(results, self._clock.now(), disrupted=disrupted)
         return wait.problems
 
     def old_problems(self, step: str) -> OldProblems:
         """Return what the step last saw of the problems from before the run."""
-        return self._waits[step].old if step in self._waits else OldProblems()
-
-    def _problem(self, wait: _WaitState, result: CheckResult, *, disrupted: bool) -> str:
-        check = result.check
-        outdated = []
-        if disrupted and not result.error:
-            first = wait.first_versions.setdefault(check.name, result.versions)
-            outdated = [key for key, version in result.versions.items() if first.get(key) == version]
-        problem = result.failure or result.undecided
-        if outdated and not problem:
-            problem = f"waiting for a new status of {names(outdated)}"
-        if problem:
-            wait.passing_since.pop(check.name, None)
-            return problem
-        passing_s = wait.checked_at - wait.passing_since.setdefault(check.name, wait.checked_at)
-        if disrupted and check.stable_for_s and passing_s < check.stable_for_s:
-            return f"passing, but not yet for {elapsed(check.stable_for_s)}"
-        return ""
+        return self._waits[step].preexisting if step in self._waits else OldProblems()

@@ -34,7 +34,7 @@ class DrainContext:
 
     node: str
     pods: tuple[Pod, ...]
-    handlings: Mapping[str, EvictionStrategy]  # by the key of the pod
+    strategies: Mapping[str, EvictionStrategy]  # by the key of the pod
     params: DrainParams
     started_at: float
     writer: KubeWriter
@@ -44,7 +44,7 @@ class DrainContext:
 
     def strategy(self, pod: Pod) -> EvictionStrategy:
         """Return how the pod leaves the node."""
-        return self.handlings.get(pod.key, EVICTION)
+        return self.strategies.get(pod.key, EVICTION)
 
     @property
     def pods_to_relabel(self) -> list[Pod]:

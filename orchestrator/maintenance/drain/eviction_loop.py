@@ -101,7 +101,7 @@ class NodeDrain:
             return math.inf
         if self._queue.only_terminating:
             # Add the time for which the drain itself has delayed evictions.
-            held_back_s = self._queue.held_until - self._drain.started_at
+            held_back_s = self._queue.last_delayed_at - self._drain.started_at
             return deadline + held_back_s
         return deadline
 
@@ -110,7 +110,7 @@ class NodeDrain:
         times = [self._reporter.next_at, self._disconnector.next_at(), self._deadline()]
         if not self._drain.run.stopping():
             times += [self._queue.next_at(now), self._mover.next_at(now)]
-        return _until_earliest(times, now)
+        return _seconds_until_earliest(times, now)
 
     # ---- evictions ---------------------------------------------------------------------------------------------------
 
@@ -125,13 +125,13 @@ class NodeDrain:
         drain = self._drain
         if self._requester:
             self._requester.poll(now)
-        for namespace in self._queue.namespaces_to_read(now):
+        for namespace in self._queue.pop_due_namespaces(now):
             self._watches.read_namespace(namespace)
         with drain.shared.lock:
-            due = tuple(self._queue.next_evictions(now))
+            due = tuple(self._queue.pop_due(now))
             drain.shared.evicted.update(pod.uid for pod in due)
         for pod in due:
-            if self._disconnector.expects(pod):
+            if self._disconnector.needs_preparation(pod):
                 drain.run.guard()
                 self._disconnector.prepare(pod, self._request_timeout_s())
             elif self._must_wait_for_kube_proxy(pod):
@@ -146,7 +146,7 @@ class NodeDrain:
         return may_exit_immediately and self._queue.waited_for_replacement(pod)
 
     def _evict_disconnected(self, now: float) -> None:
-        for pod in self._disconnector.due(now):
+        for pod in self._disconnector.pop_due(now):
             self._evict(pod)
 
     def _evict_after_pause(self, pod: Pod, pause_s: float) -> None:
@@ -183,11 +183,11 @@ class NodeDrain:
     def _handle_result(self, result: PodChange | Budget | TaskFailed | events.TaskResult | None) -> None:
         """Handle what a watch or a worker has delivered."""
         if isinstance(result, PodChange):
-            self._pod_changed(result)
+            self._on_pod_changed(result)
         elif isinstance(result, Budget):
             self._queue.budget_changed(result)
         elif isinstance(result, TaskFailed):
-            self._task_failed(result)
+            self._on_task_failed(result)
         elif isinstance(result, events.Event):
             self._handle_event(result)
         elif result is not None:
@@ -205,7 +205,7 @@ class NodeDrain:
             case events.EvictionDue(pod):
                 self._evict(pod)
             case events.Answered(pod, answer):
-                self._answered(pod, answer, now)
+                self._on_answer(pod, answer, now)
             case events.RequestCreated(pod):
                 self._queue.request_sent(pod.uid, now)
             case events.RequestPending(pod, why):
@@ -214,7 +214,7 @@ class NodeDrain:
                 self._watches.read_finished()
                 self._queue.namespace_read(namespace, pods, now)
 
-    def _pod_changed(self, change: PodChange) -> None:
+    def _on_pod_changed(self, change: PodChange) -> None:
         now = self._drain.run.clock.now()
         self._mover.pod_changed(change, now)
         self._queue.starting_replacements = self._mover.starting_replacements()
@@ -222,13 +222,13 @@ class NodeDrain:
         if is_gone:
             self._drain.run.emit("pod.gone", level="debug", pod=change.pod.key)
 
-    def _task_failed(self, task: TaskFailed) -> None:
+    def _on_task_failed(self, task: TaskFailed) -> None:
         if task.name not in _OPTIONAL_TASKS:
             self._queue.request_failed(task.name)  # a task about a pod is named after the pod's key
             raise task.error
         self._drain.warn_continuing_without(task.name, describe_error(task.error))
 
-    def _answered(self, pod: Pod, answer: EvictionAnswer, now: float) -> None:
+    def _on_answer(self, pod: Pod, answer: EvictionAnswer, now: float) -> None:
         if not isinstance(answer, Evicted | Gone):
             self._drain.shared.evicted.discard(pod.uid)
         self._queue.answered(pod.uid, answer, now)
@@ -246,8 +246,8 @@ class NodeDrain:
         if progress.denied:
             raise denial_error(drain.node, progress.denied)
         if drain.kept.failed:
-            self._finish_requests()
-            evicted = give_back(drain.writer, drain.node, drain.handlings, drain.run)
+            self._await_in_flight_calls()
+            evicted = give_back(drain.writer, drain.node, drain.strategies, drain.run)
             drain.kept.forget_recovered(evicted)
 
     def _clean_up(self) -> None:
@@ -256,25 +256,25 @@ class NodeDrain:
         if self._requester:
             self._requester.disable()
         try:
-            self._finish_requests()
+            self._await_in_flight_calls()
             if self._requester:
                 withdraw(drain.writer, drain.node, drain.run)
         finally:
             if self._mover.has_relabeled:
-                give_back(drain.writer, drain.node, drain.handlings, drain.run)
+                give_back(drain.writer, drain.node, drain.strategies, drain.run)
 
-    def _finish_requests(self) -> None:
+    def _await_in_flight_calls(self) -> None:
         """Wait for the answers to label changes and evictions, and evict the pods that have left their Services."""
         needs_clean_up = self._mover.has_relabeled or self._requester is not None
         while self._mover.is_relabeling or (needs_clean_up and self._queue.is_evicting):
             self._drain.run.guard()
             now = self._drain.run.clock.now()
             self._evict_disconnected(now)
-            idle_s = _until_earliest([now + REPORT_S, self._disconnector.next_at()], now)
+            idle_s = _seconds_until_earliest([now + REPORT_S, self._disconnector.next_at()], now)
             self._handle_result(self._drain.workers.take(idle_s))
 
 
-def _until_earliest(times: list[float | None], now: float) -> float:
+def _seconds_until_earliest(times: list[float | None], now: float) -> float:
     earliest = min(at for at in times if at is not None)
     return max(0.0, earliest - now)
 

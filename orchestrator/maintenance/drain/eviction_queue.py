@@ -4,12 +4,11 @@
 
 The queue follows the numbers of each PDB, so the API server rarely refuses an eviction (429), and the
 next pod is evicted as soon as its PDB allows it. A workload without a PDB has similar numbers
-(`accounts.ApplicationAccount`). They come from a list of the pods in its namespace (`namespaces_to_read`), and then
+(`accounts.WorkloadAccount`). They come from a list of the pods in its namespace (`pop_due_namespaces`), and then
 from a watch if pods have to wait for replacements.
 
-An "account" holds these numbers for one PDB or one workload ("application"). A pod's "gates" are the accounts that have
-to allow its eviction. A "probe" is an eviction that is tried although an account allows none. A "move" takes a pod out
-of its ReplicaSet by changing a label, so that its replacement starts before the eviction.
+An account holds these numbers for one PDB or one workload. They may be stale, so an eviction is eventually tried even
+if an account allows none. To move a pod is to detach it from its ReplicaSet, so that its replacement starts first.
 """
 
 from __future__ import annotations
@@ -26,10 +25,10 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, EvictionAnswer, Gone, TryLater
 from orchestrator.maintenance.drain.accounts import (
     PROBE_S,
-    ApplicationAccount,
     BudgetAccount,
     Replacing,
-    application_accounts,
+    WorkloadAccount,
+    workload_accounts,
 )
 from orchestrator.maintenance.drain.waits import MOVES_FIRST, RESPONSE, TURN, WAITING_FOR, waiting_for_new_pod
 from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S
@@ -76,9 +75,9 @@ class _Item:
     pod: Pod
     state: State
     since: float
-    application: ApplicationAccount | None
+    workload: WorkloadAccount | None
     counted_by: tuple[str, ...] = ()  # the keys of the accounts that count the pod
-    gates: tuple[str, ...] = ()  # those that have to allow its eviction; pods with the same ones share a queue
+    limited_by: tuple[str, ...] = ()  # those that must allow its eviction; each combination has a queue
     tries: int = 0
     why: str = ""
     remedy: str = ""
@@ -87,12 +86,12 @@ class _Item:
 
     def update_account(self) -> None:
         """Tell the workload whether this pod is ready and stays."""
-        if self.application is None:
+        if self.workload is None:
             return
         if self.state is State.WAITING and self.pod.ready and self.pod.deleting_since is None:
-            self.application.ready_on_node.add(self.pod.uid)
+            self.workload.ready_on_node.add(self.pod.uid)
         else:
-            self.application.ready_on_node.discard(self.pod.uid)
+            self.workload.ready_on_node.discard(self.pod.uid)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +106,14 @@ class Waiting:
     application: str = ""  # the key of the workload whose replacements they wait for; `State.MOVING` for moves; or ""
     remedy: str = ""  # what would unblock them, or ""
     until: float = math.inf  # when they are evicted even without a replacement
+
+
+class _WaitCause(NamedTuple):
+    """What a pod waits for. Exactly one field is set."""
+
+    is_moving: bool = False
+    account_key: str = ""  # of the account that allows no eviction
+    message: str = ""  # anything else
 
 
 class _Retry(NamedTuple):
@@ -180,27 +187,27 @@ class EvictionQueue:
         pods = tuple(pods)
         self._items: dict[str, _Item] = {}  # by UID
         self._count = dict.fromkeys(State, 0)
-        self._queues: dict[tuple[str, ...], deque[_Item]] = {}  # by `_Item.gates`
-        self._has_waited: set[tuple[str, ...]] = set()  # the queues that have had to wait for a replacement
-        self._delayed: list[_Retry] = []  # a heap, the earliest first
+        self._queues: dict[tuple[str, ...], deque[_Item]] = {}  # by `_Item.limited_by`
+        self._queues_that_waited: set[tuple[str, ...]] = set()  # for a replacement
+        self._retries: list[_Retry] = []  # a heap, the earliest first
         self._sequence = itertools.count()
         self._finalizing: dict[str, _Item] = {}  # terminated pods with finalizers, by UID
 
         self._budgets = {budget.key: BudgetAccount(budget) for budget in budgets}
-        self._applications = application_accounts(pods, self._budgets.values(), replacing or Replacing(), now)
-        self._read_namespace_at = {account.identity.namespace: now for account in self._applications.values()}
-        self._unreplaced: list[ApplicationAccount] = []
+        self._workloads = workload_accounts(pods, self._budgets.values(), replacing or Replacing(), now)
+        self._read_namespace_at = {account.identity.namespace: now for account in self._workloads.values()}
+        self._unreplaced: list[WorkloadAccount] = []
 
-        self._parallel = parallel
-        self._limit = parallel  # lower while the API server is overloaded
+        self._max_parallel = parallel
+        self._current_parallel = parallel  # lower while the API server is overloaded
         self._evict_terminating = evict_terminating
         self._skip_wait_s = skip_wait_s
-        self._held_back = held or {}
+        self._held_back_states = held or {}
 
         self.wants_budgets = False  # an unknown PDB refused an eviction, so the caller has to watch PDBs
-        self.wants_replacements = State.MOVING in self._held_back.values()  # the caller has to watch all pods
+        self.wants_replacements = State.MOVING in self._held_back_states.values()  # the caller has to watch all pods
         self.starting_replacements: tuple[Pod, ...] = ()  # what the moving pods wait for; the caller sets it
-        self.held_until = now  # the time of the last eviction that the drain itself, and not a PDB, has delayed
+        self.last_delayed_at = now  # the last eviction that the drain itself, and not a PDB, has delayed
         for pod in pods:
             self._add(pod, now)
 
@@ -208,9 +215,9 @@ class EvictionQueue:
         if pod.deleting_since is not None and not self._evict_terminating:
             state = State.TERMINATING
         else:
-            state = self._held_back.get(pod.uid, State.WAITING)
-        application = next((account for account in self._applications.values() if account.covers(pod)), None)
-        item = _Item(pod, state, now, application)
+            state = self._held_back_states.get(pod.uid, State.WAITING)
+        workload = next((account for account in self._workloads.values() if account.covers(pod)), None)
+        item = _Item(pod, state, now, workload)
         self._items[pod.uid] = item
         self._count[state] += 1
         item.update_account()
@@ -226,7 +233,7 @@ class EvictionQueue:
         item = self._items[uid]
         if item.state in (State.MOVING, State.HELD, State.DEFERRED):
             if has_waited:
-                item.application = None
+                item.workload = None
             self._set_state(item, State.WAITING, now)
             self._enqueue(item)
 
@@ -245,7 +252,7 @@ class EvictionQueue:
 
     def waited_for_replacement(self, pod: Pod) -> bool:
         """Return whether the pod had to wait for its PDB or its workload, until a new pod became ready."""
-        return self._items[pod.uid].gates in self._has_waited
+        return self._items[pod.uid].limited_by in self._queues_that_waited
 
     def budgets_covering(self, pod: Pod) -> tuple[Budget, ...]:
         """Return the latest state of the PDBs that covered a pod when it was queued."""
@@ -267,31 +274,31 @@ class EvictionQueue:
         """Record what a pod with an EvictionRequest waits for."""
         self._items[uid].why = why
 
-    def next_evictions(self, now: float) -> Iterator[Pod]:
+    def pop_due(self, now: float) -> Iterator[Pod]:
         """Yield the pods to evict now. The caller reports each result with `answered`."""
-        while self._delayed and self._delayed[0].at <= now:
-            self._enqueue(heapq.heappop(self._delayed).item)
-        for gates, queue in tuple(self._queues.items()):
-            while queue and self._count[State.EVICTING] < self._limit:
+        while self._retries and self._retries[0].at <= now:
+            self._enqueue(heapq.heappop(self._retries).item)
+        for limited_by, queue in tuple(self._queues.items()):
+            while queue and self._count[State.EVICTING] < self._current_parallel:
                 if queue[0].state is not State.WAITING:
                     queue.popleft()
                     continue
-                if not self._admit(gates, now):
+                exhausted = [account for account in map(self._account, limited_by) if not account.allows_eviction()]
+                attempt_times = [account.schedule_attempt(now) for account in exhausted]
+                if max(attempt_times, default=now) > now:
+                    self._record_wait(limited_by, exhausted)
                     break
+                self._override_accounts(exhausted, now)
                 item = queue.popleft()
-                self._set_state(item, State.EVICTING)
-                item.tries += 1
-                item.budgets_at_eviction = self.budgets_covering(item.pod)
-                for account in self._budgets_of(gates):
-                    account.in_flight.add(item.pod.name)
+                self._mark_evicting(item, limited_by)
                 yield item.pod
 
-    def pop_unreplaced(self) -> Iterator[ApplicationAccount]:
+    def pop_unreplaced(self) -> Iterator[WorkloadAccount]:
         """Yield each workload once whose last ready pods are evicted without replacements."""
         while self._unreplaced:
             yield self._unreplaced.pop()
 
-    def namespaces_to_read(self, now: float) -> Iterator[str]:
+    def pop_due_namespaces(self, now: float) -> Iterator[str]:
         """Yield the namespaces whose pods have to be read now. The caller reports them with `namespace_read`."""
         for namespace, at in self._read_namespace_at.items():
             if at <= now:
@@ -304,21 +311,21 @@ class EvictionQueue:
             self._read_namespace_at[namespace] = now + RETRY_MAX_S
             return
         seen = tuple(pods)
-        for application in self._applications.values():
-            if application.identity.namespace == namespace:
-                application.set_pods(seen, now)
-                self.wants_replacements |= application.needs_replacements
+        for workload in self._workloads.values():
+            if workload.identity.namespace == namespace:
+                workload.set_pods(seen, now)
+                self.wants_replacements |= workload.needs_replacements
 
     def next_at(self, now: float) -> float | None:
         """Return the time of the next eviction or read; None if only an event can allow one."""
         times = [at for at in self._read_namespace_at.values() if at < math.inf]
-        if self._count[State.EVICTING] < self._limit:
-            if self._delayed:
-                times.append(self._delayed[0].at)
-            for gates, queue in self._queues.items():
+        if self._count[State.EVICTING] < self._current_parallel:
+            if self._retries:
+                times.append(self._retries[0].at)
+            for limited_by, queue in self._queues.items():
                 if queue:
-                    probes = (self._account(key).probe_at for key in gates)
-                    times.append(max((at for at in probes if at is not None), default=now))
+                    attempt_times = (self._account(key).try_anyway_at for key in limited_by)
+                    times.append(max((at for at in attempt_times if at is not None), default=now))
         return max(now, min(times)) if times else None
 
     @property
@@ -351,14 +358,14 @@ class EvictionQueue:
             return
         match answer:
             case Evicted():
-                self._limit = min(self._parallel, self._limit + 1)
-                self._granted(item, now)
+                self._current_parallel = min(self._max_parallel, self._current_parallel + 1)
+                self._on_evicted(item, now)
             case Gone():
                 self._set_state(item, State.GONE, now)
             case BudgetExhausted():
-                self._exhausted(item, answer, now)
+                self._on_budget_exhausted(item, answer, now)
             case TryLater():
-                self._try_later(item, answer, now)
+                self._on_try_later(item, answer, now)
             case Denied():  # pragma: no branch  no other answer is left
                 item.why = answer.why
                 item.remedy = answer.remedy
@@ -368,8 +375,8 @@ class EvictionQueue:
         """Record a change of a pod. Return True if a pod of this queue is gone."""
         item = self._items.get(change.pod.uid)
         if item is None or item.state is State.GONE:
-            for application in self._applications.values():
-                application.pod_changed(change.pod, now, gone=change.gone)
+            for workload in self._workloads.values():
+                workload.pod_changed(change.pod, now, gone=change.gone)
             return False
         item.pod = change.pod
         item.update_account()
@@ -379,7 +386,7 @@ class EvictionQueue:
             self._set_state(item, State.GONE, now)
             return True
         if item.state in (State.REQUESTED, State.DISCONNECTED) and change.pod.deleting_since is not None:
-            self._granted(item, now)
+            self._on_evicted(item, now)
         elif item.state in (State.WAITING, State.MOVING, State.HELD, State.DEFERRED, State.KEPT):
             if change.pod.deleting_since is not None and not self._evict_terminating:
                 self._set_state(item, State.TERMINATING, now)
@@ -443,47 +450,47 @@ class EvictionQueue:
         return account.granted_at if account else -math.inf
 
     def _waiting(self) -> tuple[Waiting, ...]:
-        groups: dict[tuple[str, str], list[_Item]] = defaultdict(list)
-        texts: dict[str, str] = {}
+        groups: dict[_WaitCause, list[_Item]] = defaultdict(list)
         for item in self._items.values():
             if item.state in (*_MOVE_REASONS, State.MOVING, State.WAITING, State.EVICTING, State.REQUESTED):
-                groups[self._reason(item, texts)].append(item)
-        return tuple(self._describe_group(why, key, items) for (why, key), items in groups.items())
+                groups[self._wait_cause(item)].append(item)
+        return tuple(self._describe_group(cause, items) for cause, items in groups.items())
 
-    def _describe_group(self, why: str, key: str, items: list[_Item]) -> Waiting:
-        """Describe pods that wait for the same PDB, workload or state, which `key` identifies."""
+    def _describe_group(self, cause: _WaitCause, items: list[_Item]) -> Waiting:
+        key = cause.account_key
         waiting = Waiting(
-            why,
+            self._describe_cause(cause),
             budget=key if key in self._budgets else "",
             pods=tuple(item.pod.key for item in items),
             since=min(item.since for item in items),
             remedy=next((item.remedy for item in items if item.remedy), ""),
         )
-        if account := self._applications.get(key):
+        if account := self._workloads.get(key):
             return replace(waiting, application=key, unready=account.unready, until=account.ends_at)
-        if key == State.MOVING:
-            return replace(waiting, application=key, unready=self.starting_replacements)
+        if cause.is_moving:
+            return replace(waiting, application=State.MOVING, unready=self.starting_replacements)
         return waiting
 
-    def _reason(self, item: _Item, texts: dict[str, str]) -> tuple[str, str]:
-        """Return what a pod waits for, and a key: its account's, its state in a move, or "". `texts` caches by key."""
+    def _wait_cause(self, item: _Item) -> _WaitCause:
         if item.state is State.MOVING:
-            if State.MOVING not in texts:
-                moving = {deployment_of(pod) for pod in self.pods_in(State.MOVING)}
-                texts[State.MOVING] = waiting_for_new_pod(sorted(moving), "the old one")
-            return texts[State.MOVING], item.state
+            return _WaitCause(is_moving=True)
         if item.state in _MOVE_REASONS:
-            return _MOVE_REASONS[item.state], item.state
-        for key in self._gates(item):
-            account = self._account(key)
-            if item.state is State.WAITING and not account.has_room():
-                if key not in texts:
-                    budget = self.budget(key)
-                    texts[key] = account.why + (self._describe_interrupted(budget) if budget else "")
-                return texts[key], key
+            return _WaitCause(message=_MOVE_REASONS[item.state])
+        for key in self._limiting_accounts(item):
+            if item.state is State.WAITING and not self._account(key).allows_eviction():
+                return _WaitCause(account_key=key)
         if item.why:
-            return item.why, ""
-        return (TURN if item.state is State.WAITING else RESPONSE), ""
+            return _WaitCause(message=item.why)
+        return _WaitCause(message=TURN if item.state is State.WAITING else RESPONSE)
+
+    def _describe_cause(self, cause: _WaitCause) -> str:
+        if cause.is_moving:
+            deployments = {deployment_of(pod) for pod in self.pods_in(State.MOVING)}
+            return waiting_for_new_pod(sorted(deployments), "the old one")
+        if cause.account_key:
+            budget = self.budget(cause.account_key)
+            return self._account(cause.account_key).why + (self._describe_interrupted(budget) if budget else "")
+        return cause.message
 
     def _describe_interrupted(self, budget: Budget) -> str:
         """Explain pods that a PDB counts as gone though nobody deletes them; "" without such pods."""
@@ -496,8 +503,8 @@ class EvictionQueue:
         evictions = "1 interrupted eviction" if count == 1 else f"{count} interrupted evictions"
         return f"; it still counts {evictions}, which Kubernetes corrects within 2 minutes"
 
-    def _account(self, key: str) -> BudgetAccount | ApplicationAccount:
-        return self._budgets.get(key) or self._applications[key]
+    def _account(self, key: str) -> BudgetAccount | WorkloadAccount:
+        return self._budgets.get(key) or self._workloads[key]
 
     def _budgets_of(self, keys: Iterable[str]) -> Iterator[BudgetAccount]:
         return (self._budgets[key] for key in keys if key in self._budgets)
@@ -506,15 +513,15 @@ class EvictionQueue:
         # Match PDBs against the labels that the pod had before its move.
         pod = replace(item.pod, labels=original_labels(item.pod)) if item.pod.move else item.pod
         item.counted_by = tuple(key for key, account in self._budgets.items() if account.budget.covers(pod))
-        if item.application:
-            item.counted_by += (item.application.key,)
-        item.gates = self._gates(item)
-        self._queues.setdefault(item.gates, deque()).append(item)
+        if item.workload:
+            item.counted_by += (item.workload.key,)
+        item.limited_by = self._limiting_accounts(item)
+        self._queues.setdefault(item.limited_by, deque()).append(item)
 
     def _requeue(self, item: _Item) -> None:
         """Move an item to the right queue after a change. Delayed items are queued when their time comes."""
-        queue = self._queues.get(item.gates, deque())
-        if self._gates(item) != item.gates and item in queue:
+        queue = self._queues.get(item.limited_by, deque())
+        if self._limiting_accounts(item) != item.limited_by and item in queue:
             queue.remove(item)
             self._enqueue(item)
 
@@ -531,50 +538,51 @@ class EvictionQueue:
         if now is not None:
             item.since = now
 
-    def _gates(self, item: _Item) -> tuple[str, ...]:
+    def _limiting_accounts(self, item: _Item) -> tuple[str, ...]:
         """Return the accounts that have to allow the eviction; none if the API server ignores PDBs for this pod."""
         # Source: `eviction.go`: pending, finished and terminating pods bypass PDBs; pods that are not ready go when the
         # PDB is met, whatever it allows.
         return item.counted_by if serves(item.pod) else ()
 
-    def _admit(self, gates: tuple[str, ...], now: float) -> bool:
-        """Return whether the next pod of a queue may be evicted: each account has room, or its wait is over."""
-        exhausted = [account for account in map(self._account, gates) if not account.has_room()]
-        attempt_at = max((account.next_attempt_at(now) for account in exhausted), default=now)
-        if attempt_at > now:
-            self._record_wait(gates, exhausted)
-            return False
+    def _override_accounts(self, exhausted: list[BudgetAccount | WorkloadAccount], now: float) -> None:
+        """Record that an eviction is tried although these accounts allow none, because their wait is over."""
         for account in exhausted:
             account.record_attempt(now)
-            if isinstance(account, ApplicationAccount):
+            if isinstance(account, WorkloadAccount):
                 self._unreplaced.append(account)
-        return True
 
-    def _record_wait(self, gates: tuple[str, ...], exhausted: list[BudgetAccount | ApplicationAccount]) -> None:
+    def _mark_evicting(self, item: _Item, limited_by: tuple[str, ...]) -> None:
+        self._set_state(item, State.EVICTING)
+        item.tries += 1
+        item.budgets_at_eviction = self.budgets_covering(item.pod)
+        for account in self._budgets_of(limited_by):
+            account.in_flight.add(item.pod.name)
+
+    def _record_wait(self, limited_by: tuple[str, ...], exhausted: list[BudgetAccount | WorkloadAccount]) -> None:
         for account in exhausted:
             if isinstance(account, BudgetAccount):
-                self._has_waited.add(gates)
+                self._queues_that_waited.add(limited_by)
             elif account.needs_replacements:  # otherwise its namespace is being read
-                self._has_waited.add(gates)
+                self._queues_that_waited.add(limited_by)
                 self.wants_replacements = True
 
     def _uncount(self, item: _Item) -> None:
         for account in self._budgets_of(item.counted_by):
             account.uncount(item.pod.name)
 
-    def _granted(self, item: _Item, now: float) -> None:
+    def _on_evicted(self, item: _Item, now: float) -> None:
         # A pod without its labels never appears in `disruptedPods`. If its PDB has changed since the eviction began,
         # the new numbers already leave the pod out.
         if item.state is State.DISCONNECTED and item.budgets_at_eviction != self.budgets_covering(item.pod):
             self._uncount(item)
         for account in self._budgets_of(item.counted_by):
             account.granted_at = now
-        is_paced_by_drain = item.application is not None or item.pod.uid in self._held_back
+        is_paced_by_drain = item.workload is not None or item.pod.uid in self._held_back_states
         if is_paced_by_drain:
-            self.held_until = now
+            self.last_delayed_at = now
         self._set_state(item, State.TERMINATING, now)
 
-    def _exhausted(self, item: _Item, answer: BudgetExhausted, now: float) -> None:
+    def _on_budget_exhausted(self, item: _Item, answer: BudgetExhausted, now: float) -> None:
         item.overlapping_since = None
         key = f"{item.pod.namespace}/{answer.budget}"
         account = self._budgets.get(key)
@@ -582,20 +590,20 @@ class EvictionQueue:
             self.wants_budgets = True
         else:
             account.has_refused = True
-            account.probe_at = now + (answer.retry_after_s or PROBE_S)
-        can_wait_for_pdb_update = answer.retry_after_s is None and key in self._gates(item)
+            account.try_anyway_at = now + (answer.retry_after_s or PROBE_S)
+        can_wait_for_pdb_update = answer.retry_after_s is None and key in self._limiting_accounts(item)
         if can_wait_for_pdb_update:
             self._set_state(item, State.WAITING)
             self._enqueue(item)
         else:
             if not item.pod.ready:
                 item.remedy = f"PDB {key}: {ALLOW_UNHEALTHY}"
-            self._delay(item, answer.message, answer.retry_after_s, now)
+            self._schedule_retry(item, answer.message, answer.retry_after_s, now)
 
-    def _try_later(self, item: _Item, answer: TryLater, now: float) -> None:
+    def _on_try_later(self, item: _Item, answer: TryLater, now: float) -> None:
         why = answer.why
         if answer.overloaded:
-            self._limit = max(1, self._limit // 2)
+            self._current_parallel = max(1, self._current_parallel // 2)
         if answer.overlapping:  # several PDBs cover the pod: retry for a while, in case somebody replaces a PDB
             if item.overlapping_since is None:
                 item.overlapping_since = now
@@ -607,11 +615,11 @@ class EvictionQueue:
                 item.remedy = ONE_BUDGET
                 self._set_state(item, State.DENIED, now)
                 return
-        self._delay(item, why, answer.retry_after_s, now)
+        self._schedule_retry(item, why, answer.retry_after_s, now)
 
-    def _delay(self, item: _Item, why: str, retry_after_s: float | None, now: float) -> None:
+    def _schedule_retry(self, item: _Item, why: str, retry_after_s: float | None, now: float) -> None:
         item.why = why
         self._set_state(item, State.WAITING)
         if retry_after_s is None:
             retry_after_s = min(RETRY_MAX_S, RETRY_FIRST_S * 2 ** (item.tries - 1))
-        heapq.heappush(self._delayed, _Retry(now + retry_after_s, next(self._sequence), item))
+        heapq.heappush(self._retries, _Retry(now + retry_after_s, next(self._sequence), item))

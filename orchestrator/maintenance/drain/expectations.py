@@ -1,7 +1,6 @@
 """What the plan of a drain says about the pods of a node, taken from the forecast.
 
-A pod "moves first" if its replacement starts before its eviction, and an "obstacle" is why it cannot. `handlings` maps
-the key of each pod to its eviction strategy.
+A pod "moves first" if its replacement starts before its eviction, and an "obstacle" is why it cannot.
 """
 
 from __future__ import annotations
@@ -43,24 +42,24 @@ class Expectations(StepFacts, frozen=True, kw_only=True):
 def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Sequence[Pod]) -> Expectations:
     """Summarize the forecast for evicting `pods` from `node`."""
     surveyed = survey.handlings_on(node)
-    handlings = {pod.key: surveyed.get(pod.key, EVICTION) for pod in pods}
-    requires_moves = any(strategy.required for strategy in handlings.values())
+    strategies = {pod.key: surveyed.get(pod.key, EVICTION) for pod in pods}
+    requires_moves = any(strategy.required for strategy in strategies.values())
     if requires_moves and "deployments" in survey.facts.unread:
         # Repeat the failed read of all namespaces to raise its error: `--move-first always` needs Deployments.
         reader.deployments(namespace="")
 
-    unschedulable = [pod for pod in pods if _needs_another_node(pod) and not handlings[pod.key].has_room]
+    unschedulable = [pod for pod in pods if _needs_another_node(pod) and not strategies[pod.key].has_room]
     unavailable = {}
     if unschedulable:
         other_nodes = [each for each in survey.facts.nodes if each.name != node]
         unavailable[f"another node for {count(len(unschedulable), 'pod')}"] = why_no_node(other_nodes)
 
-    evicted_directly = [pod for pod in pods if pod.ready and not handlings[pod.key].moves_first]
+    evicted_directly = [pod for pod in pods if pod.ready and not strategies[pod.key].moves_first]
     return Expectations(
-        moves=sum(strategy.moves_first for strategy in handlings.values()),
-        relabels=any(_may_relabel(strategy) for strategy in handlings.values()),
-        downtime=_downtime(survey, node, handlings),
-        unmovable=_unmovable(handlings),
+        moves=sum(strategy.moves_first for strategy in strategies.values()),
+        relabels=any(_may_relabel(strategy) for strategy in strategies.values()),
+        downtime=_downtime(survey, node, strategies),
+        unmovable=_unmovable(strategies),
         without_room=_serving_workloads(unschedulable),
         notes=_blocking_budgets(survey, node, evicted_directly),
         unavailable=unavailable,
@@ -88,19 +87,19 @@ def _impacts_on(survey: DrainSurvey, node: str) -> list[tuple[str, PodImpact]]:
     return list(by_pod.values())
 
 
-def _downtime(survey: DrainSurvey, node: str, handlings: Mapping[str, EvictionStrategy]) -> dict[str, str]:
+def _downtime(survey: DrainSurvey, node: str, strategies: Mapping[str, EvictionStrategy]) -> dict[str, str]:
     reasons = {}
     for workload, impact in _impacts_on(survey, node):
-        obstacle = handlings.get(impact.name, EVICTION).obstacle
+        obstacle = strategies.get(impact.name, EVICTION).obstacle
         is_schedulable = not impact.pending
         if obstacle and impact.verdict is Verdict.DOWN and is_schedulable:
             reasons[workload] = obstacle.why
     return reasons
 
 
-def _unmovable(handlings: Mapping[str, EvictionStrategy]) -> dict[str, list[str]]:
+def _unmovable(strategies: Mapping[str, EvictionStrategy]) -> dict[str, list[str]]:
     reasons = {}
-    for key, strategy in handlings.items():
+    for key, strategy in strategies.items():
         if strategy.required and strategy.obstacle:
             reasons[key] = [strategy.obstacle.why]
     return reasons

@@ -42,7 +42,7 @@ class KeptPods:
             lines.append(f"  also kept, for lack of another node: {names(self.spared)}")
         return lines
 
-    def error(self, node: str, handlings: Mapping[str, EvictionStrategy], stranded: Sequence[str]) -> GoalNotReached:
+    def error(self, node: str, strategies: Mapping[str, EvictionStrategy], stranded: Sequence[str]) -> GoalNotReached:
         """Return the error of the drain. `stranded` lists the workloads that the run has already taken down."""
         lines = self.lines()
         remedy = "fix the new pods, then resume"
@@ -54,7 +54,7 @@ class KeptPods:
         pods = [key for move in self.failed.values() for key in move.pods]
         head = f"{count(len(pods), 'working pod')} on {node} not evicted, to avoid an outage"
         flags = [accept_flag(AT_RISK, ",".join(self.failed))]
-        has_move_first_always = any(handlings[key].required for key in pods)
+        has_move_first_always = any(strategies[key].required for key in pods)
         if has_move_first_always:
             flags.append("--move-first auto")
         return GoalNotReached(

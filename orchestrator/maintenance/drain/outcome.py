@@ -43,11 +43,11 @@ class _WorkloadPods:
 
     name: str
     evicted: Pod  # any one of its evicted pods
-    before: Sequence[Pod]
+    ready_before: Sequence[Pod]
     after: Sequence[Pod]
 
     @property
-    def ready(self) -> int:
+    def ready_count(self) -> int:
         return sum(pod.ready for pod in self.after)
 
     @property
@@ -57,7 +57,7 @@ class _WorkloadPods:
         return [pod for pod in unready if _is_stuck(pod)]
 
     @property
-    def undecided(self) -> bool:
+    def awaits_scheduling(self) -> bool:
         """Whether none of its pods has a node, although one may still be created or scheduled."""
         is_scheduled = any(pod.node for pod in self.after)
         return not is_scheduled and not self.are_all_stuck
@@ -69,17 +69,17 @@ class _WorkloadPods:
     @property
     def is_down(self) -> bool:
         """Whether it had a ready pod, and now has none that is ready or starting."""
-        # A workload that is still undecided has already had SCHEDULING_TIMEOUT_S to schedule a pod.
-        return bool(self.before) and (self.undecided or self.are_all_stuck)
+        # A workload that still awaits scheduling has already had SCHEDULING_TIMEOUT_S to schedule a pod.
+        return bool(self.ready_before) and (self.awaits_scheduling or self.are_all_stuck)
 
 
 def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[Pod], run: StepContext) -> None:
     """Report each workload of the `evicted` pods that is down, or has fewer ready pods or zones than `before`."""
-    gone = {workload_key_of(pod): pod for pod in evicted if _expects_replacement(pod)}
-    neighbors = in_namespaces(before.pods, (key.namespace for key in gone))
-    ready_before = _by_workload(filter(serves, neighbors), gone)
+    evicted_by_workload = {workload_key_of(pod): pod for pod in evicted if _expects_replacement(pod)}
+    neighbors = in_namespaces(before.pods, (key.namespace for key in evicted_by_workload))
+    ready_before = _by_workload(filter(serves, neighbors), evicted_by_workload)
     try:
-        workloads = _read_workloads(reader, gone, ready_before, run)
+        workloads = _read_workloads(reader, evicted_by_workload, ready_before, run)
     except ApiError:  # this report must not change the result of the drain
         return
     zones = {node.name: node.labels[ZONE] for node in before.nodes if ZONE in node.labels}
@@ -87,11 +87,12 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
     for each in workloads:
         if each.is_down:
             run.emit("drain.stopped", level="warning", why=f"{each.name} is down: {_why(reader, each, each.after)}")
-        elif each.ready < len(each.before) and each.stuck:
-            why = f"{each.name} has {each.ready} of {len(each.before)} pods Ready: {_why(reader, each, each.stuck)}"
+        elif each.ready_count < len(each.ready_before) and each.stuck:
+            status = f"{each.name} has {each.ready_count} of {len(each.ready_before)} pods Ready"
+            why = f"{status}: {_why(reader, each, each.stuck)}"
             run.emit("drain.reduced", level="warning", workload=each.name, why=why)
-        elif each.ready < len(each.before):
-            starting.append({"workload": each.name, "ready": each.ready, "before": len(each.before)})
+        elif each.ready_count < len(each.ready_before):
+            starting.append({"workload": each.name, "ready": each.ready_count, "before": len(each.ready_before)})
         if lost := _lost_zones(each, zones):
             run.emit("drain.reduced", level="warning", workload=each.name, why=lost)
     if starting:
@@ -111,18 +112,18 @@ def _expects_replacement(pod: Pod) -> bool:
 
 
 def _read_workloads(
-    reader: KubeReader, gone: Mapping[ApplicationKey, Pod], before: _ByWorkload, run: StepContext
+    reader: KubeReader, evicted_by_workload: Mapping[ApplicationKey, Pod], before: _ByWorkload, run: StepContext
 ) -> list[_WorkloadPods]:
     """Read the workloads. Those without any pod on a node get a moment to create and schedule one."""
     found: dict[ApplicationKey, _WorkloadPods] = {}
-    to_read = set(gone)
+    to_read = set(evicted_by_workload)
     deadline = run.clock.now() + SCHEDULING_TIMEOUT_S
     while to_read:
         pods = pods_in_namespaces(reader, {key.namespace for key in to_read})
         after = _by_workload((pod for pod in pods if pod.deleting_since is None and not pod.finished), to_read)
         for key in to_read:
-            found[key] = _WorkloadPods(f"{key.namespace}/{key.name}", gone[key], before[key], after[key])
-        to_read = {key for key in to_read if found[key].undecided}
+            found[key] = _WorkloadPods(f"{key.namespace}/{key.name}", evicted_by_workload[key], before[key], after[key])
+        to_read = {key for key in to_read if found[key].awaits_scheduling}
         if not to_read or run.clock.now() >= deadline or run.stopping():
             break
         run.clock.sleep(PAUSE_S)
@@ -165,10 +166,10 @@ def _lost_zones(workload: _WorkloadPods, zones: Mapping[str, str]) -> str | None
     scheduled = [pod for pod in workload.after if pod.node]
     if not all(pod.node in zones for pod in scheduled):  # a new node may be in any zone
         return None
-    before = {zones[pod.node] for pod in workload.before if pod.node in zones}
+    before = {zones[pod.node] for pod in workload.ready_before if pod.node in zones}
     after = {zones[pod.node] for pod in scheduled}
-    settled = len(scheduled) >= len(workload.before) or workload.stuck
-    if not after or not settled or len(after) >= len(before):
+    is_placement_final = len(scheduled) >= len(workload.ready_before) or workload.stuck
+    if not after or not is_placement_final or len(after) >= len(before):
         return None
     left = ", ".join(sorted(before - after))
     return f"{workload.name} runs in {count(len(after), 'zone')} instead of {len(before)}: it has no pod in {left}"

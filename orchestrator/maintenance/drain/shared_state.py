@@ -24,7 +24,7 @@ class SharedState:
         #: UIDs of evicted pods, so that no drain counts on a pod that another removes.
         self.evicted: set[str] = set()
         #: Deployment -> the `MoveQueue` that may move its pods now, so that two drains respect maxSurge and the PDB.
-        self.turns: dict[tuple[str, str], object] = {}
+        self.deployment_locks: dict[tuple[str, str], object] = {}
         self.lock = threading.Lock()
         self.moving: set[str] = set()  # the nodes whose drains have yet to finish their moves
         self.kept: dict[str, KeptPods] = {}  # node -> the pods that stay on it because a move has failed

@@ -1,8 +1,7 @@
 """The step that drains a node: decide about each pod, then evict. `drain.eviction_loop` has the loop.
 
-To *move* a pod is to start its replacement before the eviction. The *survey* forecasts the drain. Its `handlings` map
-each pod's key to an `EvictionStrategy`; the default, `EVICTION`, is a plain eviction. `Drain.Facts` inherits a summary
-of the forecast from `Expectations`.
+To *move* a pod is to start its replacement before the eviction. `Drain.Facts` inherits a summary of the drain's
+forecast from `Expectations`.
 """
 
 from __future__ import annotations
@@ -78,8 +77,8 @@ def _dry_run_eviction(
     would_remove = dry_run.would_delete if deletes else dry_run.would_evict
     answer = would_remove(pod, grace_s=params.grace_period_s, timeout_s=timeout_s)
     if isinstance(answer, BudgetExhausted):
-        handlings = survey_node(dry_run, pod.node, params, now).handlings_on(pod.node)
-        if handlings.get(pod.key, EVICTION).moves_first:  # its replacement will make the PDB allow the eviction
+        strategies = survey_node(dry_run, pod.node, params, now).handlings_on(pod.node)
+        if strategies.get(pod.key, EVICTION).moves_first:  # its replacement will make the PDB allow the eviction
             return Evicted()
     return answer
 
@@ -139,8 +138,8 @@ class Drain(Converge):
         expected = msgspec.structs.replace(expected, unavailable=unavailable)
 
         interrupted = [pod for pod in to_evict if is_interrupted(pod, step.params.interrupt)]
-        handlings = read_survey().handlings_on(step.node) if interrupted else {}
-        stranded = [pod for pod in interrupted if not handlings.get(pod.key, EVICTION).has_room]
+        strategies = read_survey().handlings_on(step.node) if interrupted else {}
+        stranded = [pod for pod in interrupted if not strategies.get(pod.key, EVICTION).has_room]
 
         blockers = classified.having(PodAction.REFUSE)
         reasons = [reason for verdict in blockers for reason in verdict.reasons]
@@ -169,22 +168,15 @@ class Drain(Converge):
 
     def decide(self, facts: Facts, step: Step[DrainParams], history: History) -> Decision:
         """Return Blocked if a pod must not be evicted, or if the node is schedulable."""
-        refused = dict(facts.refused)
-        has_reached_cordon_step = step.params.cordon in history
-        if not has_reached_cordon_step:
-            # Problems that somebody can fix at any time only block the start: a run that has started waits.
-            refused |= facts.waits
-            for key in facts.jobs:  # they finish before the drain, so they need no flag, and no PDB blocks them
-                refused.pop(key, None)
-        if refused:
+        if refused := _blocking_pods(facts, has_started=step.params.cordon in history):
             return refusal(step.node, refused, flags=facts.flags, remedies=facts.remedies)
         if facts.unmovable:  # `--move-first always` requires a move that is impossible
             flag = "--move-first-of NAMESPACE/NAME=auto" if step.params.move_first_of else "--move-first auto"
             remedy = f"to evict these pods without replacing them first, use {flag}"
             return refusal(step.node, facts.unmovable, remedies=[remedy])
-        back = returned(facts.returning, recorded(history, step.id, self.Facts))
-        left = len(facts.evict) + len(facts.waits) + len(facts.refused) - len(back)
-        what = "; ".join(_describe(facts, step.params, left, back))
+        recreated = _recreated_on_node(facts.returning, recorded(history, step.id, self.Facts))
+        pods_left = len(facts.evict) + len(facts.waits) + len(facts.refused) - len(recreated)
+        what = "; ".join(_describe(facts, step.params, pods_left, recreated))
         if not facts.unschedulable:
             return Blocked(
                 f"{step.node} is not cordoned, so evicted pods could return to it",
@@ -192,7 +184,7 @@ class Drain(Converge):
                 until=step.params.cordon,
                 then=what,
             )
-        unfinished = left or facts.conditions_missing or facts.requests
+        unfinished = pods_left or facts.conditions_missing or facts.requests
         return Needed(what, again=True) if unfinished else Done(what)
 
     def apply(self, writer: KubeWriter, step: Step[DrainParams], facts: Facts, run: StepContext) -> None:
@@ -205,7 +197,7 @@ class Drain(Converge):
             if step.params.interrupt or facts.has_storage_pods:
                 self._evict_groups(writer, step, run, facts, skip_storage_pods=True)
             if step.params.interrupt:
-                self._interrupt(writer, step, run, facts)
+                self._delete_interrupted(writer, step, run, facts)
             self._evict_groups(writer, step, run, facts)
             if facts.requests is not None:
                 withdraw(writer, step.node, run)
@@ -224,27 +216,30 @@ class Drain(Converge):
         for index, selector in enumerate(selectors):
             classified = classify_pods(writer, step.node, step.params, run.clock.wall())
             remaining = [each.pod for each in classified.verdicts if each.outcome is PodAction.EVICT or each.waits]
-            remaining = _without_returned(remaining, run.first_facts(facts))
+            remaining = _without_recreated(remaining, run.first_facts(facts))
             remaining = [pod for pod in remaining if not is_interrupted(pod, step.params.interrupt)]
             if skip_storage_pods:
                 remaining = [pod for pod in remaining if not serves_volumes(pod)]
-            pods, *later = groups(remaining, step.params.evict_last)[index:]
+            pod_groups = groups(remaining, step.params.evict_last)
+            pods = pod_groups[index]
             if not pods:
                 continue
             if selector is not None:
                 run.emit("drain.group", selector=selector, pods=len(pods))
             try:
-                self._evict(writer, step, run, replace(classified, by_requests=facts.requests is not None), pods)
+                self._evict_and_report(
+                    writer, step, run, replace(classified, by_requests=facts.requests is not None), pods
+                )
             except (GoalNotReached, Refused) as err:
-                if waiting := [pod.key for group in later for pod in group]:
+                if waiting := [pod.key for group in pod_groups[index + 1 :] for pod in group]:
                     err.add_note(f"not evicted yet because of --evict-last: {names(waiting)}")
                 raise
 
-    def _interrupt(self, writer: KubeWriter, step: Step[DrainParams], run: StepContext, facts: Facts) -> None:
+    def _delete_interrupted(self, writer: KubeWriter, step: Step[DrainParams], run: StepContext, facts: Facts) -> None:
         """Delete the pods of `--interrupt`, now that all others are gone. Each gets its own grace period."""
         classified = classify_pods(writer, step.node, step.params, run.clock.wall())
         remaining = [verdict.pod for verdict in classified.having(PodAction.EVICT)]
-        remaining = _without_returned(remaining, run.first_facts(facts))
+        remaining = _without_recreated(remaining, run.first_facts(facts))
         pods = tuple(pod for pod in remaining if is_interrupted(pod, step.params.interrupt))
         if not pods:
             return
@@ -253,12 +248,12 @@ class Drain(Converge):
             raise Refused(blocked.why, remedy=blocked.remedy)
         run.emit("drain.interrupting", workloads=_workload_names(pods))
         deleting = msgspec.structs.replace(step.params, disable_eviction=True, grace_period_s=None)
-        handlings = {
+        strategies = {
             pod.key: EvictionStrategy(has_room=workload_name(pod) not in facts.stranded, goes_down=True) for pod in pods
         }
-        self._evict_phases(writer, replace(step, params=deleting), run, classified, pods, handlings)
+        self._run_eviction_loops(writer, replace(step, params=deleting), run, classified, pods, strategies)
 
-    def _evict(
+    def _evict_and_report(
         self,
         writer: KubeWriter,
         step: Step[DrainParams],
@@ -268,36 +263,36 @@ class Drain(Converge):
     ) -> None:
         """Move or evict `pods`, wait until they are gone, and report what that has done to their workloads."""
         surveyed = survey_node(writer, step.node, step.params, run.clock.wall())
-        handlings = surveyed.handlings_on(step.node)
+        strategies = surveyed.handlings_on(step.node)
         # Warn once about each permission or admission policy that prevents moves.
-        obstacles = (handlings.get(pod.key, EVICTION).obstacle for pod in pods)
+        obstacles = (strategies.get(pod.key, EVICTION).obstacle for pod in pods)
         refusals = {obstacle.why for obstacle in obstacles if obstacle and obstacle.refused}
         for why in sorted(refusals - self._warned):
             self._warned.add(why)
             run.emit("drain.degraded", level="warning", what=MOVES, why=why)
         try:
-            self._evict_phases(writer, step, run, classified, pods, handlings)
+            self._run_eviction_loops(writer, step, run, classified, pods, strategies)
         except (GoalNotReached, Refused):  # some pods may still have been evicted
             report_outcome(writer, surveyed.facts, pods, run)
             raise
         report_outcome(writer, surveyed.facts, pods, run)
 
-    def _evict_phases(
+    def _run_eviction_loops(
         self,
         writer: KubeWriter,
         step: Step[DrainParams],
         run: StepContext,
         classified: ClassifiedPods,
         pods: tuple[Pod, ...],
-        handlings: Mapping[str, EvictionStrategy],
+        strategies: Mapping[str, EvictionStrategy],
     ) -> None:
-        """Go through all phases, also after a failed move. Then fail if pods have to stay."""
-        for phase in webhooks_first(pods, handlings):
+        """Evict the backends of admission webhooks first. Continue after a failed move, then fail if pods stay."""
+        for phase in webhooks_first(pods, strategies):
             with self.tools.make_workers(step.params.parallel) as workers:
                 drain = DrainContext(
                     node=step.node,
                     pods=phase,
-                    handlings=handlings,
+                    strategies=strategies,
                     params=step.params,
                     started_at=run.clock.now(),
                     writer=writer,
@@ -310,31 +305,40 @@ class Drain(Converge):
         # kept too after a failed move on any node.
         kept = self._shared.kept[step.node]
         if kept.failed or (kept.spared and self._shared.has_failed_move):
-            raise kept.error(step.node, handlings, stranded_workloads(writer, run.history()))
+            raise kept.error(step.node, strategies, stranded_workloads(writer, run.history()))
         if spared := tuple(pod for pod in pods if pod.key in kept.spared):  # the replacement has recovered after all
             kept.spared.clear()
-            self._evict_phases(writer, step, run, classified, spared, handlings)
+            self._run_eviction_loops(writer, step, run, classified, spared, strategies)
 
 
-def returned(returning: Mapping[str, str], before: Drain.Facts | None) -> Mapping[str, str]:
-    """Return those pods that ignore the cordon and were created after the drain began: they are not evicted again.
+def _blocking_pods(facts: Drain.Facts, *, has_started: bool) -> dict[str, list[str]]:
+    """Return the pods that block the drain, with the reasons."""
+    if has_started:  # then the drain waits for problems that somebody can fix at any time
+        return facts.refused
+    blocking = facts.refused | facts.waits
+    # Jobs finish before the drain, so they need no flag, and no PDB blocks them.
+    for key in facts.jobs:
+        blocking.pop(key, None)
+    return blocking
 
-    Args:
-        returning: UID -> key of the pods on the node that ignore its cordon.
-        before: The facts before the drain first evicted a pod; None if it has not begun.
+
+def _recreated_on_node(ignoring_cordon: Mapping[str, str], before: Drain.Facts | None) -> Mapping[str, str]:
+    """Return UID -> key of the pods that were created on the node during its drain. They are not evicted again.
+
+    `before` has the facts from the start of the drain; None if it has not begun.
     """
     if before is None:
         return {}
-    return {uid: key for uid, key in returning.items() if uid not in before.returning}
+    return {uid: key for uid, key in ignoring_cordon.items() if uid not in before.returning}
 
 
 def _ignoring_cordon(pods: Iterable[Pod]) -> dict[str, str]:
     return {pod.uid: pod.key for pod in pods if ignores_cordon(pod)}
 
 
-def _without_returned(pods: list[Pod], before: Drain.Facts) -> list[Pod]:
-    back = returned(_ignoring_cordon(pods), before)
-    return [pod for pod in pods if pod.uid not in back]
+def _without_recreated(pods: list[Pod], before: Drain.Facts) -> list[Pod]:
+    recreated = _recreated_on_node(_ignoring_cordon(pods), before)
+    return [pod for pod in pods if pod.uid not in recreated]
 
 
 def _workload_names(pods: Iterable[Pod]) -> list[str]:
@@ -358,13 +362,13 @@ def _count_requests(reader: KubeReader, step: Step[DrainParams]) -> tuple[int | 
     return len(requests), None
 
 
-def _describe(facts: Drain.Facts, params: DrainParams, left: int, back: Mapping[str, str]) -> Iterator[str]:
-    """Yield the parts of the step's description. `left` pods have to be evicted, and those in `back` have returned."""
-    yield f"{count(left, 'pod')} to evict"
-    if left and facts.last:
+def _describe(facts: Drain.Facts, params: DrainParams, pods_left: int, recreated: Mapping[str, str]) -> Iterator[str]:
+    """Yield the parts of the step's description."""
+    yield f"{count(pods_left, 'pod')} to evict"
+    if pods_left and facts.last:
         sizes = zip(params.evict_last, facts.last, strict=True)
         yield "evicted last: " + ", then ".join(f"{count(size, 'pod')} with {selector}" for selector, size in sizes)
-    if left and facts.requests is not None:
+    if pods_left and facts.requests is not None:
         responders = f" (responders: {names(facts.responders)})" if facts.responders else ""
         yield f"using EvictionRequests{responders}"
     if facts.interrupted:
@@ -374,17 +378,17 @@ def _describe(facts: Drain.Facts, params: DrainParams, left: int, back: Mapping[
         yield f"replacements start first{share}"
     for workload, why in sorted(facts.downtime.items()):
         yield f"{workload} is down until its new pod is Ready: {why}"
-    yield from _describe_returning(facts, back)
+    yield from _describe_ignoring_cordon(facts, recreated)
     for what, why in facts.unavailable.items():
         yield f"without {what}: {why}"
     yield from facts.notes
 
 
-def _describe_returning(facts: Drain.Facts, back: Mapping[str, str]) -> list[str]:
+def _describe_ignoring_cordon(facts: Drain.Facts, recreated: Mapping[str, str]) -> list[str]:
     """Describe the pods that ignore the cordon: those that may return to the node, and those that have."""
     found: dict[str, list[str]] = defaultdict(list)
     for uid, key in facts.returning.items():
-        what = "back on this node" if uid in back else "may return to this node"
+        what = "back on this node" if uid in recreated else "may return to this node"
         why = "of spec.nodeName" if key in facts.pinned else "of a toleration for the cordon"
         found[f"{what}, because {why}"].append(key)
     return [f"{text}: {names(keys)}" for text, keys in sorted(found.items())]

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 #: What a drain does without if the labels of Services may not be changed.
 _DISCONNECTS = "removing pods from their Services before eviction"
-_PDB_BELOW = TryLater("its PDB has lost another pod and no longer allows the eviction", retry_after_s=0.0)
+_PDB_NO_LONGER_MET = TryLater("its PDB has lost another pod and no longer allows the eviction", retry_after_s=0.0)
 
 
 @dataclass(slots=True)
@@ -61,38 +61,38 @@ class Disconnector:
         self._evictions = evictions
         self._moves = moves
         self._notify = notify
-        self._expected: set[str] = set()  # UIDs of the pods for which `prepare` comes before the eviction
+        self._to_prepare: set[str] = set()  # UIDs of the pods for which `prepare` comes before the eviction
         self._disconnected: dict[str, _DisconnectedPod] = {}  # by UID
         self._read_at: dict[str, float] = defaultdict(float)  # when to read the EndpointSlices of a namespace
-        self._evictable: set[str] = set()  # Deployments for which a dry run of an eviction has passed
+        self._dry_run_passed: set[str] = set()  # Deployments
         self._refused: set[str] = set()  # Deployments whose pods may not leave their Services
         self.has_relabeled = False  # a pod may have left its Services
 
-    def expect(self, pod: Pod) -> None:
+    def require_preparation(self, pod: Pod) -> None:
         """Record that the pod has to be prepared for its eviction, if it is in a Service."""
         if self._drain.strategy(pod).in_service:
-            self._expected.add(pod.uid)
+            self._to_prepare.add(pod.uid)
 
-    def skip(self, pod: Pod) -> None:
+    def cancel_preparation(self, pod: Pod) -> None:
         """Record that the pod needs no preparation any more."""
-        self._expected.discard(pod.uid)
+        self._to_prepare.discard(pod.uid)
 
-    def expects(self, pod: Pod) -> bool:
+    def needs_preparation(self, pod: Pod) -> bool:
         """Return whether `prepare` comes before the eviction of the pod."""
-        return pod.uid in self._expected
+        return pod.uid in self._to_prepare
 
     def prepare(self, pod: Pod, timeout_s: float) -> None:
         """Wait until the replacement gets connections, and take the pod out of its Services if that is safe.
 
-        A pod that keeps its labels is evicted next; otherwise `due` yields it after its pause. A pod without these
+        A pod that keeps its labels is evicted next; `pop_due` yields the others after a pause. A pod without these
         labels counts for no PDB and may escape a webhook, so a dry run of the eviction has to succeed first.
         """
         drain = self._drain
-        ready_siblings = self._moves.ready(pod)
-        record = record_of_move(pod, self._moves.serving(pod), drain.run.run, self._clock.wall())
+        ready_siblings = self._moves.ready_siblings(pod)
+        record = record_of_move(pod, self._moves.serving_before(pod), drain.run.run, self._clock.wall())
         labels = self._labels_to_change(pod)
         has_budget = bool(self._evictions.budgets_covering(pod))
-        may_be_refused = has_budget or workload_of(pod) not in self._evictable
+        needs_dry_run = has_budget or workload_of(pod) not in self._dry_run_passed
         if labels:
             self.has_relabeled = True
 
@@ -100,8 +100,8 @@ class Disconnector:
             if drain.strategy(pod).moves_first and ready_siblings:
                 connections.await_connected(drain.writer, ready_siblings, self._clock, drain.waits_end_at)
             if not labels:
-                return partial(self._evict_unchanged, pod)
-            if may_be_refused and not drain.params.disable_eviction:
+                return partial(self._evict_without_relabeling, pod)
+            if needs_dry_run and not drain.params.disable_eviction:
                 answer = drain.writer.would_evict(pod, grace_s=None, timeout_s=timeout_s)
                 if not isinstance(answer, Evicted):
                     return Answered(pod, answer)
@@ -111,8 +111,8 @@ class Disconnector:
             except ApiError as err:
                 if not is_refusal(err):
                     raise
-                return partial(self._relabel_refused, pod, describe_error(err))
-            return partial(self._left_services, pod, record) if exists else Answered(pod, Gone())
+                return partial(self._on_relabel_refused, pod, describe_error(err))
+            return partial(self._on_left_services, pod, record) if exists else Answered(pod, Gone())
 
         drain.workers.submit(pod.key, disconnect)
 
@@ -123,25 +123,25 @@ class Disconnector:
             return self._drain.strategy(pod).service_labels
         return {}
 
-    def _relabel_refused(self, pod: Pod, why: str) -> None:
+    def _on_relabel_refused(self, pod: Pod, why: str) -> None:
         if workload_of(pod) not in self._refused:
             self._refused.add(workload_of(pod))
             self._drain.warn_continuing_without(_DISCONNECTS, why)
-        self._evict_unchanged(pod)
+        self._evict_without_relabeling(pod)
 
-    def _evict_unchanged(self, pod: Pod) -> None:
-        self.skip(pod)
+    def _evict_without_relabeling(self, pod: Pod) -> None:
+        self.cancel_preparation(pod)
         self._notify(EvictionDue(pod))
 
-    def _left_services(self, pod: Pod, record: MoveRecord) -> None:
+    def _on_left_services(self, pod: Pod, record: MoveRecord) -> None:
         strategy = self._drain.strategy(pod)
         pause_s = connections.quiet_s(strategy, self._moves.rounds(pod))
         self._disconnected[pod.uid] = _DisconnectedPod(pod, record, strategy.service_labels, pause_s, self._clock.now())
-        self._evictable.add(workload_of(pod))
-        self.skip(pod)
+        self._dry_run_passed.add(workload_of(pod))
+        self.cancel_preparation(pod)
         self._notify(LeftServices(pod))
 
-    def due(self, now: float) -> Iterator[Pod]:
+    def pop_due(self, now: float) -> Iterator[Pod]:
         """Yield the pods whose pause is over, each once.
 
         The API server cannot check the PDB of such a pod. If that has too few pods by now, the pod serves again.
@@ -160,7 +160,7 @@ class Disconnector:
                 self._drain.workers.submit(pod.key, partial(self._reconnect, pod))
 
     def next_at(self) -> float | None:
-        """Return when `due` has something to do; None if it has not."""
+        """Return when `pop_due` has something to do; None if it has not."""
         times = [self._due_at(entry) for entry in tuple(self._disconnected.values())]
         times += [self._read_at[namespace] for namespace in self._unconfirmed_namespaces()]
         return min((at for at in times if at < math.inf), default=None)
@@ -177,7 +177,7 @@ class Disconnector:
 
     def _reconnect(self, pod: Pod) -> Answered:
         self.restore(pod)
-        return Answered(pod, _PDB_BELOW)
+        return Answered(pod, _PDB_NO_LONGER_MET)
 
     def _due_at(self, entry: _DisconnectedPod) -> float:
         if entry.is_evicting:
@@ -201,11 +201,11 @@ class Disconnector:
                 connected = self._drain.writer.connected_pods(namespace)
             except ApiError:  # without them, the pause has to be enough
                 connected = frozenset()
-            return lambda: self._endpoints_read(namespace, connected)
+            return lambda: self._on_endpoints_read(namespace, connected)
 
         self._drain.workers.submit("read", read)
 
-    def _endpoints_read(self, namespace: str, connected: frozenset[str]) -> None:
+    def _on_endpoints_read(self, namespace: str, connected: frozenset[str]) -> None:
         now = self._clock.now()
         self._read_at[namespace] = now + connections.POLL_S
         for uid, entry in tuple(self._disconnected.items()):

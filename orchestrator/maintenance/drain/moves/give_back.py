@@ -32,26 +32,26 @@ def moving_pods(reader: KubeReader, node: str) -> tuple[Pod, ...]:
     return tuple(p for p in reader.pods_on(node).pods if p.move and p.deleting_since is None and not p.finished)
 
 
-def give_back(writer: KubeWriter, node: str, handlings: Mapping[str, EvictionStrategy], run: StepContext) -> set[str]:
+def give_back(writer: KubeWriter, node: str, strategies: Mapping[str, EvictionStrategy], run: StepContext) -> set[str]:
     """Give the pods of `node` back to their ReplicaSets. Evict those whose new pods serve, if their PDBs allow it.
 
-    `handlings` is by the key of the pod. Return the keys of the evicted pods.
+    `strategies` is by the key of the pod. Return the keys of the evicted pods.
 
     Source: `pkg/controller/controller_ref_manager.go`: a ReplicaSet takes a pod without a controller back if the labels
     match. `pkg/controller/controller_utils.go`, ActivePodsWithRanks: of too many pods, it deletes those that are not
     ready first. If all are ready, the one that it deletes would lose requests.
     """
     pods = moving_pods(writer, node)
-    movable = [(pod, strategy) for pod in pods if (strategy := handlings.get(pod.key)) and strategy.deployment]
+    movable = [(pod, strategy) for pod in pods if (strategy := strategies.get(pod.key)) and strategy.deployment]
     others = pods_in_namespaces(writer, {pod.namespace for pod, _ in movable})
     # This queue starts nothing and waits for nothing. It only finds the pods with a ready replacement, however new.
-    moves = MoveQueue(movable, others, max_starting=0, wait_limit_s=0.0, ends_at=0.0, now=0.0, turns={})
-    replaced = {pod.uid for pod in moves.replaced(now=math.inf)}
+    moves = MoveQueue(movable, others, max_starting=0, wait_limit_s=0.0, ends_at=0.0, now=0.0, deployment_locks={})
+    replaced = {pod.uid for pod in moves.pop_replaced(now=math.inf)}
     evicted = set()
     for pod in pods:
         run.guard()
         may_go = pod.uid in replaced and writer.would_evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
-        if may_go and _evict(writer, pod, handlings[pod.key], moves.ready(pod), run):
+        if may_go and _evict(writer, pod, strategies[pod.key], moves.ready_siblings(pod), run):
             evicted.add(pod.key)
         elif pod.move:
             writer.relabel(pod, pod.move.labels, record=None)

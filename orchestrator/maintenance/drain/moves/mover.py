@@ -66,15 +66,15 @@ class Mover:
         #: `record_of_move` takes `serving`, `run` and the time from `pod.move`, so these arguments are placeholders.
         self._records = {pod.uid: record_of_move(pod, serving=0, run="", now=0.0) for pod in pods if pod.move}
         self._read_at: dict[WorkloadKey, float] = {}  # when to read each Deployment again
-        self._warned: set[str] = set()  # namespaces
-        self._relabeling = 0  # requests in progress that change labels outside of an eviction
-        self._moving: set[str] = set()  # UIDs of the pods that serve without their ReplicaSets
+        self._warned_namespaces: set[str] = set()
+        self._relabels_in_flight = 0  # requests in progress that change labels outside of an eviction
+        self._reported_as_moving: set[str] = set()  # UIDs of the pods that serve without their ReplicaSets
         self._moves = _create_queue(drain)
         self.disconnector = Disconnector(drain, evictions, self._moves, notify)
         for pod in pods:
             is_moving_and_serving = pod.move is not None and not lost_service_labels(pod)
             if is_moving_and_serving:
-                self._report_moving(pod)
+                self._report_move_started(pod)
 
     @property
     def has_relabeled(self) -> bool:
@@ -84,26 +84,29 @@ class Mover:
     @property
     def is_relabeling(self) -> bool:
         """Whether a change of labels is in progress."""
-        return self._relabeling > 0
+        return self._relabels_in_flight > 0
 
-    def _relabel(self, pod: Pod, request: Callable[[], Callable[[], None] | None]) -> None:
+    def _submit_relabel(self, pod: Pod, request: Callable[[], Callable[[], None] | None]) -> None:
         """Run a request in a worker, and count it until the loop has run the callback that it returns."""
 
-        def counted() -> Callable[[], None]:
+        def send() -> Callable[[], None]:
             try:
                 callback = request()
             except OrchestratorError as err:
-                callback = partial(_raise, err)
+                return partial(self._on_relabel_failed, err)
+            return partial(self._on_relabel_done, callback)
 
-            def finish() -> None:
-                self._relabeling -= 1
-                if callback:
-                    callback()
+        self._relabels_in_flight += 1
+        self._drain.workers.submit(pod.key, send)
 
-            return finish
+    def _on_relabel_done(self, callback: Callable[[], None] | None) -> None:
+        self._relabels_in_flight -= 1
+        if callback:
+            callback()
 
-        self._relabeling += 1
-        self._drain.workers.submit(pod.key, counted)
+    def _on_relabel_failed(self, err: OrchestratorError) -> None:
+        self._relabels_in_flight -= 1
+        raise err
 
     def close(self) -> None:
         """Let the drains of other nodes work on the same Deployments."""
@@ -111,17 +114,17 @@ class Mover:
 
     def advance(self, now: float) -> None:
         """Start the moves that are due, and release the pods whose replacements serve or do not become ready."""
-        for pod in self._moves.replaced(now):
-            self.disconnector.expect(pod)
-            self._report_moved(pod, replaced=True)
+        for pod in self._moves.pop_replaced(now):
+            self.disconnector.require_preparation(pod)
+            self._report_move_ended(pod, replaced=True)
             self._notify(Released(pod, has_waited=True))
-        for overdue in self._moves.overdue(now):
+        for overdue in self._moves.pop_overdue(now):
             self._give_up(overdue)
-        self._evict_as_usual(self._moves.out_of_time(now))
-        for pod in self._moves.next_moves(now):
+        self._evict_as_usual(self._moves.pop_unstarted_after_deadline(now))
+        for pod in self._moves.begin_moves(now):
             self._leave_replica_set(pod)
-        for pod in self._moves.next_disconnects(now):
-            self.disconnector.expect(pod)
+        for pod in self._moves.begin_disconnects(now):
+            self.disconnector.require_preparation(pod)
             self._notify(Released(pod))
         self._read_deployments(now)
 
@@ -134,22 +137,22 @@ class Mover:
         pod = change.pod
         has_stopped_serving = self._moves.pod_changed(change, now)
         if has_stopped_serving:
-            self._report_moved(pod)
-            self.disconnector.skip(pod)
+            self._report_move_ended(pod)
+            self.disconnector.cancel_preparation(pod)
             self._notify(Released(pod))
             is_deleted = pod.deleting_since is not None  # by somebody else, or through an EvictionRequest
             if is_deleted and self.disconnector.is_disconnected(pod):
-                self._relabel(pod, partial(self.disconnector.restore, pod))
+                self._submit_relabel(pod, partial(self.disconnector.restore, pod))
 
     def starting_replacements(self) -> tuple[Pod, ...]:
         """Return the replacements that moving pods wait for."""
         return self._moves.starting()
 
     def _leave_replica_set(self, pod: Pod) -> None:
-        record = record_of_move(pod, self._moves.serving(pod), self._drain.run.run, self._drain.run.clock.wall())
+        record = record_of_move(pod, self._moves.serving_before(pod), self._drain.run.run, self._drain.run.clock.wall())
         self._drain.run.guard()
         self._drain.run.emit("pod.moving", level="debug", pod=pod.key, deployment=workload_of(pod))
-        self._report_moving(pod)
+        self._report_move_started(pod)
         self._records[pod.uid] = record  # the request may take effect even if it fails
 
         def leave() -> Callable[[], None]:
@@ -159,51 +162,51 @@ class Mover:
                 if not is_refusal(err) or self._drain.strategy(pod).required:
                     raise
                 why = describe_error(err)
-                return lambda: self._refused(pod, why)
-            return lambda: self._left_replica_set(stored)
+                return lambda: self._on_move_refused(pod, why)
+            return lambda: self._on_left_replica_set(stored)
 
-        self._relabel(pod, leave)
+        self._submit_relabel(pod, leave)
 
-    def _left_replica_set(self, pod: Pod | None) -> None:
+    def _on_left_replica_set(self, pod: Pod | None) -> None:
         if pod:  # otherwise, the watch reports that it is gone
             self._moves.left_replica_set(pod, self._drain.run.clock.now())
 
-    def _refused(self, pod: Pod, why: str) -> None:
+    def _on_move_refused(self, pod: Pod, why: str) -> None:
         """Evict a pod that may not move, and the others of its Deployment. Other workloads still move."""
-        if pod.namespace not in self._warned:
-            self._warned.add(pod.namespace)
+        if pod.namespace not in self._warned_namespaces:
+            self._warned_namespaces.add(pod.namespace)
             self._drain.warn_continuing_without(MOVES, why)
         del self._records[pod.uid]
-        self._report_moved(pod)
+        self._report_move_ended(pod)
         self._evict_as_usual((pod, *self._moves.abandon(pod)))
 
     def _evict_as_usual(self, pods: Iterable[Pod]) -> None:
         for pod in pods:
             self._notify(Released(pod))
 
-    def _report_moving(self, pod: Pod) -> None:
-        self._moving.add(pod.uid)
+    def _report_move_started(self, pod: Pod) -> None:
+        self._reported_as_moving.add(pod.uid)
         self._drain.run.emit("availability.moving", pod=pod.key, deployment=workload_of(pod))
 
-    def _report_moved(self, pod: Pod, *, replaced: bool = False) -> None:
+    def _report_move_ended(self, pod: Pod, *, replaced: bool = False) -> None:
         """Report the end of a move, once. Until then, the report of the run counts the pod as available."""
-        if pod.uid in self._moving:
-            self._moving.remove(pod.uid)
+        if pod.uid in self._reported_as_moving:
+            self._reported_as_moving.remove(pod.uid)
             self._drain.run.emit("availability.moved", pod=pod.key, replaced=replaced)
 
     def _read_deployments(self, now: float) -> None:
         """Read the Deployments of the moving pods again, with one request for each namespace."""
         # Deployment -> its ReplicaSet if that has not created the replacement, else None.
         deployments: dict[WorkloadKey, str | None] = {workload_key(pod): None for pod in self._awaiting_eviction()}
-        deployments.update(self._moves.replacing())
+        deployments.update(self._moves.deployments_awaiting_pods())
         due: dict[str, dict[str, str | None]] = defaultdict(dict)
         for (namespace, name), replica_set in deployments.items():
             read_at = self._read_at.setdefault((namespace, name), now + READ_S)
             if read_at <= now:
                 self._read_at[namespace, name] = math.inf  # until this read has finished
                 due[namespace][name] = replica_set
-        for namespace, replica_sets in due.items():
-            self._drain.workers.submit("read", partial(self._read_namespace, namespace, replica_sets))
+        for namespace, stalled_replica_sets in due.items():
+            self._drain.workers.submit("read", partial(self._read_namespace, namespace, stalled_replica_sets))
 
     def _awaiting_eviction(self) -> list[Pod]:
         """Return the pods outside their ReplicaSets that only wait for their eviction, such as for a PDB."""
@@ -211,54 +214,42 @@ class Mover:
             return []
         return [pod for pod in self._evictions.pods_in(State.WAITING) if pod.move and pod.uid in self._uids]
 
-    def _read_namespace(self, namespace: str, replica_sets: Mapping[str, str | None]) -> Callable[[], None]:
-        """Read Deployments in a worker. `replica_sets` maps each to its ReplicaSet if that has created no pod."""
+    def _read_namespace(self, namespace: str, stalled_replica_sets: Mapping[str, str | None]) -> Callable[[], None]:
+        """Read these Deployments in a worker. Each maps to its ReplicaSet if that has created no pod."""
         deployments = {each.name: each for each in self._drain.writer.deployments(namespace)}
         refusals = {}
-        for name, replica_set in replica_sets.items():
+        for name, replica_set in stalled_replica_sets.items():
             if replica_set is not None:
                 refusals[name] = self._drain.writer.creation_failure(namespace, replica_set)
 
         def update() -> None:
-            for name in replica_sets:
-                self._deployment_read((namespace, name), deployments.get(name), refusals.get(name))
+            for name in stalled_replica_sets:
+                self._on_deployment_read((namespace, name), deployments.get(name), refusals.get(name))
 
         return update
 
-    def _deployment_read(self, key: WorkloadKey, deployment: Deployment | None, refusal: Refusal | None) -> None:
+    def _on_deployment_read(self, key: WorkloadKey, deployment: Deployment | None, refusal: Refusal | None) -> None:
         now = self._drain.run.clock.now()
         self._read_at[key] = now + READ_S
-        stopped = self._moves.deployment_read(key, deployment, refusal, now)
+        stopped = self._moves.update_deployment(key, deployment, refusal, now)
         if deployment is not None and deployment.replicas == 0:
             # A ReplicaSet that wants no pods deletes them despite their PDB, which would block an eviction.
             blocked = [pod for pod in self._awaiting_eviction() if workload_key(pod) == key]
             for pod in (*stopped, *blocked):
-                self.disconnector.skip(pod)
+                self.disconnector.cancel_preparation(pod)
                 self._return_to_replica_set(pod)
         else:
             for pod in stopped:
-                self._stop_moving(pod)
+                self._evict_without_waiting(pod)
 
     def _give_up(self, overdue: Overdue) -> None:
         """Keep the working pods of a Deployment whose replacement fails; evict them in all other cases."""
-        name = f"{overdue.deployment.namespace}/{overdue.deployment.name}"
-        dependencies = self._stranded_dependencies(overdue)
+        dependencies = self._dependencies_down_until_uncordon(overdue)
         keep = overdue.keep and not dependencies
-        is_only_out_of_time = not overdue.new and overdue.delay is Delay.STARTING  # no new pod is unready or missing
-        if dependencies:
-            why = f"it is crashing, and may need what is down until the uncordon: {names(dependencies)}"
-            self._drain.warn_continuing_without(f"a Ready new pod of Deployment {name}", why)
-        elif keep:
-            why = f"{FAILURES[overdue.delay]}: {overdue.message}"
-            working = [pod.key for pod in overdue.pods if self._drain.strategy(pod).moves_first]
-            self._drain.kept.failed[name] = FailedMove(working, why)
-            self._drain.warn_continuing_without(f"evicting {name}", why)
-        elif not is_only_out_of_time:
-            why = (
-                describe_unready(overdue.new, self._drain.run.clock.wall())
-                or overdue.message
-                or "no new pod was created"
-            )
+        name = f"{overdue.deployment.namespace}/{overdue.deployment.name}"
+        if keep:
+            self._record_failure(name, overdue)
+        elif why := self._why_unreplaced(overdue, dependencies):
             self._drain.warn_continuing_without(f"a Ready new pod of Deployment {name}", why)
         for pod in overdue.pods:
             if not self._drain.strategy(pod).moves_first:  # it has only waited for its turn
@@ -268,9 +259,23 @@ class Mover:
             elif overdue.delay in NOT_CREATED:
                 self._return_to_replica_set(pod)
             else:
-                self._stop_moving(pod)
+                self._evict_without_waiting(pod)
 
-    def _stranded_dependencies(self, overdue: Overdue) -> list[str]:
+    def _record_failure(self, deployment: str, overdue: Overdue) -> None:
+        why = f"{FAILURES[overdue.delay]}: {overdue.message}"
+        working = [pod.key for pod in overdue.pods if self._drain.strategy(pod).moves_first]
+        self._drain.kept.failed[deployment] = FailedMove(working, why)
+        self._drain.warn_continuing_without(f"evicting {deployment}", why)
+
+    def _why_unreplaced(self, overdue: Overdue, dependencies: list[str]) -> str:
+        if dependencies:
+            return f"it is crashing, and may need what is down until the uncordon: {names(dependencies)}"
+        if not overdue.new and overdue.delay is Delay.STARTING:
+            return ""  # time is up, but no new pod is unready or missing
+        unready = describe_unready(overdue.new, self._drain.run.clock.wall())
+        return unready or overdue.message or "no new pod was created"
+
+    def _dependencies_down_until_uncordon(self, overdue: Overdue) -> list[str]:
         """Return the workloads that the run has taken down in the namespace of a crashing replacement.
 
         They only return after the drain, so it has to finish. Return none if it cannot finish anyway.
@@ -291,11 +296,11 @@ class Mover:
         is_blocked = any(each.covers(pod) and each.healthy - len(overdue.pods) < each.needed for each in budgets)
         return [] if is_blocked else neighbors
 
-    def _stop_moving(self, pod: Pod) -> None:
+    def _evict_without_waiting(self, pod: Pod) -> None:
         """Evict a pod without waiting for anything. Its replacement stays in place."""
-        self._report_moved(pod)
-        if lost_service_labels(pod):
-            self.disconnector.expect(pod)  # a killed run has changed its Service labels, which have to be restored
+        self._report_move_ended(pod)
+        if lost_service_labels(pod):  # a killed run has changed them, and they have to be restored
+            self.disconnector.require_preparation(pod)
         self._notify(Released(pod, has_waited=True))
 
     def _return_to_replica_set(self, pod: Pod) -> None:
@@ -304,7 +309,7 @@ class Mover:
         Source: `pkg/controller/disruption`: a PDB whose pods have no controller may allow no eviction.
         """
         record = pod.move or self._records.get(pod.uid)
-        self._report_moved(pod)
+        self._report_move_ended(pod)
 
         def give_back() -> Callable[[], None]:
             if record and self._drain.writer.relabel(pod, record.labels, record=None):
@@ -312,7 +317,7 @@ class Mover:
             return lambda: self._evict_as_usual([pod])
 
         self._drain.run.guard()
-        self._relabel(pod, give_back)
+        self._submit_relabel(pod, give_back)
 
     def answered(self, pod: Pod, answer: EvictionAnswer, now: float) -> None:
         """Record the API server's answer to an eviction."""
@@ -339,9 +344,5 @@ def _create_queue(drain: DrainContext) -> MoveQueue:
         ends_at=drain.waits_end_at,
         fails_at=deadline - READ_S,
         now=drain.run.clock.now(),
-        turns=drain.shared.turns,
+        deployment_locks=drain.shared.deployment_locks,
     )
-
-
-def _raise(err: OrchestratorError) -> None:
-    raise err

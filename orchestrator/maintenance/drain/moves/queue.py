@@ -81,7 +81,7 @@ class _Workload:
         return max(1, self.deployment.max_surge - rollout_pods)
 
     @property
-    def settle_s(self) -> float:
+    def min_ready_s(self) -> float:
         """How long a new pod has to be ready before it counts."""
         return max(PROPAGATION_S, self.deployment.min_ready_s)
 
@@ -100,15 +100,15 @@ class _Workload:
 
     def replaced_count(self, now: float) -> int:
         """Return how many moving pods have a replacement that gets connections from every node."""
-        settled = sum(now - at >= self.settle_s for at in self.ready_at.values())
+        settled = sum(now - at >= self.min_ready_s for at in self.ready_at.values())
         serving_now = settled + self.awaiting_replacement  # detached pods still serve
         return serving_now - self.serving_before
 
     def record_pod(self, pod: Pod, now: float, *, gone: bool = False) -> None:
         """Record the state of one of its pods."""
         move = self.moves.get(pod.uid)
-        released = pod.move is not None or (move is not None and move.state in _IN_PROGRESS)
-        if gone or released or pod.finished or pod.deleting_since is not None:
+        is_detached = pod.move is not None or (move is not None and move.state in _IN_PROGRESS)
+        if gone or is_detached or pod.finished or pod.deleting_since is not None:
             self.pods.pop(pod.uid, None)
             self.ready_at.pop(pod.uid, None)
             return
@@ -119,7 +119,7 @@ class _Workload:
             self.ready_at[pod.uid] = now
             self.progress_at = max(now, self.progress_at)
 
-    def diagnose(self, now: float) -> None:
+    def update_delay(self, now: float) -> None:
         """Find out why the replacements are late, and since when."""
         has_ready_replacement = self.replaced_count(now=math.inf) > 0  # even one that has not settled yet
         delay = Delay.STARTING if has_ready_replacement else delay_of(self.starting, self.refusal)
@@ -160,13 +160,13 @@ class MoveQueue:
         ends_at: float,  # when all stop waiting, to leave time for the evictions
         fails_at: float = math.inf,  # the deadline for pods that are kept instead, because their replacements fail
         now: float,
-        turns: MutableMapping[WorkloadKey, object],  # shared by concurrent drains: the queue that has the turn
+        deployment_locks: MutableMapping[WorkloadKey, object],  # the queue that holds each; drains share them
     ) -> None:
         self._max_starting = max_starting
         self._wait_limit_s = wait_limit_s
-        self._ends_at = ends_at
-        self._fails_at = fails_at
-        self._turns = turns
+        self._waits_end_at = ends_at
+        self._failure_deadline = fails_at
+        self._deployment_locks = deployment_locks
         self._by_uid: dict[str, _Workload] = {}  # a pod that was given back may not show its Deployment for a moment
         self._workloads: dict[WorkloadKey, _Workload] = {}
         for pod, strategy in sorted(pods, key=_startup_s, reverse=True):  # the slowest get the first slots
@@ -184,62 +184,64 @@ class MoveQueue:
             records = [move.pod.move for move in workload.moves.values() if move.pod.move]
             workload.serving_before = max((record.serving for record in records), default=0)
             workload.progress_at = workload.delayed_since = now
-            workload.diagnose(now)
+            workload.update_delay(now)
 
     # ---- what to do now ----------------------------------------------------------------------------------------------
 
-    def next_moves(self, now: float) -> Iterator[Pod]:
+    def begin_moves(self, now: float) -> Iterator[Pod]:
         """Yield the pods that leave their ReplicaSets now."""
         free_slots = self._max_starting - sum(workload.awaiting_replacement for workload in self._workloads.values())
         for workload in self._workloads.values():
             waiting = [move for move in workload.moves_in(MoveState.WAITING) if move.strategy.moves_first]
-            in_time = [move for move in waiting if now < self._ends_at or move.strategy.required]
-            for move in self._take_turns(workload, in_time[: max(0, free_slots)]):
+            in_time = [move for move in waiting if now < self._waits_end_at or move.strategy.required]
+            for move in self._reserve_surge(workload, in_time[: max(0, free_slots)]):
                 free_slots -= 1
                 move.state = MoveState.DETACHING
                 workload.record_pod(move.pod, now)
                 yield move.pod
 
-    def replaced(self, now: float) -> Iterator[Pod]:
+    def pop_replaced(self, now: float) -> Iterator[Pod]:
         """Yield the moving pods that may be evicted, because as many others serve as before."""
         for workload in self._workloads.values():
-            for move in workload.moves_in(MoveState.REPLACING)[: max(0, workload.replaced_count(now))]:
+            replaced_count = max(0, workload.replaced_count(now))
+            for move in workload.moves_in(MoveState.REPLACING)[:replaced_count]:
                 move.state = MoveState.EVICTABLE
-                workload.diagnose(now)
+                workload.update_delay(now)
                 yield move.pod
 
-    def next_disconnects(self, now: float) -> Iterator[Pod]:
+    def begin_disconnects(self, now: float) -> Iterator[Pod]:
         """Yield the pods that need no replacement first, and whose turn it is to leave their Services."""
         for workload in self._workloads.values():
             waiting = [move for move in workload.moves_in(MoveState.WAITING) if not move.strategy.moves_first]
-            for move in self._take_turns(workload, waiting):
+            for move in self._reserve_surge(workload, waiting):
                 move.state = MoveState.EVICTABLE
                 workload.record_pod(move.pod, now)
                 yield move.pod
 
-    def _take_turns(self, workload: _Workload, waiting: list[_Move]) -> list[_Move]:
-        """Return those that fit into `maxSurge`. None do while the drain of another node works on the Deployment."""
+    def _reserve_surge(self, workload: _Workload, waiting: list[_Move]) -> list[_Move]:
+        """Lock the Deployment, and return the moves that fit into `maxSurge`; none if another drain has the lock."""
         in_progress = workload.moves_in(*_IN_PROGRESS)
-        due = waiting[: max(0, workload.surge - len(in_progress))]
-        if not due or not self._claim_turn(workload):
+        free_surge = max(0, workload.surge - len(in_progress))
+        due = waiting[:free_surge]
+        if not due or not self._try_lock(workload):
             return []
         if not in_progress:  # a new round begins, so record its baseline
             workload.serving_before = len(workload.ready_at)
             workload.unready_before = frozenset(uid for uid, pod in workload.pods.items() if not pod.ready)
         return due
 
-    def overdue(self, now: float) -> Iterator[Overdue]:
+    def pop_overdue(self, now: float) -> Iterator[Overdue]:
         """Yield the Deployments that have waited too long for their replacements."""
         for workload in self._workloads.values():
             if now >= self._gives_up_at(workload):
                 strategy = workload.moves_in(MoveState.REPLACING)[0].strategy
                 keep = strategy.required or _is_unaccepted_failure(workload.delay, strategy)
-                pods = self._end(workload, MoveState.WAITING, MoveState.REPLACING)
+                pods = self._end_moves(workload, MoveState.WAITING, MoveState.REPLACING)
                 yield Overdue(workload.deployment, pods, workload.delay, workload.starting, workload.refusal, keep)
 
-    def out_of_time(self, now: float) -> Iterator[Pod]:
+    def pop_unstarted_after_deadline(self, now: float) -> Iterator[Pod]:
         """Yield the pods whose turn has not come in time. They are evicted as usual."""
-        if now < self._ends_at:
+        if now < self._waits_end_at:
             return
         for workload in self._workloads.values():
             for move in workload.moves_in(MoveState.WAITING):
@@ -252,11 +254,11 @@ class MoveQueue:
         times = []
         for workload in self._workloads.values():
             if workload.moves_in(MoveState.REPLACING):
-                times += [at + workload.settle_s for at in workload.ready_at.values()]
+                times += [at + workload.min_ready_s for at in workload.ready_at.values()]
                 immediately = math.nextafter(now, math.inf)  # so that a missed deadline passes the filter below
                 times.append(max(self._gives_up_at(workload), immediately))
             if workload.moves_in(MoveState.WAITING):
-                times.append(self._ends_at)
+                times.append(self._waits_end_at)
         return min((at for at in times if now < at < math.inf), default=None)
 
     def _gives_up_at(self, workload: _Workload) -> float:
@@ -271,7 +273,8 @@ class MoveQueue:
         if strategy.required:
             return delay_deadline if workload.delay in FAILURES else math.inf
         progress_deadline = workload.progress_at + (self._wait_limit_s or math.inf)
-        drain_deadline = self._fails_at if _is_unaccepted_failure(workload.delay, strategy) else self._ends_at
+        keeps_old_pods = _is_unaccepted_failure(workload.delay, strategy)
+        drain_deadline = self._failure_deadline if keeps_old_pods else self._waits_end_at
         return min(delay_deadline, progress_deadline, drain_deadline)
 
     # ---- what has happened -------------------------------------------------------------------------------------------
@@ -284,7 +287,7 @@ class MoveQueue:
             move.pod = pod
             move.state = MoveState.REPLACING
             workload.progress_at = workload.delayed_since = now
-            workload.diagnose(now)
+            workload.update_delay(now)
 
     def finish(self, pod: Pod, now: float) -> None:
         """Record that `pod` is terminating, so that the next pod of its Deployment may begin.
@@ -293,7 +296,7 @@ class MoveQueue:
         """
         workload = self._by_uid[pod.uid]
         workload.moves[pod.uid].state = MoveState.DONE
-        self._release_turn_if_idle(workload)
+        self._unlock_if_idle(workload)
         for other in self._workloads.values():
             if other.delay is Delay.QUOTA and other.deployment.namespace == pod.namespace:
                 other.delayed_since = now  # the quota will have room again
@@ -303,7 +306,7 @@ class MoveQueue:
         workload = self._by_uid[refused.uid]
         workload.moves[refused.uid].state = MoveState.DONE
         workload.record_pod(refused, _LONG_AGO)
-        return self._end(workload, MoveState.WAITING)
+        return self._end_moves(workload, MoveState.WAITING)
 
     def pod_changed(self, change: PodChange, now: float) -> bool:
         """Record a change of any pod. Return True if one of this queue's pods does not serve any more."""
@@ -318,52 +321,52 @@ class MoveQueue:
         if stopped:
             self.finish(pod, now)
         workload.record_pod(pod, now, gone=change.gone)
-        workload.diagnose(now)
+        workload.update_delay(now)
         return stopped
 
-    def deployment_read(
+    def update_deployment(
         self, key: WorkloadKey, deployment: Deployment | None, refusal: Refusal | None, now: float
     ) -> tuple[Pod, ...]:
         """Record the Deployment as it is now. Return the pods that stop moving, because it allows no extra pod."""
         workload = self._workloads[key]
         if deployment is None or deployment.max_surge < 1 or deployment.replicas == 0:
-            return self._end(workload, MoveState.WAITING, MoveState.REPLACING)
+            return self._end_moves(workload, MoveState.WAITING, MoveState.REPLACING)
         workload.deployment = deployment
         workload.refusal = refusal
         workload.serving_before = min(workload.serving_before, deployment.replicas)
-        workload.diagnose(now)
+        workload.update_delay(now)
         return ()
 
     def close(self) -> None:
         """Let the drains of other nodes work on all Deployments of this one."""
         for workload in self._workloads.values():
-            self._end(workload, *_IN_PROGRESS)
+            self._end_moves(workload, *_IN_PROGRESS)
 
-    def _end(self, workload: _Workload, *states: MoveState) -> tuple[Pod, ...]:
+    def _end_moves(self, workload: _Workload, *states: MoveState) -> tuple[Pod, ...]:
         ended = workload.moves_in(*states)
         for move in ended:
             move.state = MoveState.DONE
-        self._release_turn_if_idle(workload)
+        self._unlock_if_idle(workload)
         return tuple(move.pod for move in ended)
 
-    def _claim_turn(self, workload: _Workload) -> bool:
+    def _try_lock(self, workload: _Workload) -> bool:
         """Reserve the Deployment for this queue. Return False if another queue has it."""
-        return self._turns.setdefault(workload.key, self) is self
+        return self._deployment_locks.setdefault(workload.key, self) is self
 
-    def _release_turn_if_idle(self, workload: _Workload) -> None:
-        if not workload.moves_in(*_IN_PROGRESS) and self._turns.get(workload.key) is self:
-            del self._turns[workload.key]
+    def _unlock_if_idle(self, workload: _Workload) -> None:
+        if not workload.moves_in(*_IN_PROGRESS) and self._deployment_locks.get(workload.key) is self:
+            del self._deployment_locks[workload.key]
 
     # ---- questions ---------------------------------------------------------------------------------------------------
 
-    def replacing(self) -> Iterator[tuple[WorkloadKey, str | None]]:
+    def deployments_awaiting_pods(self) -> Iterator[tuple[WorkloadKey, str | None]]:
         """Yield the Deployments that wait for a replacement, each with its ReplicaSet if that has not created one."""
         for key, workload in self._workloads.items():
             if moves := workload.moves_in(MoveState.REPLACING):
                 replica_set = replica_set_of(moves[0].pod) if workload.delay in NOT_CREATED else None
                 yield key, replica_set
 
-    def serving(self, pod: Pod) -> int:
+    def serving_before(self, pod: Pod) -> int:
         """Return how many pods of the Deployment served when its moves began."""
         return self._by_uid[pod.uid].serving_before
 
@@ -372,7 +375,7 @@ class MoveQueue:
         workload = self._by_uid[pod.uid]
         return math.ceil(len(workload.moves) / workload.surge)
 
-    def ready(self, pod: Pod) -> tuple[Pod, ...]:
+    def ready_siblings(self, pod: Pod) -> tuple[Pod, ...]:
         """Return the ready pods of the Deployment that stay."""
         workload = self._by_uid[pod.uid]
         return tuple(workload.pods[uid] for uid in workload.ready_at if uid not in workload.moves)

@@ -35,7 +35,7 @@ def start(subjects, *budgets, parallel=16, **fields):
 
 
 def due(queue, now=0.0):
-    return [p.name for p in queue.next_evictions(now)]
+    return [p.name for p in queue.pop_due(now)]
 
 
 def gone(queue, name, now=0.0):
@@ -273,7 +273,7 @@ def test_every_pod_is_asked_for_exactly_once_when_all_goes_well(count):
     queue = start(pods(count))
     asked = []
     while not queue.finished:
-        for p in list(queue.next_evictions(0.0)):
+        for p in list(queue.pop_due(0.0)):
             asked.append(p.name)
             queue.answered(p.uid, Evicted(), 0.0)
             gone(queue, p.name)
@@ -628,7 +628,7 @@ def test_the_queue_records_when_it_last_evicted_a_pod_that_it_had_held_back():
 
     queue.answered("web-0", Evicted(), 6.0)
 
-    assert (queue.held_until, queue.only_terminating) == (6.0, True)
+    assert (queue.last_delayed_at, queue.only_terminating) == (6.0, True)
 
 
 @pytest.mark.parametrize(("recounted", "evicted"), [(True, ["web-1"]), (False, [])])

@@ -102,7 +102,7 @@ class Course:
         self.queue = EvictionQueue(subjects, budgets=budgets, parallel=parallel, now=0.0)
 
     def take_due(self):
-        for pod in self.queue.next_evictions(self.now):
+        for pod in self.queue.pop_due(self.now):
             self.server.ask(pod.uid, self.now)
         assert len(self.server.asked) <= self.parallel
 

@@ -31,12 +31,12 @@ def start(subjects, *budgets, **how):
 
 
 def due(queue, now=0.0):
-    return [p.name for p in queue.next_evictions(now)]
+    return [p.name for p in queue.pop_due(now)]
 
 
 def look(queue, now, *all_pods):
     """The look that is due, and what it saw."""
-    assert list(queue.namespaces_to_read(now)) == ["default"]
+    assert list(queue.pop_due_namespaces(now)) == ["default"]
     queue.namespace_read("default", all_pods, now)
 
 
@@ -55,8 +55,8 @@ def test_none_of_its_pods_goes_before_the_others_were_listed():
     queue = start(pods(1, 2))
 
     assert due(queue) == []
-    assert list(queue.namespaces_to_read(0.0)) == ["default"]
-    assert list(queue.namespaces_to_read(0.0)) == []
+    assert list(queue.pop_due_namespaces(0.0)) == ["default"]
+    assert list(queue.pop_due_namespaces(0.0)) == []
     assert "other pods" in queue.progress().waiting[0].why
 
 
@@ -120,7 +120,7 @@ def test_a_replacement_that_does_not_stay_ready_does_not_count(end):
 
 def test_each_namespace_is_listed_by_itself():
     queue = start([*pods(1), replace(pod(2), namespace="shop", uid="other")])
-    assert list(queue.namespaces_to_read(0.0)) == ["default", "shop"]
+    assert list(queue.pop_due_namespaces(0.0)) == ["default", "shop"]
 
     queue.namespace_read("shop", pods(3, node="n2"), 0.0)
 
@@ -159,7 +159,7 @@ def test_pods_that_another_drain_asks_to_go_do_not_count():
 
 def test_a_failed_pod_list_is_retried():
     queue = start(pods(1, 2))
-    list(queue.namespaces_to_read(0.0))
+    list(queue.pop_due_namespaces(0.0))
 
     queue.namespace_read("default", None, 0.0)
 
@@ -225,7 +225,7 @@ def test_a_workload_with_a_pdb_is_left_to_it():
     budget = Budget("default", "web", Selector({"app": "web"}), allowed=2, healthy=2, needed=0, expected=2)
     queue = start(pods(1, 2), budget)
 
-    assert list(queue.namespaces_to_read(0.0)) == []
+    assert list(queue.pop_due_namespaces(0.0)) == []
     assert due(queue) == ["web-1", "web-2"]
 
 

@@ -25,19 +25,24 @@ def isolated(old, serving):
     return replace(old, controller=None, labels={"app": "web"}, move=record)
 
 
-def moves(pods, others=(), *, surge=1, ends_at=math.inf, min_ready_s=0.0, unavailable=0, turns=None, **how):
+def moves(pods, others=(), *, surge=1, ends_at=math.inf, min_ready_s=0.0, unavailable=0, locks=None, **how):
     count = len(pods) + len(others)
     deployment = Deployment("shop", "web", count, count, "RollingUpdate", surge, min_ready_s, unavailable)
     strategy = EvictionStrategy(**{"moves_first": True, "deployment": deployment, **how})
-    limits = {"max_starting": 16, "wait_limit_s": 300.0, "ends_at": ends_at, "turns": {} if turns is None else turns}
+    limits = {
+        "max_starting": 16,
+        "wait_limit_s": 300.0,
+        "ends_at": ends_at,
+        "deployment_locks": {} if locks is None else locks,
+    }
     return MoveQueue([(each, strategy) for each in pods], [*pods, *others], now=0.0, **limits)
 
 
 def begin(queue, now=0.0):
     """The pods that leave their ReplicaSets now."""
-    begun = list(queue.next_moves(now))
+    begun = list(queue.begin_moves(now))
     for old in begun:
-        queue.left_replica_set(isolated(old, queue.serving(old)), now)
+        queue.left_replica_set(isolated(old, queue.serving_before(old)), now)
     return [old.name for old in begun]
 
 
@@ -46,7 +51,7 @@ def change(queue, changed, now, *, gone=False):
 
 
 def replaced(queue, now):
-    return [old.name for old in queue.replaced(now)]
+    return [old.name for old in queue.pop_replaced(now)]
 
 
 def test_max_surge_limits_concurrent_moves():
@@ -68,7 +73,7 @@ def test_slowest_workloads_move_first():
         old = pod(name, controller=replace(OWNER, name=f"{name}-5d9c"))
         pods.append((old, EvictionStrategy(moves_first=True, deployment=deployment, start_s=start_s)))
 
-    queue = MoveQueue(pods, [], max_starting=2, wait_limit_s=300.0, ends_at=math.inf, now=0.0, turns={})
+    queue = MoveQueue(pods, [], max_starting=2, wait_limit_s=300.0, ends_at=math.inf, now=0.0, deployment_locks={})
 
     assert begin(queue) == ["slow", "quick"]
 
@@ -77,7 +82,7 @@ def test_the_next_pod_moves_as_soon_as_the_one_before_is_terminating():
     queue = moves([pod("a"), pod("b")])
     begin(queue)
     change(queue, pod("c", "node-2"), 5.0)
-    [going] = queue.replaced(6.0)
+    [going] = queue.pop_replaced(6.0)
 
     queue.finish(going, 6.0)
 
@@ -136,8 +141,8 @@ def test_a_new_pod_without_a_node_is_given_up_soon_and_one_that_starts_is_not():
         change(queue, new, 1.0)
 
         assert queue.next_at(1.0) == until
-        assert list(queue.overdue(until - 1)) == []
-        [late] = queue.overdue(until)
+        assert list(queue.pop_overdue(until - 1)) == []
+        [late] = queue.pop_overdue(until)
         assert ([old.name for old in late.pods], late.new, late.deployment.name) == (["a"], (new,), "web")
 
 
@@ -146,8 +151,8 @@ def test_nobody_waits_longer_than_the_drain_has_time_unless_always():
     begin(short)
     begin(always)
 
-    assert len(list(short.overdue(5.0))) == 1
-    assert list(always.overdue(1e9)) == []
+    assert len(list(short.pop_overdue(5.0))) == 1
+    assert list(always.pop_overdue(1e9)) == []
     assert always.next_at(0.0) is None
 
 
@@ -155,14 +160,14 @@ def test_all_pods_of_a_workload_are_given_up_together():
     queue = moves([pod("a"), pod("b")])
     begin(queue)
 
-    [late] = queue.overdue(15.0)
+    [late] = queue.pop_overdue(15.0)
     assert [old.name for old in late.pods] == ["a", "b"]
-    assert list(queue.next_moves(15.0)) == []
+    assert list(queue.begin_moves(15.0)) == []
 
 
 def test_a_refused_move_ends_those_that_have_not_begun():
     queue = moves([pod("a"), pod("b"), pod("c")], surge=2)
-    a, b = queue.next_moves(0.0)
+    a, b = queue.begin_moves(0.0)
 
     assert [old.name for old in queue.abandon(b)] == ["c"]
 
@@ -180,12 +185,12 @@ def test_a_pod_that_fails_or_goes_is_reported_and_one_that_changes_otherwise_is_
     assert change(queue, replace(isolated(a, 2), ready=False), 2.0)
     assert change(queue, isolated(b, 2), 3.0, gone=True)
     queue.left_replica_set(isolated(b, 2), 4.0)  # the answer comes after the news
-    assert list(queue.overdue(1e9)) == []
+    assert list(queue.pop_overdue(1e9)) == []
 
 
 def test_a_pod_that_went_before_the_answer_came_is_not_waited_for():
     queue = moves([pod("a")])
-    [a] = queue.next_moves(0.0)
+    [a] = queue.begin_moves(0.0)
     change(queue, a, 1.0, gone=True)
 
     queue.left_replica_set(isolated(a, 1), 2.0)
@@ -220,9 +225,9 @@ def test_a_deployment_that_wants_fewer_pods_now_lets_the_old_one_go():
     queue = moves([a], [b])
     begin(queue)
 
-    queue.deployment_read(("shop", "web"), deployment, None, 1.0)
+    queue.update_deployment(("shop", "web"), deployment, None, 1.0)
 
-    assert queue.serving(a) == 1
+    assert queue.serving_before(a) == 1
     assert replaced(queue, 1.0) == ["a"]
 
 
@@ -232,7 +237,7 @@ def test_the_pods_that_stay_and_those_that_start_are_known():
     begin(queue)
     change(queue, new, 1.0)
 
-    assert (queue.ready(a), queue.starting()) == ((b,), (new,))
+    assert (queue.ready_siblings(a), queue.starting()) == ((b,), (new,))
 
 
 @pytest.mark.parametrize(
@@ -256,8 +261,8 @@ def test_the_cause_of_a_delay_decides_how_long_it_may_last_and_whether_the_pod_i
 
     change(queue, replace(pod("b", "node-2", ready=False), **new), 0.0)
 
-    assert list(queue.overdue(until - 1)) == []
-    assert [late.keep for late in queue.overdue(until)] == [keep]
+    assert list(queue.pop_overdue(until - 1)) == []
+    assert [late.keep for late in queue.pop_overdue(until)] == [keep]
 
 
 def test_the_failing_pod_of_a_bad_rollout_does_not_count_while_the_replacement_starts():
@@ -267,8 +272,8 @@ def test_the_failing_pod_of_a_bad_rollout_does_not_count_while_the_replacement_s
     change(queue, pod("bad", "node-2", ready=False, waiting_reason="ImagePullBackOff"), 0.0)
     change(queue, pod("b", "node-2", ready=False), 0.0)
 
-    assert list(queue.overdue(299.0)) == []
-    assert list(queue.replacing()) == [(("shop", "web"), None)]
+    assert list(queue.pop_overdue(299.0)) == []
+    assert list(queue.deployments_awaiting_pods()) == [(("shop", "web"), None)]
 
 
 @pytest.mark.parametrize(
@@ -282,18 +287,18 @@ def test_the_failing_pod_of_a_bad_rollout_does_not_count_while_the_replacement_s
 def test_a_replica_set_that_cannot_create_the_replacement_says_why(message, delay, until, keep):
     queue = moves([pod("a")])
     begin(queue)
-    assert list(queue.replacing()) == [(("shop", "web"), "web-5d9c")]
+    assert list(queue.deployments_awaiting_pods()) == [(("shop", "web"), "web-5d9c")]
 
-    queue.deployment_read(("shop", "web"), Deployment("shop", "web", 1, 0), read_refusal(message), 2.0)
+    queue.update_deployment(("shop", "web"), Deployment("shop", "web", 1, 0), read_refusal(message), 2.0)
 
     assert queue.next_at(2.0) == until
-    assert [(late.delay, late.keep) for late in queue.overdue(until)] == [(delay, keep)]
+    assert [(late.delay, late.keep) for late in queue.pop_overdue(until)] == [(delay, keep)]
 
 
 def test_a_move_waits_for_a_quota_again_when_another_pod_of_the_namespace_goes():
     queue = moves([pod("a"), pod("b")], surge=2)
     begin(queue)
-    queue.deployment_read(("shop", "web"), Deployment("shop", "web", 2, 0), read_refusal("exceeded quota"), 2.0)
+    queue.update_deployment(("shop", "web"), Deployment("shop", "web", 2, 0), read_refusal("exceeded quota"), 2.0)
 
     queue.finish(pod("a"), 10.0)
 
@@ -305,27 +310,30 @@ def test_pods_stop_moving_if_their_deployment_is_gone_or_allows_no_extra_pod(dep
     queue = moves([pod("a"), pod("b")])
     begin(queue)
 
-    assert [old.name for old in queue.deployment_read(("shop", "web"), deployment, None, 2.0)] == ["a", "b"]
+    assert [old.name for old in queue.update_deployment(("shop", "web"), deployment, None, 2.0)] == ["a", "b"]
 
 
 def test_pods_that_only_leave_their_services_take_turns_by_max_surge():
     queue = moves([pod("a"), pod("b"), pod("c")], [pod("d", "node-2")], surge=2, moves_first=False, ends_at=9.0)
 
-    first = [old.name for old in queue.next_disconnects(0.0)]
+    first = [old.name for old in queue.begin_disconnects(0.0)]
 
     assert (first, begin(queue), queue.rounds(pod("a")), queue.next_at(0.0)) == (["a", "b"], [], 2, 9.0)
-    assert (list(queue.out_of_time(8.0)), [old.name for old in queue.out_of_time(9.0)]) == ([], ["c"])
+    assert (
+        list(queue.pop_unstarted_after_deadline(8.0)),
+        [old.name for old in queue.pop_unstarted_after_deadline(9.0)],
+    ) == ([], ["c"])
 
 
 def test_time_is_never_up_for_a_pod_that_must_move():
     queue = moves([pod("a")], ends_at=1.0, required=True)
 
-    assert (list(queue.out_of_time(2.0)), begin(queue, 2.0)) == ([], ["a"])
+    assert (list(queue.pop_unstarted_after_deadline(2.0)), begin(queue, 2.0)) == ([], ["a"])
 
 
 def test_the_drains_of_two_nodes_work_on_a_deployment_in_turn():
-    a, b, turns = pod("a"), pod("b", "node-2"), {}
-    first, second = moves([a], [b], turns=turns), moves([b], [a], turns=turns)
+    a, b, locks = pod("a"), pod("b", "node-2"), {}
+    first, second = moves([a], [b], locks=locks), moves([b], [a], locks=locks)
 
     together = begin(first), begin(second)
     first.close()
@@ -344,7 +352,7 @@ def test_an_unready_pod_keeps_moving_only_while_its_replacement_fails():
 def test_no_replacement_is_awaited_before_the_first_move():
     queue = moves([pod("a")], [pod("b", "node-2", ready=False)])
 
-    assert list(queue.replacing()) == []
+    assert list(queue.deployments_awaiting_pods()) == []
     assert queue.starting() == ()
 
 
@@ -353,7 +361,7 @@ def test_overdue_move_reports_the_new_pod_or_why_there_is_none():
     begin(queue)
     change(queue, pod("b", "node-2", ready=False, waiting_reason="ErrImagePull"), 1.0)
 
-    [overdue] = queue.overdue(1000.0)
+    [overdue] = queue.pop_overdue(1000.0)
 
     assert overdue.message == "ErrImagePull"
     assert replace(overdue, new=(), refusal=read_refusal("exceeded quota")).message == "exceeded quota"

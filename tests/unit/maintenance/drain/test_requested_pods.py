@@ -18,7 +18,7 @@ def queue():
     """The PDB allows one eviction, which `A` has taken."""
     budget = Budget("shop", "all", Selector(), allowed=1, healthy=2, needed=1, expected=2)
     made = EvictionQueue([A, B], budgets=[budget], parallel=16, now=0.0)
-    assert list(made.next_evictions(0.0)) == [A]
+    assert list(made.pop_due(0.0)) == [A]
     return made
 
 
@@ -26,7 +26,7 @@ def test_a_requested_pod_counts_for_its_pdb_and_holds_up_no_stop(queue):
     queue.request_sent("a", 0.0)
     queue.explain("a", "its responder")
 
-    assert list(queue.next_evictions(1.0)) == []
+    assert list(queue.pop_due(1.0)) == []
     assert (tuple(queue.pods_in(State.REQUESTED)), queue.is_evicting) == ((A,), False)
     assert queue.progress().waiting[0].why == "its responder"
 
@@ -53,4 +53,4 @@ def test_a_pod_that_is_taken_back_frees_its_place_in_the_pdb(queue):
 
     queue.answered("a", TryLater("its turn", retry_after_s=0.0), 1.0)
 
-    assert len(list(queue.next_evictions(1.0))) == 1
+    assert len(list(queue.pop_due(1.0))) == 1
