@@ -129,3 +129,8 @@ def decode_text(content: bytes) -> str:
         # UTF-16 without a mark: one of the two bytes of an ASCII character is zero.
         encoding = "utf-16-be" if content[0] == 0 else "utf-16-le"
     return content.decode(encoding)
+
+
+def bare_node_name(text: str) -> str:
+    """Remove the prefix from `node/NAME` or `nodes/NAME`, which kubectl prints and accepts."""
+    return text.removeprefix("node/").removeprefix("nodes/")

@@ -128,13 +128,13 @@ def maintain_hosts(
 ) -> None:
     """Build the plan, confirm it, and run it. Without packages or a command, nodes are only rebooted."""
     selection.check()
-    if flags.soak != "0" and not flags.canary:
+    soak_s = duration(flags.soak, "--soak")
+    if soak_s and not flags.canary:
         raise BadUsage("--soak requires --canary", remedy="choose how many nodes go first", with_flags=("--canary 1",))
     accept = _accepted(flags.accept)
     wording = _wording_for(hosts)
     node_hooks = read_hooks(hooks)
     settings = roll_settings()
-    soak_s = duration(flags.soak, "--soak")
     reboot_timeout_s = _parse_reboot_timeout(flags.reboot_timeout)
     params = drain_params(drains)
     drain_timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None  # 0 means no timeout

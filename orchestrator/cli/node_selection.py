@@ -14,7 +14,7 @@ from orchestrator.cli.output import say
 from orchestrator.errors import ApiNotFound, BadUsage
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.operations import App
-from orchestrator.text import names
+from orchestrator.text import bare_node_name, names
 
 _MAX_LISTED = 20
 
@@ -77,4 +77,4 @@ def known_nodes(nodes: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:
 
 
 def _without_kind(nodes: Sequence[str]) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(name.removeprefix("node/").removeprefix("nodes/") for name in nodes))
+    return tuple(dict.fromkeys(bare_node_name(name) for name in nodes))

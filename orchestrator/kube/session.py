@@ -365,7 +365,7 @@ def _validate_context(choice: kubeconfig.Choice) -> None:
     cluster, user = choice.server, choice.login
     if not cluster:
         raise invalid(f"cluster {choice.cluster} is not defined" if choice.cluster else "no cluster is set")
-    if urlsplit(cluster.server).scheme not in ("http", "https") or not proxies.is_url(cluster.server):
+    if not proxies.is_url(cluster.server) or urlsplit(cluster.server).scheme not in ("http", "https"):
         fix = str(suggest.kubectl("config set-cluster", choice.cluster, "--server=https://HOST:6443"))
         raise invalid(f"cluster {choice.cluster} has an invalid server URL ({cluster.server or 'none'})", fix)
     if cluster.proxy_url and not proxies.is_url(cluster.proxy_url):

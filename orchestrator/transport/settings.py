@@ -163,7 +163,8 @@ class SettingsReader:
             settings = config.lookup(name)
         except Exception as err:  # the library raises whatever its parser does
             raise BadUsage(
-                f"{self.user_file}: {err or type(err).__name__}", remedy="install the OpenSSH client, which can read it"
+                f"{self.user_file}: {str(err) or type(err).__name__}",
+                remedy="install the OpenSSH client, which can read it",
             ) from err
         values = {key: tuple(value) if isinstance(value, list) else (str(value),) for key, value in settings.items()}
         overrides = {key: (str(value),) for key, value in (("user", user), ("port", port)) if value}

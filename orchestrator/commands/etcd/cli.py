@@ -20,7 +20,7 @@ from orchestrator.maintenance.backups import offline_etcd as offline
 from orchestrator.maintenance.backups.repository import Repository, default_directory
 from orchestrator.operations import RunOutcome
 from orchestrator.output.text import count
-from orchestrator.text import elapsed
+from orchestrator.text import bare_node_name, elapsed
 
 
 @command(
@@ -54,7 +54,7 @@ def status(
     plane nodes in the saved node list, the newest snapshot, or an earlier run on this machine.
     """
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
-    names = tuple(dict.fromkeys(name.removeprefix("node/") for name in node or ()))
+    names = tuple(dict.fromkeys(bare_node_name(name) for name in node or ()))
     repository = Repository(app, [*(source or ()), str(default_directory())])
     etcd = offline.read_status(app, repository, names, say)
     show(common.output, report.document(etcd), report.table(etcd, verbose=common.verbose, wide=common.wide))

@@ -13,6 +13,7 @@ from orchestrator.kube.model import Node
 from orchestrator.maintenance.findings import Finding
 from orchestrator.maintenance.host_updates.readiness import READINESS, host_findings
 from orchestrator.shell import invocation
+from orchestrator.text import bare_node_name
 from orchestrator.transport import known_hosts
 from orchestrator.transport.commands import Sudo
 from orchestrator.transport.config import SshConfig
@@ -42,7 +43,7 @@ def locate_hosts(
     `say` reports that hosts had to be located without the cluster. With `for_keys`, even this machine is reached over
     SSH, because its host key is needed.
     """
-    wanted = tuple(dict.fromkeys(n.removeprefix("node/").removeprefix("nodes/") for n in names))
+    wanted = tuple(dict.fromkeys(bare_node_name(n) for n in names))
     try:
         nodes = {n.name: n for n in app.read_only.nodes()}
     except (ApiError, BadUsage) as err:

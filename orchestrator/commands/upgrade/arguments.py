@@ -25,6 +25,7 @@ from orchestrator.maintenance.host_updates.facts import select
 from orchestrator.maintenance.host_updates.options import HostOptions, RebootPolicy
 from orchestrator.maintenance.rolling.provisioning import check as check_machines
 from orchestrator.operations import App
+from orchestrator.text import bare_node_name
 
 #: kubeadm needs at least a minute on a control plane node, so a shorter limit must be a typo.
 MIN_KUBEADM_TIMEOUT_S = 60.0
@@ -72,7 +73,7 @@ def select_nodes(app: App, options: UpgradeOptions, selection: NodeSelection) ->
 
 def _node_names(values: list[str]) -> tuple[str, ...]:
     """Split comma-separated names, and drop `node/` prefixes, empty names and duplicates."""
-    names = (name.strip().removeprefix("node/") for name in ",".join(values).split(","))
+    names = (bare_node_name(name.strip()) for name in ",".join(values).split(","))
     return tuple(dict.fromkeys(name for name in names if name))
 
 

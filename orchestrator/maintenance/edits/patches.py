@@ -82,7 +82,7 @@ def _merge_patch(edits: Iterable[Edit]) -> dict[str, Any]:
 def _json_patch(edits: Iterable[Edit], planned: Document) -> list[Operation]:
     """Each position in a list is tested first, so that kubeadm fails rather than change the wrong item."""
     document = copy.deepcopy(planned)
-    patch = []
+    patch: list[Operation] = []
     for edit in edits:
         if edit.holds_in(document) or not _is_patchable(edit):
             continue

@@ -77,7 +77,8 @@ def no_control_plane(unreached: Mapping[str, str]) -> Refused:
     export = suggest.orchestrator("resources export DIR")
     error = Refused(
         "cannot find etcd: no node has the control-plane role",
-        remedy=f"if you run etcd yourself, {LIST_HOSTS_HINT}\nif a provider runs it, export the objects instead: {export}",
+        remedy=f"if you run etcd yourself, {LIST_HOSTS_HINT}\n"
+        f"if a provider runs it, export the objects instead: {export}",
     )
     for why in unreached.values():
         error.add_note(why)

@@ -97,6 +97,9 @@ def etcd_findings(wanted: Version, servers: Iterable[Node], etcd: EtcdFacts) -> 
     member_versions = [versions.parse(status.version) for status in etcd.statuses]
     oldest = min((version for version in member_versions if version), default=REPAIRS_MEMBER_LIST_SINCE)
     if oldest < REPAIRS_MEMBER_LIST_SINCE:
-        text = f"etcd {oldest} may have a stale member list, which can break etcd 3.6; {REPAIRS_MEMBER_LIST_SINCE} repairs it"
+        text = (
+            f"etcd {oldest} may have a stale member list, which can break etcd 3.6; "
+            f"{REPAIRS_MEMBER_LIST_SINCE} repairs it"
+        )
         remedy = f"first upgrade all servers to the latest patch release of {distribution.name} 1.33"
         yield Finding("EtcdVersion", Severity.ERROR, CLUSTER, text, remedy)

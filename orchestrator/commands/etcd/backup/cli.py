@@ -40,7 +40,7 @@ from orchestrator.maintenance.backups.repository import Repository, open_verifie
 from orchestrator.maintenance.backups.repository import verify as verify_copies
 from orchestrator.maintenance.snapshot_format import contents
 from orchestrator.operations import RunOutcome
-from orchestrator.text import elapsed
+from orchestrator.text import bare_node_name, elapsed
 
 #: The exit code of `BackupError`.
 _FAILED = BackupError.exit_code
@@ -127,7 +127,7 @@ def backup(
     request = BackupRequest(
         destinations=urls,
         recipients=tuple(recipient or ()),
-        node=node.removeprefix("node/"),
+        node=bare_node_name(node),
         reason="scheduled" if scheduled else "manual",
         level=_ZSTD_LEVEL if compress else None,
         recovery=recovery_set,

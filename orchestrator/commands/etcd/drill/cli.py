@@ -35,6 +35,7 @@ from orchestrator.maintenance.backups.repository import Repository
 from orchestrator.maintenance.exports.files import ARCHIVE
 from orchestrator.maintenance.exports.write_objects import open_new_export, write_objects
 from orchestrator.output import manifests
+from orchestrator.text import bare_node_name
 
 
 class OutputFormat(StrEnum):
@@ -181,4 +182,4 @@ def server_location(
     if binary_dirs and not here:
         raise BadUsage("--binaries requires --here", remedy="add --here, or omit --binaries")
     directories = tuple(directory.absolute() for directory in binary_dirs or ())
-    return ServerLocation(node.removeprefix("node/"), here=here, binary_dirs=directories, encryption=encryption)
+    return ServerLocation(bare_node_name(node), here=here, binary_dirs=directories, encryption=encryption)

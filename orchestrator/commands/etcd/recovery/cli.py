@@ -47,7 +47,7 @@ from orchestrator.errors import BadUsage, GoalNotReached, Interrupted, Locked, O
 from orchestrator.maintenance.backups.repository import Repository
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import bodies
-from orchestrator.text import elapsed
+from orchestrator.text import bare_node_name, elapsed
 
 #: The part of a hint from the first clause that mentions `resume`.
 _RESUME = re.compile(r"(?:^|[,;\n])[^,;\n]*\bresume\b.*", re.DOTALL)
@@ -331,7 +331,7 @@ def replace_member(
     if confirm:
         _delete_old_data(app, confirm, common.output, kinds=[member_planner.KIND])
         return
-    prepared = replacements.prepare(app, node.removeprefix("node/").removeprefix("nodes/"), tuple(accept or ()), say)
+    prepared = replacements.prepare(app, bare_node_name(node), tuple(accept or ()), say)
     _announce(app, prepared)
     outcome = perform.run_plan(app, prepared.plan, summary=prepared.summary_for(app.cluster_label))
     code = _wait_for_pods(app, outcome) if outcome.run else 0

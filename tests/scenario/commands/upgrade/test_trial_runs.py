@@ -197,7 +197,9 @@ def test_trial_is_rolled_back_after_an_etcd_restore_removed_its_configuration(on
     assert one.planes() == AS_BEFORE
 
 
-@pytest.mark.parametrize("selection", [("node-2",), ("--nodes", "node-2"), ("--skip-node", "node-1")])
+@pytest.mark.parametrize(
+    "selection", [("node-2",), ("--nodes", "node-2"), ("--skip-node", "node-1"), ("--skip-node", "nodes/node-1")]
+)
 def test_finish_upgrades_the_control_plane_and_the_selected_workers(tmp_path, kubeconfig, capsys, selection):
     operator = Operator(tmp_path / "site", capsys, workers=2)
     operator.run(*BEGIN)
