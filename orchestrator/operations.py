@@ -54,7 +54,7 @@ class RunOutcome:
 class App(Connection):
     """A cluster, and the runs that change it."""
 
-    begun: Journal | None = None  # the first run that this process worked on. A second one may undo it
+    started_journal: Journal | None = None  # the first run that this process worked on. A second one may undo it
     _dead_run: str | None = None  # a run that this process undoes, and whose own process has exited
     start_process: Callable[..., ChildProcess[Any]] = ChildProcess  # starts the commands of a playbook
     _start_thread = staticmethod(in_thread)  # starts the thread that renews a lock
@@ -133,7 +133,7 @@ class App(Connection):
         }
         with self._create_journal(run, plan, meta) as journal:
             self._execute(journal, resumed=False)
-        runs.retain()  # deletes old runs
+        runs.prune()
         return run
 
     def _create_journal(self, run: str, plan: Plan, meta: Mapping[str, Any]) -> Journal:
@@ -209,7 +209,7 @@ class App(Connection):
         return outcome
 
     def _execute(self, journal: Journal, *, resumed: bool) -> None:
-        self.begun = self.begun or journal
+        self.started_journal = self.started_journal or journal
         plan = with_typed_params(journal.plan, self.actions)
         directory = runs.directory(journal.run)
         sink = EventLog(directory, self.sink, self.clock)
@@ -232,10 +232,10 @@ class App(Connection):
                         sink=sink,
                         stop=stop,
                         resumed=resumed,
-                        closed=self._window_check(plan, journal),
+                        why_window_closed=self._window_check(plan, journal),
                         check_hold=partial(HoldGate(self, plan, journal.run).check_lane, journal),
-                        obsolete=self._obsolete_check(plan, journal),
-                        unattended=lambda run: run == self._dead_run or runs.owner_process_dead(run),
+                        why_obsolete=self._obsolete_check(plan, journal),
+                        has_process_exited=lambda run: run == self._dead_run or runs.owner_process_dead(run),
                         would_undo=would_undo,
                         cluster=self.cluster_label,
                         start_thread=self._start_thread,
@@ -321,8 +321,8 @@ class App(Connection):
             self.clock,
             sink,
             start_thread=self._start_thread,
-            turns_back=may_revert_etcd,
-            unattended=runs.owner_process_dead,
+            reverts_etcd=may_revert_etcd,
+            has_process_exited=runs.owner_process_dead,
             title=display_title(plan.title),
         )
         is_undo = bool(plan.of_run)  # an undo continues even if another run holds the Lease
@@ -330,8 +330,10 @@ class App(Connection):
 
     def needs_confirmation(self, plan: Plan) -> bool:
         """Return whether the user must confirm the plan: it changes several nodes, or can lose data."""
-        # A step asks for confirmation with `CONFIRMED`, or with a `cluster_name` that the user has to type.
-        risky = any(s.params.cluster_name or s.params.CONFIRMED for s in plan.steps()) or _ignores_budgets(plan)
+        # A step asks for confirmation with `NEEDS_CONFIRMATION`, or with a `cluster_name` that the user has to type.
+        risky = any(s.params.cluster_name or s.params.NEEDS_CONFIRMATION for s in plan.steps()) or _ignores_budgets(
+            plan
+        )
         return not self.settings.yes and (risky or len(plan.nodes()) > 1)
 
     def _ask(self, plan: Plan) -> None:
@@ -351,14 +353,14 @@ class App(Connection):
 
 def _explicit_lock_node(plan: Plan) -> str:
     """Return the node that a step has chosen for the run's lock, or ""."""
-    return next((step.params.lock for step in plan.steps() if step.params.lock), "")
+    return next((step.params.lock_node for step in plan.steps() if step.params.lock_node), "")
 
 
 def _lock_location(plan: Plan) -> str:
     """Return where the run's lock has to be: `api`, `host` or `both`."""
     if _explicit_lock_node(plan):
         return "both"
-    required_locations = {step.params.LOCK for step in plan.steps()}
+    required_locations = {step.params.LOCK_LOCATION for step in plan.steps()}
     if "host" in required_locations or any(step.params.without_api for step in plan.steps()):
         return "host"
     return "both" if "both" in required_locations else "api"

@@ -89,7 +89,7 @@ def _plan(nodes: Sequence[str]) -> Plan:
     flags = DrainParams(
         force=False, ignore_daemonsets=True, delete_emptydir_data=False, disable_eviction=False,
         skip_wait_for_delete_timeout_s=0, pod_selector="", grace_period_s=None, parallel=16,
-        replacement_timeout_s=300.0, move_first="auto", despite=("never",),
+        replacement_timeout_s=300.0, move_first="auto", accepted_risks=("never",),
     )  # fmt: skip
     builder = PlanBuilder(plan="growth")
     steps = MaintenanceSteps(builder, (), MaintenanceOptions("growth", "bench", flags, _TIMEOUT_S), "benchmark")

@@ -241,7 +241,7 @@ class CommandLine:
     settings: dict[str, Any] = field(default_factory=dict)
     settings_file: Path | None = None  # the file of `--config` or its variable, as an absolute path
     metrics: MetricsTarget | None = None
-    notifies_itself: bool = False  # the command runs the `on-end` hook and writes its metrics, as a rollout does
+    reports_own_result: bool = False  # the command runs the `on-end` hook and writes its metrics, as a rollout does
     declined: bool = False  # the user answered no, which is not a failure to report
     typed: ParsedCommand | None = field(init=False)
 

@@ -1,8 +1,9 @@
 """Store the operator's decision to hold, continue or abandon a run, a rollout or the maintenance of a cluster.
 
-A `Hold` is any of the three decisions; `hold.stops` unless it is "continue". Its subject is a run's ID, a rollout's key
-or `CLUSTER`. A rollout runs a playbook on a fleet of clusters, and leaves a mark with its progress in each of them.
-A cluster's `Records` contain these holds and marks. `following` dates a decision after the one that it replaces.
+A `Hold` is any of the three decisions; `hold.blocks_work` unless it is "continue". Its subject is a run's ID, a
+rollout's key or `CLUSTER`. A rollout runs a playbook on a fleet of clusters, and leaves a mark with its progress in
+each of them.
+A cluster's `Records` contain these holds and marks.
 """
 
 from __future__ import annotations
@@ -37,9 +38,9 @@ from orchestrator.maintenance.holds.model import (
     CLUSTER,
     Hold,
     HoldState,
-    following,
+    blocking_decision,
+    dated_after,
     hold_of,
-    in_force,
     latest,
     with_hold,
 )
@@ -114,7 +115,7 @@ def _show_result(common: Common, subject: str, state: HoldState, lines: Sequence
 def _find_run_in_cluster(app: App, target: str, no_journal: BadUsage) -> str:
     """Return the run that has the cluster's lock or is on hold there, or "". A `target` must be one of the two."""
     lease = app.read_lease()
-    hold = in_force(app.records.read(), CLUSTER)
+    hold = blocking_decision(app.records.read(), CLUSTER)
     cluster_runs = [each.run for each in (lease, hold) if each and each.run]
     if target and target not in cluster_runs:
         raise BadUsage(str(no_journal), remedy=_unknown_run_hint(target, no_journal)) from no_journal
@@ -142,7 +143,7 @@ def _unknown_run_hint(target: str, err: BadUsage) -> str:
 
 
 def _refuse_abandoned_run(app: App, run: str) -> None:
-    if decision := in_force(app.records.read(), run):
+    if decision := blocking_decision(app.records.read(), run):
         raise Refused(f"run {run} was {decision}", remedy="to hold or continue the whole cluster, leave out the run")
 
 
@@ -154,11 +155,11 @@ def _has_safe_point(run: str) -> bool:
 def _store_cluster_decision(app: App, hold: Hold) -> list[str]:
     """Store or lift the hold on a cluster, and return the lines to show."""
     records = app.records.read()
-    if hold.stops:
+    if hold.blocks_work:
         lines = _describe_hold(app.cluster_label, hold, records)
     else:
         lines = _describe_lifted_hold(app.cluster_label, records)
-    app.records.update(lambda current: with_hold(following(hold, hold_of(current, CLUSTER)), current))
+    app.records.update(lambda current: with_hold(dated_after(hold, hold_of(current, CLUSTER)), current))
     return lines
 
 
@@ -169,7 +170,7 @@ def _open_rollout_keys(records: Records) -> list[str]:
 def _describe_hold(cluster: str, hold: Hold, records: Records) -> list[str]:
     lines = [f"Maintenance of {cluster} is on hold. Backups and repairs still work."]
     earlier = hold_of(records, CLUSTER)
-    if earlier and earlier.stops:
+    if earlier and earlier.blocks_work:
         lines.append(f"It was already {earlier}")
     if hold.run:
         effect = "pauses before its next node" if _has_safe_point(hold.run) else "has no safe point, and finishes"
@@ -182,15 +183,15 @@ def _describe_hold(cluster: str, hold: Hold, records: Records) -> list[str]:
 
 def _describe_lifted_hold(cluster: str, records: Records) -> list[str]:
     earlier = hold_of(records, CLUSTER)
-    if earlier and earlier.stops:
+    if earlier and earlier.blocks_work:
         lines = [f"Maintenance of {cluster} may continue."]
-        is_abandoned = earlier.run and in_force(records, earlier.run)
+        is_abandoned = earlier.run and blocking_decision(records, earlier.run)
         if earlier.run and not is_abandoned:
             resume = suggest.orchestrator("resume", earlier.run)
             lines.append(f"If its run has paused, resume it where it ran: {resume}")
     else:
         lines = [f"Maintenance of {cluster} is not on hold."]
-    rollout_holds = [in_force(records, key) for key in _open_rollout_keys(records)]
+    rollout_holds = [blocking_decision(records, key) for key in _open_rollout_keys(records)]
     lines += [f"A rollout is still on hold. To lift that: {hold.continue_command}" for hold in rollout_holds if hold]
     return lines
 
@@ -204,7 +205,7 @@ def _abandon_run(app: App, hold: Hold) -> list[str]:
         f"Run {hold.subject} is abandoned, and starts no further node.",
         f"To close it and uncordon its nodes, where it ran: {undo}",
     ]
-    if held := in_force(records, CLUSTER):
+    if held := blocking_decision(records, CLUSTER):
         lines.append(f"The cluster is still on hold. To lift that: {held.continue_command}")
     return lines
 
@@ -293,10 +294,10 @@ def _store_rollout_decision(hold: Hold, clusters: Sequence[FleetCluster]) -> lis
     earlier = latest([local_hold(key), *(hold_of(records, key) for records in cluster_records.values())])
     if earlier and earlier.state is HoldState.ABANDONED and hold.state is not HoldState.ABANDONED:
         raise Refused(f"rollout {key} was {earlier}", remedy="to start it over, add --rollout NAME to its play command")
-    if hold.stops:
+    if hold.blocks_work:
         _refuse_finished_rollout(key, list(by_name), cluster_records)
 
-    dated_hold = following(hold, earlier)
+    dated_hold = dated_after(hold, earlier)
     if runs_here:
         save_local_hold(dated_hold)
         members = list(cluster_records)
@@ -312,7 +313,7 @@ def _store_rollout_decision(hold: Hold, clusters: Sequence[FleetCluster]) -> lis
     for name, error in failures.items():
         warn(f"warning: {name} was not told: {error}")
     lines = [f"Rollout {key} {_ROLLOUT_EFFECTS[hold.state]}"]
-    if hold.stops and not runs_here and len(clusters) == 1:
+    if hold.blocks_work and not runs_here and len(clusters) == 1:
         lines.append(f"Only {names(updated)} was told. To also stop runs in progress elsewhere, add --fleet FILE.")
     if hold.state is HoldState.HELD:
         lines.append(f"To lift the hold: {hold.continue_command}")

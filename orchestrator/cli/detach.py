@@ -20,7 +20,7 @@ from orchestrator import suggest
 from orchestrator.child_process import own_command
 from orchestrator.cli import command_line
 from orchestrator.cli.options import Output
-from orchestrator.cli.output import OutputClosed, OutputFailed, say, settle, show
+from orchestrator.cli.output import OutputClosed, OutputFailed, flush_streams, say, show
 from orchestrator.engine import runs
 from orchestrator.engine.events import Event, Sink
 
@@ -83,7 +83,7 @@ def detach(run: str, output: Output) -> None:
     document = {"kind": "RunResult", "run": run, "command": runs.kind_of(run), "outcome": "detached"}
     with suppress(OutputClosed, OutputFailed):
         show(output, document, "\n".join(lines))
-    settle()
+    flush_streams()
     devnull = os.open(os.devnull, os.O_RDONLY)
     for source, stream in ((devnull, sys.stdin), (log, sys.stdout), (log, sys.stderr)):
         os.dup2(source, stream.fileno())

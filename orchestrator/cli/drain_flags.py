@@ -177,7 +177,7 @@ def drain_params(drains: DrainFlags) -> DrainParams:
         wait_for_jobs_s=_jobs_wait_s(drains.wait_for_jobs),
         evict_last=_evict_last_selectors(drains.evict_last),
         eviction_requests=drains.eviction_requests is RequestMode.AUTO,
-        despite=_accepted_risks(drains.accept, drains.despite),
+        accepted_risks=_accepted_risks(drains.accept, drains.despite),
         interrupt=parse_workloads(split(drains.interrupt)),
     )
 

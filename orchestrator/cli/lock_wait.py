@@ -39,7 +39,7 @@ def when_unlocked(app: App, wait_s: float | None, start: Callable[[], T], *, nee
             run_has_started = bool(err.run)
             if run_has_started or app.clock.now() >= deadline:
                 raise
-            app.begun = None  # the hook and the metrics must not report this attempt as the command's run
+            app.started_journal = None  # the hook and the metrics must not report this attempt as the command's run
             _pause(app, err, pause_s, deadline)
         pause_s = min(_START_PAUSE_S, 2 * pause_s)
 

@@ -15,7 +15,7 @@ from typer.main import get_command
 from orchestrator import __version__, suggest
 from orchestrator.cli import command_line
 from orchestrator.cli.commands import Group
-from orchestrator.cli.output import OutputClosed, OutputFailed, prepare, settle, write_stderr
+from orchestrator.cli.output import OutputClosed, OutputFailed, flush_streams, prepare_streams, write_stderr
 from orchestrator.errors import (
     Abandoned,
     ApiUnreachable,
@@ -62,24 +62,24 @@ def root(
 
 def main(argv: Sequence[str] | None = None, *, make_app: Callable[..., App] | None = None) -> None:
     """Run the command line and exit with its code. Tests pass `make_app`, which is called instead of `App`."""
-    prepare()
+    prepare_streams()
     try:
         code, error = _run(list(sys.argv[1:] if argv is None else argv), make_app)
     except Exception as err:
         _report_exit(1, describe_error(err))
         raise
     _report_exit(code, error)
-    settle()
+    flush_streams()
     sys.exit(code)
 
 
 def _report_exit(code: int, error: str) -> None:
     """Report the exit to monitoring and GitHub Actions, and run the `on-end` hook after a run or a refusal."""
     line = command_line.process.line
-    journal = line.app.begun if line and line.app else None  # None unless the command began a run
+    journal = line.app.started_journal if line and line.app else None  # None unless the command began a run
     refused = line is not None and not journal and _is_refusal(line, code, error)
-    # A rollout `notifies_itself`: it writes its own metrics, but those of an earlier refusal have to be removed.
-    if line and (line.metrics or journal or refused or line.notifies_itself):
+    # A rollout `reports_own_result`: it writes its own metrics, but those of an earlier refusal have to be removed.
+    if line and (line.metrics or journal or refused or line.reports_own_result):
         from orchestrator.cli import run_metrics  # noqa: PLC0415  not for commands that only read
 
         run_metrics.write(line, code)
@@ -108,7 +108,7 @@ def _is_refusal(line: command_line.CommandLine, code: int, error: str) -> bool:
 def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int, str]:
     """Run a command line. Return the exit code and the error, "" without one."""
     name = "kubectl orchestrator" if os.path.basename(sys.argv[0]) == "kubectl-orchestrator" else "orchestrator"  # noqa: PTH119
-    command = _command()
+    command = _command_tree()
     arguments = command_line.with_trailing_command(command, arguments)
     expanded_args = [_expand_dry_run(a) for a in arguments]
     command_line.process.use(command_line.CommandLine(name, command, tuple(arguments), make_app=make_app))
@@ -161,7 +161,7 @@ def _as_bad_usage(err: typer.TyperException, name: str) -> BadUsage:
 
 def usage_mistake(args: Sequence[str]) -> str:
     """Return why a command line would be refused, or "". Nothing is run."""
-    command, path = command_line.find_command(_command(), args)
+    command, path = command_line.find_command(_command_tree(), args)
     try:
         # A command caches the help option of its first context.
         command.make_context(path[-1], list(args[len(path) :]), help_option_names=["-h", "--help"])
@@ -173,7 +173,7 @@ def usage_mistake(args: Sequence[str]) -> str:
 
 
 @functools.cache
-def _command() -> Any:
+def _command_tree() -> Any:
     """Build the tree of commands, once per process: tests run hundreds of command lines."""
     return get_command(app)
 

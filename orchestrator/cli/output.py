@@ -28,7 +28,7 @@ class OutputFailed(Exception):
     """The result could not be written, as to a full disk."""
 
 
-def prepare() -> None:
+def prepare_streams() -> None:
     """Make sure that all standard streams are open and can encode any text.
 
     If a stream was closed at the start (`>&-`), the next file that is opened, such as a journal, would get its number.
@@ -46,7 +46,7 @@ def prepare() -> None:
         sys.stdout.reconfigure(encoding="utf-8")  # like kubectl, whatever the locale
 
 
-def settle() -> None:
+def flush_streams() -> None:
     """Flush the streams. If one is closed, Python would otherwise exit with 120."""
     for stream in (sys.stdout, sys.stderr):
         try:

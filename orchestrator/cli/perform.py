@@ -67,14 +67,14 @@ def run_plan(app: App, plan: Plan, *, summary: str = "", metadata: Mapping[str, 
             show_hooks(plan)
 
     return app.perform(
-        verified(app, plan),
+        with_health_checks(app, plan),
         on_preview=show_preview,
         on_ready=lambda: _announce_plan(app, plan, summary),
         metadata=metadata,
     )
 
 
-def verified(app: App, plan: Plan) -> Plan:
+def with_health_checks(app: App, plan: Plan) -> Plan:
     """Return the plan with its checks of the whole cluster, if its kind of run has any."""
     mode = run_kind(plan.kind).verification
     if mode is None:
@@ -88,9 +88,9 @@ def verification_result(outcome: RunOutcome, *, only_ignored: bool = False) -> t
     """Return what a run has checked: its JSON fields, and the lines that follow its result."""
     if not outcome.run or run_kind(outcome.plan.kind).verification is None:
         return {}, ""
-    from orchestrator.cli.verification import checked  # noqa: PLC0415  slow to import
+    from orchestrator.cli.verification import verification_report  # noqa: PLC0415  slow to import
 
-    return checked(outcome.run, only_ignored=only_ignored)
+    return verification_report(outcome.run, only_ignored=only_ignored)
 
 
 def run_plan_or_clean_up(

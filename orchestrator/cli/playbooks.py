@@ -110,7 +110,7 @@ def read_playbook(path: Path, given: dict[str, str]) -> tuple[Playbook, dict[int
 
 def check_cluster(choice: Choice, playbook: Playbook, path: Path) -> None:
     """Refuse a playbook that is for another cluster. A default name that any cluster can have is also refused."""
-    address = choice.server.server if choice.server else ""
+    address = choice.cluster_entry.server if choice.cluster_entry else ""
     names = dict.fromkeys(name for name in (choice.context, choice.cluster, address) if name)
     if playbook.cluster.removeprefix("kubernetes-admin@") in _DEFAULT_NAMES:
         address_hint = f"use the address (`cluster: {address}`), or " if address else ""

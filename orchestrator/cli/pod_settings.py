@@ -13,7 +13,7 @@ import yaml
 from orchestrator.cli import settings_file
 from orchestrator.cli.declare import settings_path
 from orchestrator.cli.settings_file import VARIABLES
-from orchestrator.maintenance.backup_store.keys import check_recipients
+from orchestrator.maintenance.backup_store.keys import resolve_recipients
 from orchestrator.maintenance.custom_checks.settings import CHECKS, RollSettings
 from orchestrator.maintenance.in_cluster.pod import BACKUPS, FILES, SETTINGS_FILE, PodSettings
 from orchestrator.text import without_passwords
@@ -99,7 +99,7 @@ class LocalSettings:
         # A path that does not exist here may be meant for the pod.
         paths = [each.removeprefix("@") for each in recipients if each.startswith("@")]
         if paths and all(map(os.path.isfile, paths)):
-            files[_RECIPIENTS_FILE] = "".join(f"{key}\n" for key in check_recipients(recipients))
+            files[_RECIPIENTS_FILE] = "".join(f"{key}\n" for key in resolve_recipients(recipients))
             variables = {**variables, variable: f"@{FILES}/{_RECIPIENTS_FILE}"}
         return PodSettings(files, variables)
 

@@ -16,7 +16,7 @@ def is_refusal(line: CommandLine, exit_code: int, error: str) -> bool:
     """Return whether this process has to report that its command failed without a run."""
     playbook_run, _ = runs.playbook_step()
     rollout_key, _ = runs.rollout_member()
-    is_reported_elsewhere = line.notifies_itself or playbook_run or rollout_key
+    is_reported_elsewhere = line.reports_own_result or playbook_run or rollout_key
     if not _starts_run(line) or is_reported_elsewhere:
         return False
     if line.declined or (exit_code == Interrupted.exit_code and has_terminal()):  # Ctrl-C is a way to decline

@@ -50,7 +50,7 @@ def write(line: command_line.CommandLine, exit_code: int) -> None:
     path = Path(target["file"])
     labels = target["labels"]
     now = time.time()
-    if line.notifies_itself:  # a rollout writes its own metrics, so only remove those of an earlier refusal
+    if line.reports_own_result:  # a rollout writes its own metrics, so only remove those of an earlier refusal
         add_to_file(path, new="", without=_series(labels))
         return
     new = render(labels, ended=now, duration_s=now - target["began"], exit_code=exit_code)
@@ -59,7 +59,7 @@ def write(line: command_line.CommandLine, exit_code: int) -> None:
 
 def _fallback_target(line: command_line.CommandLine) -> MetricsTarget | None:
     """Return the target of a command that has not set one: it resumed a run, or failed early."""
-    journal = line.app.begun if line.app else None
+    journal = line.app.started_journal if line.app else None
     if not journal:
         return _target_from_arguments(line)
     stored_target: MetricsTarget | None = journal.meta.get(_METADATA_KEY)

@@ -57,7 +57,7 @@ def _earlier_baseline(app: App, plan: Plan, mode: Verification) -> RunBaseline |
     return earlier
 
 
-def checked(run: str, *, only_ignored: bool = False) -> tuple[dict[str, Any], str]:
+def verification_report(run: str, *, only_ignored: bool = False) -> tuple[dict[str, Any], str]:
     """Return what a finished run has checked: as JSON fields, and as text."""
     result = verification_of(journal.read(runs.directory(run)))
     if result is None:

@@ -13,7 +13,7 @@ from orchestrator.engine.journal import Contents
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiUnreachable, Locked
 from orchestrator.features import run_kind
-from orchestrator.kube.kubeconfig import reaching
+from orchestrator.kube.kubeconfig import selection_hint
 from orchestrator.kube.model import Node
 
 #: An older run may not know all current control plane nodes.
@@ -60,7 +60,7 @@ def load_cached_cluster(
         raise Locked(f"run {active_run} is in progress on that cluster", remedy="stop it with Ctrl-C, then try again")
     if run:
         use_ssh_like(app, run)
-    app.session.answered = True  # so that an API server that comes back gets its time to start
+    app.session.expects_api = True  # so that an API server that comes back gets its time to start
     app.machines.add_nodes([n for n in nodes if n.addresses])
     if _api_responds_on(app, node):
         api_error.add_note(f"the API server responds on {node} itself; check the network path to {app.session.server}")
@@ -93,7 +93,7 @@ def _read_kubelet_version(app: Connection, node: str) -> str:
     from orchestrator.cluster.facts import host, queries  # noqa: PLC0415  slow to import
 
     facts = host.parse_host(node, app.reader.ask(node, queries.HOST_VERSIONS))
-    versions = [version for version in (facts.running, facts.kubelet) if version]
+    versions = [version for version in (facts.running_kubelet_version, facts.kubelet) if version]
     return str(max(versions, default=""))
 
 
@@ -121,7 +121,7 @@ def _why_not_only_control_plane(node: str, nodes: Collection[str], control_plane
     if other is None:
         manual = suggest.orchestrator("help rollback")
         return f"this machine has no saved address for {node}; to roll back manually, see: {manual}"
-    instruction = reaching(other.meta.get("kubeconfig") or (), other.meta.get("context") or "")
+    instruction = selection_hint(other.meta.get("kubeconfig") or (), other.meta.get("context") or "")
     return (
         f"run {other.run} used {node} in the cluster at {other.meta.get('server')}; to use that cluster, {instruction}"
     )

@@ -74,7 +74,7 @@ class NodeHosts:
 
     connect: Callable[[Node], Machine]
     clock: Clock
-    kept: Path  # the directory for files that are downloaded from hosts
+    download_dir: Path  # the directory for files that are downloaded from hosts
     external_host: Callable[[str], Host] = _no_external_host  # returns a host by `sftp://[USER@]HOST[:PORT]`
     layouts: Layouts = field(default_factory=Layouts)
 
@@ -101,7 +101,7 @@ class NodeHosts:
         try:
             return reader.node(node)
         except ApiNotFound:
-            machine = created.read(self.kept / created.file_name(node))
+            machine = created.read(self.download_dir / created.file_name(node))
             if machine is None:
                 raise
             return Node.at(node, machine.address)
@@ -185,11 +185,11 @@ class ReadClient(KubeMaintenance, KubeAddons):
         return JobStatus(state, rc)
 
     def local_file(self, name: str) -> Path | None:
-        path = self._machines.kept / name
+        path = self._machines.download_dir / name
         return path if path.is_file() else None
 
     def local_path(self, name: str) -> Path:
-        return self._machines.kept / name
+        return self._machines.download_dir / name
 
     def read_store(self, url: str, node: str, open_store: OpenStore) -> ReadOnlyStore:
         return ReadOnlyView(self._store(url, node, open_store))
@@ -231,7 +231,7 @@ class WriteClient(ReadClient, ApiWriter):
         def record(host: Machine) -> RecordingHost:
             return RecordingHost(host, directory, emit, self._clock, journal.command)
 
-        self._session.answered = True  # a run waits for the API server, even for one that was down at its start
+        self._session.expects_api = True  # a run waits for the API server, even for one that was down at its start
         self._recorded.clear()
         self._record = record
         try:
@@ -307,7 +307,7 @@ class WriteClient(ReadClient, ApiWriter):
 
     def download(self, node: str, path: str, name: str, *, timeout_s: float, compared: bool = True) -> Path:
         local = self.local_path(name)
-        for directory in (self._machines.kept, local.parent):
+        for directory in (self._machines.download_dir, local.parent):
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._host(node).fetch(path, local, timeout_s=timeout_s, compared=compared)
         return local

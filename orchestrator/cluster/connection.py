@@ -19,7 +19,7 @@ from orchestrator.engine.lease import LeaseRecord, locked
 from orchestrator.engine.plan import Plan, StepParams
 from orchestrator.errors import ApiError, ApiUnreachable, BadUsage
 from orchestrator.features import run_kind
-from orchestrator.kube.kubeconfig import reaching
+from orchestrator.kube.kubeconfig import selection_hint
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.model import Node
 from orchestrator.output.console import notice
@@ -278,7 +278,7 @@ class Connection:
         except ApiUnreachable as err:  # there is no kubeconfig
             err.remedy, err.with_flags = _kubeconfig_of(run)
             raise
-        self.session.answered = True  # the API server responded when the run started, so wait for it if it is down
+        self.session.expects_api = True  # the API server responded when the run started, so wait for it if it is down
         self._refuse_other_cluster(run)
         self.origin = run
         addresses = {step.node: (step.params.address, step.params.provider) for step in steps if step.params.address}
@@ -320,4 +320,4 @@ def _kubeconfig_of(run: Contents) -> tuple[str, tuple[str, ...]]:
     files = list(run.meta.get("kubeconfig") or [])
     context = run.meta.get("context") or ""
     flags = ("--kubeconfig", files[0], "--context", context) if len(files) == 1 else ()
-    return reaching(files, context), flags
+    return selection_hint(files, context), flags

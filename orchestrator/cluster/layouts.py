@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from orchestrator.cluster.facts.host_manifests import script_environment
-from orchestrator.cluster.facts.layout import LAYOUT, MARK, HostLayout, parse_layout
+from orchestrator.cluster.facts.layout import LAYOUT, PKI_VARIABLE, HostLayout, parse_layout
 from orchestrator.cluster.facts.sections import Query
 from orchestrator.engine.host import Host, check_result
 from orchestrator.shell import command_line
@@ -32,7 +32,7 @@ class Layouts:
 
     def environment(self, host: Host, argv: Sequence[str]) -> Mapping[str, str]:
         """Return the variables for a command whose script includes `layout.sh` or one of the `*_values.sh`."""
-        includes_layout_sh = any(MARK in arg for arg in argv)
+        includes_layout_sh = any(PKI_VARIABLE in arg for arg in argv)
         layout = self.of(host).environment() if includes_layout_sh else {}
         # Runs and operators change manifests at any time, so they are read for each command.
         return layout | script_environment(argv, partial(ask_privately, host))

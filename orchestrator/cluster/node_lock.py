@@ -137,7 +137,7 @@ def hold_api_lock_too(store: LeaseStore, lease: Lease, run: str, sink: Sink, *, 
         except ApiError as err:
             sink.emit(Event("lease.unseen", {"run": run, "why": str(err)}, "warning"))
         yield
-    if lease.turns_back:  # the run may have reverted etcd to an earlier state
+    if lease.reverts_etcd:  # the run may have reverted etcd to an earlier state
         _delete_restored_lease(store, began)
 
 

@@ -81,7 +81,7 @@ def find_services(
     nodes_by_host = {node.name: node for node in nodes} | search.non_nodes
     if api:
         unreached_saved = [host for host in saved if host.name not in reached]
-        non_node_members = [search.non_nodes[name] for name, host in members.items() if not host.node]
+        non_node_members = [search.non_nodes[name] for name, host in members.items() if not host.is_node]
         save_other_hosts(app.session, [*non_node_members, *unreached_saved])
     return ClusterServices(members, search.unreached, {name: nodes_by_host[name] for name in members})
 
@@ -108,7 +108,7 @@ def _cluster_members(
         has_cluster_ca = bool(ca_sha256) and host.ca_sha256 == ca_sha256
         return any(_owns_address(host, address) for address in api_addresses) or has_cluster_ca
 
-    members = {name for name, host in hosts.items() if host.node or name in assumed_members or is_api_server(host)}
+    members = {name for name, host in hosts.items() if host.is_node or name in assumed_members or is_api_server(host)}
     with_etcd = members | _etcd_hosts_used_by(members, hosts)
     with_etcd_peers = with_etcd | _etcd_hosts_used_by(with_etcd, hosts)
     return {name: host for name, host in hosts.items() if name in with_etcd_peers}
@@ -220,4 +220,4 @@ class _HostSearch:
             name = destination
         self.non_nodes[name] = node_at_destination(name, destination)
         self.app.machines.add_nodes([self.non_nodes[name]])
-        self.hosts[name] = replace(host, name=name, node=False)
+        self.hosts[name] = replace(host, name=name, is_node=False)

@@ -46,7 +46,7 @@ class Topology:
     nodes: tuple[Node, ...]  # without the API, only their names, addresses and roles are known
     source: str = API  # where `nodes` come from, for messages
     api_error: ApiError | None = None  # why the API was not used
-    named: tuple[Node, ...] = ()  # the control plane hosts of `--via`
+    via_hosts: tuple[Node, ...] = ()  # the control plane hosts of `--via`
 
     @property
     def api_answers(self) -> bool:
@@ -63,12 +63,12 @@ class Topology:
         """All hosts by name."""
         # `other_hosts` are saved with the node list. Any other source replaces both.
         others = self.other_hosts if self.source in (API, SAVED) else ()
-        return {host.name: host for host in (*self.named, *self.nodes, *others)}
+        return {host.name: host for host in (*self.via_hosts, *self.nodes, *others)}
 
     @property
     def control_planes(self) -> tuple[Node, ...]:
         """The hosts that are known to have an API server or etcd, without asking them."""
-        named = {host.name for host in self.named}
+        named = {host.name for host in self.via_hosts}
         return tuple(host for host in self.hosts.values() if host.control_plane or host.name in named)
 
     def connect(self) -> None:
@@ -86,7 +86,7 @@ class Topology:
         """
         # A node that is missing here would be mistaken for a host that is not a node.
         saved = () if self.api_answers else inventory.saved_nodes(self.app.session)
-        nodes = {node.name: node for node in (*saved, *self.named, *self.nodes)}
+        nodes = {node.name: node for node in (*saved, *self.via_hosts, *self.nodes)}
         return find_services(self.app, tuple(nodes.values()), all_nodes=all_nodes, api=self.api_answers)
 
 
@@ -137,7 +137,7 @@ def only_named(app: Connection, why: ApiError, named: Sequence[str]) -> Topology
     app.use_offline_session(why)
     known = known_hosts(app) if named else {}  # it reads every journal
     hosts = (known.get(text) or _as_control_plane(node_at_destination(text, text)) for text in named)
-    return Topology(app, nodes=(), source=NAMED, api_error=why, named=tuple(hosts))
+    return Topology(app, nodes=(), source=NAMED, api_error=why, via_hosts=tuple(hosts))
 
 
 def only_recorded(app: Connection, why: ApiError, record: RecordedHosts) -> Topology:

@@ -116,7 +116,7 @@ def local_environment(choice: kubeconfig.Choice | None, variables: Mapping[str, 
         elif choice and choice.files:
             try:
                 file = Path(stack.enter_context(tempfile.TemporaryDirectory()), kubeconfig.CONTEXT_FILE)
-                content, environment["KUBECONFIG"] = kubeconfig.selecting(choice, file)
+                content, environment["KUBECONFIG"] = kubeconfig.context_override(choice, file)
                 file.touch(mode=0o600)
                 file.write_text(content, encoding="utf-8")
             except OSError as err:

@@ -50,10 +50,10 @@ class StepContext:
     before: StoredFacts = field(default_factory=dict)  # the facts before this run first applied the step
     #: Like `guard`, but also stops at the first request. Call this instead while the step has changed nothing yet, or
     #: can be interrupted safely.
-    waiting: Callable[[], None] = lambda: None
+    raise_if_stopping: Callable[[], None] = lambda: None
     #: Returns whether the operator asked to stop. A step with many changes then starts no more of them, waits for those
-    #: that have begun, and calls `waiting`.
-    stopping: Callable[[], bool] = lambda: False
+    #: that have begun, and calls `raise_if_stopping`.
+    is_stop_requested: Callable[[], bool] = lambda: False
     #: Returns whether SIGTERM asked to stop. Unlike Ctrl-C, it may not have reached child processes.
     terminated: Callable[[], bool] = lambda: False
     history: Callable[[], History] = History  # returns what the journal has recorded so far

@@ -109,9 +109,9 @@ class Lease:
     wait: Callable[[threading.Event, float], bool] = threading.Event.wait
     #: The run reverts the cluster's data to an earlier state, including the lease. A lease from before the run
     #: therefore does not belong to another run, and is replaced.
-    turns_back: bool = False
+    reverts_etcd: bool = False
     #: Returns whether the process of a run is known to have exited. Its lease is taken over immediately.
-    unattended: Callable[[str], bool] = lambda _: False
+    has_process_exited: Callable[[str], bool] = lambda _: False
     #: Each renewal publishes these two, as in `LeaseRecord`.
     title: str = ""
     progress: str = ""
@@ -184,7 +184,7 @@ class Lease:
             old = retry.call(retry.API_READ, self.store.read, clock=self.clock)
             if old is None:
                 continue
-            holder_has_exited = old.run == self.run or self.unattended(old.run)
+            holder_has_exited = old.run == self.run or self.has_process_exited(old.run)
             if not holder_has_exited and self._wait_until_free(old) == "deleted":
                 continue
             if self._try_to_take(old):
@@ -286,7 +286,7 @@ class Lease:
 
     def _was_reverted_by_this_run(self, record: LeaseRecord | None) -> bool:
         """Return whether the record is missing or outdated because this run has restored older etcd data."""
-        return self.turns_back and (record is None or record.renewed < self._started_wall)
+        return self.reverts_etcd and (record is None or record.renewed < self._started_wall)
 
     def _mark_lost_unless_ours(self, record: LeaseRecord | None) -> None:
         if record is None:
@@ -333,7 +333,7 @@ class Lease:
                     replace(self._record, renewed=wall, title=self.title, progress=self.progress)
                 )
             except ApiNotFound:
-                if not self.turns_back:
+                if not self.reverts_etcd:
                     self._mark_lost(DELETED)
                     return
                 self._record = self.store.create(self._new_record())

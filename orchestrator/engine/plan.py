@@ -44,9 +44,9 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     ACTION: ClassVar[str]
     #: Where the run's lock is: `api`, `host` (the disk of a control plane node, for runs that stop the API server or
     #: make it read-only) or `both`.
-    LOCK: ClassVar[str] = "api"
+    LOCK_LOCATION: ClassVar[str] = "api"
     #: The step can lose data, so the operator confirms the plan even if it changes only one node.
-    CONFIRMED: ClassVar[bool] = False
+    NEEDS_CONFIRMATION: ClassVar[bool] = False
     #: `Step.node` is a node. Otherwise it is the name of another part of the plan, such as a step of a playbook.
     ON_NODE: ClassVar[bool] = True
     #: The node's result after this step, such as `added`, if it differs from the command's result for other nodes.
@@ -60,11 +60,17 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     plan: str = ""  # the name of the plan; files and jobs on hosts carry it
     of_run: str = ""  # the run that this plan undoes
-    takes_out: bool = False  # from this step to the end of its lane, the node is out of service
+    takes_node_out_of_service: bool = msgspec.field(
+        default=False, name="takes_out"
+    )  # from this step to the end of its lane, the node is out of service
     precondition: bool = False  # a resumed run repeats the step, unless the work on its node has begun
-    turns_back: bool = False  # the step reverts etcd to an earlier state, including the run's Lease
+    reverts_etcd: bool = msgspec.field(
+        default=False, name="turns_back"
+    )  # the step reverts etcd to an earlier state, including the run's Lease
     without_api: bool = False  # the API server is down before the run starts
-    lock: str = ""  # the node whose disk has the run's lock, if several runs have to use the same one
+    lock_node: str = msgspec.field(
+        default="", name="lock"
+    )  # the node whose disk has the run's lock, if several runs have to use the same one
     cluster_name: str = ""  # the cluster's name, which the operator types to confirm
     address: str = ""  # the node's address and provider id, for a resume while the API server is down
     provider: str = ""
@@ -288,8 +294,8 @@ class Blocked:
     remedy: str
     #: The id of an earlier step of the plan that removes the obstacle; "" if none does. If that step is still to be
     #: done, a preview shows this one as needed.
-    until: str = ""
-    then: str = ""  # the reason that the preview shows in this case
+    unblocked_by: str = ""
+    preview_reason: str = ""  # the reason that the preview shows in this case
     with_flags: tuple[str, ...] = field(default=(), kw_only=True)  # flags that would unblock it, such as `--force`
 
 

@@ -111,8 +111,8 @@ def preview(plan: Plan, reader: object, actions: Mapping[str, Action]) -> tuple[
     previews: list[Preview] = []
     for step in plan.steps():
         decision = by_node[step.node][step.id]
-        if isinstance(decision, Blocked) and decision.until in needed:  # that earlier step will unblock this one
-            decision = Needed(decision.then or decision.why)
+        if isinstance(decision, Blocked) and decision.unblocked_by in needed:  # that earlier step will unblock this one
+            decision = Needed(decision.preview_reason or decision.why)
         if isinstance(decision, Needed) and not step.params.only_if:
             needed.add(step.id)
         previews.append(Preview(step, decision))
@@ -144,19 +144,21 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
     stop: Stop,
     resumed: bool = False,
     start_thread: Callable[[Callable[[], None]], None] = in_thread,
-    closed: Callable[[Lane], str] = lambda _: "",
+    why_window_closed: Callable[[Lane], str] = lambda _: "",
     check_hold: Callable[[Lane], None] = lambda _: None,
-    obsolete: Callable[[Lane], str] = lambda _: "",
-    unattended: Callable[[str], bool] = runs.owner_process_dead,
+    why_obsolete: Callable[[Lane], str] = lambda _: "",
+    has_process_exited: Callable[[str], bool] = runs.owner_process_dead,
     would_undo: Callable[[str], bool] = lambda _: True,
     cluster: str = "",
 ) -> None:
     """Carry out the steps of `plan` that the journal does not mark as finished.
 
-    `closed` returns why no work may start on a node now, or "". Work on nodes that are out of service continues.
+    `why_window_closed` returns why no work may start on a node now, or "". Work on nodes that are out of service
+    continues.
     `check_hold` is called at the same points, and raises an error if an operator has stopped the run.
-    `obsolete` returns why the rest of a lane is skipped, or "".
-    `unattended` returns whether the process of a run is known to have exited: its lock is taken over immediately.
+    `why_obsolete` returns why the rest of a lane is skipped, or "".
+    `has_process_exited` returns whether the process of a run is known to have exited: its lock is taken over
+    immediately.
     `would_undo` returns whether undoing a run would change anything. `cluster` is the cluster's name on screen.
 
     The first failure is raised. Its notes list the step and the failures of other steps.
@@ -171,9 +173,9 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
         sink=sink,
         stop=stop,
         resumed=resumed,
-        why_window_closed=closed,
+        why_window_closed=why_window_closed,
         check_hold=check_hold,
-        why_obsolete=obsolete,
+        why_obsolete=why_obsolete,
         would_undo=would_undo,
         positions=_positions(plan),
     )
@@ -188,9 +190,9 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
         steps=_count_steps(plan, journal.done),
         cluster=cluster,
         node_count=len(_nodes_taken_out(plan)),
-        stops_api=any(step.params.LOCK != "api" or step.params.without_api for step in plan.steps()),
+        stops_api=any(step.params.LOCK_LOCATION != "api" or step.params.without_api for step in plan.steps()),
     )
-    turns_back = any(step.params.turns_back for step in plan.steps())
+    reverts_etcd = any(step.params.reverts_etcd for step in plan.steps())
     try:
         with Lease(
             leases,
@@ -199,8 +201,8 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
             clock,
             sink,
             start_thread=start_thread,
-            turns_back=turns_back,
-            unattended=unattended,
+            reverts_etcd=reverts_etcd,
+            has_process_exited=has_process_exited,
             title=display_title(plan.title),
         ) as lease:
             run.lease = lease
@@ -231,7 +233,7 @@ def _count_steps(plan: Plan, done: Collection[str]) -> dict[str, dict[str, int]]
 
 def _nodes_taken_out(plan: Plan) -> dict[str, int]:
     """Return the nodes that the plan takes out of service, numbered from 1 in that order."""
-    nodes = dict.fromkeys(step.node for step in plan.steps() if step.params.takes_out)
+    nodes = dict.fromkeys(step.node for step in plan.steps() if step.params.takes_node_out_of_service)
     return {node: number for number, node in enumerate(nodes, start=1)}
 
 
@@ -244,7 +246,7 @@ def _progress(plan: Plan) -> dict[int, str]:
     if order:
         progress = {}
         for number, wave in enumerate(plan.waves, start=1):
-            node_numbers = [order[step.node] for step in _steps_in(wave) if step.params.takes_out]
+            node_numbers = [order[step.node] for step in _steps_in(wave) if step.params.takes_node_out_of_service]
             if node_numbers:
                 progress[number] = f"node {max(node_numbers)} of {len(order)}"
         return progress
@@ -267,7 +269,7 @@ def _positions(plan: Plan) -> dict[str, dict[str, int]]:
         for step in lane.steps:
             seen[step.node] += 1
             positions[step.id] = {"step_number": seen[step.node], "step_count": totals[step.node]}
-            out_of_service |= step.params.takes_out
+            out_of_service |= step.params.takes_node_out_of_service
             if out_of_service and step.node in node_numbers:
                 positions[step.id]["node_number"] = node_numbers[step.node]
     return positions
@@ -455,7 +457,7 @@ class _Run:
         return self._out_of_service(lane) and not any(failure.out_of_service for failure in self.failures)
 
     def _out_of_service(self, lane: Lane) -> bool:
-        return any(step.params.takes_out and step.id in self.journal.history for step in lane.steps)
+        return any(step.params.takes_node_out_of_service and step.id in self.journal.history for step in lane.steps)
 
     def _is_prepared(self, lane: Lane) -> bool:
         return any(step.params.PREPARES and step.id in self.journal.history for step in lane.steps)
@@ -466,7 +468,7 @@ class _Run:
 
     def _steps_to_repeat(self, lane: Lane, step: Step[Any], blocked: Blocked) -> list[Step[Any]]:
         """Return the lane's steps, after the step of an earlier wave that can unblock `step`; [] if nothing can."""
-        prerequisites = (each for each in self.plan.steps() if each.id == blocked.until)
+        prerequisites = (each for each in self.plan.steps() if each.id == blocked.unblocked_by)
         unblocking = [each for each in prerequisites if each not in lane.steps and each.id in self.journal.done]
         if step is lane.steps[0] and not unblocking:
             return []
@@ -530,8 +532,8 @@ class _Run:
             emit=partial(self.emit_step, step),
             guard=partial(guard, deadline),
             before=self.journal.history[step.id],
-            waiting=partial(self._guard_wait, deadline),
-            stopping=lambda: self.stop.soft,
+            raise_if_stopping=partial(self._guard_wait, deadline),
+            is_stop_requested=lambda: self.stop.soft,
             terminated=lambda: self.stop.terminated,
             history=lambda: self.journal.history,
             note=self.journal.note,

@@ -65,7 +65,7 @@ class RunSummary:
     state: str  # running, stopped, failed, finished, released or damaged
     started: float  # the last change of the directory, if the run is damaged
     title: str
-    over: bool = False  # nothing to resume or undo: the run ended, or started no step
+    nothing_to_resume: bool = False  # nothing to resume or undo: the run ended, or started no step
     playbook: str = ""  # the run of the playbook that started the run
     step: str = ""  # the name of the playbook's plan, and the step's id there
     rollout: str = ""  # the key of the rollout that the run belongs to
@@ -74,7 +74,7 @@ class RunSummary:
     @property
     def open(self) -> bool:
         """Whether the run is running, or can be resumed."""
-        return self.state in ("running", "stopped", "failed") and not self.over
+        return self.state in ("running", "stopped", "failed") and not self.nothing_to_resume
 
 
 def root() -> Path:
@@ -159,7 +159,9 @@ def _summary(path: Path) -> RunSummary | None:
         except FileNotFoundError:
             return None
         if not running and journal.empty(path):
-            return RunSummary(path.name, "stopped", modified_at, "stopped before its plan was written", over=True)
+            return RunSummary(
+                path.name, "stopped", modified_at, "stopped before its plan was written", nothing_to_resume=True
+            )
         return RunSummary(path.name, "running" if running else "damaged", modified_at, title="")
     state = "running" if running else contents.state
     over = not running and (contents.ended or not contents.history.has_started)
@@ -170,7 +172,7 @@ def _summary(path: Path) -> RunSummary | None:
         state=state,
         started=contents.started,
         title=contents.plan.title,
-        over=over,
+        nothing_to_resume=over,
         playbook=playbook,
         step=step,
         rollout=rollout,
@@ -318,11 +320,11 @@ def owner_process_dead(run: str) -> bool:
     return True
 
 
-def retain(kept: int = KEPT) -> None:
+def prune(kept: int = KEPT) -> None:
     """Remove completed runs, except the newest `kept`. Those of an unfinished rollout stay, as do all other runs."""
     listed = listing()
     open_rollouts = {run.rollout for run in listed if run.open and kind_of(run.id) == ROLLOUT_KIND}
     needed = {run.id for run in listed if run.rollout in open_rollouts}
-    removable = [run for run in listed if run.over and run.id not in needed and run.playbook not in needed]
+    removable = [run for run in listed if run.nothing_to_resume and run.id not in needed and run.playbook not in needed]
     for run in removable[kept:]:
         shutil.rmtree(directory(run.id), ignore_errors=True)

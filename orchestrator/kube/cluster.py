@@ -518,7 +518,7 @@ class ApiReader:
         timeout_s = min(request.pop("timeout_s", REQUEST_TIMEOUT_S), _ATTEMPT_SHARE * self._retry_timeout_s)
         answer = self._session.send(method, path, timeout_s=timeout_s, **request)
         if answer.status < 300 or answer.status == accepted:
-            self._startup.answered()
+            self._startup.record_success()
             return answer
         raise self._startup.failure(answer, what)
 
@@ -541,7 +541,7 @@ class _ChangeRequests(ApiReader):
         except ApiError as err:
             return TryLater(str(err)) if err.retryable else Denied(str(err), err.remedy)
         result = evictions.read(answer.status, answer.headers, answer.body, pod)
-        if answer.status == 403 and isinstance(result, Denied) and self._startup.in_progress():
+        if answer.status == 403 and isinstance(result, Denied) and self._startup.poll_is_starting():
             return TryLater(STARTING)
         return result
 

@@ -46,8 +46,8 @@ class Identities:
 
     def __init__(self, choice: Choice) -> None:
         self._choice = choice
-        self.cluster = choice.server or Cluster()
-        self.user = choice.login or User()
+        self.cluster = choice.cluster_entry or Cluster()
+        self.user = choice.user_entry or User()
         self._lock = threading.Lock()
         self._last_good_content: dict[str, bytes] = {}  # by path
         self._plugin_identity: UserIdentity | None = None
@@ -88,7 +88,7 @@ class Identities:
         They must include a known CA, as they do during `certificates replace-ca`. Otherwise it is a different cluster.
         """
         with self._lock, contextlib.suppress(BadUsage):  # another program is writing the file
-            cluster = kubeconfig.again(self._choice).server if self._choice.files else None
+            cluster = kubeconfig.reload(self._choice).cluster_entry if self._choice.files else None
             known = self.cluster.certificate_authority_data
             listed = cluster.certificate_authority_data if cluster else b""
             shared_cas = set(_CERTIFICATE.findall(known)) & set(_CERTIFICATE.findall(listed))
@@ -186,11 +186,11 @@ class Identities:
     def _reload_user(self) -> None:
         """Read the kubeconfig again: the user may have logged in since."""
         try:
-            choice = kubeconfig.again(self._choice) if self._choice.files else self._choice
+            choice = kubeconfig.reload(self._choice) if self._choice.files else self._choice
         except BadUsage:  # another program is writing it
             return
-        if choice.login and choice.server and choice.server.server == self.cluster.server:
-            self.user = choice.login
+        if choice.user_entry and choice.cluster_entry and choice.cluster_entry.server == self.cluster.server:
+            self.user = choice.user_entry
 
     def _invalid_user(self, why: str) -> BadUsage:
         return BadUsage(

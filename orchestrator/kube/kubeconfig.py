@@ -31,9 +31,9 @@ class Choice:
     context: str  # the name of the context; "" inside a pod
     cluster: str  # the name of its cluster
     user: str  # the name of its user
-    renews: bool = False  # a plugin or, inside a pod, the kubelet renews the credentials
-    server: Cluster | None = field(default=None, repr=False)  # the entry of the cluster; None without one
-    login: User | None = field(default=None, repr=False)  # the entry of the user; None without one
+    auto_renews_credentials: bool = False  # a plugin or, inside a pod, the kubelet renews the credentials
+    cluster_entry: Cluster | None = field(default=None, repr=False)  # the entry of the cluster; None without one
+    user_entry: User | None = field(default=None, repr=False)  # the entry of the user; None without one
     namespace: str = ""  # the default namespace; "" if the context sets none
 
 
@@ -86,7 +86,7 @@ def choose(kubeconfig: str | None, context: str | None) -> Choice:
     return choice
 
 
-def again(choice: Choice) -> Choice:
+def reload(choice: Choice) -> Choice:
     """Read the context from its files again: the user may have logged in since."""
     existing = _read(choice.files)
     context = _contexts(existing.values()).get(choice.context)
@@ -104,7 +104,7 @@ def is_only_context(choice: Choice) -> bool:
     return any(file.current_context == choice.context and len(file.contexts) == 1 for file in existing)
 
 
-def selecting(choice: Choice, file: Path) -> tuple[str, str]:
+def context_override(choice: Choice, file: Path) -> tuple[str, str]:
     """Return the content of `file`, and the value of KUBECONFIG, with which other programs use this context."""
     # Source: kubectl, "Merging kubeconfig files": the first file that sets `current-context` wins.
     content = json.dumps({"apiVersion": "v1", "kind": "Config", "current-context": choice.context})
@@ -113,7 +113,7 @@ def selecting(choice: Choice, file: Path) -> tuple[str, str]:
     return content, os.pathsep.join(map(str, paths))
 
 
-def reaching(files: Sequence[str], context: str) -> str:
+def selection_hint(files: Sequence[str], context: str) -> str:
     """Return the hint on how to select this context of these files. Both are empty inside a pod."""
     if not files:
         return "run it where the run was started, in a pod of that cluster"
@@ -136,9 +136,9 @@ def _resolve_context(existing: dict[Path, KubeconfigFile], name: str, context: C
         context=name,
         cluster=context.cluster,
         user=context.user,
-        renews=renews,
-        server=server,
-        login=login,
+        auto_renews_credentials=renews,
+        cluster_entry=server,
+        user_entry=login,
         namespace=context.namespace,
     )
 
@@ -151,12 +151,12 @@ def _refuse_shadowed_cluster(existing: dict[Path, KubeconfigFile], choice: Choic
     for path in defining_files:
         only_this_file = {path: existing[path]}
         context = _contexts(only_this_file.values())[choice.context]
-        intended = _resolve_context(only_this_file, choice.context, context).server
-        if intended and choice.server and not _same_cluster(intended, choice.server):
+        intended = _resolve_context(only_this_file, choice.context, context).cluster_entry
+        if intended and choice.cluster_entry and not _same_cluster(intended, choice.cluster_entry):
             first = next(p for p, file in existing.items() if any(c.name == choice.cluster for c in file.clusters))
             raise BadUsage(
                 f"context {choice.context} is ambiguous: its cluster is {intended.server} in {path}, but {first} comes "
-                f"first in KUBECONFIG and defines cluster {choice.cluster} as {choice.server.server}",
+                f"first in KUBECONFIG and defines cluster {choice.cluster} as {choice.cluster_entry.server}",
                 remedy="use one file: "
                 + " or ".join(f"--kubeconfig {p} --context {choice.context}" for p in defining_files),
             )
@@ -185,7 +185,13 @@ def _in_cluster_choice(search_paths: Iterable[Path], existing: Iterable[Path]) -
         cluster = Cluster(server=f"https://{address}", certificate_authority=str(SERVICE_ACCOUNT / "ca.crt"))
         login = User(token_file=str(SERVICE_ACCOUNT / "token"))
         return Choice(
-            files=(), context="", cluster="in-cluster", user="service account", renews=True, server=cluster, login=login
+            files=(),
+            context="",
+            cluster="in-cluster",
+            user="service account",
+            auto_renews_credentials=True,
+            cluster_entry=cluster,
+            user_entry=login,
         )
     empty = f"the kubeconfig {', '.join(map(str, existing))} is empty"
     missing = f"no kubeconfig found ({', '.join(map(str, search_paths)) or 'KUBECONFIG lists no file'})"

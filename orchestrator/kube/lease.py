@@ -12,7 +12,7 @@ from orchestrator.decoding import decoder
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.engine.lease import LeaseRecord
 from orchestrator.errors import ApiConflict, ApiNotFound, ApiUnreachable
-from orchestrator.kube.permissions import NAME, NAMESPACE
+from orchestrator.kube.permissions import NAMESPACE, RUN_LOCK_NAME
 from orchestrator.kube.startup import StartupDetector
 from orchestrator.kube.wire import ObjectMeta, WatchEvent, Wire, decode_answer
 
@@ -76,7 +76,7 @@ class KubeLeases:
     def read(self) -> LeaseRecord | None:
         """Read the record; None without one."""
         try:
-            return self._lease("GET", f"{_PATH}/{NAME}", body=None, what="read the run lock")
+            return self._lease("GET", f"{_PATH}/{RUN_LOCK_NAME}", body=None, what="read the run lock")
         except ApiNotFound:
             return None
 
@@ -86,13 +86,13 @@ class KubeLeases:
 
     def replace(self, record: LeaseRecord) -> LeaseRecord:
         """Replace the record if it has not changed, and return it as stored."""
-        return self._lease("PUT", f"{_PATH}/{NAME}", _manifest(record), "renew the run lock")
+        return self._lease("PUT", f"{_PATH}/{RUN_LOCK_NAME}", _manifest(record), "renew the run lock")
 
     def delete(self, record: LeaseRecord) -> None:
         """Delete the record if it has not changed."""
         preconditions = {"uid": record.uid, "resourceVersion": record.resource_version}
         body = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": preconditions}
-        self._send("DELETE", f"{_PATH}/{NAME}", body, "release the run lock")
+        self._send("DELETE", f"{_PATH}/{RUN_LOCK_NAME}", body, "release the run lock")
 
     def watch(self, since: LeaseRecord, timeout_s: float) -> Iterator[LeaseRecord | None]:
         """Yield changes of the record for `timeout_s`; None if it was deleted.
@@ -102,7 +102,7 @@ class KubeLeases:
         seconds = max(1, round(timeout_s))
         query = {
             "watch": "1",
-            "fieldSelector": f"metadata.name={NAME}",
+            "fieldSelector": f"metadata.name={RUN_LOCK_NAME}",
             "resourceVersion": since.resource_version,
             "timeoutSeconds": str(seconds),
         }
@@ -124,7 +124,7 @@ class KubeLeases:
         answer = self._session.send(method, path, body=body, timeout_s=REQUEST_TIMEOUT_S)
         if answer.status >= 300:
             raise self._startup.failure(answer, what)
-        self._startup.answered()
+        self._startup.record_success()
         return answer
 
     def _decode(self, kind: msgspec.json.Decoder[T], sent: bytes | msgspec.Raw, what: str) -> T:
@@ -136,7 +136,7 @@ def _manifest(record: LeaseRecord) -> dict[str, Any]:
     """Return the Lease object. Source: `MicroTime` is RFC 3339 with exactly six decimal places."""
     optional = {TITLE_ANNOTATION: record.title, PROGRESS_ANNOTATION: record.progress}
     annotations = {RUN_ANNOTATION: record.run, **{key: text for key, text in optional.items() if text}}
-    metadata: dict[str, Any] = {"name": NAME, "namespace": NAMESPACE, "annotations": annotations}
+    metadata: dict[str, Any] = {"name": RUN_LOCK_NAME, "namespace": NAMESPACE, "annotations": annotations}
     if record.resource_version:
         metadata |= {"resourceVersion": record.resource_version, "uid": record.uid}
     return {

@@ -61,7 +61,7 @@ class Applicable:
     manifest: Mapping[str, Any]
     #: What a restore needs but a manifest cannot contain: `ownerReferences` without UIDs, `managedFields` of tools that
     #: use Server-Side Apply, `lastApplied` of `kubectl apply`, a volume's original `reclaimPolicy`, and `finished`.
-    facts: Mapping[str, Any]
+    restore_metadata: Mapping[str, Any]
     notes: tuple[str, ...]
 
 
@@ -101,7 +101,7 @@ def applicable(stored: Mapping[str, Any]) -> Applicable:
     return Applicable(manifest, {name: value for name, value in facts.items() if value}, tuple(notes))
 
 
-def created_again(stored: Mapping[str, Any]) -> bool:
+def is_recreated_by_kubernetes(stored: Mapping[str, Any]) -> bool:
     """Whether a controller or the API server recreates the object, judging by the object alone."""
     owners = stored["metadata"].get("ownerReferences") or ()
     kind = (_group(stored), stored.get("kind"))

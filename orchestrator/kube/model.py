@@ -181,7 +181,7 @@ class Pod:
         """Whether the pod has terminated permanently."""
         return self.phase in ("Succeeded", "Failed")
 
-    def kept_s(self, now: float) -> float | None:
+    def held_by_finalizers_s(self, now: float) -> float | None:
         """Return for how many seconds only finalizers have kept a terminated pod's object; None if they do not."""
         # Source: when all containers have exited and their resources are released, the kubelet deletes the pod with a
         # grace period of 0 (`pkg/kubelet/status/status_manager.go`, canBeDeleted). Finalizers can still keep the
@@ -218,8 +218,8 @@ class EvictionRequest:
     evicted: bool = False  # the pod is gone, or has terminated
     failure: str = ""  # why no responder is handling it any more, as the controller reports it, or ""
     responder: str = ""  # the active responder, or ""
-    says: str = ""  # the last report of this responder, or ""
-    heard_at: float = 0.0  # its last heartbeat, or when its turn began
+    responder_message: str = ""  # the last report of this responder, or ""
+    last_heartbeat: float = 0.0  # its last heartbeat, or when its turn began
 
 
 @dataclass(frozen=True, slots=True)
@@ -405,12 +405,12 @@ class LeaseRenewal:
     """The renewal of a lease."""
 
     at: float  # the time of the last renewal, by the holder's clock
-    asked: float  # the time of the API server's response, by its own clock. This machine's clock may be wrong
+    server_now: float  # the time of the API server's response, by its own clock. This machine's clock may be wrong
 
     @property
     def age_s(self) -> float:
         """The age of the renewal in seconds; negative if the holder's clock is ahead."""
-        return self.asked - self.at
+        return self.server_now - self.at
 
 
 @dataclass(frozen=True, slots=True)
@@ -523,7 +523,7 @@ class PersistentVolume:
     claim: str  # `namespace/name` of the PVC that is bound to it, or ""
     node_terms: tuple[Selector, ...] | None = None  # a node has to match one of them; None for any node
     #: Its zone and region, from its labels. They only restrict nodes that have such labels.
-    places: tuple[Requirement, ...] = ()
+    topology: tuple[Requirement, ...] = ()
     shared: bool = False  # several nodes can mount it at once
     directory: bool = False  # it is a directory or a disk of a node: `local` or `hostPath`
     attached_as: str = ""  # its name in `Node.attached_volumes`; "" unless it is a CSI volume

@@ -32,7 +32,7 @@ _EXISTS = "AlreadyExists"
 class ApiObjects(ApiReader):
     """Reads and writes objects by the paths of the API."""
 
-    def listed(self, path: str, selector: str = "") -> list[_JsonObject]:
+    def list_objects(self, path: str, selector: str = "") -> list[_JsonObject]:
         """List objects, page by page. Items of a list have no `kind`."""
         query = {"labelSelector": selector} if selector else {}
         items, _ = self._list(path, _JsonObject, query, f"list {path.rpartition('/')[2]}")
@@ -64,7 +64,7 @@ class ApiObjects(ApiReader):
                 items_that_fit = _PAGE_BYTES * len(items) // len(answer.body)
                 limit = max(1, min(CHUNK_SIZE, items_that_fit))
 
-    def found(self, path: str) -> _JsonObject | None:
+    def get_or_none(self, path: str) -> _JsonObject | None:
         """Read one object. Return None if it does not exist."""
         try:
             return self._json("GET", path)
@@ -75,7 +75,7 @@ class ApiObjects(ApiReader):
         """Read plain text, such as the log of a pod, without retries."""
         return self._attempt("GET", path, f"read {path}", query=query, accept="*/*").body.decode(errors="replace")
 
-    def created(self, path: str, body: _JsonObject) -> bool:
+    def create_if_missing(self, path: str, body: _JsonObject) -> bool:
         """Create an object. Return False if one of that name exists."""
 
         def attempt() -> bool:
@@ -91,7 +91,7 @@ class ApiObjects(ApiReader):
 
     def identity(self) -> str:
         """Return the UID of kube-system, which distinguishes clusters of the same name; "" if there is none."""
-        namespace = self.found("/api/v1/namespaces/kube-system")
+        namespace = self.get_or_none("/api/v1/namespaces/kube-system")
         return str(namespace["metadata"]["uid"]) if namespace else ""
 
     def merge(self, path: str, body: _JsonObject) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from orchestrator.kube.jsonpath import JsonPath
-from orchestrator.kube.wait_for import plain
+from orchestrator.kube.wait_for import format_like_go
 from orchestrator.spelling import near
 
 #: How the values of each scalar type are printed.
@@ -72,9 +72,9 @@ class KindSchema:
             schema = self._validate_path(path, self.root, self.kind)
         except ValueError as err:
             return str(err)
-        if value is None or value == plain(None):  # `<nil>`: `plain` formats values as Go does
+        if value is None or value == format_like_go(None):  # `<nil>`
             return ""
-        allowed = [plain(each) for each in schema.enum]
+        allowed = [format_like_go(each) for each in schema.enum]
         if allowed and value not in allowed:
             return f"{path.text} is never `{value}`: use one of {', '.join(allowed)}"
         if schema.type in _SCALARS and not re.fullmatch(_SCALARS[schema.type], value):

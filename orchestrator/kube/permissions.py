@@ -33,19 +33,19 @@ CONTROLLERS = (
     *rules("", "replicationcontrollers", "list"),
 )
 #: The Lease that is the run lock.
-NAMESPACE, NAME = "kube-system", "kube-orchestrator"
+NAMESPACE, RUN_LOCK_NAME = "kube-system", "kube-orchestrator"
 #: The Lease with holds and the state of rollouts.
 RECORDS_NAME = "kube-orchestrator-records"
 LEASE_KIND = ("coordination.k8s.io", "leases")
 #: To hold the run lock, and to update the records. Source: RBAC cannot restrict `create` to a name.
 LEASE = (
-    *rules(*LEASE_KIND, "get watch update delete", namespace=NAMESPACE, name=NAME),
+    *rules(*LEASE_KIND, "get watch update delete", namespace=NAMESPACE, name=RUN_LOCK_NAME),
     *rules(*LEASE_KIND, "create", namespace=NAMESPACE),
     *rules(*LEASE_KIND, "get update", namespace=NAMESPACE, name=RECORDS_NAME, optional=True),
 )
 #: For `hold`, `continue` and `abandon`: to read the run lock, and to store the user's decision in the records.
 DECISIONS = (
-    *rules(*LEASE_KIND, "get", namespace=NAMESPACE, name=NAME),
+    *rules(*LEASE_KIND, "get", namespace=NAMESPACE, name=RUN_LOCK_NAME),
     *rules(*LEASE_KIND, "get update", namespace=NAMESPACE, name=RECORDS_NAME),
     *rules(*LEASE_KIND, "create", namespace=NAMESPACE),
 )

@@ -42,7 +42,7 @@ def is_foreign_policy(group: str, resource: str) -> bool:
     return group != "networking.k8s.io" and bool(_POLICY_RESOURCES.search(resource))
 
 
-def why_labels_stay(engines: Collection[str], pod: Pod, services: Iterable[Service]) -> str:
+def why_unsafe_to_relabel(engines: Collection[str], pod: Pod, services: Iterable[Service]) -> str:
     """Return why these engines make it unsafe to remove a pod's Service labels; "" if they do not."""
     # Source: Cilium, "Kubernetes Without kube-proxy": traffic from outside is always balanced per packet, and UDP
     # sockets are closed with their backend.

@@ -23,7 +23,7 @@ class ApiProbes(ApiObjects):
 
     def dns_service(self) -> DnsService | None:
         # kubeadm and k3s call it kube-dns, Kubespray coredns, and RKE2 rke2-coredns-rke2-coredns.
-        services = self.listed(_SERVICES, "k8s-app in (kube-dns,coredns)")
+        services = self.list_objects(_SERVICES, "k8s-app in (kube-dns,coredns)")
         for spec in (service["spec"] for service in services):
             for port in spec.get("ports") or ():
                 if spec.get("selector") and (port["port"], port["protocol"]) == (DNS_PORT, "TCP"):
@@ -72,7 +72,7 @@ class ApiProbes(ApiObjects):
     def delete(self, owner: str) -> None:
         for path in (_PODS, _SERVICES):
             with suppress(ApiForbidden):  # then this user has not created any
-                probes = [each["metadata"] for each in self.listed(path, PROBE_LABEL)]
+                probes = [each["metadata"] for each in self.list_objects(path, PROBE_LABEL)]
                 created = {each["uid"]: datetime.fromisoformat(each["creationTimestamp"]) for each in probes}
                 for metadata in probes:
                     # This machine's clock may be wrong, so the newest object tells the time.

@@ -39,13 +39,13 @@ class LeaseRecords(ApiObjects):
 
     def read(self) -> Records:
         """Read the Lease."""
-        return _records_of(self.found(_PATH))
+        return _records_of(self.get_or_none(_PATH))
 
     def update(self, change: Callable[[Records], Records]) -> Records:
         """Write the Lease, unless nothing changes."""
 
         def attempt() -> Records:
-            lease = self.found(_PATH)
+            lease = self.get_or_none(_PATH)
             before = _records_of(lease)
             after = change(before)
             if after != before:

@@ -53,7 +53,7 @@ class HostPort:
 
 @dataclass(frozen=True, slots=True)
 class Scheduling:
-    """The rules of a pod. Only those in `apart` can be preferences."""
+    """The rules of a pod. Only those in `avoided_pods` can be preferences."""
 
     node_terms: tuple[Selector, ...] | None = None  # a node has to match one of them; None for any node
     affinity: tuple[PodTerm, ...] = ()
@@ -64,7 +64,7 @@ class Scheduling:
     priority: int = 0
     preempts: bool = True  # the scheduler may delete pods of a lower priority for it
     devices: bool = False  # it claims devices by dynamic resource allocation
-    apart: tuple[PodTerm, ...] = ()  # the pods that it avoids: all topology spread, preferred anti-affinity
+    avoided_pods: tuple[PodTerm, ...] = ()  # the pods that it avoids: all topology spread, preferred anti-affinity
 
 
 #: Most pods have no rules.

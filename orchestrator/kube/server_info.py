@@ -154,14 +154,14 @@ class ServerInfo:
     def credentials(self) -> Credentials:
         """Return the kind of the credentials, and when they expire."""
         identity = self._session.identities.current()
-        renews = self._session.choice.renews
+        renews = self._session.choice.auto_renews_credentials
         if identity.certificate:
             return Credentials("client certificate", expiry.of_certificate(identity.certificate), renews=renews)
         if identity.token:
             return Credentials("token", expiry.of_token(identity.token), renews=renews)
         return Credentials("password" if identity.basic else "none", expires=None)
 
-    def denied(self, rule: Rule) -> str:
+    def why_denied(self, rule: Rule) -> str:
         """Return why this user lacks a permission; "" if the user has it."""
         # Source: SelfSubjectAccessReview: the request is a `create`, but stores nothing. Role `system:basic-user`
         # allows it to all users.

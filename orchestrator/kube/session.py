@@ -110,8 +110,8 @@ class Session:
         self.choice = choice
         #: The server is expected to be up or to come back: it has granted a request, or a run is in progress. Commands
         #: that wait for the API set this to lift the `FIRST_CONTACT_S` limit.
-        self.answered = False
-        self.offline: OrchestratorError | None = None  # the error that all requests raise
+        self.expects_api = False
+        self.offline_error: OrchestratorError | None = None  # the error that all requests raise
         self._clock = clock or SystemClock()
         self._first_request_at: float | None = None
         self._has_seen_response = False  # an API server has sent a response, with any status
@@ -131,11 +131,11 @@ class Session:
 
     def reload_credentials(self) -> None:
         """Read the kubeconfig again, after a run has given it a new certificate or CA. The server stays the same."""
-        if self.offline or not self.choice.files:
+        if self.offline_error or not self.choice.files:
             return
         path = str(self.choice.files[0]) if len(self.choice.files) == 1 else None  # several come from $KUBECONFIG
         choice = kubeconfig.choose(path, self.choice.context)
-        if choice != self.choice and choice.server and choice.server.server.rstrip("/") == self.server:
+        if choice != self.choice and choice.cluster_entry and choice.cluster_entry.server.rstrip("/") == self.server:
             self.choice = choice
             self.identities = Identities(choice)
 
@@ -205,7 +205,7 @@ class Session:
 
     def _first_contact_left_s(self) -> float:
         """Return how much of `FIRST_CONTACT_S` is left; infinity if that limit does not apply."""
-        if self.answered or self._has_seen_response or self._first_request_at is None:
+        if self.expects_api or self._has_seen_response or self._first_request_at is None:
             return math.inf
         return self._first_request_at + FIRST_CONTACT_S - self._clock.now()
 
@@ -250,8 +250,8 @@ class Session:
             self._first_request_at = self._clock.now()
         first_contact_timeout_s = max(_ATTEMPT_SHARE * self._first_contact_left_s(), _MIN_ATTEMPT_S)
         timeout_s = min(timeout_s, first_contact_timeout_s)
-        if self.offline:
-            raise self.offline
+        if self.offline_error:
+            raise self.offline_error
         url = f"{self.server}{path}" + (f"?{urlencode(query)}" if query else "")
         timeouts = min(CONNECT_TIMEOUT_S, timeout_s), timeout_s
 
@@ -350,7 +350,7 @@ def connect(path: str | None, context: str | None, clock: Clock | None = None) -
     _validate_context(choice)
     session = Session(choice, clock)
     _ = session.identities.ca_pem, session.identities.current()  # fail fast if they are unusable
-    if choice.server and choice.server.insecure_skip_tls_verify:
+    if choice.cluster_entry and choice.cluster_entry.insecure_skip_tls_verify:
         sys.stderr.write(f"warning: the certificate of {session.server} is not verified: insecure-skip-tls-verify\n")
     return session
 
@@ -362,7 +362,7 @@ def _validate_context(choice: kubeconfig.Choice) -> None:
         default_remedy = f"fix {', '.join(str(p) for p in choice.files)}, or get a new kubeconfig"
         return BadUsage(f"context {choice.context}: {problem}", remedy=remedy or default_remedy)
 
-    cluster, user = choice.server, choice.login
+    cluster, user = choice.cluster_entry, choice.user_entry
     if not cluster:
         raise invalid(f"cluster {choice.cluster} is not defined" if choice.cluster else "no cluster is set")
     if not proxies.is_url(cluster.server) or urlsplit(cluster.server).scheme not in ("http", "https"):
@@ -388,7 +388,7 @@ def unconnected(path: str | None, context: str | None, why: OrchestratorError, c
     except ApiUnreachable as err:
         session = Session(kubeconfig.Choice(files=(), context="", cluster="", user=""), clock)
         why = err
-    session.offline = why
+    session.offline_error = why
     return session
 
 

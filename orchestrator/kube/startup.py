@@ -29,15 +29,15 @@ class StartupDetector:
         self._clock = clock
         self._unready_since: float | None = None
 
-    def answered(self) -> None:
+    def record_success(self) -> None:
         """Note that the server granted a request."""
         self._unready_since = None
-        self._session.answered = True
+        self._session.expects_api = True
 
     def failure(self, answer: Response, what: str) -> ApiError:
         """Return the error for a failed response, which is temporary while the server starts."""
         err = self._session.failure(answer, what)
-        if isinstance(err, ApiForbidden) and self.in_progress():
+        if isinstance(err, ApiForbidden) and self.poll_is_starting():
             return ApiUnreachable(
                 f"cannot {what}: {STARTING}",
                 remedy="wait a minute, then try again",
@@ -45,7 +45,7 @@ class StartupDetector:
             )
         return err
 
-    def in_progress(self) -> bool:
+    def poll_is_starting(self) -> bool:
         """Ask the server whether it is still starting."""
         now = self._clock.now()
         try:
@@ -57,4 +57,4 @@ class StartupDetector:
             return False
         if self._unready_since is None:
             self._unready_since = now
-        return now - self._unready_since < (RESTARTING_S if self._session.answered else LOADING_S)
+        return now - self._unready_since < (RESTARTING_S if self._session.expects_api else LOADING_S)

@@ -43,23 +43,23 @@ class Version:
     major: int
     minor: int
     patch: int
-    stage: int = _RELEASED  # an index into `_PRERELEASE_NAMES`
-    number: int = 0  # the 1 of `rc.1`
+    prerelease_rank: int = _RELEASED  # an index into `_PRERELEASE_NAMES`
+    prerelease_number: int = 0  # the 1 of `rc.1`
     #: The suffix of a provider, such as `-eks-1a2b` or `+k3s1`. Comparisons ignore it.
     vendor: str = field(default="", compare=False)
 
     @property
-    def line(self) -> tuple[int, int]:
+    def major_minor(self) -> tuple[int, int]:
         """Major and minor, which the skew policy compares."""
         return self.major, self.minor
 
     @property
     def released(self) -> bool:
         """Whether this is not a pre-release."""
-        return self.stage == _RELEASED
+        return self.prerelease_rank == _RELEASED
 
     def __str__(self) -> str:
-        pre = "" if self.released else f"-{_PRERELEASE_NAMES[self.stage]}.{self.number}"
+        pre = "" if self.released else f"-{_PRERELEASE_NAMES[self.prerelease_rank]}.{self.prerelease_number}"
         return f"v{self.major}.{self.minor}.{self.patch}{pre}{self.vendor}"
 
 
@@ -86,8 +86,8 @@ def parse(text: str) -> Version | None:
         major=int(match["major"]),
         minor=int(match["minor"]),
         patch=int(match["patch"] or 0),
-        stage=_PRERELEASE_NAMES.index(match["prerelease"] or ""),
-        number=int(match["number"] or 0),
+        prerelease_rank=_PRERELEASE_NAMES.index(match["prerelease"] or ""),
+        prerelease_number=int(match["number"] or 0),
         vendor=match["vendor"] or "",
     )
 
@@ -101,7 +101,7 @@ def kubelet_skew(kubelet: str, server: str) -> Skew:
     server_version = parse(server)
     if kubelet_version is None or server_version is None:
         return Skew.UNKNOWN
-    if kubelet_version.line > server_version.line:
+    if kubelet_version.major_minor > server_version.major_minor:
         return Skew.NEWER
     return Skew.TOO_OLD if _is_too_old_for(kubelet_version, server_version) else Skew.WITHIN
 
@@ -157,7 +157,7 @@ def violations(parts: Iterable[Component]) -> tuple[Violation, ...]:
 
 def _api_server_skew(part: Component, oldest: Version, newest: Version) -> Violation | None:
     low, high, rule = _limits(part, oldest, newest)
-    if low <= part.version.line <= high:
+    if low <= part.version.major_minor <= high:
         return None
     return Violation(part, rule, _format_range(low, high))
 
@@ -166,16 +166,16 @@ def _limits(part: Component, oldest: Version, newest: Version) -> tuple[tuple[in
     """Return the oldest and the newest allowed minor of a part, and the rule."""
     match part.component:
         case "kube-apiserver":
-            return _older(newest, 1), newest.line, "API servers must be within one minor version of each other"
+            return _older(newest, 1), newest.major_minor, "API servers must be within one minor version of each other"
         case "kubectl":
             return _older(newest, 1), _newer(oldest, 1), "kubectl must be within one minor version of the API server"
         case "kubelet" | "kube-proxy":
             lag = _allowed_lag(part.version)
             rule = f"{part.component} must not be newer than any API server, or more than {lag} minor versions older"
-            return _older(newest, lag), oldest.line, rule
+            return _older(newest, lag), oldest.major_minor, rule
         case _:
             rule = f"{part.component} must not be newer than any API server, or more than one minor version older"
-            return _older(newest, MANAGER_MAY_LAG), oldest.line, rule
+            return _older(newest, MANAGER_MAY_LAG), oldest.major_minor, rule
 
 
 def _proxy_kubelet_skew(proxy: Component, parts: Iterable[Component]) -> Violation | None:
@@ -185,7 +185,7 @@ def _proxy_kubelet_skew(proxy: Component, parts: Iterable[Component]) -> Violati
     lag = _allowed_lag(min(kubelet, proxy.version))
     low = _older(kubelet, lag)
     high = _newer(kubelet, lag)
-    if low <= proxy.version.line <= high:
+    if low <= proxy.version.major_minor <= high:
         return None
     return Violation(
         proxy, f"kube-proxy must be within {lag} minor versions of its node's kubelet", _format_range(low, high)
@@ -246,7 +246,7 @@ def target(wanted: str, offered: Iterable[Version]) -> Version:
             f"{wanted!r} is not a Kubernetes version", remedy="use a minor or patch version, such as 1.37 or 1.37.2"
         )
     is_minor_only = re.fullmatch(r"v?\d+\.\d+", wanted) is not None
-    releases_of_minor = [v for v in known if v.line == requested.line and v.released]
+    releases_of_minor = [v for v in known if v.major_minor == requested.major_minor and v.released]
     matching = releases_of_minor if is_minor_only else [v for v in known if v == requested]
     if not matching:
         raise Refused(
@@ -256,7 +256,7 @@ def target(wanted: str, offered: Iterable[Version]) -> Version:
     return matching[-1]
 
 
-def downgrade(current: Version, to: Version) -> Refused:
+def downgrade_error(current: Version, to: Version) -> Refused:
     """Return the error for a target that is older than the API server."""
     # Source: kubeadm's documentation, "Upgrading kubeadm clusters"; etcd cannot read data of a newer minor.
     return Refused(
@@ -276,7 +276,7 @@ def upgrade_path(
     is empty if the cluster already runs that version.
     """
     if to < current:
-        raise downgrade(current, to)
+        raise downgrade_error(current, to)
     if to.major != current.major:
         raise Refused(f"cannot upgrade from {current} to {to}: the major version differs", remedy=f"see {POLICY}")
     if to == current and kubelet == current:
@@ -290,7 +290,7 @@ def upgrade_path(
 
 
 def _newest_by_minor(offered: Iterable[Version]) -> Mapping[tuple[int, int], Version]:
-    return {v.line: v for v in sorted(offered)}
+    return {v.major_minor: v for v in sorted(offered)}
 
 
 def _intermediate_release(minor: int, to: Version, newest: Mapping[tuple[int, int], Version]) -> Version:

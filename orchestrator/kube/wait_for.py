@@ -65,7 +65,7 @@ class FieldValue:
             return ""
         if isinstance(values[0], dict | list):
             raise AmbiguousPath(f"{self.path.text} is an object or a list, not a value")
-        actual = plain(values[0])
+        actual = format_like_go(values[0])
         return "" if actual == self.value else f"{self.path.text} is {actual or 'empty'}, not {self.value}"
 
 
@@ -95,7 +95,7 @@ def requirements(texts: Iterable[str]) -> list[Requirement]:
     return [parse(text) for text in texts if text.lower() not in (CREATE, DELETE)]
 
 
-def plain(value: Any) -> str:
+def format_like_go(value: Any) -> str:
     """Return a value as Go prints it."""
     if value is None:
         return "<nil>"

@@ -105,6 +105,6 @@ def _fact(request: EvictionObject, responder: ResponderObject) -> EvictionReques
         evicted="TargetEvicted" in conditions,
         failure=(conditions["Failed"].message or conditions["Failed"].reason) if "Failed" in conditions else "",
         responder=responder.name,
-        says=responder.message,
-        heard_at=epoch(responder.heartbeat_time or responder.start_time) or 0.0,
+        responder_message=responder.message,
+        last_heartbeat=epoch(responder.heartbeat_time or responder.start_time) or 0.0,
     )

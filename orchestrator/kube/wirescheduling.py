@@ -153,7 +153,10 @@ def read_scheduling(
         preempts=preempts,
         devices=devices,
         # The pods that it prefers to stay away from.
-        apart=(*(each.term() for each in constraints), *(each.pod_affinity_term.fact() for each in avoided or ())),
+        avoided_pods=(
+            *(each.term() for each in constraints),
+            *(each.pod_affinity_term.fact() for each in avoided or ()),
+        ),
     )
 
 
@@ -208,7 +211,7 @@ class VolumeObject(Wire):
             name=self.metadata.name,
             claim=f"{claim.namespace}/{claim.name}" if claim else "",
             node_terms=nodes.fact() if nodes else None,
-            places=tuple(topology),
+            topology=tuple(topology),
             shared=is_shared(spec.access_modes),
             directory=bool(spec.local or spec.host_path),
             # Source: `pkg/volume/csi`, GetVolumeName, and GetUniqueVolumeName in `pkg/volume/util`.

@@ -42,7 +42,7 @@ class ApplicationKey:
     name: str
 
 
-def replicated(pod: Pod) -> ApplicationKey | None:
+def replicated_application(pod: Pod) -> ApplicationKey | None:
     """Return the application whose other pods can replace `pod`; None without one. Needs only the pod."""
     # Source: the Deployment controller names a ReplicaSet NAME-HASH, and labels its pods with the hash. So the pods of
     # the old and the new ReplicaSet belong to one application.
@@ -78,7 +78,7 @@ class Application:
     workload: Workload | None = None  # its controller; None for a pod without one, and for kinds that are not listed
     newest: float = 0.0  # when the newest of its pods was created, or the application itself
 
-    def missing(self, now: float) -> int:
+    def missing_pod_count(self, now: float) -> int:
         """Return how many pods have been missing for longer than their creation takes; 0 for Jobs, which finish.
 
         A rollout has the desired number of pods at almost any moment, but a large number of pods is created gradually.
@@ -104,7 +104,7 @@ class Owners:
         self._by_uid = {w.uid: w for w in workloads}
         self._root_owners: dict[tuple[str, str], ApplicationKey] = {}
 
-    def missing(self, owner: OwnerRef) -> bool:
+    def is_missing(self, owner: OwnerRef) -> bool:
         """Return whether `owner` does not exist. False for kinds that are not listed.
 
         Read the workloads after the pods, or a new controller would seem to be missing.

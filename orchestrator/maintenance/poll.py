@@ -18,7 +18,7 @@ def problem_after_polling(run: StepContext, check: Callable[[], str], timeout_s:
     began = run.clock.now()
     end = began + timeout_s
     while (problem := check()) and run.clock.now() < end:
-        run.waiting()
+        run.raise_if_stopping()
         run.emit("gate.waiting", why=problem)
         waited_s = run.clock.now() - began
         run.clock.sleep(min(PAUSE_S, max(FIRST_PAUSE_S, waited_s / _BACKOFF_DIVISOR)))

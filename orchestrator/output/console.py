@@ -68,7 +68,9 @@ def waiting_lines(drain: Mapping[str, Any]) -> list[str]:
 
 
 def _step_started(fields: Mapping[str, Any]) -> str:
-    return ": ".join(filter(None, [fields["node"], position(fields), verb(fields["action"], fields.get("step", ""))]))
+    return ": ".join(
+        filter(None, [fields["node"], position(fields), step_label(fields["action"], fields.get("step", ""))])
+    )
 
 
 def _step_skipped(fields: Mapping[str, Any]) -> str:
@@ -148,7 +150,7 @@ def line_of(event: Event) -> str:
     return line.format_map({**fields, "size_mb": fields.get("size_bytes", 0) / 1e6})
 
 
-def verb(action: str, step: str = "") -> str:
+def step_label(action: str, step: str = "") -> str:
     """Return the label of an action. `step` is the ID of a step."""
     kind = action_type(action)
     if kind is None:
@@ -167,7 +169,7 @@ def _ongoing(action: str) -> str:
 def doing(action: str, node: str) -> str:
     """Describe a running action, such as `draining node-1`."""
     activity = _ongoing(action)
-    return f"{activity} {node}" if activity else f'step "{verb(action)}" on {node}'
+    return f"{activity} {node}" if activity else f'step "{step_label(action)}" on {node}'
 
 
 def describe_failure_location(note: str) -> str:
@@ -214,7 +216,7 @@ class Narrator:
         if expected_outage:
             # All symptoms of the outage become the same event, so that they share one rate limit.
             event = Event("retry.scheduled", {"why": API_DOWN})
-        shown = self._rate_limit.shown(event)
+        shown = self._rate_limit.throttle(event)
         if shown is None or (shown.name in DETAILS and not self._verbose):
             return ""
         line = f"{API_DOWN}; waiting for it to come back" if expected_outage else line_of(shown)

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, TextIO
 
 from orchestrator.engine.clock import Clock, SystemClock
-from orchestrator.output.console import Lines, Narrator, notice, progress_line, verb, waiting_lines
+from orchestrator.output.console import Lines, Narrator, notice, progress_line, step_label, waiting_lines
 from orchestrator.output.progress import API_DOWN, STEP_ENDS, RunProgress
 from orchestrator.output.text import folded, terminal_width
 from orchestrator.text import elapsed, wrap
@@ -156,7 +156,7 @@ def _idle_state(progress: RunProgress, node: str) -> str:
 def _running_state(progress: RunProgress, node: str, now: float) -> list[str]:
     """Return what the node's step is doing, then a line for each thing that a drain is waiting for."""
     step = progress.running[node]
-    label = step.doing or verb(step.action, step.id)
+    label = step.doing or step_label(step.action, step.id)
     if progress.shows_outage(node, now):
         return [label if API_DOWN in label else f"{label} ({API_DOWN})"]
     if step.drain:

@@ -50,7 +50,7 @@ class Pace:
         self._last_lines: dict[_WaitKey, _Line] = {}
         self._explained_reasons: set[str] = set()
 
-    def shown(self, event: Event) -> Event | None:
+    def throttle(self, event: Event) -> Event | None:
         """Return the event in the form to show, and record it as shown; None to drop it."""
         if event.name == "step.waiting" and event.fields.get("action") == "cluster.gate":
             event = replace(event, name="gate.waiting")

@@ -9,7 +9,7 @@ from typing import Any
 from orchestrator.engine.plan import Blocked, Decision, Done, Needed
 from orchestrator.engine.runner import IF_NEEDED, Preview
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, EvictionAnswer, Gone, TryLater
-from orchestrator.output.console import verb
+from orchestrator.output.console import step_label
 from orchestrator.text import names
 
 #: How many names a line lists.
@@ -21,9 +21,9 @@ def text(previews: Iterable[Preview]) -> str:
     lines = []
     for (node, is_conditional), steps in groupby(previews, lambda p: (p.step.node, p.decision == Needed(IF_NEEDED))):
         if is_conditional:
-            lines.append(f"  {node}: if needed: {' → '.join(verb(p.step.action, p.step.id) for p in steps)}")
+            lines.append(f"  {node}: if needed: {' → '.join(step_label(p.step.action, p.step.id) for p in steps)}")
         else:
-            lines += [f"  {node}: {verb(p.step.action, p.step.id)}: {_describe(p.decision)}" for p in steps]
+            lines += [f"  {node}: {step_label(p.step.action, p.step.id)}: {_describe(p.decision)}" for p in steps]
     return "\n".join(["Steps:", *lines]) + "\n"
 
 

@@ -27,7 +27,7 @@ class Sudo(StrEnum):
     """How commands become root on a host."""
 
     NONE = "none"  # the user is root, or root is not needed
-    FREE = "without a password"
+    PASSWORDLESS = "without a password"
     PASSWORD = "with a password"  # noqa: S105  not a secret
 
 
@@ -94,7 +94,7 @@ def with_marks(
     match sudo:
         case Sudo.NONE:
             return ("sh", "-c", code, mark, *limited)
-        case Sudo.FREE:
+        case Sudo.PASSWORDLESS:
             return (*LOCALE, "sudo", "-n", "--", "sh", "-c", _PROXIES + code, mark, *limited)
         case Sudo.PASSWORD:
             ask = (*LOCALE, "sudo", "-k", "-S", "-p", "", "--")

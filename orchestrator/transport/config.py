@@ -43,13 +43,13 @@ class Hop:
     address: str  # the address to connect to
     port: int
     user: str
-    key_name: str  # the host's name in known_hosts
+    known_hosts_name: str
     key_files: tuple[Path, ...]  # private keys, or their public halves, in ssh's order; they need not exist
     certificate_files: tuple[Path, ...]  # certificates, besides those next to the keys
     agent: str  # the agent's socket, or ""
     identities_only: bool  # use only those of the agent's keys that are also in `key_files`
     known_files: tuple[Path, ...]
-    new_keys: Path | None  # the known_hosts file for new keys, or None
+    file_for_new_keys: Path | None
     revoked_keys: Path | None  # the file of revoked host keys, or None
     hash_names: bool  # hash new names in known_hosts
     proxy_command: str  # the command that makes the connection; "" for a direct one
@@ -128,7 +128,7 @@ def _hop_with_fallbacks(settings: SshSettings, alias: str, addresses: Sequence[s
     first, *others = (_hop_at(settings, alias, address.strip("[]")) for address in addresses)
     fallback = None
     for hop in reversed(others):
-        fallback = replace(hop, key_name=first.key_name, fallback=fallback)
+        fallback = replace(hop, known_hosts_name=first.known_hosts_name, fallback=fallback)
     return replace(first, fallback=fallback, destination=format_destination(alias, port))
 
 
@@ -172,13 +172,13 @@ def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
         address=address,
         port=port,
         user=user,
-        key_name=key_alias or known_name(address, port),
+        known_hosts_name=key_alias or known_name(address, port),
         key_files=tuple(_path(file, tokens) for file in settings.all("identityfile")),
         certificate_files=tuple(_path(file, tokens) for file in settings.all("certificatefile")),
         agent=_agent(agent_setting, tokens),
         identities_only=settings.yes("identitiesonly"),
         known_files=(*user_files, *system_files),
-        new_keys=next(iter(user_files), None),
+        file_for_new_keys=next(iter(user_files), None),
         revoked_keys=_path(revoked, tokens) if revoked else None,
         hash_names=settings.yes("hashknownhosts"),
         proxy_command=_expand(settings.one("proxycommand"), tokens),

@@ -104,7 +104,7 @@ class Keyring:
     def _unlock(self, path: Path) -> Any:
         """Return the key in a file with a passphrase."""
         prompt = f"passphrase for {path}"
-        while (passphrase := self.secrets.secret(prompt)) is not None:
+        while (passphrase := self.secrets.ask_once(prompt)) is not None:
             if (key := self._load(path, passphrase.encode())) is not None:
                 return key
             if not self.secrets.reject(prompt, passphrase):

@@ -39,7 +39,7 @@ class SshLocation:
     address: str
     user: str = ""
     port: int = 0
-    others: tuple[str, ...] = ()  # to try if `address` does not respond; a dual-stack node has two
+    fallback_addresses: tuple[str, ...] = ()  # to try if `address` does not respond; a dual-stack node has two
     boot_id: str = field(default="", compare=False)  # as the node reports it; "" if unknown, or for other hosts
 
     def __str__(self) -> str:
@@ -132,7 +132,7 @@ def locate_by_ssh(node: Node) -> SshLocation:
     if named := parse_destination(destination_of(node)):
         return named
     if addresses := _addresses(node):
-        return SshLocation(node.name, addresses[0], others=addresses[1:], boot_id=node.boot_id)
+        return SshLocation(node.name, addresses[0], fallback_addresses=addresses[1:], boot_id=node.boot_id)
     raise FactUnreadable(
         f"{node.name}: the Node object has no address", remedy=f"set HostName for {node.name} in ~/.ssh/config"
     )

@@ -266,7 +266,7 @@ class Machine:
             case "root":
                 return Sudo.NONE
             case "free":  # sudo needs no password
-                return Sudo.FREE
+                return Sudo.PASSWORDLESS
             case "password":
                 self._ask_until_password_works()
                 return Sudo.PASSWORD
@@ -302,7 +302,7 @@ class Machine:
 
     def _switch_to_host_password(self) -> None:
         """Ask for a password for this host alone. Once it was asked for, it replaces the one that all hosts share."""
-        self.secrets.secret(self._host_sudo_prompt)
+        self.secrets.ask_once(self._host_sudo_prompt)
 
     def _sudo_error(self, message: str) -> HostAuthFailed:
         """Return the error for a message of sudo. The login shell may have printed something before."""
@@ -329,7 +329,7 @@ class Machine:
         return f"sudo password for {self._user}"
 
     def _password(self) -> str:
-        if password := self.secrets.secret(self._sudo_prompt):
+        if password := self.secrets.ask_once(self._sudo_prompt):
             return password
         raise HostAuthFailed(
             f"{self.name}: sudo needs a password for {self._user}, and there is no terminal to ask for it",

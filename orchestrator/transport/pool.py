@@ -63,7 +63,9 @@ class HostPool:
             return self._hosts.setdefault(location, host)
 
     def route(self, location: SshLocation) -> Route:
-        return self.config.route(location.alias, location.address, location.user, location.port, others=location.others)
+        return self.config.route(
+            location.alias, location.address, location.user, location.port, others=location.fallback_addresses
+        )
 
     def _transport(self, location: Location) -> tuple[str, Transport]:
         if isinstance(location, SshLocation):

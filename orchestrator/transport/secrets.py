@@ -29,11 +29,11 @@ class Secrets:
         return f"Secrets({len(self._answers)})"
 
     @property
-    def attended(self) -> bool:
+    def can_prompt(self) -> bool:
         """Whether someone can answer a prompt."""
         return self._ask is not None
 
-    def secret(self, prompt: str) -> str | None:
+    def ask_once(self, prompt: str) -> str | None:
         """Return the answer to a prompt, which is shown once; None if there is no answer."""
         with self._mutex:
             if prompt not in self._answers:
@@ -69,7 +69,7 @@ class Secrets:
             yield
 
     def reject(self, prompt: str, answer: str) -> bool:
-        """Note that an answer was wrong, and return whether `secret` will have another one."""
+        """Note that an answer was wrong, and return whether `ask_once` will have another one."""
         # The last wrong answer is kept, so that the user is not asked again for each host that needs the same secret.
         with self._mutex:
             if self._answers.get(prompt) != answer:

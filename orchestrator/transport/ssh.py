@@ -77,12 +77,12 @@ class ConnectionPool:
         """
         hop = route[-1]
         entries = known_hosts.load(hop.known_files)
-        transport = self._handshake(route, known_hosts.kinds(entries, hop.key_name))
+        transport = self._handshake(route, known_hosts.kinds(entries, hop.known_hosts_name))
         try:
             key = _host_key(transport)
             known_hosts.check_not_revoked(hop.revoked_keys, hop.alias, key)
-            problem = known_hosts.write_problem(hop.new_keys)  # only for the hint if the key is unknown
-            known_hosts.check_known(entries, hop.destination, hop.key_name, key, problem=problem)
+            problem = known_hosts.write_problem(hop.file_for_new_keys)  # only for the hint if the key is unknown
+            known_hosts.check_known(entries, hop.destination, hop.known_hosts_name, key, problem=problem)
             with self._backoff.counting_failures((route, transport.address)):
                 log_in(transport, hop, self._keyring)
         except BaseException:

@@ -115,7 +115,7 @@ def _answer_questions(transport: paramiko.Transport, hop: Hop, secrets: Secrets,
     )
     if not {"keyboard-interactive", "password"} & set(methods):
         raise HostAuthFailed(f"{problem}, which is not supported", remedy=control_master)
-    if not secrets.attended:
+    if not secrets.can_prompt:
         raise HostAuthFailed(
             f"{problem}, and there is no terminal to ask on",
             remedy=f"run this command in a terminal; or {control_master}",

@@ -106,11 +106,11 @@ def test_a_request_goes_from_responder_to_responder_until_the_pod_is_gone(world,
     side.writer.request_eviction(pod)
     side.writer.request_eviction(pod)
     side.until("the operator's turn", lambda: request().responder == OPERATOR)
-    assert (pod.responders, request().pod_uid, request().says) == ((OPERATOR,), pod.uid, "")
-    assert request().heard_at > 0
+    assert (pod.responders, request().pod_uid, request().responder_message) == ((OPERATOR,), pod.uid, "")
+    assert request().last_heartbeat > 0
     assert side.writer.eviction_requests("n2") == ()
     side.report("promoting db-1")
-    assert request().says == "promoting db-1"
+    assert request().responder_message == "promoting db-1"
     side.complete()
     side.until("the eviction", lambda: request().evicted and not side.writer.pods_on("n1").pods)
     fulfilled = request()

@@ -93,7 +93,7 @@ class Deed(Converge):
         if now["done"]:
             return Done("done")
         if now["why"]:
-            return Blocked(now["why"], "mend it", until=now["until"], then="to do")
+            return Blocked(now["why"], "mend it", unblocked_by=now["until"], preview_reason="to do")
         return Needed("not done", again=now["again"])
 
     def apply(self, writer, step, now, run):
@@ -115,5 +115,5 @@ def _lane(text, timeout_s):
 
 
 def _step(node, deed, timeout_s):
-    params = Deed.Params(takes_out=deed.startswith("!"))
+    params = Deed.Params(takes_node_out_of_service=deed.startswith("!"))
     return Step(f"{node}/{deed.removeprefix('!')}", "deed.do", node, params, timeout_s)

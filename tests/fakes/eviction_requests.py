@@ -36,7 +36,7 @@ class FakeRequests:
 
     def report(self, key, says):
         """The active responder sends a heartbeat."""
-        self.change(key, says=says, heard_at=self._cluster.wall())
+        self.change(key, responder_message=says, last_heartbeat=self._cluster.wall())
 
     def complete(self, key):
         """The responder completes."""
@@ -50,10 +50,12 @@ class FakeRequests:
     def _now(self, key):
         request, pod = self.requests[key], self._cluster.pods.get(key)
         ended = pod is None or pod.uid != request.pod_uid or pod.finished
-        return replace(request, evicted=True, responder="", says="") if ended and self.controlled else request
+        return (
+            replace(request, evicted=True, responder="", responder_message="") if ended and self.controlled else request
+        )
 
     def _activate(self, key, responder):
-        self.change(key, responder=responder, says="", heard_at=self._cluster.wall())
+        self.change(key, responder=responder, responder_message="", last_heartbeat=self._cluster.wall())
         if responder == EVICTOR:
             self._evict(key)
 

@@ -82,7 +82,7 @@ class FakeFleet(defaultdict):
             redirect_stderr(err),
         ):
             environment.setenv("XDG_STATE_HOME", str(home))
-            command_line.process.use(command_line.CommandLine("orchestrator", main._command()))
+            command_line.process.use(command_line.CommandLine("orchestrator", main._command_tree()))
             try:
                 code = roll_out(request, Common(owner=by, yes=True, output=output), ports)
             except OrchestratorError as error:
@@ -146,9 +146,11 @@ class _Executor:
         fleet.on_run(cluster, run)
         outcome = (member.outcomes or [RunState.FINISHED]).pop(0)
         ended = self.journals[cluster.run_name] = ClusterRun(outcome() if callable(outcome) else outcome, run)
-        if cluster.upgrades and ended.state is RunState.FINISHED:
+        if cluster.upgrade_to_by_step and ended.state is RunState.FINISHED:
             to = (
-                cluster.variables.get("step1.to") or cluster.upgrades[1] or f"1.{int(member.version.split('.')[1]) + 1}"
+                cluster.variables.get("step1.to")
+                or cluster.upgrade_to_by_step[1]
+                or f"1.{int(member.version.split('.')[1]) + 1}"
             )
             member.version = f"v{to}" if to.count(".") == 2 else f"v{to}.{fleet.newest_patch}"
         return ended

@@ -6,7 +6,7 @@ import tarfile
 
 import yaml
 
-from orchestrator.maintenance.backups.recovery_set import CONFIGMAPS, MANIFESTS, PKI, SHARED, TOOL
+from orchestrator.maintenance.backups.recovery_set import CONFIGMAPS, ETCDUTL_PATH, MANIFESTS, PKI, SHARED
 from tests.fakes import boltfiles
 from tests.fakes.encryption import OLD, configuration, provider
 
@@ -70,7 +70,7 @@ def texts(name="cp-1", address="198.18.0.11", **changes):
         f"{PKI}/apiserver.crt": "one node's\n",
         **{path: f"{path}\n" for path in SHARED},
         CONFIGMAPS: yaml.safe_dump({"items": [{"data": {"x": ""}}, {"data": {"ClusterConfiguration": CONFIGURATION}}]}),
-        TOOL: "a program\n",
+        ETCDUTL_PATH: "a program\n",
     }
     for path in tuple(found):
         word = "enc" if "/enc/" in path else path.rpartition("/")[2].partition(".")[0].replace("-", "_")

@@ -22,6 +22,6 @@ def restore_plan(
         trailer=True, target=target,
     )  # fmt: skip
     before = "restore-1-before.db" if source else ""
-    known = {"trailer": True, "shown": (), "dead": (), **compared}
+    known = {"trailer": True, "diff_args": (), "dead": (), **compared}
     comparison = CompareStates.Params(before=before, file=file, snapshot=snapshot, **known)
     return planner.restore(planes, stage, comparison, revision=500 + bump, source=source, moved=moved, version=version)

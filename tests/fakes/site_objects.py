@@ -26,9 +26,9 @@ class SiteObjects:
     def __init__(self, site, life):
         self._site, self._life = site, life
 
-    def found(self, path):
+    def get_or_none(self, path):
         self._life.check()
-        if path.endswith(f"/leases/{permissions.NAME}"):
+        if path.endswith(f"/leases/{permissions.RUN_LOCK_NAME}"):
             record = self._site.leases.record
             return record and {"metadata": {"uid": record.uid, "annotations": {RUN_ANNOTATION: record.run}}}
         return {"spec": {}} if _pod_key(path) in self._site.pods else None
@@ -45,8 +45,8 @@ class SiteObjects:
         self._life.effect(("tolerate", key), lambda: self._site.change_pod(key, tolerations=tolerations))
 
     def remove(self, path, _uid):
-        assert path.endswith(f"/leases/{permissions.NAME}")
-        self._life.effect(("unlock", permissions.NAME), lambda: self._site.leases.put(None))
+        assert path.endswith(f"/leases/{permissions.RUN_LOCK_NAME}")
+        self._life.effect(("unlock", permissions.RUN_LOCK_NAME), lambda: self._site.leases.put(None))
 
 
 def _pod_key(path):

@@ -86,7 +86,7 @@ class SiteWorld(World):
                 m.plane,
                 etcd_leader=m.name == self.site.leader,
                 uses_own_api_server=m.asks_itself or not m.plane,
-                at=None if new else self.site.facts(m.name).installed_version,
+                installed_version=None if new else self.site.facts(m.name).installed_version,
             )
             for m in self.site.machines.values()
         ]
@@ -107,7 +107,7 @@ class SiteWorld(World):
         )
         hops = [Stage(parse(version), workers or version == versions[-1]) for version in versions]
         work = {host.name: host for host in hosts}
-        targets = [replace(target, host=work.get(target.name)) for target in self.targets(new=new)]
+        targets = [replace(target, os_work=work.get(target.name)) for target in self.targets(new=new)]
         return upgrade(targets, hops, asked, **setup)
 
     # ---- backups ----------------------------------------------------------------------------------------------------

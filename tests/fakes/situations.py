@@ -53,7 +53,7 @@ def at(host, version, *, kubelet=None):
         },
         components={n: v if n == "etcd" else version for n, v in host.components.items()},
         kubelet=kubelet,
-        running=kubelet,
+        running_kubelet_version=kubelet,
         kubeadm=version,
     )
 

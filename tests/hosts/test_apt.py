@@ -87,7 +87,7 @@ def test_a_mirror_with_a_path_of_its_own_is_moved_to_another_minor(installed, mi
     url = f"{mirror}/{layout}"
     host = installed(url.format("1.36"))
 
-    there, next_minor = look(host).sources, offered(host, "1.37")
+    there, next_minor = look(host).repository_files, offered(host, "1.37")
     moved = host.run(SET_REPOSITORY, "1.37")
 
     assert [(source.path, source.minors) for source in there] == [(LIST, ("1.36",))]
@@ -95,7 +95,7 @@ def test_a_mirror_with_a_path_of_its_own_is_moved_to_another_minor(installed, mi
     assert moved.returncode == 0, moved.stderr
     assert host.read(LIST) == f"deb [trusted=yes] file:{url.format('1.37')} ./\n"
     assert host.read(f"{LIST}.v1.36.bak") == f"deb [trusted=yes] file:{url.format('1.36')} ./\n"
-    assert look(host).sources[0].minors == ("1.37",)
+    assert look(host).repository_files[0].minors == ("1.37",)
 
 
 def test_a_stanza_is_moved_and_all_else_in_its_file_stays(installed, mirror):
@@ -134,12 +134,12 @@ def test_a_repository_in_two_files_counts_once(installed, mirror):
 def test_one_repository_of_all_minors_stays_as_it_is(installed, mirror):
     host = installed(f"{mirror}/all")
 
-    assert [source.minors for source in look(host).sources] == [()]
+    assert [source.minors for source in look(host).repository_files] == [()]
     assert parse("1.37.2") in offered(host, "1.37").versions
     assert host.run(SET_REPOSITORY, "1.37").returncode == 0
     assert not (host.root / f"{LIST}.v.bak".lstrip("/")).exists()
     lacking = offered(host, "1.38")
-    assert lacking.absent
+    assert lacking.not_released
     assert all(part in lacking.error for part in (LIST, "1.38", f"file:{mirror}/all"))
 
 
@@ -154,7 +154,7 @@ def test_a_source_that_is_disabled_is_reported_and_left_alone(installed, mirror,
     host = installed(f"{mirror}/core:/stable:/v1.36/deb", file=file, text=text)
     before = host.read(file)
 
-    assert [(source.path, source.used) for source in look(host).sources] == [(file, False)]
+    assert [(source.path, source.used) for source in look(host).repository_files] == [(file, False)]
     assert file in offered(host, "1.37").error
     assert host.run(SET_REPOSITORY, "1.37").returncode == 0
     assert host.read(file) == before

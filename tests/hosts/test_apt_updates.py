@@ -90,8 +90,8 @@ def test_all_updates_are_listed_with_their_effects_and_the_host_is_unchanged(hos
     assert changes(found) == {**three, "linux-image-3-lab": ("", "3")}
     assert all(update.size > 0 and not update.security for update in found.updates)
     assert found.kept == ("containerd", "kubelet")
-    assert set(found.reboots) == {"linux-image-lab", "linux-image-3-lab", "asks"}
-    assert found.restarts == ("agent",)
+    assert set(found.packages_requiring_reboot) == {"linux-image-lab", "linux-image-3-lab", "asks"}
+    assert found.disruptive_packages == ("agent",)
     assert found.system
     assert host.do("cat /var/lib/dpkg/status; ls -l /var/lib/apt/lists") == before
 
@@ -120,7 +120,7 @@ def test_updates_that_restart_the_hosts_own_network_service_are_known(host, runs
 
     found = updates(host)
 
-    assert set(found.restarts) == restarts
+    assert set(found.disruptive_packages) == restarts
 
 
 def test_a_named_package_brings_its_dependencies_and_nothing_else(host):
@@ -133,7 +133,7 @@ def test_the_container_runtime_and_kubernetes_are_updated_when_they_are_named(ho
     found = updates(host, "containerd,kube*")
 
     assert changes(found) == {"containerd": ("1", "3"), "kubelet": ("1", "3")}
-    assert set(found.restarts) == {"containerd", "kubelet"}
+    assert set(found.disruptive_packages) == {"containerd", "kubelet"}
 
 
 def test_held_and_excluded_packages_stay(host):

@@ -119,10 +119,13 @@ def test_query_reports_versions_and_holds_and_changes_nothing(node):
         preflight(node),
     )
 
-    assert (found.source, [(s.path, s.minors) for s in found.sources]) == ("dnf", [(REPOSITORY, ("1.36",))])
+    assert (found.install_method, [(s.path, s.minors) for s in found.repository_files]) == (
+        "dnf",
+        [(REPOSITORY, ("1.36",))],
+    )
     assert state(node) == ({"v1.36.3"}, list(KUBERNETES))
     assert (sorted(map(str, newer.versions)), newer.error) == (["v1.37.10", "v1.37.2"], "")
-    assert (unreleased.versions, unreleased.absent) == ({}, True)
+    assert (unreleased.versions, unreleased.not_released) == ({}, True)
     assert checks == ((), "")
     assert node.machine.do(look) == before
 

@@ -41,7 +41,11 @@ def test_all_updates_are_listed_with_their_effects_and_the_host_is_unchanged(nod
     assert all(update.size > 1000 for update in found.updates)
     assert [update.name for update in found.updates if update.security] == ["curl"]
     assert found.system == "Rocky Linux 9.6 (Blue Onyx)"
-    assert (found.kept, found.reboots, found.restarts) == (("containerd.io",), ("kernel",), ())
+    assert (found.kept, found.packages_requiring_reboot, found.disruptive_packages) == (
+        ("containerd.io",),
+        ("kernel",),
+        (),
+    )
     assert node.machine.do("rpm -q kernel") == "kernel-1-1.noarch\n"
 
 
@@ -137,7 +141,7 @@ def test_packages_whose_scripts_restart_the_container_runtime_are_known(node):
     apply(node, InstallUpdates(), updates)
     node.machine.offer("4", {"plain": "", "curl": ""})
 
-    assert read_updates(node, "n", select("plain,curl")).restarts == ("plain",)
+    assert read_updates(node, "n", select("plain,curl")).disruptive_packages == ("plain",)
 
 
 def test_what_needs_an_excluded_package_is_refused(node):

@@ -23,7 +23,7 @@ def test_rke2_stays_unless_it_is_named_and_then_the_node_is_drained(tmp_path):
     everything, named = (read_updates(Node(host), "n", select(packages)) for packages in ("all", "rke2-*"))
 
     assert ([update.name for update in everything.updates], everything.kept) == (["curl"], OWN)
-    assert named.restarts == ("rke2-common", "rke2-server")
+    assert named.disruptive_packages == ("rke2-common", "rke2-server")
 
 
 def test_playbook_downloads_the_next_minor_version_from_the_mirror_and_installs_it_offline(tmp_path):

@@ -109,7 +109,7 @@ def test_a_drain_waits_for_the_cordon_of_its_own_plan():
     found = drain(evict=["a/p"], unschedulable=False)
 
     assert isinstance(found, Blocked)
-    assert (found.until, found.then) == ("0/n1/node.cordon", "1 pod to evict")
+    assert (found.unblocked_by, found.preview_reason) == ("0/n1/node.cordon", "1 pod to evict")
     assert "orchestrator cordon n1" in found.remedy
 
 
@@ -127,7 +127,7 @@ def test_pod_that_cannot_be_evicted_blocks_the_drain(unschedulable):
     )
 
     assert isinstance(found, Blocked)
-    assert found.until == ""
+    assert found.unblocked_by == ""
     assert found.why.splitlines()[1:] == ["  a/x: has local data; no controller", "  b/y: no controller"]
     assert found.with_flags == ("--delete-emptydir-data", "--force")
 

@@ -43,15 +43,15 @@ class HostFacts:
     boot: str = ""  # the boot ID
     os: str = ""  # the name in /etc/os-release
     architecture: str = "amd64"  # as Go names it
-    source: str = "apt"  # where the Kubernetes binaries come from: `apt`, `dnf` or `files`
+    install_method: str = "apt"  # where the Kubernetes binaries come from: `apt`, `dnf` or `files`
     kubeadm: Version | None = None  # the version of the installed binary
     kubelet: Version | None = None  # the version of the installed binary
-    running: Version | None = None  # the version of the running kubelet
-    replaced: bool = False  # the file of the running kubelet was replaced since it started
+    running_kubelet_version: Version | None = None  # the version of the running kubelet
+    kubelet_binary_replaced: bool = False  # the file of the running kubelet was replaced since it started
     arguments: tuple[str, ...] = ()  # the arguments of the running kubelet
     packages: Mapping[str, Package] = field(default_factory=dict)  # the Kubernetes packages, or its plain binaries
     unfinished: str = ""  # the packages that dpkg did not finish installing, as dpkg reports them
-    sources: tuple[RepositoryFile, ...] = ()  # the files that configure Kubernetes repositories
+    repository_files: tuple[RepositoryFile, ...] = ()  # the files that configure Kubernetes repositories
     spare_binaries: frozenset[tuple[str, ...]] = frozenset()  # name and version of plain binaries that are kept
     read_only: tuple[str, ...] = ()  # paths of plain binaries that cannot be replaced
     manifests: Mapping[str, Manifest] = field(default_factory=dict)  # the manifests of static pods by name
@@ -98,11 +98,11 @@ class HostFacts:
         versions = {p.version for p in self.packages.values() if p.name in packages.KUBERNETES}
         # `vendor` is the suffix after the version number, which is not compared.
         installed = {replace(version, vendor="") if version else None for version in versions}
-        fully_installed = not self.replaced and all(p.fully_installed for p in self.packages.values())
-        return self.running if fully_installed and installed == {self.running} else None
+        fully_installed = not self.kubelet_binary_replaced and all(p.fully_installed for p in self.packages.values())
+        return self.running_kubelet_version if fully_installed and installed == {self.running_kubelet_version} else None
 
     @property
-    def server(self) -> Version | None:
+    def api_server_version(self) -> Version | None:
         """The version of the API server: the older one of its manifest and its process."""
         manifest = self.manifests.get("kube-apiserver")
         versions = [manifest.version if manifest else None, self.components.get("kube-apiserver")]
@@ -129,17 +129,19 @@ def parse_host(node: str, answer: str) -> HostFacts:
         boot=text("boot"),
         os=text("os").split("\n")[0],
         architecture=go_architecture(text("architecture")),
-        source=parts["programs"][0].fields[0] if "programs" in parts else "apt",
+        install_method=parts["programs"][0].fields[0] if "programs" in parts else "apt",
         spare_binaries=frozenset(section.fields for section in parts.get("spare", ())),
         read_only=tuple(" ".join(section.fields) for section in parts.get("readonly", ())),
         kubeadm=_version(text("kubeadm")),
         kubelet=_version(text("kubelet")),
-        running=_version(running[0].text) if running else None,
-        replaced=any("(deleted)" in section.fields for section in running),  # the kernel adds it to /proc/PID/exe
+        running_kubelet_version=_version(running[0].text) if running else None,
+        kubelet_binary_replaced=any(
+            "(deleted)" in section.fields for section in running
+        ),  # the kernel adds it to /proc/PID/exe
         arguments=tuple(text("arguments").split("\n")[1:]),  # without the program
         packages=packages.parse_installed(text("installed")),
         unfinished=text("unfinished"),
-        sources=packages.parse_sources(parts),
+        repository_files=packages.parse_sources(parts),
         manifests=parse_manifests(parts.get("manifest", ())),
         components={name: _version(version) for name, version in texts_by_subject("component").items()},
         services=frozenset(texts_by_subject("service")),

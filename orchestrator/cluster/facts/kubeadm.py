@@ -157,7 +157,7 @@ def parse_required_images(answer: str) -> tuple[str, ...]:
     return tuple(image for section in sections(answer).get("wanted", ()) for image in section.text.split())
 
 
-def parse_unlisted(answer: str) -> str:
+def parse_image_list_error(answer: str) -> str:
     """Return the error in the answer of `preflight.sh` if the images could not be listed."""
     parts = sections(answer)
     image_listing_failed = any(map(has_failed, parts.get("wanted", ())))
@@ -270,7 +270,7 @@ def data_dir(configuration: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class OtherData:
+class DataDirMismatch:
     """A different data directory on which a new manifest would start the etcd member."""
 
     current_dir: str  # the current data directory
@@ -287,17 +287,17 @@ class OtherData:
         return f"etcd's data is in {self.current_dir}, but kubeadm would start it on {self.new_dir}, {self.state}"
 
 
-def parse_other_data(answer: str, current_dir: str) -> OtherData | None:
+def parse_other_data(answer: str, current_dir: str) -> DataDirMismatch | None:
     """Parse the answer of `queries.OTHER_DATA`; None if both are one directory."""
     others = sections(answer).get("other", [])
     return (
-        OtherData(current_dir, new_dir=others[0].fields[0], written=others[0].text.strip())
+        DataDirMismatch(current_dir, new_dir=others[0].fields[0], written=others[0].text.strip())
         if others and others[0].fields
         else None
     )
 
 
-def keep_data(node: str, data: OtherData, configuration: str, directories: Iterable[str]) -> str:
+def keep_data_instructions(node: str, data: DataDirMismatch, configuration: str, directories: Iterable[str]) -> str:
     """Return the commands that make kubeadm keep etcd's data. `directories` lists those of all members."""
     # ClusterConfiguration has one directory for all control plane nodes.
     if set(directories) == {data.current_dir}:

@@ -11,7 +11,7 @@ from orchestrator.shell import script
 
 LAYOUT = define("layout", script(__file__, "describe_layout.sh"), 30.0)
 #: The variable for `pki`. It also marks the scripts that need a layout: it occurs in each that includes `layout.sh`.
-MARK = "ORCHESTRATOR_HOST_PKI"
+PKI_VARIABLE = "ORCHESTRATOR_HOST_PKI"
 
 _KUBEADM_KUBELET_CONF = "/etc/kubernetes/kubelet.conf"
 #: The API server's flags that point into kubeadm's `certificatesDir`, and the names of their files. The one that people
@@ -44,7 +44,7 @@ class HostLayout:
     def environment(self) -> dict[str, str]:
         """Return the variables that `layout.sh` reads."""
         return {
-            MARK: self.pki,
+            PKI_VARIABLE: self.pki,
             "ORCHESTRATOR_HOST_KUBELET_CONFIG": self.kubelet_config,
             "ORCHESTRATOR_HOST_KUBELET_ENV_FILES": " ".join(self.kubelet_env_files),
             "ORCHESTRATOR_HOST_CONTAINERD_CONFIG": self.containerd_config,

@@ -96,15 +96,15 @@ class AvailablePackages:
     versions: Mapping[Version, str]
     error: str  # the error of apt or dnf, such as an invalid signature
     #: The server reported that the repository does not exist: this minor version was not released there.
-    absent: bool = False
+    not_released: bool = False
     #: Version -> the packages that are missing, if only some are offered.
     lacking: Mapping[Version, tuple[str, ...]] = field(default_factory=dict)
     #: File with the repository's key -> when the key expires, unless it never does.
-    keys: Mapping[str, float] = field(default_factory=dict)
+    key_expiry_by_file: Mapping[str, float] = field(default_factory=dict)
     keyrings: Mapping[str, tuple[PgpKey, ...]] = field(default_factory=dict)  # file -> all keys that apt trusts by it
     published: tuple[PgpKey, ...] = ()  # the keys that the repository offers for download
     #: The repository's key in base64, if the host's copy has to be renewed before apt accepts the repository.
-    with_key: str = ""
+    renewed_key: str = ""
 
 
 def parse_sources(parts: Mapping[str, Sequence[Section]]) -> tuple[RepositoryFile, ...]:
@@ -153,9 +153,9 @@ def parse_available(answer: str) -> AvailablePackages:
     return AvailablePackages(
         versions=complete,
         error=error,
-        absent=not_released,
+        not_released=not_released,
         lacking=incomplete,
-        keys=key_expiries(keyrings, published),
+        key_expiry_by_file=key_expiries(keyrings, published),
         keyrings=keyrings,
         published=published,
     )

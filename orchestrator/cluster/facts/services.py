@@ -91,7 +91,7 @@ class HostServices:
     machine: str = ""  # equal for two names of one machine
     architecture: str = ""  # as Go names it
     ca_sha256: str = ""  # SHA-256 of `--client-ca-file` of the API server's service; "" without one
-    node: bool = True  # the host is a Node of the cluster
+    is_node: bool = True  # the host is a Node of the cluster
 
     def of(self, component: str) -> SystemdService | None:
         """Return the service of a component. One that runs comes first, then one that starts at a boot."""

@@ -38,7 +38,7 @@ class NodeUnits:
         return any(unit.program in _CONTROL_PLANE for unit in self.units)
 
     @property
-    def replace_static_pods(self) -> bool:
+    def has_services_instead_of_static_pods(self) -> bool:
         """The host runs services instead of kubeadm's static pods."""
         return self.control_plane or any(unit.program in ("k3s", "rke2") for unit in self.units)
 

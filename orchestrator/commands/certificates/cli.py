@@ -1,6 +1,6 @@
 """`certificates`, `certificates renew` and `certificates replace-ca`.
 
-A survey has the certificates of all hosts. It is `listed` if an API server listed the nodes, so that none is missing.
+A survey has the certificates of all hosts.
 The source is the control plane node that has the CAs. `outcome.run` is the ID of a run, and empty if nothing ran.
 """
 
@@ -37,7 +37,7 @@ from orchestrator.commands.certificates.replacement import ReplacementOptions, p
 from orchestrator.commands.certificates.steps import (
     BeginPhase,
     FinishReplacement,
-    RestartReaders,
+    RestartComponents,
     WriteFiles,
     read_host,
 )
@@ -165,7 +165,7 @@ def certificates(
 def _warn_about_gaps(survey: hosts.Survey) -> None:
     if output.cas_being_replaced(survey):
         warn(f"warning: both the old and the new CAs are trusted. To finish the replacement: {hints.replace_ca()}")
-    if not survey.listed:
+    if not survey.has_all_nodes:
         warn("warning: the API cannot list the nodes, so some may be missing")
     for why in output.read_errors(survey):
         warn(f"warning: not listed: {why}")
@@ -213,7 +213,7 @@ def renew(
     refuse_unfinished(app.reader, "certificates renew", involved)
     prepared = prepare_renewal(app, survey, only, options)
     # Without the API, the list of nodes may be incomplete. A second run renews the rest once the API is back.
-    may_miss_nodes = not survey.listed and not only
+    may_miss_nodes = not survey.has_all_nodes and not only
     metadata = {"seen": sorted(survey.nodes), "accept": accepted} if may_miss_nodes else {}
     first = _run(app, prepared, accepted, metadata)
     outcomes = [first]
@@ -226,7 +226,7 @@ def _selected_nodes(survey: hosts.Survey, selection: NodeSelection) -> tuple[str
     """Return the selected nodes, or () for all of them. Unlike `NodeSelection.resolve`, this needs no credentials."""
     if not selection.selector:
         return known_nodes(selection.nodes or (), list(survey.nodes))
-    if not survey.listed:
+    if not survey.has_all_nodes:
         raise Refused(
             "--selector needs the node labels, but the API is down", remedy="pass node names or --all instead"
         )
@@ -271,8 +271,8 @@ def resume_renewal(app: App, run: str, resume_run: Callable[[str], RunOutcome]) 
 
 def _renew_remaining_nodes(app: App, outcome: RunOutcome, seen: list[str], accept: tuple[str, ...]) -> list[RunOutcome]:
     """Renew the nodes that only the API knows, now that it is back. The user has already confirmed all nodes."""
-    source = next(outcome.plan.steps_of(RestartReaders.Params)).params.source
-    survey = hosts.Survey(listed=True)
+    source = next(outcome.plan.steps_of(RestartComponents.Params)).params.source
+    survey = hosts.Survey(has_all_nodes=True)
     survey.read(app, [node for node in hosts.list_nodes(app, source) if node.name not in seen], skip=())
     if new_nodes := list(survey.hosts):
         survey.hosts[source] = read_host(app.reader, source)  # only for its CAs: it is not renewed again
@@ -388,7 +388,7 @@ def _run(app: App, prepared: commands.PreparedRun, accepted: Sequence[str], meta
             write_stderr("".join(f"  {line}\n" for line in lines))
 
     return app.perform(
-        perform.verified(app, prepared.plan),
+        perform.with_health_checks(app, prepared.plan),
         on_preview=show_plan,
         metadata={**metadata, _NOT_RESTARTED: prepared.not_restarted},
     )
@@ -401,7 +401,7 @@ def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[s
 
 def _save_nodes_and_summarize(app: App, outcome: RunOutcome) -> str:
     """Save the node list, and return the last lines of a run, with what is left to do; "" if nothing restarted."""
-    step = next(outcome.plan.steps_of(RestartReaders.Params), None)
+    step = next(outcome.plan.steps_of(RestartComponents.Params), None)
     if not outcome.run or not step:
         return ""
     with contextlib.suppress(OrchestratorError):  # the saved list is keyed by the kubeconfig's CA, which may be new

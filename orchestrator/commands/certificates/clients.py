@@ -55,14 +55,14 @@ def plan_pod_restarts(
     """Decide which workloads are rolled out: only those whose pods come back with their data."""
     if {CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS}.isdisjoint(cas):
         return PodRestarts()
-    began = source.replacement.began  # phase -> its start time
+    began = source.replacement.phase_starts
     tokens = parse_tokens(_query_api(app, source, queries.TOKENS))
     pods_answer = _query_api(app, source, queries.PODS)
     # These are restarted if possible: the pods from before the `pods` phase, or all if it has not begun.
     candidates = find_stale_pods(pods_answer, began.get(Phase.PODS, ""), tokens)
     # These are reported if they keep running: the pods from before the new CAs were published.
     without_new_cas = find_stale_pods(pods_answer, trusts_new_cas_since(began), tokens)
-    without_rollout = dict.fromkeys(without_new_cas.others, _NO_ROLLOUT)
+    without_rollout = dict.fromkeys(without_new_cas.without_rollout, _NO_ROLLOUT)
     warnings = []
     if tokens and CaKind.SERVICE_ACCOUNTS in cas:
         warnings.append(f"copies of the tokens in these Secrets will stop working: {names(list(tokens), 10)}")

@@ -235,7 +235,7 @@ class RestartPods(Converge):
         rereading: bool = False  # the pods that keep running may not have reloaded their tokens yet
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        began = read_replacement(reader, step.node).began
+        began = read_replacement(reader, step.node).phase_starts
         since = began.get(Phase.PODS, "")
         tokens_answer = sections(reader.ask(step.node, queries.TOKENS))
         pods_answer = sections(reader.ask(step.node, queries.PODS))
@@ -245,7 +245,7 @@ class RestartPods(Converge):
 
         stale = find_stale_pods(pods_answer, since, token_secrets)
         to_restart = [name for name in stale.controllers if step.params.restarts(name)]
-        some_keep_running = bool(stale.others) or len(to_restart) < len(stale.controllers)
+        some_keep_running = bool(stale.without_rollout) or len(to_restart) < len(stale.controllers)
         now = datetime.fromisoformat(pods_answer["clock"][0].fields[0])
         phase_age_s = (now - datetime.fromisoformat(since)).total_seconds() if since else 0.0
 
@@ -255,7 +255,7 @@ class RestartPods(Converge):
         return self.Facts(
             since=since,
             controllers=to_restart,
-            not_restarted=[*skipped_workloads, *without_new_cas.others],
+            not_restarted=[*skipped_workloads, *without_new_cas.without_rollout],
             rereading=some_keep_running and phase_age_s < TOKEN_RELOAD_S,
         )
 
@@ -278,7 +278,7 @@ class RestartPods(Converge):
         if not facts.controllers:
             return
         controller = facts.controllers[0]
-        run.waiting()  # raises if the run was asked to stop
+        run.raise_if_stopping()
         # Source: kubectl, `polymorphichelpers/objectrestarter.go`. Repeating the same time starts no second rollout.
         template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": facts.since}}}
         _patch(writer, step.node, controller, {"spec": {"template": template}})

@@ -2,7 +2,7 @@
 
 The source is the control plane node whose CAs a run uses. The detour redirects the clients of a restarting API server
 to another one, with iptables. A file's `users` are the components that read it, and `leaves` are the files that are not
-CAs. `survey.listed` means that an API server has listed the nodes, so that none is missing.
+CAs.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from orchestrator.commands.certificates.host_api import read_through
 from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.issuing import BACKDATE_S
 from orchestrator.commands.certificates.own_kubeconfig import OwnKubeconfig, read_context
-from orchestrator.commands.certificates.steps import UpdateKubeconfig, serves
+from orchestrator.commands.certificates.steps import UpdateKubeconfig, api_server_responds
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
@@ -74,7 +74,7 @@ def choose_source(survey: Survey) -> HostCertificates:
             )
     if not survey.control_planes:
         refuse_unreached(survey, [name for name in survey.unreached if survey.nodes[name].control_plane])
-        found_api_server = survey.listed or any("kube-apiserver" in file.users for file in survey.files)
+        found_api_server = survey.has_all_nodes or any("kube-apiserver" in file.users for file in survey.files)
         if not found_api_server:
             raise Refused(
                 f"no API server on {names(list(survey.hosts))}", remedy="pass a control plane node with --via HOST"
@@ -83,7 +83,7 @@ def choose_source(survey: Survey) -> HostCertificates:
             "no host has a kubeadm control plane, so the issuer of the certificates is unknown",
             remedy=f"use the tool that issued them; to list them: {suggest.orchestrator('certificates -o wide')}",
         )
-    return max(survey.control_planes, key=lambda host: (len(host.replacement.began), len(host.signers)))
+    return max(survey.control_planes, key=lambda host: (len(host.replacement.phase_starts), len(host.signers)))
 
 
 def refuse_unreached(survey: Survey, needed: Sequence[str]) -> None:
@@ -122,7 +122,9 @@ def plan_rollout(
     control_planes = {host.node: host for host in survey.control_planes}
     serving = run_all(
         control_planes,
-        lambda node: not control_planes[node].has_invalid_server_certificate() and serves(app.reader, node),
+        lambda node: (
+            not control_planes[node].has_invalid_server_certificate() and api_server_responds(app.reader, node)
+        ),
     )
     api_is_down = not any(serving.values())
     now = app.clock.wall()
@@ -142,11 +144,11 @@ def plan_rollout(
     rollout = planner.Rollout(
         name=runs.plan_name(kind, now),
         source=source.node,
-        servers={node: control_planes[node].api_server for node in restart_order},
+        control_planes={node: control_planes[node].api_server for node in restart_order},
         workers=tuple(sorted(workers)),
-        lock=min(control_planes),  # the first reachable one by name keeps the run lock on its disk
+        lock_node=min(control_planes),  # the first reachable one by name keeps the run lock on its disk
         leader=leader,
-        at_once=api_is_down,
+        api_is_down=api_is_down,
         detour=options.detour,
         service=source.service_address,
         unready=_unready_for_other_reasons(survey, now),
@@ -154,14 +156,14 @@ def plan_rollout(
     if restarts_servers and not api_is_down and len(control_planes) > 1:
         rollout = replace(rollout, api_address=find_address(app.reader, control_planes, app.session.server))
     if restarts_servers:
-        static_pods = source.flags.keys()
+        static_pods = source.static_pod_flags.keys()
         notes.summary += _describe_downtime(rollout, stacked="etcd" in static_pods)
     return rollout
 
 
 def _unready_for_other_reasons(survey: Survey, now: float) -> frozenset[str]:
     """Return the nodes that are not Ready although their certificates are valid. A run does not wait for them."""
-    if not survey.listed:
+    if not survey.has_all_nodes:
         return frozenset()
     unready = {name for name, node in survey.nodes.items() if not node.ready}
     for name, host in survey.hosts.items():
@@ -171,8 +173,8 @@ def _unready_for_other_reasons(survey: Survey, now: float) -> frozenset[str]:
 
 
 def _describe_downtime(rollout: planner.Rollout, *, stacked: bool) -> list[str]:
-    servers = len(rollout.servers)
-    if rollout.at_once:
+    servers = len(rollout.control_planes)
+    if rollout.api_is_down:
         return ["API downtime: already down, so all control plane nodes restart at once"]
     if servers == 1 or (servers == 2 and stacked):  # with two members, etcd loses its quorum when one restarts
         return [f"API downtime: during each restart, with only {count(servers, 'control plane node')}"]
@@ -180,7 +182,7 @@ def _describe_downtime(rollout: planner.Rollout, *, stacked: bool) -> list[str]:
     # detour to redirect its clients.
     address = rollout.api_address
     moves = address is not None and any(map(address.can_hand_over, address.holders))
-    if (moves or not rollout.detour) and (notes := api_address.describe(address, rollout.servers)):
+    if (moves or not rollout.detour) and (notes := api_address.describe(address, rollout.control_planes)):
         return notes
     if not rollout.detour:
         return ["API downtime: none, but requests to a restarting node fail (--no-detour)"]
@@ -192,7 +194,7 @@ def can_ask_api(app: Connection, host: HostCertificates) -> bool:
     admin = host.file(ADMIN_CONF)
     if host.has_invalid_server_certificate() or (admin and not admin.is_valid(host.clock)):
         return False
-    return serves(app.reader, host.node)
+    return api_server_responds(app.reader, host.node)
 
 
 def read_settings(app: Connection, survey: Survey, notes: PlanNotes) -> CertificateSettings:

@@ -125,8 +125,8 @@ def parse_settings(text: str) -> CertificateSettings:
 
 def missing_names(host: HostCertificates, settings: CertificateSettings) -> dict[str, tuple[str, ...]]:
     """Map the path of each server certificate to the configured names and advertised addresses that it lacks."""
-    api_server = host.flags.get("kube-apiserver", {})
-    etcd = host.flags.get("etcd", {})
+    api_server = host.static_pod_flags.get("kube-apiserver", {})
+    etcd = host.static_pod_flags.get("etcd", {})
     # Source: kind's `entrypoint` puts a node's new address into the manifests, but not into etcd's certificates.
     client_hosts = _hosts_of(etcd.get("advertise-client-urls", ""))
     peer_hosts = _hosts_of(etcd.get("initial-advertise-peer-urls", ""))

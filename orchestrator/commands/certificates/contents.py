@@ -60,10 +60,12 @@ def new_contents(  # noqa: C901  a case for each edit
                 files[path] = read_key(change.value)
             case FileEdit.EMBED:  # the value has the CAs for a kubeconfig
                 embed(path, "certificate-authority", change.value.encode())
-            case FileEdit.POINT:  # the value is the path of the certificate that the controller manager signs with
+            case (
+                FileEdit.SET_SIGNER_FLAG
+            ):  # the value is the path of the certificate that the controller manager signs with
                 replace_value(path, _SIGNER_FLAG_PREFIX, change.value.encode())
             case FileEdit.REMOVE:
-                if key_path := leaves[path].key:
+                if key_path := leaves[path].key_path:
                     files[key_path] = None
                 files[path] = None
             case FileEdit.ISSUE:
@@ -72,10 +74,10 @@ def new_contents(  # noqa: C901  a case for each edit
                 if file.embedded:  # a kubeconfig
                     embed(path, "client-certificate", certificates)
                     embed(path, "client-key", key)
-                elif file.key == path:
+                elif file.key_path == path:
                     files[path] = certificates + key
                 else:  # the certificate comes last: as long as it is the old one, a resumed run recreates both
-                    files |= {file.key: key, path: certificates}
+                    files |= {file.key_path: key, path: certificates}
     return files
 
 

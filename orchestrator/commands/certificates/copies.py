@@ -32,9 +32,9 @@ def find_copies(answer: Sections, old: PemCertificate, new: PemCertificate | Non
 
 def _depends_on(held: Sequence[PemCertificate], old: PemCertificate, new: PemCertificate | None) -> bool:
     cas = [old, new] if new else [old]
-    if any(certificate.is_issued_by(old) and not certificate.is_among(cas) for certificate in held):
+    if any(certificate.is_issued_by(old) and not certificate.shares_key_with_any(cas) for certificate in held):
         return True
-    return old.is_among(held) and (new is None or not new.is_among(held))
+    return old.shares_key_with_any(held) and (new is None or not new.shares_key_with_any(held))
 
 
 def _parse(encoded: str) -> tuple[PemCertificate, ...]:

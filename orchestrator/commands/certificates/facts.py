@@ -94,7 +94,7 @@ class PemCertificate:
             return False
         return True
 
-    def is_among(self, others: Iterable[PemCertificate]) -> bool:
+    def shares_key_with_any(self, others: Iterable[PemCertificate]) -> bool:
         """Return whether one of the others has the same key. People extend a CA's lifetime that way."""
         return any(other.parsed.public_key() == self.parsed.public_key() for other in others)
 
@@ -150,7 +150,7 @@ class CertificateFile:
 
     path: str
     chain: tuple[PemCertificate, ...]
-    key: str = ""  # the file of the private key, which may be the same; "" if it is not known
+    key_path: str = ""  # the file of the private key, which may be the same; "" if it is not known
     embedded: bool = False  # the file is a kubeconfig
     users: tuple[str, ...] = ()  # the components that refer to the file
 
@@ -182,7 +182,7 @@ class StagedReplacement:
 
     public: Mapping[str, str]  # `KIND.old`, `KIND.new` and `cluster.cross` -> PEM
     keys: Mapping[str, str]  # `KIND.key` -> SHA-256 of the new private key's file
-    began: Mapping[str, str]  # phase -> when it began, in RFC 3339
+    phase_starts: Mapping[str, str]  # phase -> when it began, in RFC 3339
 
     @property
     def cas(self) -> tuple[CaKind, ...]:
@@ -214,7 +214,7 @@ class HostCertificates:
     directories: Mapping[str, str]  # directory of certificates -> its path without symbolic links
     files: tuple[CertificateFile, ...]
     damaged: tuple[str, ...]  # files that should contain a certificate, but do not
-    flags: Mapping[str, Mapping[str, str]]  # static pod -> its flags
+    static_pod_flags: Mapping[str, Mapping[str, str]]  # static pod -> its flags
     keys: Mapping[str, str]  # the private keys of CAs -> their SHA-256
     token_keys: str  # the public keys of service accounts, in PEM
     rancher: str  # `k3s`, `rke2` or ""
@@ -223,7 +223,7 @@ class HostCertificates:
     @property
     def is_control_plane(self) -> bool:
         """Whether the host has an API server as kubeadm sets it up."""
-        return "kube-apiserver" in self.flags
+        return "kube-apiserver" in self.static_pod_flags
 
     @property
     def leaves(self) -> tuple[CertificateFile, ...]:
@@ -233,7 +233,7 @@ class HostCertificates:
     @property
     def signers(self) -> tuple[CertificateFile, ...]:
         """The CAs whose private key is here."""
-        return tuple(file for file in self.files if file.first.is_ca and file.key and not file.embedded)
+        return tuple(file for file in self.files if file.first.is_ca and file.key_path and not file.embedded)
 
     @property
     def kubelet_name(self) -> str:
@@ -244,14 +244,14 @@ class HostCertificates:
     @property
     def api_server(self) -> str:
         """`ADDRESS:PORT` of the host's API server."""
-        flags = self.flags["kube-apiserver"]
+        flags = self.static_pod_flags["kube-apiserver"]
         return join_host_port(flags.get("advertise-address", ""), api_port(flags))
 
     @property
     def service_address(self) -> str:
         """The address of the `kubernetes` Service: the first in the first range, or "" if the manifest has none."""
         try:
-            ranges = self.flags["kube-apiserver"]["service-cluster-ip-range"]
+            ranges = self.static_pod_flags["kube-apiserver"]["service-cluster-ip-range"]
             return str(ipaddress.ip_network(ranges.partition(",")[0], strict=False)[1])
         except (KeyError, ValueError):
             return ""
@@ -294,7 +294,7 @@ class HostCertificates:
     def trusts(self, cas: Sequence[PemCertificate]) -> bool:
         """Return whether one of these CAs is trusted on this host."""
         ca_files = [file for file in self.files if file.first.is_ca]
-        return any(trusted.is_among(cas) for file in ca_files for trusted in file.chain)
+        return any(trusted.shares_key_with_any(cas) for file in ca_files for trusted in file.chain)
 
     def has_invalid_server_certificate(self) -> bool:
         """Return whether a certificate that the API server or etcd needs has expired, or is not valid yet."""
@@ -307,7 +307,7 @@ def parse_replacement(answer: Sections) -> StagedReplacement:
     return StagedReplacement(
         public={section.fields[0]: f"{section.text}\n" for section in answer.get("staged", ())},
         keys=_heading_pairs(answer, "staged-key"),
-        began=_heading_pairs(answer, "began"),
+        phase_starts=_heading_pairs(answer, "began"),
     )
 
 
@@ -335,7 +335,7 @@ def parse_host_certificates(node: str, text: str) -> HostCertificates:
         directories=_heading_pairs(answer, "directory"),
         files=tuple(files),
         damaged=tuple(damaged),
-        flags=flags,
+        static_pod_flags=flags,
         keys=_heading_pairs(answer, "key"),
         token_keys=f"{answer.text('public')}\n".lstrip(),  # ends with a newline, unless it is empty
         rancher=answer["rancher"][0].fields[0] if "rancher" in answer else "",
@@ -355,7 +355,7 @@ def _parse_files(answer: Sections) -> tuple[list[CertificateFile], list[str]]:
             if chain := parse_certificates(section.text):
                 users = sorted({user for user, used_path in uses if used_path == real_path})
                 key = path if embedded else "".join(optional_key)  # "" if the host found no key file
-                files.append(CertificateFile(path, chain, key=key, embedded=embedded, users=tuple(users)))
+                files.append(CertificateFile(path, chain, key_path=key, embedded=embedded, users=tuple(users)))
             elif section.text or not embedded:  # a kubeconfig does not have to embed a certificate
                 damaged.append(path)
     return files, damaged
@@ -372,7 +372,7 @@ class FileEdit(StrEnum):
     PUT = "put"  # `value` is the new text
     EMBED = "embed"  # `value` contains the CAs that a kubeconfig trusts
     COPY = "copy"  # `value` is the path of the new private key on the source node
-    POINT = "point"  # `value` is the certificate with which the controller manager signs
+    SET_SIGNER_FLAG = "point"  # `value` is the certificate with which the controller manager signs
 
 
 @dataclass(frozen=True, slots=True)
@@ -401,7 +401,7 @@ def renewal_of(file: CertificateFile, signers: Iterable[CertificateFile]) -> Fil
         # The kubelet creates a new one when it restarts.
         return FileChange(file.path, FileEdit.REMOVE)
     signer = next((signer for signer in signers if file.first.is_issued_by(signer.first)), None)
-    return FileChange(file.path, FileEdit.ISSUE, signer.path) if signer and file.key else None
+    return FileChange(file.path, FileEdit.ISSUE, signer.path) if signer and file.key_path else None
 
 
 def with_trust(chain: Iterable[PemCertificate], replacement: StagedReplacement, phase: Phase) -> str:
@@ -409,7 +409,7 @@ def with_trust(chain: Iterable[PemCertificate], replacement: StagedReplacement, 
     trusted = list(chain)
     for ca in replacement.cas:
         old_and_new = parse_certificates("".join(replacement.trusted(ca, Phase.TRUST)))
-        others = [certificate for certificate in trusted if not certificate.is_among(old_and_new)]
+        others = [certificate for certificate in trusted if not certificate.shares_key_with_any(old_and_new)]
         contains_this_ca = others != trusted
         if contains_this_ca:
             trusted = [*parse_certificates("".join(replacement.trusted(ca, phase))), *others]
@@ -456,13 +456,13 @@ def _certificate_changes(
     for file in host.leaves:
         has_cross_certificate = any(link.pem == replacement.public.get(f"{ca}.cross") for link in file.chain)
         has_outdated_chain = has_cross_certificate and phase is Phase.DROP
-        if file.key and (file.first.is_issued_by(old) or has_outdated_chain):
+        if file.key_path and (file.first.is_issued_by(old) or has_outdated_chain):
             yield FileChange(file.path, FileEdit.ISSUE, ca)
 
 
 def _signer_changes(host: HostCertificates, replacement: StagedReplacement, phase: Phase) -> Iterator[FileChange]:
     """Point the controller manager at `SIGNER` while `ca.crt` has two CAs, and back at `ca.crt` afterwards."""
-    current_path = host.flags.get("kube-controller-manager", {}).get(SIGNER_FLAG)
+    current_path = host.static_pod_flags.get("kube-controller-manager", {}).get(SIGNER_FLAG)
     if not current_path or CaKind.CLUSTER not in replacement.cas:
         return
     signing = replacement.trusted(CaKind.CLUSTER, phase)[0]
@@ -472,4 +472,4 @@ def _signer_changes(host: HostCertificates, replacement: StagedReplacement, phas
     # The flag keeps its directory: a link to it may not exist in the container.
     wanted = posixpath.join(posixpath.dirname(current_path), CaKind.CLUSTER.public if phase is Phase.DROP else SIGNER)
     if current_path != wanted:
-        yield FileChange(CONTROLLER_MANAGER, FileEdit.POINT, wanted)
+        yield FileChange(CONTROLLER_MANAGER, FileEdit.SET_SIGNER_FLAG, wanted)

@@ -40,7 +40,7 @@ class Survey:
     hosts: dict[str, HostCertificates] = field(default_factory=dict)
     unreached: dict[str, OrchestratorError] = field(default_factory=dict)
     skipped: set[str] = field(default_factory=set)
-    listed: bool = False  # an API server has listed the nodes, so none is missing
+    has_all_nodes: bool = False  # an API server has listed the nodes, so none is missing
 
     @property
     def control_planes(self) -> list[HostCertificates]:
@@ -91,7 +91,7 @@ def survey_hosts(app: Connection, via: Sequence[str], skip: Collection[str], say
     if cluster.api_error:
         _read_without_api(cluster, survey, skip, cluster.api_error, say)
     else:
-        survey.listed = True
+        survey.has_all_nodes = True
         survey.read(app, cluster.nodes, skip)
         if not _control_plane_runs_on_nodes(survey):
             with contextlib.suppress(ApiError):
@@ -105,8 +105,8 @@ def survey_hosts(app: Connection, via: Sequence[str], skip: Collection[str], say
 
 def _control_plane_runs_on_nodes(survey: Survey) -> bool:
     """Return whether API servers and etcd are on the nodes, so that no other host has certificates."""
-    # `flags` has an entry for each static pod. `rancher` is set on k3s and RKE2, which bring their own control plane.
-    return any("etcd" in host.flags or host.rancher for host in survey.hosts.values())
+    # `rancher` is set on k3s and RKE2, which bring their own control plane.
+    return any("etcd" in host.static_pod_flags or host.rancher for host in survey.hosts.values())
 
 
 def _read_without_api(
@@ -119,7 +119,7 @@ def _read_without_api(
         api_error.remedy = "to continue over SSH, pass a control plane node with --via [USER@]HOST"
         raise api_error
     say(f"the API is unavailable ({api_error}); continuing over SSH")
-    survey.read(app, [_with_node_name(app, host) for host in _without_boot_ids(cluster.named)], skip)
+    survey.read(app, [_with_node_name(app, host) for host in _without_boot_ids(cluster.via_hosts)], skip)
     survey.read(app, (node for node in saved if node.control_plane), skip)
     _refuse_other_cluster(app, survey)  # before these hosts are asked for more hosts
     if nodes := _list_nodes_through_any(app, survey.control_planes):
@@ -139,7 +139,7 @@ def _read_listed_nodes(app: Connection, survey: Survey, nodes: Sequence[Node], s
     survey.read(app, nodes, skip)
     for node in nodes:  # those that were read earlier have neither a status nor labels yet
         survey.nodes[node.name] = replace(survey.nodes[node.name], ready=node.ready, labels=node.labels)
-    survey.listed = True
+    survey.has_all_nodes = True
 
 
 def _with_node_name(app: Connection, host: Node) -> Node:
@@ -209,6 +209,6 @@ def _expected_cas(app: Connection, survey: Survey) -> tuple[tuple[PemCertificate
     for host in survey.control_planes:  # during a replacement, the cluster has two
         staged_pems = host.replacement.public
         staged_cas = parse_certificates(staged_pems.get("cluster.old", "") + staged_pems.get("cluster.new", ""))
-        if any(certificate.is_among(cluster_cas) for certificate in staged_cas):
+        if any(certificate.shares_key_with_any(cluster_cas) for certificate in staged_cas):
             cluster_cas += staged_cas
     return cluster_cas, ca_origin

@@ -63,7 +63,7 @@ def read_context(files: Sequence[str], context: str) -> OwnKubeconfig:
     """Read a context as it is now."""
     paths = tuple(map(Path, files))
     unresolved = kubeconfig.Choice(paths, context, cluster="", user="")
-    choice = kubeconfig.again(unresolved)  # reads the context's cluster (`server`) and user (`login`) from the files
+    choice = kubeconfig.reload(unresolved)  # reads the context's cluster (`server`) and user (`login`) from the files
 
     def credential(entry: object, name: str) -> Credential:
         """Read the field `NAME_data` of a cluster or user entry, or else the file in its field `NAME`."""
@@ -76,9 +76,9 @@ def read_context(files: Sequence[str], context: str) -> OwnKubeconfig:
         return Credential(b"", None, embedded=False)
 
     return OwnKubeconfig(
-        credential(choice.server, "certificate_authority"),
-        credential(choice.login, "client_certificate"),
-        credential(choice.login, "client_key"),
+        credential(choice.cluster_entry, "certificate_authority"),
+        credential(choice.user_entry, "client_certificate"),
+        credential(choice.user_entry, "client_key"),
     )
 
 

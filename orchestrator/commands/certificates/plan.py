@@ -19,7 +19,7 @@ from orchestrator.commands.certificates.steps import (
     BeginPhase,
     FinishReplacement,
     Renewal,
-    RestartReaders,
+    RestartComponents,
     UpdateKubeconfig,
     WriteFiles,
 )
@@ -44,11 +44,11 @@ class Rollout:
 
     name: str  # of the plan
     source: str  # the control plane node that has the CAs
-    servers: Mapping[str, str]  # control plane node -> `ADDRESS:PORT` of its API server, in restart order
+    control_planes: Mapping[str, str]  # control plane node -> `ADDRESS:PORT` of its API server, in restart order
     workers: tuple[str, ...]
-    lock: str  # the control plane node whose disk holds the run lock
-    leader: str = ""  # the node with the etcd leader, which is the last of `servers`
-    at_once: bool = False  # no API server is up, so a rolling restart gains nothing
+    lock_node: str  # the control plane node whose disk holds the run lock
+    leader: str = ""  # the node with the etcd leader, which is the last of `control_planes`
+    api_is_down: bool = False  # no API server is up, so a rolling restart gains nothing
     detour: bool = True  # redirect the clients of a restarting API server to another one
     service: str = ""  # the address of the `kubernetes` Service
     unready: frozenset[str] = frozenset()  # nodes that are not Ready for a reason other than their certificates
@@ -62,8 +62,8 @@ class Rollout:
 def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, verify: bool = True) -> Plan:
     """Renew certificates on the nodes that have some to renew. With `verify`, wait until they are Ready."""
     build = _builder(rollout)
-    nodes = [node for node in (*rollout.servers, *rollout.workers) if renewals.get(node)]
-    control_planes = [node for node in nodes if node in rollout.servers]
+    nodes = [node for node in (*rollout.control_planes, *rollout.workers) if renewals.get(node)]
+    control_planes = [node for node in nodes if node in rollout.control_planes]
     files = {node: WriteFiles.Params(renewals=renewals[node]) for node in nodes}
     # etcd rereads certificates by itself, and restarting its leader would fail the reads in flight.
     _add_writes_and_restarts(build, rollout, files, keep_etcd=[rollout.leader])
@@ -77,7 +77,7 @@ def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, veri
 
 def phases_left(began: Collection[str], *, at_once: bool, keep_old: bool) -> tuple[Phase, ...]:
     """Return the phases of a run. The latest one that has begun is repeated."""
-    # With the API down (`at_once`), there are no clients to protect, and pods can only restart after the repair.
+    # With the API down, there are no clients to protect, and pods can only restart after the repair.
     # An earlier run that reached DROP may have taken that shortcut, so PODS follows there too.
     if at_once or Phase.DROP in began:
         return Phase.DROP, Phase.PODS
@@ -98,7 +98,7 @@ def replace_cas(
     """Take the cluster through these phases. With `create`, the first one creates the new CAs."""
     build = _builder(rollout)
     source = rollout.source
-    others = [node for node in rollout.servers if node != source]
+    others = [node for node in rollout.control_planes if node != source]
     for phase in phases:
         created = tuple(cas) if create and phase is phases[0] else ()
         build.add(source, BeginPhase.Params(phase=phase, create=created), FILES_S)
@@ -118,7 +118,7 @@ def replace_cas(
 
 def _restart_order(rollout: Rollout, phase: Phase, phases: Collection[Phase]) -> list[str]:
     """Return the control plane nodes, with the one that will be the etcd leader in this phase last."""
-    nodes = list(rollout.servers)
+    nodes = list(rollout.control_planes)
     if phase is Phase.DROP and Phase.TRUST in phases:
         # The restarts of the trust phase have moved the leader.
         # Source: etcd, `longestConnected`: a leader that stops hands over to the member that restarted first.
@@ -163,10 +163,10 @@ def _builder(rollout: Rollout) -> PlanBuilder:
     return PlanBuilder(
         plan=rollout.name,
         source=rollout.source,
-        lock=rollout.lock,
+        lock_node=rollout.lock_node,
         without_api=True,
         policy=rollout.policy,
-        control_planes=tuple(sorted(rollout.servers)),
+        control_planes=tuple(sorted(rollout.control_planes)),
     )
 
 
@@ -178,12 +178,14 @@ def _add_writes_and_restarts(
     In a rolling restart, etcd keeps running on the `keep_etcd` nodes.
     """
 
-    def restart(node: str) -> RestartReaders.Params:
-        if node not in rollout.servers or rollout.at_once:
-            return RestartReaders.Params()  # no running API server stops, so no peer has to take over
-        peers = tuple((peer, address) for peer, address in rollout.servers.items() if peer != node)
+    def restart(node: str) -> RestartComponents.Params:
+        if node not in rollout.control_planes or rollout.api_is_down:
+            return RestartComponents.Params()  # no running API server stops, so no peer has to take over
+        peers = tuple((peer, address) for peer, address in rollout.control_planes.items() if peer != node)
         spare_etcd = bool(peers) and node in keep_etcd
-        return RestartReaders.Params(peers=peers, detour=rollout.detour, service=rollout.service, spare_etcd=spare_etcd)
+        return RestartComponents.Params(
+            peers=peers, detour=rollout.detour, service=rollout.service, spare_etcd=spare_etcd
+        )
 
     def lane(node: str) -> list[Step[Any]]:
         write = replace(files[node], added_names=tuple(rollout.added_names.get(node, {}).items()))
@@ -194,10 +196,10 @@ def _add_writes_and_restarts(
             *handover.take_back(build, node, rollout.api_address),
         ]
 
-    control_planes = [node for node in files if node in rollout.servers]
-    workers = [node for node in files if node not in rollout.servers]
-    control_plane_waves = _split(control_planes, max_waves=1 if rollout.at_once else len(control_planes))
-    worker_waves = _split(workers, max_waves=1 if rollout.at_once else WORKER_WAVES)
+    control_planes = [node for node in files if node in rollout.control_planes]
+    workers = [node for node in files if node not in rollout.control_planes]
+    control_plane_waves = _split(control_planes, max_waves=1 if rollout.api_is_down else len(control_planes))
+    worker_waves = _split(workers, max_waves=1 if rollout.api_is_down else WORKER_WAVES)
     for nodes in (*control_plane_waves, *worker_waves):
         build.wave(*map(lane, nodes))
 
@@ -211,11 +213,11 @@ def _split(nodes: list[str], *, max_waves: int) -> list[list[str]]:
 def _add_cleanup(build: PlanBuilder) -> None:
     """Clean up the temporary files of the restarts."""
     steps = (step for wave in build.waves for lane in wave.lanes for step in lane.steps)
-    if nodes := dict.fromkeys(step.node for step in steps if step.action == RestartReaders.name):
+    if nodes := dict.fromkeys(step.node for step in steps if step.action == RestartComponents.name):
         build.wave(*([build.step(node, TidyHost.Params(), FILES_S)] for node in nodes))
 
 
 def _add_heartbeat_wait(build: PlanBuilder, rollout: Rollout, nodes: Sequence[str]) -> None:
     ready = tuple(node for node in nodes if node not in rollout.unready)
-    leaders = any(node in rollout.servers for node in nodes)
+    leaders = any(node in rollout.control_planes for node in nodes)
     build.add(rollout.source, AwaitHeartbeats.Params(nodes=ready, leaders=leaders), GATE_S)

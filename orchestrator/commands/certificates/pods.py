@@ -14,7 +14,7 @@ class StalePods:
     """Pods with service account credentials whose containers started before a given time."""
 
     controllers: tuple[str, ...]  # `NAMESPACE/KIND/NAME` of the workloads that a rollout restarts, in order
-    others: tuple[str, ...]  # `NAMESPACE/NAME` of the pods that no rollout replaces
+    without_rollout: tuple[str, ...]  # `NAMESPACE/NAME` of the pods that no rollout replaces
 
 
 def trusts_new_cas_since(began: Mapping[str, str]) -> str:

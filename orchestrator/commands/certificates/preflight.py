@@ -12,7 +12,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.certificates import hints, queries
 from orchestrator.commands.certificates.cluster_steps import parse_pairs
 from orchestrator.commands.certificates.facts import ADMIN_CONF, HostCertificates
-from orchestrator.commands.certificates.steps import RestartReaders, serves
+from orchestrator.commands.certificates.steps import RestartComponents, api_server_responds
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan, Step
 from orchestrator.errors import FactUnreadable, HostError, Refused
@@ -97,7 +97,7 @@ def check_leaders(reader: ClusterReader, source: HostCertificates) -> None:
 
 def check_restarts(reader: ClusterReader, plan: Plan) -> None:
     """Refuse if a host lacks what its restart needs, or if the first API server must not restart."""
-    restarts = list(plan.steps_of(RestartReaders.Params))
+    restarts = list(plan.steps_of(RestartComponents.Params))
     if not restarts:
         return
     control_planes = restarts[0].params.control_planes
@@ -124,15 +124,15 @@ def _find_missing(reader: ClusterReader, node: str, control_planes: Collection[s
     return problems
 
 
-def _check_first_restart(reader: ClusterReader, step: Step[RestartReaders.Params]) -> None:
+def _check_first_restart(reader: ClusterReader, step: Step[RestartComponents.Params]) -> None:
     """Check now what the first restart will check. Later restarts may depend on what earlier ones repair."""
     params = step.params
     if not params.peers:  # no other API server is expected to take over
         return
-    if not serves(reader, step.node):  # it is already down, so its restart affects no client
+    if not api_server_responds(reader, step.node):  # it is already down, so its restart affects no client
         return
     others = [node for node, _ in params.peers]
-    if not any(serves(reader, node) for node in others):
+    if not any(api_server_responds(reader, node) for node in others):
         raise Refused(
             f"the API server on {step.node} has to restart, but no other API server is ready",
             remedy=f"repair {names(others)}, or accept API downtime and continue without them",

@@ -1,7 +1,7 @@
 """Decide whether a CA can be replaced. It has to be kubeadm's own, and must not sign anything out of our reach.
 
 `source` is the control plane node that has the CAs. `ca.public` and `ca.key` are the file names of a CA, and
-`file.first` is the first certificate in a file. `host.flags` maps each static pod of a host to its flags.
+`file.first` is the first certificate in a file.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _BY_MINIKUBE = "minikube creates a new CA after `minikube delete --all --purge`,
 
 def default_cas(source: HostCertificates) -> tuple[CaKind, ...]:
     """Return all CAs, except that of an etcd which kubeadm does not run."""
-    return tuple(ca for ca in CaKind if ca is not CaKind.ETCD or "etcd" in source.flags)
+    return tuple(ca for ca in CaKind if ca is not CaKind.ETCD or "etcd" in source.static_pod_flags)
 
 
 def refuse_unreplaceable(hosts: Collection[HostCertificates], source: HostCertificates, cas: Sequence[CaKind]) -> None:
@@ -57,8 +57,8 @@ def _unusual_flags(host: HostCertificates, ca: CaKind) -> Iterator[str]:
     for flag_ca, component, flag, usual in _FLAGS:
         if flag_ca is not ca:
             continue
-        value = host.flags.get(component, {}).get(flag, "")
-        if component not in host.flags:
+        value = host.static_pod_flags.get(component, {}).get(flag, "")
+        if component not in host.static_pod_flags:
             yield f"{component} is not a static pod on {host.node}"
         elif not any(host.is_same_file(value, host.in_pki(name)) for name in usual):
             yield f"--{flag} of {component} on {host.node} is {value or 'missing'}, not {host.in_pki(usual[0])}"
@@ -74,10 +74,10 @@ def _other_uses(hosts: Collection[HostCertificates], source: HostCertificates, c
         run_updates_host = host.is_control_plane or (bool(host.kubelet_name) and ca is CaKind.CLUSTER)
         in_use = [leaf for leaf in host.leaves if leaf.users and leaf.first.is_issued_by(file.first)]
         for leaf in in_use:
-            used_by_etcd_service = "etcd" in leaf.users and "etcd" not in host.flags
-            if used_by_etcd_service or not leaf.key or not run_updates_host:
+            used_by_etcd_service = "etcd" in leaf.users and "etcd" not in host.static_pod_flags
+            if used_by_etcd_service or not leaf.key_path or not run_updates_host:
                 yield f"it has also issued {leaf.path} on {host.node}, which kubeadm does not manage"
-    etcd_ca_file = source.file(source.flags["kube-apiserver"].get("etcd-cafile", ""))
-    etcd_is_external = "etcd" not in source.flags
-    if etcd_is_external and etcd_ca_file and file.first.is_among(etcd_ca_file.chain):
+    etcd_ca_file = source.file(source.static_pod_flags["kube-apiserver"].get("etcd-cafile", ""))
+    etcd_is_external = "etcd" not in source.static_pod_flags
+    if etcd_is_external and etcd_ca_file and file.first.shares_key_with_any(etcd_ca_file.chain):
         yield "an external etcd also uses it"

@@ -1,7 +1,7 @@
 """Run the checks for `certificates replace-ca`, and build its plan.
 
 `source` is the control plane node that has the CAs. A replacement in progress is "staged" there: the new CAs, and
-`began`, when each phase started. A `Rollout` says which `servers` (control plane nodes) and workers restart.
+when each phase started. A `Rollout` says which nodes restart.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
     phases = _choose_phases(app, survey, source, rollout, keep_old=options.keep_old)
     # If invalid CAs have taken the API down, this run only repairs the hosts. Clients are checked in the next one.
     only_repairs_hosts = phases == (Phase.DROP,)
-    api_is_down = rollout.at_once
+    api_is_down = rollout.api_is_down
     repairs_api = only_repairs_hosts or api_is_down
     preflight.check_heartbeats(app.reader, source, repairs=repairs_api, optional=False)
     if not repairs_api and is_new:
@@ -91,7 +91,7 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
     preflight.check_restarts(app.reader, plan)
     lines = [
         f"CAs{'' if is_new else ' (in progress)'}: {', '.join(cas)}",
-        f"Hosts: {names([*rollout.servers, *rollout.workers])}",
+        f"Hosts: {names([*rollout.control_planes, *rollout.workers])}",
         *(f"{number}. {_PHASES[phase]}" for number, phase in enumerate(phases, start=1)),
     ]
     return PreparedRun(plan, (*lines, *notes.summary), tuple(notes.warnings), pods.not_restarted)
@@ -120,14 +120,14 @@ def _choose_phases(
     """
     staged = source.replacement
     has_invalid_ca = not all(file.first.is_valid(app.clock.wall()) for file in source.signers)
-    api_is_down = rollout.at_once
-    cas_explain_outage = has_invalid_ca or Phase.DROP in staged.began
+    api_is_down = rollout.api_is_down
+    cas_explain_outage = has_invalid_ca or Phase.DROP in staged.phase_starts
     if api_is_down and not cas_explain_outage:
         raise Refused(
             "no API server is ready",
             remedy=f"if certificates have expired or are not valid yet: {hints.renew()}",
         )
-    phases = planner.phases_left(staged.began, at_once=rollout.at_once, keep_old=keep_old)
+    phases = planner.phases_left(staged.phase_starts, at_once=rollout.api_is_down, keep_old=keep_old)
     if Phase.DROP not in phases:
         return phases
     if keep_old:
@@ -135,7 +135,7 @@ def _choose_phases(
             "the old CAs cannot be kept: they are not valid, or are already being removed",
             remedy=f"continue without --keep-old: {hints.replace_ca()}",
         )
-    api_lists_nodes = survey.listed
+    api_lists_nodes = survey.has_all_nodes
     if not api_is_down and not api_lists_nodes:
         raise Refused(f"{source.node}: admin.conf cannot list the nodes", remedy=hints.renew())
     if phases[0] is not Phase.DROP:
@@ -147,9 +147,9 @@ def _choose_phases(
 
 def _hosts_have_dropped_old_cas(survey: Survey, source: HostCertificates, rollout: planner.Rollout) -> bool:
     staged = source.replacement
-    if Phase.DROP not in staged.began:
+    if Phase.DROP not in staged.phase_starts:
         return False
-    nodes = (*rollout.servers, *rollout.workers)
+    nodes = (*rollout.control_planes, *rollout.workers)
     return not any(replacement_changes(survey.hosts[node], staged, Phase.DROP) for node in nodes)
 
 
@@ -169,7 +169,7 @@ def _plan_kubeconfig_update(
     user_config = read_own_kubeconfig(app)
     old = clients.old_ca(source, CaKind.CLUSTER)
     client = user_config.client if user_config.client and user_config.client.is_issued_by(old) else None
-    depends_on_old_ca = old.is_among(user_config.ca.certificates) or client is not None
+    depends_on_old_ca = old.shares_key_with_any(user_config.ca.certificates) or client is not None
     if not depends_on_old_ca:
         return rollout
     if wanted and user_config.ca.is_writable and (not client or user_config.can_replace_key):
@@ -188,7 +188,7 @@ def _plan_restarts_and_warn(
     notes: PlanNotes,
 ) -> clients.PodRestarts:
     """Decide which pods restart, and say who loses access when the old CAs are removed."""
-    began = source.replacement.began
+    began = source.replacement.phase_starts
     pods = clients.plan_pod_restarts(
         app, source, cas, restart=options.restart_pods, delete_emptydir_data=options.delete_emptydir_data
     )

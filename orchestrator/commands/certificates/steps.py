@@ -95,7 +95,7 @@ def superseded() -> Blocked:
 class CertificateParams(StepParams, frozen=True, kw_only=True):
     """The parameters that all certificate steps share."""
 
-    LOCK = "both"  # the run's lock is in the API and on a host's disk, because API servers restart
+    LOCK_LOCATION = "both"  # the run's lock is in the API and on a host's disk, because API servers restart
 
     source: str = ""  # the control plane node that has the CAs, and whose API server is queried
     phase: Phase | None = None  # None in a renewal
@@ -114,7 +114,7 @@ def read_replacement(reader: ClusterReader, node: str) -> StagedReplacement:
     return parse_replacement(sections(reader.ask(node, queries.STAGE)))
 
 
-def serves(reader: ClusterReader, node: str) -> bool:
+def api_server_responds(reader: ClusterReader, node: str) -> bool:
     """Return whether a control plane node's API server responds. False if the host is unreachable."""
     try:
         return "serves" in sections(reader.ask(node, queries.SERVES))
@@ -135,7 +135,7 @@ def _read_file(writer: ClusterWriter, node: str, path: str) -> bytes:
 
 def _is_current_phase(replacement: StagedReplacement, phase: Phase) -> bool:
     """Return whether the phase is the latest that has begun. Steps of an earlier one would revert the hosts."""
-    begun = [each for each in Phase if each in replacement.began]
+    begun = [each for each in Phase if each in replacement.phase_starts]
     return bool(begun) and begun[-1] == phase
 
 
@@ -169,7 +169,7 @@ class BeginPhase(Converge):
     class Params(CertificateParams, frozen=True, kw_only=True):
         """The phase that begins."""
 
-        CONFIRMED = True  # ask the user, even if only one node changes
+        NEEDS_CONFIRMATION = True  # ask the user, even if only one node changes
 
         create: tuple[CaKind, ...] = ()  # the CAs that this step creates
 
@@ -182,7 +182,7 @@ class BeginPhase(Converge):
         on_node = read_replacement(reader, step.node)
         on_source = read_replacement(reader, step.params.source)
         same = not on_node.keys or on_node.keys == on_source.keys
-        return self.Facts(began=sorted(on_node.began), staged=bool(on_source.cas), same=same)
+        return self.Facts(began=sorted(on_node.phase_starts), staged=bool(on_source.cas), same=same)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the host has recorded the phase."""
@@ -245,7 +245,7 @@ class WriteFiles(Converge):
     class Params(CertificateParams, frozen=True, kw_only=True):
         """The certificates to renew, or the phase of a replacement."""
 
-        CONFIRMED = True  # ask the user, even if only one node changes
+        NEEDS_CONFIRMATION = True  # ask the user, even if only one node changes
 
         renewals: tuple[Renewal, ...] = ()
         #: Paths, each with the names that its certificate gains.
@@ -323,7 +323,7 @@ def _install_line(path: str, content: bytes | None) -> str:
     return f"{mode} {path} {base64.b64encode(content).decode()}"
 
 
-class RestartReaders(Converge):
+class RestartComponents(Converge):
     """Restart the components that read the changed files. The restart continues even if this process dies."""
 
     name = "certificates.restart"
@@ -373,7 +373,7 @@ class RestartReaders(Converge):
         self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext
     ) -> str:
         """Wait until other nodes can take over. Return the address of another API server that is up, or ""."""
-        if not serves(writer, step.node):  # no client is affected, and the restart may be the repair
+        if not api_server_responds(writer, step.node):  # no client is affected, and the restart may be the repair
             return _serving_peer(writer, step.params)
         if not step.params.spare_etcd:
             wait_for_quorum_without(writer, step, facts.job_state, run)
@@ -413,8 +413,8 @@ class RestartReaders(Converge):
         return peer
 
 
-def _serving_peer(reader: ClusterReader, params: RestartReaders.Params) -> str:
-    return next((address for node, address in params.peers if serves(reader, node)), "")
+def _serving_peer(reader: ClusterReader, params: RestartComponents.Params) -> str:
+    return next((address for node, address in params.peers if api_server_responds(reader, node)), "")
 
 
 def _job(step: Step[Any]) -> JobId:
@@ -513,7 +513,7 @@ class FinishReplacement(Converge):
         began: list[str]  # the phases that have begun on the node
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        return self.Facts(began=sorted(read_replacement(reader, step.node).began))
+        return self.Facts(began=sorted(read_replacement(reader, step.node).phase_starts))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the staging directory is gone."""

@@ -5,7 +5,6 @@ Applications stop and start in groups called stages. The taint `STOPPED` keeps t
 These steps concern the whole cluster (`ON_NODE = False`). On the screen, the word "cluster" follows `doing`, and with
 `label_has_mark` the stage follows `label`. A run of only `quick` steps prints no duration.
 
-`run.waiting()` is `run.guard()` for places that are safe to interrupt: it raises at the first request to stop.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ REQUEST_S = 30.0
 #: An unreachable API server is not tried again for this long. Otherwise a preview would wait for it in each step.
 API_RETRY_S = 1.0
 _LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{permissions.NAMESPACE}/leases"
-_RUN_LOCK = f"{_LEASES}/{permissions.NAME}"
+_RUN_LOCK = f"{_LEASES}/{permissions.RUN_LOCK_NAME}"
 #: What a preview shows for a step while the API is down.
 _NO_API = "once the API is up"
 
@@ -150,7 +149,7 @@ class DeletePods(Converge):
 
         def is_still_on_node(pod: Pod) -> bool:
             # `kept_s` is set once the pod has terminated, and only finalizers keep its object.
-            terminating = pod.deleting_since is not None and pod.kept_s(self.clock.wall()) is None
+            terminating = pod.deleting_since is not None and pod.held_by_finalizers_s(self.clock.wall()) is None
             return pod.node in params.nodes and (terminating or not pod.finished)
 
         groups = order.group_pods(filter(is_still_on_node, reader.pods()), reader.workloads())
@@ -179,7 +178,7 @@ class DeletePods(Converge):
         def delete_next() -> str:
             """Delete the pods that are due. Return what is left to wait for; "" if nothing is."""
             remaining = self._remaining_pods(writer, step.params)
-            run.waiting()
+            run.raise_if_stopping()
             due: dict[str, Pod] = {}
             for application, pods in remaining.items():
                 due |= {pod.key: pod for pod in order.next_to_delete(application, pods)}
@@ -191,7 +190,7 @@ class DeletePods(Converge):
         problem_after_polling(run, delete_next, time_left_s)  # the runner reports a timeout
 
 
-class Resign(RunOnce):
+class ReleaseLeaderLease(RunOnce):
     """Try to release the stopped leader's lease. Otherwise the next leader waits 15 s after the start.
 
     Source: kube-scheduler does this when it exits, kube-controller-manager does not. client-go's leader election
@@ -423,7 +422,7 @@ class Admit(RunOnce):
         def tolerate(pod: Pod) -> None:
             objects = writer.objects()
             path = pod_path(pod)
-            if manifest := objects.found(path):
+            if manifest := objects.get_or_none(path):
                 added = {"key": STOPPED.key, "operator": "Equal", "value": STOPPED.value, "effect": STOPPED.effect}
                 spec = {"tolerations": [*manifest["spec"].get("tolerations", ()), added]}
                 objects.write(path, {"metadata": {}, "spec": spec}, manager="orchestrator", exists=True)
@@ -433,7 +432,7 @@ class Admit(RunOnce):
         for application in applications:
             pods = groups.get(application.key, ())
             due += order.next_to_admit(pods, ordered=in_order and application.ordered)
-        run.waiting()
+        run.raise_if_stopping()
         outcomes = attempt_all(due, tolerate)
         return next((str(outcome.error) for outcome in outcomes if outcome.error), "")
 
@@ -475,7 +474,7 @@ class UntaintNodes(Converge):
 
 def _release_lock_of_stop(writer: ClusterWriter) -> None:
     """Delete the lock that the stop could not release. The next run would otherwise wait for it to expire."""
-    lease = writer.objects().found(_RUN_LOCK) or {}
+    lease = writer.objects().get_or_none(_RUN_LOCK) or {}
     metadata = lease.get("metadata", {})
     holding_run = metadata.get("annotations", {}).get(RUN_ANNOTATION, "")
     if holding_run.startswith(STOP):

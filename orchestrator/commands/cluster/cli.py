@@ -98,13 +98,13 @@ def stop(
         backup=backup if snapshot else None,
         poweroff=poweroff,
         via=via,
-        without=split(skip_nodes),
+        skipped_hosts=split(skip_nodes),
         timeout_s=duration(timeout, "--timeout") or None,
     )
     app = application(common)
     request = power.prepare_stop(app, options, say, warn)
     dry_run = common.dry_run is not DryRunChoice.NONE
-    plan = perform.verified(app, planner.stop(request))  # adds the checks of the whole cluster
+    plan = perform.with_health_checks(app, planner.stop(request))  # adds the checks of the whole cluster
     outcome = _run(app, plan, output.stop_text(request, verbose=dry_run or common.verbose))
     ready_pods = None  # only a start counts them
     json_fields = output.document([(each, ready_pods) for each in request.record.applications])
@@ -151,14 +151,14 @@ def start(
     request = power.prepare_start(app, via, split(skip_nodes), timeout_s, wait_for_hosts_s, warn)
     plan = planner.start(replace(request, stage_s=stage_s))
     # An obstacle, such as expired certificates, keeps the API down. The services start anyway: a repair needs them.
-    if not request.obstacle:
-        plan = perform.verified(app, plan)
+    if not request.api_blocker:
+        plan = perform.with_health_checks(app, plan)
     outcome = _run(app, plan, output.start_text(request, app.cluster_label, verbose=dry_run or common.verbose))
     dry_run_found_work = outcome.exit_code != 0
     if dry_run_found_work:
         table = f"The cluster would be started{perform.suffix(app)}."
         perform.finish(app, outcome, common.output, "started", table=table)  # exits
-    if obstacle := request.obstacle:
+    if obstacle := request.api_blocker:
         raise Refused(f"the services were started, but the API cannot work: {obstacle.why}", remedy=obstacle.remedy)
     json_fields, table, _ = result(app, outcome)
     perform.finish(app, outcome, common.output, "started", more=json_fields, table=table)

@@ -57,13 +57,13 @@ class StopOptions:
     backup: BackupRequest | None = None  # None for no snapshot
     poweroff: bool = False
     via: str = ""
-    without: tuple[str, ...] = ()
+    skipped_hosts: tuple[str, ...] = ()
     timeout_s: float | None = TIMEOUT_S
 
 
 def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> StopRequest:
     """Read the cluster. If an earlier stop has taken the API down, its record is used instead."""
-    survey = survey_hosts(app, options.via, options.without, wait_s=0.0)
+    survey = survey_hosts(app, options.via, options.skipped_hosts, wait_s=0.0)
     name = runs.plan_name(STOP, app.clock.wall())
     running = None
     backup = None
@@ -78,14 +78,14 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
     else:
         app.check_not_locked()
         checks.check_etcd_accepts_writes(app.reader, survey.hosts)
-        running = _read_cluster(app, survey.nodes, options.without)
+        running = _read_cluster(app, survey.nodes, options.skipped_hosts)
         checks.check_stoppable(app.reader, survey.hosts, running)
         for note in running.forecast.notes:
             warn(f"warning: {note}")
         record = _new_record(app, name, survey, running, options)
         if app.reader.autoscaled():
             warn("warning: the Cluster Autoscaler may add nodes for the pending pods; scale it to 0 first")
-        for text in _boot_warnings(app, [node for node in survey.nodes if node.name not in options.without]):
+        for text in _boot_warnings(app, [node for node in survey.nodes if node.name not in options.skipped_hosts]):
             warn(f"warning: {text}")
         if options.backup:
             backup = _prepare_backup(app, options.backup, say)
@@ -100,7 +100,7 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
         running=running,
         backup=backup,
         poweroff=options.poweroff,
-        here=here,
+        local_host=here,
         timeout_s=options.timeout_s,
     )
 
@@ -215,7 +215,7 @@ def prepare_start(
         record=record,
         absent=tuple(without),
         api_answers=not survey.api_error,
-        obstacle=obstacle,
+        api_blocker=obstacle,
         timeout_s=timeout_s,
     )
 
@@ -225,8 +225,8 @@ def _data_warnings(record: StopRecord | None, without: Sequence[str]) -> Iterato
     # Source: admission plugin DefaultTolerationSeconds: pods tolerate an unreachable node for 300 s.
     for application in record.applications if record else ():
         nodes = [node for node in application.data_on if node in without]
-        can_change_node = not application.bound
-        is_storage_or_system = application.stay_reason == order.NEEDED
+        can_change_node = not application.node_bound
+        is_storage_or_system = application.stay_reason == order.NEEDED_BY_OTHERS
         if nodes and can_change_node and not is_storage_or_system:
             yield (
                 f"{application} has local data on {names(nodes)}, and Kubernetes may restart it elsewhere without"

@@ -37,7 +37,7 @@ class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
     address: str = ""
     provider: str = ""
     boot_id: str = ""
-    node: bool = True  # the host is a Node
+    is_node: bool = msgspec.field(default=True, name="node")  # the host is a Node
     static_pods: tuple[str, ...] = ()  # the components that its kubelet starts
     units: tuple[tuple[str, str], ...] = ()  # the component and unit of each one that systemd starts
 
@@ -54,7 +54,7 @@ class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
             address=network_address(node),
             provider=provider_of(node),
             boot_id=node.boot_id,
-            node=services.node,
+            is_node=services.is_node,
             static_pods=tuple(sorted(services.static_pods)),
             units=tuple(units),
         )

@@ -268,7 +268,7 @@ class Flush(RunOnce):
         return "powering off" if step.params.poweroff else "synced"
 
 
-class Wake(Converge):
+class StartUnits(Converge):
     """Start units, even if a stop has blocked them. Later steps wait until they are healthy."""
 
     name = "power.wake"

@@ -33,7 +33,7 @@ STOPPED = Taint(CLUSTER_STOPPED, "", "NoSchedule")
 #: Replaces `STOPPED` on the nodes that a start skips. The toleration that the start gives to pods does not cover it.
 LEFT_OUT = Taint(CLUSTER_STOPPED, "left-out", "NoSchedule")
 #: The `stay_reason` of all applications in the stages `STORAGE` and `SYSTEM`.
-NEEDED = "needed by others"
+NEEDED_BY_OTHERS = "needed by others"
 _LOCAL_DATA = frozenset({RiskKind.HOST_PATH, RiskKind.EPHEMERAL, RiskKind.EMPTY_DIR})
 
 
@@ -49,7 +49,7 @@ class StagedApplication(msgspec.Struct, frozen=True, omit_defaults=True):
     ordered: bool = False  # its pods stop from the highest ordinal down, and start from the lowest
     #: The forecast's explanation, if that is why its pods stay.
     risk: str = msgspec.field(default="", name="doubt")
-    bound: bool = False  # each of its pods can only run on its current node
+    node_bound: bool = msgspec.field(default=False, name="bound")  # each of its pods can only run on its current node
     data_on: tuple[str, ...] = ()  # the nodes with data that a new pod elsewhere would not have
 
     @property
@@ -134,7 +134,7 @@ def stage_applications(
         stage = overrides.get(f"{key.namespace}/{key.name}") or overrides.get(key.namespace)
         stage = stage or _default_stage(key, pods, cluster.webhooks, csi_driver_namespaces)
         is_needed_by_others = stage in (STORAGE, SYSTEM)
-        stay_reason, risk = (NEEDED, "") if is_needed_by_others else _why_pods_stay(pods, risks, nodes)
+        stay_reason, risk = (NEEDED_BY_OTHERS, "") if is_needed_by_others else _why_pods_stay(pods, risks, nodes)
         applications.append(
             StagedApplication(
                 key.namespace,
@@ -145,7 +145,7 @@ def stage_applications(
                 stay_reason=stay_reason,
                 ordered=key in ordered,
                 risk=risk,
-                bound=all(pod.key in forecast.bound for pod in pods),
+                node_bound=all(pod.key in forecast.node_bound_pods for pod in pods),
                 data_on=tuple(sorted({pod.node for pod in pods if pod.key in pods_with_local_data})),
             )
         )
@@ -226,7 +226,7 @@ def with_earlier_ready_pods(
 def _with_earlier_ready_pods(current: StagedApplication, earlier: StagedApplication) -> StagedApplication:
     if len(earlier.ready_on) <= len(current.ready_on):
         return current
-    return msgspec.structs.replace(current, ready_on=earlier.ready_on, bound=earlier.bound)
+    return msgspec.structs.replace(current, ready_on=earlier.ready_on, node_bound=earlier.node_bound)
 
 
 def next_to_delete(application: StagedApplication, pods: Iterable[Pod]) -> list[Pod]:
@@ -300,7 +300,7 @@ def _expected_ready_pods(
     application: StagedApplication, workload: Workload | None, existing_pods: int, started_nodes: Collection[str]
 ) -> int:
     """Return how many of the pods that were ready before the stop should be ready again."""
-    can_change_node = not application.stay_reason and not application.bound
+    can_change_node = not application.stay_reason and not application.node_bound
     returning_pods = len([node for node in application.ready_on if can_change_node or node in started_nodes])
     if workload is None or workload.wanted is None:  # it may have been deleted, and a Job or a pod may have finished
         return min(returning_pods, existing_pods)

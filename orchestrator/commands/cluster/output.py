@@ -14,7 +14,7 @@ from orchestrator import suggest
 from orchestrator.commands.cluster.api_steps import start_command
 from orchestrator.commands.cluster.facts import ClusterHost
 from orchestrator.commands.cluster.host_steps import POWEROFF_S
-from orchestrator.commands.cluster.order import NEEDED, STAGES, ApplicationState, StagedApplication
+from orchestrator.commands.cluster.order import NEEDED_BY_OTHERS, STAGES, ApplicationState, StagedApplication
 from orchestrator.commands.cluster.plan import StartRequest, StopRequest
 from orchestrator.maintenance.forecast.replacements import EMPTY_DIR_DATA
 from orchestrator.output.bodies import body, build
@@ -49,7 +49,10 @@ def stop_text(request: StopRequest, *, verbose: bool) -> str:
     staying = [each for each in applications if each.stay_reason]
 
     def label(application: StagedApplication) -> str:
-        if application.stay_reason in ("", NEEDED):  # NEEDED applies to a whole stage, so it adds nothing
+        if application.stay_reason in (
+            "",
+            NEEDED_BY_OTHERS,
+        ):  # NEEDED_BY_OTHERS applies to a whole stage, so it adds nothing
             return str(application)
         return f"{application} ({application.stay_reason})"
 
@@ -100,7 +103,7 @@ def start_text(request: StartRequest, cluster_name: str, *, verbose: bool) -> st
         ("Start etcd and the control plane", _hosts(request.hosts, max_names, control_plane=True)),
         ("Start workers", _hosts(request.hosts, max_names, control_plane=False)),
     ]
-    api_can_start = not request.obstacle
+    api_can_start = not request.api_blocker
     if api_can_start:
         for stage in reversed(STAGES):
             in_stage = [str(each) for each in applications if each.stage == stage]

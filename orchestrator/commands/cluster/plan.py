@@ -16,7 +16,7 @@ from orchestrator.cluster.facts.services import API_SERVER, CONTROLLER_MANAGER, 
 from orchestrator.commands.cluster import api_steps, host_steps
 from orchestrator.commands.cluster.api_steps import START, STOP
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
-from orchestrator.commands.cluster.host_steps import GRACE_S, Halt, Wake
+from orchestrator.commands.cluster.host_steps import GRACE_S, Halt, StartUnits
 from orchestrator.commands.cluster.order import STAGES, STORAGE, SYSTEM, RunningCluster, StagedApplication, group_pods
 from orchestrator.engine.plan import Blocked, History, Plan, PlanBuilder, Step, StepParams
 from orchestrator.kube.model import Pod
@@ -42,7 +42,7 @@ class StopRequest:
     running: RunningCluster | None  # None if the API is down: an earlier stop has done everything that needs it
     backup: Plan | None = None
     poweroff: bool = False
-    here: str = ""  # the host that this process runs on
+    local_host: str = ""  # the host that this process runs on
     timeout_s: float | None = TIMEOUT_S
 
 
@@ -55,7 +55,9 @@ class StartRequest:
     record: StopRecord | None  # None if no stop left one
     absent: tuple[str, ...] = ()  # the hosts of `--skip-node`
     api_answers: bool = False
-    obstacle: Blocked | None = None  # why the API cannot work. The services start anyway, because a repair needs them
+    api_blocker: Blocked | None = (
+        None  # why the API cannot work. The services start anyway, because a repair needs them
+    )
     timeout_s: float | None = TIMEOUT_S
     stage_s: float = STAGE_S
     of_run: str = ""  # the stop that `undo` reverts; "" for `cluster start`
@@ -67,11 +69,11 @@ class _PowerBuilder(PlanBuilder):
     def __init__(self, name: str, hosts: Sequence[ClusterHost], timeout_s: float | None, **common: str) -> None:
         self.control_plane_hosts = [host for host in hosts if host.control_plane]
         self.workers = [host for host in hosts if not host.control_plane]
-        self.nodes = [host for host in hosts if host.node]
+        self.nodes = [host for host in hosts if host.is_node]
         self.node_names = tuple(host.name for host in self.nodes)
         self._timeout_s = timeout_s
         super().__init__(
-            plan=name, without_api=True, lock=min(host.name for host in self.control_plane_hosts), **common
+            plan=name, without_api=True, lock_node=min(host.name for host in self.control_plane_hosts), **common
         )
 
     def on_hosts(
@@ -97,7 +99,7 @@ class _PowerBuilder(PlanBuilder):
     def start_units(self, hosts: Iterable[ClusterHost], components: Sequence[str], id_suffix: str) -> None:
         """Add a wave that starts the systemd units of these components."""
         with_units = [host for host in hosts if host.units_of(*components)]
-        self.on_hosts(with_units, lambda host: Wake.Params(units=host.units_of(*components)), id_suffix)
+        self.on_hosts(with_units, lambda host: StartUnits.Params(units=host.units_of(*components)), id_suffix)
 
     def on_cluster(self, params: StepParams, id_suffix: str = "", *, extra_s: float = 0.0) -> None:
         """Add a step that concerns all nodes."""
@@ -139,7 +141,7 @@ def stop(request: StopRequest) -> Plan:
         id_suffix="controllers",
     )
     if request.running:
-        build.on_cluster(api_steps.Resign.Params())  # releases the controller manager's leader lease
+        build.on_cluster(api_steps.ReleaseLeaderLease.Params())  # releases the controller manager's leader lease
     for stage in STAGES[: STAGES.index(STORAGE)]:
         build.halt_pods(staying[stage], stage)
     build.on_hosts(build.nodes, host_steps.Unmount.Params())
@@ -156,7 +158,7 @@ def stop(request: StopRequest) -> Plan:
     build.on_hosts(build.control_plane_hosts, lambda host: _halt_components(host, ETCD), id_suffix=ETCD)
 
     # The run needs this machine, and the control plane node with its lock, until the end.
-    first = [host for host in build.workers if host.name != request.here]
+    first = [host for host in build.workers if host.name != request.local_host]
     last = [host for host in request.hosts if host not in first]
     for hosts in (first, last):
         build.on_hosts(hosts, host_steps.Flush.Params(poweroff=request.poweroff))
@@ -208,7 +210,7 @@ def _grace_periods(host: ClusterHost, pods: Iterable[Pod]) -> tuple[tuple[str, i
 def _halt_remaining_pods(host: ClusterHost, known: Iterable[Pod]) -> Halt.Params | None:
     """Return the step that leaves only the API server and etcd on a node."""
     spared = tuple(_static_pod(host, name) for name in (API_SERVER, ETCD) if name in host.static_pods)
-    runs_pods = host.node
+    runs_pods = host.is_node
     proxy_units = host.units_of(PROXY)
     params = Halt.Params(units=proxy_units, pods=_grace_periods(host, known), others=runs_pods, spared=spared)
     return params if runs_pods or proxy_units else None
@@ -230,10 +232,10 @@ def start(request: StartRequest) -> Plan:
         [API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY],
         id_suffix="control plane",
     )
-    if not request.obstacle:
+    if not request.api_blocker:
         build.on_hosts(servers, lambda host: host_steps.AwaitServer.Params(units=host.all_units))
     build.start_units(build.workers, [CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY], id_suffix="worker")
-    if request.obstacle:
+    if request.api_blocker:
         return build.plan(START, "start the services of the cluster")
 
     units = {host.name: host.all_units for host in build.nodes}
@@ -241,10 +243,12 @@ def start(request: StartRequest) -> Plan:
     was_down = record is not None or not request.api_answers
     if was_down:
         # Wait for the leaders: without a controller manager, Services keep the addresses of old pods.
-        # The check needs no version, duration or baseline (`noted`). It looks for crashes on `control_planes`.
+        # The check needs no version, duration or baseline. It looks for crashes on `control_planes`.
         control_planes = tuple(host.name for host in servers)
         build.on_cluster(
-            HealthGate.Params(checks=("leaders",), version="", lasts_s=0.0, noted="", control_planes=control_planes)
+            HealthGate.Params(
+                checks=("leaders",), version="", lasts_s=0.0, baseline_step_id="", control_planes=control_planes
+            )
         )
     applications = record.applications if record else None
     for stage in reversed(STAGES):

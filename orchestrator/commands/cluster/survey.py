@@ -72,7 +72,7 @@ def survey_hosts(app: Connection, via: str, skipped: Sequence[str], wait_s: floa
 def _hosts_to_ask(cluster: Topology, skipped: Sequence[str]) -> Mapping[str, Node]:
     """Return the host of --via, or else all discovered hosts. Refuse an unknown --skip-node."""
     discovered = cluster.hosts
-    if via_hosts := cluster.named:  # the other hosts are not known yet, so `skipped` cannot be checked
+    if via_hosts := cluster.via_hosts:  # the other hosts are not known yet, so `skipped` cannot be checked
         return {host.name: host for host in via_hosts}
     api_error = cluster.api_error
     if api_error and not discovered:
@@ -121,7 +121,7 @@ def _discover_topology(app: Connection, via: str) -> Topology:
         raise cluster.api_error
     if cluster.api_error:
         # Requests give up early on a server that has never answered. This one is expected back, so lift that limit.
-        app.session.answered = True
+        app.session.expects_api = True
     else:
         check_not_managed(cluster.nodes)
     return cluster

@@ -140,8 +140,8 @@ def _check_kubeconfig(choice: Choice) -> Iterator[Finding]:
         else:
             yield checks.failed("kubeconfig", f"{path} cannot be read", f"chown or chmod {path}")
     description = f"{choice.context}: cluster {choice.cluster}, user {choice.user}" if choice.context else "in-cluster"
-    if choice.login and choice.login.as_user:
-        description += f", impersonating {choice.login.as_user}"
+    if choice.user_entry and choice.user_entry.as_user:
+        description += f", impersonating {choice.user_entry.as_user}"
     yield checks.passed("context", description)
 
 
@@ -172,7 +172,7 @@ def _check_expiry(app: Connection, version: str) -> Iterator[Finding]:
 def _check_permissions(info: ServerInfo, commands: Sequence[str]) -> Iterator[Finding]:
     try:
         distinct = dict.fromkeys(_without_flag(rule) for rule in permissions.of(commands))
-        denied = {rule for rule in distinct if info.denied(rule)}
+        denied = {rule for rule in distinct if info.why_denied(rule)}
     except OrchestratorError as err:
         yield _failure("permissions", err)
         return

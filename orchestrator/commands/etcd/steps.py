@@ -125,7 +125,7 @@ class DisarmAlarms(Converge):
     label = "clear the NOSPACE alarm"
 
     class Params(StepParams, frozen=True):
-        LOCK = "host"  # the run's lock is on a host's disk, because the API cannot store it
+        LOCK_LOCATION = "host"  # the run's lock is on a host's disk, because the API cannot store it
 
         members: tuple[str, ...]  # the nodes of all members
         after: str  # the ID of the step that must run first
@@ -150,7 +150,7 @@ class DisarmAlarms(Converge):
                 f"{facts.share:.0%} of the quota is in use, so etcd would raise the alarm again immediately",
                 "delete objects, or raise --quota-backend-bytes in etcd's manifest or unit\n"
                 f"to see what uses the space: {suggest.orchestrator('etcd verify last --deep')}",
-                until=step.params.after,  # a preview is not blocked while that step is still to be done
+                unblocked_by=step.params.after,  # a preview is not blocked while that step is still to be done
             )
         return Needed(", ".join(facts.alarms), again=True)
 

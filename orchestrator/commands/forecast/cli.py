@@ -154,7 +154,7 @@ def forecast(
     if files:
         result = _with_file_notes(result, cast("ClusterFiles", source))
     detailed = pods or common.verbose
-    is_blocked = any(each.stops for each in result.applications)
+    is_blocked = any(each.blocks_command for each in result.applications)
     # Users rarely mean to drain all workers and leave them cordoned, so suggest --reboot instead.
     if not events and not detailed and is_blocked and _selects_every_worker(names, nodes):
         text = next_command.suggest_rolling_forecast(result)
@@ -170,7 +170,7 @@ def forecast(
 def _with_file_notes(result: NodeForecast, files: ClusterFiles) -> NodeForecast:
     """Add notes on what a forecast from saved files cannot know."""
     notes = [*files.notes(), *result.notes]
-    eviction_strategies = (strategy for by_pod in result.handlings.values() for strategy in by_pod.values())
+    eviction_strategies = (strategy for by_pod in result.eviction_strategies.values() for strategy in by_pod.values())
     if any(strategy.moves_first for strategy in eviction_strategies):  # a replacement starts before the eviction
         notes.append(_NO_DRY_RUNS)
     return replace(result, notes=tuple(notes))

@@ -34,7 +34,7 @@ def command_for_event(event: str, nodes: Sequence[str], size: WaveSize) -> sugge
 
 def suggest_rolling_forecast(forecast: NodeForecast) -> str:
     """Return the screen for a drain of all workers, which users rarely mean. Nearly all rows would say the same."""
-    blocked = count(sum(each.stops for each in forecast.applications), "workload")
+    blocked = count(sum(each.blocks_command for each in forecast.applications), "workload")
     typed = (word for argument in typed_arguments() for word in argument.args)
     why = f"A drain leaves every worker cordoned, so it would be refused for {blocked}; -v lists them."
     rolling = suggest.orchestrator("forecast", *typed, "--reboot")

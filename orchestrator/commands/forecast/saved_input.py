@@ -25,7 +25,7 @@ from orchestrator.commands.forecast.saved_objects import (
 )
 from orchestrator.commands.forecast.saved_values import TEXT_FIELDS, normalize
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.exports.layout import ENCRYPTED, LEFT_OUT
+from orchestrator.maintenance.exports.layout import ENCRYPTED_SECRET_SUFFIX, OMITTED_SECRET_SUFFIX
 from orchestrator.maintenance.exports.read_content import as_text, read_stream
 from orchestrator.maintenance.exports.read_export import (
     MANIFEST_SUFFIXES,
@@ -44,7 +44,7 @@ from orchestrator.text import names
 STDIN = Path("-")
 _SUFFIXES = (*MANIFEST_SUFFIXES, ".jsonl", ".ndjson")
 #: Secrets of an export, and the container logs of `kubectl cluster-info dump`.
-_IRRELEVANT = (ENCRYPTED, LEFT_OUT, "/logs.txt")
+_IRRELEVANT = (ENCRYPTED_SECRET_SUFFIX, OMITTED_SECRET_SUFFIX, "/logs.txt")
 _NAMESPACED = CONTROLLERS | {POD, PDB, SERVICE}
 _WATCH_EVENTS = ("ADDED", "MODIFIED", "DELETED", "BOOKMARK", "ERROR")
 

@@ -181,12 +181,14 @@ def _read_host_keys(hosts: HostPool, location: Location, *, replacing: bool) -> 
     for key in offered:
         known_hosts.check_not_revoked(hop.revoked_keys, hop.alias, key)
     states = known_hosts.key_states(
-        known_hosts.load(hop.known_files), hop.destination, hop.key_name, offered, replace=replacing
+        known_hosts.load(hop.known_files), hop.destination, hop.known_hosts_name, offered, replace=replacing
     )
     if any(state != "known" for state in states.values()):
-        known_hosts.check_writable(hop.alias, hop.new_keys)
-    file = str(hop.new_keys or "")  # the known_hosts file that receives new keys
-    statuses = (HostKeyStatus(hop.alias, hop.key_name, key.kind, key.fingerprint, states[key], file) for key in offered)
+        known_hosts.check_writable(hop.alias, hop.file_for_new_keys)
+    file = str(hop.file_for_new_keys or "")
+    statuses = (
+        HostKeyStatus(hop.alias, hop.known_hosts_name, key.kind, key.fingerprint, states[key], file) for key in offered
+    )
     return OfferedKeys(location, offered, tuple(statuses))
 
 
@@ -196,5 +198,5 @@ def trust(hosts: HostPool, offered: OfferedKeys, *, replacing: bool) -> None:
     It is an error if a line that lists several hosts conflicts with the new keys.
     """
     hop = hosts.route(offered.location)[-1]
-    path = known_hosts.check_writable(hop.alias, hop.new_keys)
-    known_hosts.trust(path, hop.key_name, offered.keys, replace=replacing, hash_names=hop.hash_names)
+    path = known_hosts.check_writable(hop.alias, hop.file_for_new_keys)
+    known_hosts.trust(path, hop.known_hosts_name, offered.keys, replace=replacing, hash_names=hop.hash_names)

@@ -32,7 +32,7 @@ def run(plan: Plan, failed_run: str, error: str, choice: Choice, *, quiet: bool)
         if step.id in finished or params.when not in _RUN_AFTER_FAILURE:
             continue
         if isinstance(params, PlayCommand.Params):
-            argv = own_command(*params.unattended(quiet=quiet))
+            argv = own_command(*params.args_without_prompt(quiet=quiet))
         else:
             argv = list(script_argv(step.params.script))
         reads_report = isinstance(params, RunShell.Params)

@@ -319,7 +319,8 @@ def _command(app: App, playbook: Playbook, task: Task, args: tuple[str, ...]) ->
         connection=tuple(connection),
         asks="--yes" in supported_flags,
         can_be_quiet="--quiet" in supported_flags,
-        turns_back=args[:2] in (("etcd", "restore"), ("etcd", "rebuild")),  # these revert etcd, including the run lock
+        reverts_etcd=args[:2]
+        in (("etcd", "restore"), ("etcd", "rebuild")),  # these revert etcd, including the run lock
     )
 
 

@@ -141,7 +141,7 @@ def rehearse(
     settings = Settings(max_nodes=max_nodes, image=node_image, repository=repository, keep=keep_cluster)
     rehearsal = Rehearsal(original, settings, SystemClock(), say)
     steps, left_out = steps_for_copy(
-        tasks, lambda name: options_of(name.split()), rehearsal.plan.names, str(rehearsal.backups)
+        tasks, lambda name: options_of(name.split()), rehearsal.plan.copy_by_node, str(rehearsal.backups)
     )
     with interrupted_by_sigterm(), rehearsal.copy() as copy:
         run = rehearsal.run(copy, steps, f"rehearsal of {what}")

@@ -27,16 +27,16 @@ READY_S = 300.0
 
 def read_production(api: ApiObjects, name: str) -> Production:
     """Read what a rehearsal needs to know about a cluster. Nothing is changed."""
-    pods = api.listed(*production.CONTROL_PLANE_PODS)
-    config = (api.found(KUBEADM_CONFIG) or {}).get("data", {}).get("ClusterConfiguration", "")
+    pods = api.list_objects(*production.CONTROL_PLANE_PODS)
+    config = (api.get_or_none(KUBEADM_CONFIG) or {}).get("data", {}).get("ClusterConfiguration", "")
     return Production(
         name=name,
-        nodes=[production.node(item, pods) for item in api.listed("/api/v1/nodes")],
+        nodes=[production.node(item, pods) for item in api.list_objects("/api/v1/nodes")],
         arguments=production.arguments(config),
         applications=[
-            production.application(kind, item) for kind, path in APPLICATIONS.items() for item in api.listed(path)
+            production.application(kind, item) for kind, path in APPLICATIONS.items() for item in api.list_objects(path)
         ],
-        budgets=[production.budget(item) for item in api.listed(BUDGETS)],
+        budgets=[production.budget(item) for item in api.list_objects(BUDGETS)],
     )
 
 
@@ -89,7 +89,7 @@ class ClusterCopy:
     def set_flags(self) -> None:
         """Copy the control plane flags: those in kubeadm's configuration, and manual edits of the manifests."""
         # It is always found: the kubeconfig of a new kind cluster has admin rights.
-        config = self._api.found(KUBEADM_CONFIG) or {}
+        config = self._api.get_or_none(KUBEADM_CONFIG) or {}
         changed = production.with_arguments(config["data"]["ClusterConfiguration"], self._original.arguments)
         self._api.merge(KUBEADM_CONFIG, {"data": {"ClusterConfiguration": changed}})
         for name, node in self._plan.nodes.items():
@@ -103,7 +103,7 @@ class ClusterCopy:
                     self._wait_until(f"{component} on {name} (with the flags of {node.name})", restarted)
 
     def _is_ready_with_flags(self, node: str, component: str, flags: Mapping[str, str]) -> bool:
-        pod = self._api.found(f"/api/v1/namespaces/kube-system/pods/{component}-{node}") or {}
+        pod = self._api.get_or_none(f"/api/v1/namespaces/kube-system/pods/{component}-{node}") or {}
         conditions = pod.get("status", {}).get("conditions", [])
         if not any(each["type"] == "Ready" and each["status"] == "True" for each in conditions):
             return False
@@ -122,11 +122,11 @@ class ClusterCopy:
             *(self._plan.renamed(_with_image(each, image)) for each in self._plan.applications),
         ]
         for namespace in dict.fromkeys(each["metadata"]["namespace"] for each in objects):
-            self._api.created("/api/v1/namespaces", {"metadata": {"name": namespace}})
+            self._api.create_if_missing("/api/v1/namespaces", {"metadata": {"name": namespace}})
         for each in objects:
             namespace = each["metadata"]["namespace"]
             plural = f"{each['kind'].lower()}s"
-            self._api.created(f"/apis/{each['apiVersion']}/namespaces/{namespace}/{plural}", each)
+            self._api.create_if_missing(f"/apis/{each['apiVersion']}/namespaces/{namespace}/{plural}", each)
 
     def wait_for_workloads(self) -> list[str]:
         """Wait until all workloads are ready. Return those that do not become ready on the copy."""
@@ -140,13 +140,13 @@ class ClusterCopy:
         return [
             f"{item['metadata']['namespace']}/{item['metadata']['name']}"
             for path in APPLICATIONS.values()
-            for item in self._api.listed(path)
+            for item in self._api.list_objects(path)
             if not _is_ready(item)
         ]
 
     def _placeholder_image(self) -> str:
         """Return an image that every node has, and that runs until it is stopped: the pause image."""
-        node = self._api.found(f"/api/v1/nodes/{next(iter(self._plan.nodes))}") or {}
+        node = self._api.get_or_none(f"/api/v1/nodes/{next(iter(self._plan.nodes))}") or {}
         images = [name for each in node["status"].get("images", []) for name in each.get("names", [])]
         return next((name for name in images if "/pause" in name and "@" not in name), "registry.k8s.io/pause:3.10")
 

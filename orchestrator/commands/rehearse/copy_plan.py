@@ -19,9 +19,9 @@ class CopyPlan:
 
     #: Node name in the copy -> the real node that it represents. Control plane nodes come first.
     nodes: Mapping[str, ProductionNode]
-    names: Mapping[str, str]  # each real node -> its copy, or the copy of a node of the same type
+    copy_by_node: Mapping[str, str]  # each real node -> its copy, or the copy of a node of the same type
     applications: Sequence[Mapping[str, Any]]  # the workloads that fit
-    left_out: int  # how many workloads do not fit
+    omitted_workload_count: int  # how many workloads do not fit
 
     @property
     def version(self) -> str:
@@ -35,7 +35,7 @@ class CopyPlan:
             return {key: self.renamed(each) for key, each in value.items()}
         if isinstance(value, (list, tuple)):
             return [self.renamed(each) for each in value]
-        return self.names.get(value, value) if isinstance(value, str) else value
+        return self.copy_by_node.get(value, value) if isinstance(value, str) else value
 
 
 def version_key(version: str) -> list[int]:
@@ -55,9 +55,9 @@ def plan(production: Production, name: str, max_nodes: int) -> CopyPlan:
     applications = _workloads_that_fit(production, MAX_PODS_PER_NODE * len(workers or control_planes))
     return CopyPlan(
         nodes=nodes,
-        names={node.name: _copy_for(node, index, nodes) for index, node in enumerate(production.nodes)},
+        copy_by_node={node.name: _copy_for(node, index, nodes) for index, node in enumerate(production.nodes)},
         applications=applications,
-        left_out=len(production.applications) - len(applications),
+        omitted_workload_count=len(production.applications) - len(applications),
     )
 
 

@@ -41,8 +41,8 @@ def result(
     """Build the result. A rehearsal passes if the run succeeds without violating a PDB."""
     control_planes = sum(node.control_plane for node in plan.nodes.values())
     not_rehearsed = list(left_out)
-    if plan.left_out:
-        not_rehearsed.append(f"{count(plan.left_out, 'workload')} that did not fit; increase --max-nodes")
+    if plan.omitted_workload_count:
+        not_rehearsed.append(f"{count(plan.omitted_workload_count, 'workload')} that did not fit; increase --max-nodes")
     problems = [f"the run exited with code {run.exit_code}"] if run.exit_code else []
     # `before`: it was already this low when the run began.
     new_shortages = [each for each in run.availability or () if not each.before]

@@ -24,7 +24,7 @@ from orchestrator.kube.objects import ApiObjects
 from orchestrator.maintenance.backup_store import encryption, retention
 from orchestrator.maintenance.backup_store.catalogue import MAX_PARALLEL_READS
 from orchestrator.maintenance.backup_store.destinations.url import subdirectory
-from orchestrator.maintenance.backup_store.records import RECORD, SHAPE, Part, Record, decode_as
+from orchestrator.maintenance.backup_store.records import FORMAT_VERSION, RECORD, Part, Record, decode_as
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, temp_directory
 from orchestrator.maintenance.exports.files import ARCHIVE
 
@@ -49,7 +49,7 @@ class ExportRecord(msgspec.Struct, frozen=True, kw_only=True):
     secrets: str  # `omit`, `encrypted` or `plain`
     data: Part  # the name, size and checksum of the archive
     recipients: tuple[str, ...] = ()  # age public keys; none if the archive is not encrypted
-    shape: int = SHAPE  # the version of the record's format
+    shape: int = FORMAT_VERSION  # the version of the record's format
     tool: str = ""  # the version of orchestrator that wrote it
 
     @property
@@ -227,7 +227,9 @@ def prune(store: Store, new: ExportRecord, policy: retention.RetentionPolicy, no
         if (export.record.cluster_id, export.record.series) == (new.cluster_id, new.series)
     ]
     good = {export.record.name for export in exports if export.record.complete and not export.problem}
-    decisions = retention.evaluate([_as_snapshot(export.record) for export in exports], policy, now, good=good)
+    decisions = retention.evaluate(
+        [_as_snapshot(export.record) for export in exports], policy, now, complete_names=good
+    )
     expired = {result.record.name for result in decisions if not result.keep}
     for record in (export.record for export in exports if export.record.name in expired):
         store.remove(record.data.file)

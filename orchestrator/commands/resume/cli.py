@@ -64,7 +64,7 @@ def resume(run: RunId, accept: Accept = None, quiet: Quiet = False, *, common: C
         document = {"kind": "RunResult", "run": outcome.run, "command": outcome.plan.kind, "outcome": "finished"}
         name = f"{outcome.run} ({display_title(outcome.plan.title)})"
         line = f"Run {name} had already finished."
-        had_work_left = bool(app.begun)
+        had_work_left = bool(app.started_journal)
         if had_work_left:
             line = f"Finished the rest of run {name} in {elapsed(outcome.took_s)}."
         verification_fields, verification_text = verification_result(outcome) if had_work_left else ({}, "")

@@ -73,9 +73,9 @@ def findings(overview: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
         ),
         FindingKind.HEALTH_CHECK_FAILING: tuple(each.check.name for each in overview.checks if each.failure),
         # Nodes that serve a different etcd cluster, or are not an endpoint of the `kubernetes` Service.
-        FindingKind.API_SERVER_DETACHED: tuple(dict.fromkeys((*overview.etcd.strays, *overview.detached))),
+        FindingKind.API_SERVER_DETACHED: tuple(dict.fromkeys((*overview.etcd.strays, *overview.detached_api_servers))),
         FindingKind.ADDONS_OUTDATED: tuple(overview.outdated_addons.versions) if overview.outdated_addons else (),
-        FindingKind.CLUSTER_EMPTY: ("no workloads",) if overview.empty else (),
+        FindingKind.CLUSTER_EMPTY: ("no workloads",) if overview.etcd_looks_empty else (),
     }
 
 

@@ -102,7 +102,7 @@ def status(
     else:
         # Treat the API server as one that has answered before, so that each attempt gives it time to come back.
         # Accessing the session also fails at once if there is no kubeconfig.
-        app.session.answered = True
+        app.session.expects_api = True
         progress = sink(common.log_format, live=False)
         cluster = wait_until_clear(lambda: status_command.status(app, checks), app.clock, progress, wait)
     if hosts:

@@ -50,8 +50,10 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
     api_servers = [pod for pod in pods if _is_api_server(pod)]
     server_flags = info.server_settings() if api_servers else []
     trial = served_trial(server_flags)
-    cluster = replace(cluster, detached=control_plane.detached_api_servers(reader, nodes, api_servers, server_flags))
-    cluster = replace(cluster, empty=control_plane.looks_empty(cluster, api_servers))
+    cluster = replace(
+        cluster, detached_api_servers=control_plane.detached_api_servers(reader, nodes, api_servers, server_flags)
+    )
+    cluster = replace(cluster, etcd_looks_empty=control_plane.looks_empty(cluster, api_servers))
     if api_servers and not trial:  # a trial keeps the old add-ons on purpose
         cluster = replace(cluster, outdated_addons=control_plane.old_addons(reader, cluster))
     return StatusReport(
@@ -65,7 +67,7 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
         stopped_runs=_stopped_runs({node.cordon.run for node in cluster.nodes if node.cordon and node.cordon.run}),
         trial=trial,
         unfinished=unfinished.without_hosts(app, info, nodes, pods, trial),
-        run=_lock_holder(app),
+        lock_holder=_lock_holder(app),
         records=_holds_and_rollouts(app),
     )
 
@@ -159,4 +161,4 @@ def last_backup(app: Connection) -> NewestBackup:
     newest = max(records_of_this_cluster(app, intact), key=lambda record: record.at, default=None)
     if newest:
         return NewestBackup(newest.name, newest.at)
-    return NewestBackup(unread="; ".join(str(err) for _, err in failed))
+    return NewestBackup(why_unreadable="; ".join(str(err) for _, err in failed))

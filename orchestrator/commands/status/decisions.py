@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from orchestrator.commands.status.schema import HoldShape, RolloutShape
 from orchestrator.kube.records import Records
 from orchestrator.maintenance.fleet.marks import is_open, marks_in
-from orchestrator.maintenance.holds.model import CLUSTER, Hold, in_force
+from orchestrator.maintenance.holds.model import CLUSTER, Hold, blocking_decision
 from orchestrator.output.bodies import build, utc
 from orchestrator.text import printable_line
 
@@ -22,13 +22,15 @@ def _shape(hold: Hold | None) -> HoldShape | None:
 
 def cluster_hold(records: Records) -> HoldShape | None:
     """Return the hold on the cluster's maintenance."""
-    return _shape(in_force(records, CLUSTER))
+    return _shape(blocking_decision(records, CLUSTER))
 
 
 def open_rollouts(records: Records) -> list[RolloutShape]:
     """Return the rollouts that are neither finished nor abandoned."""
     return [
-        build(RolloutShape, mark, name=mark.key, updated=utc(mark.at), hold=_shape(in_force(records, mark.key)))
+        build(
+            RolloutShape, mark, name=mark.key, updated=utc(mark.at), hold=_shape(blocking_decision(records, mark.key))
+        )
         for mark in marks_in(records)
         if is_open(mark, records)
     ]
@@ -36,7 +38,7 @@ def open_rollouts(records: Records) -> list[RolloutShape]:
 
 def labeled_lines(records: Records) -> Iterator[tuple[str, str]]:
     """Yield a label and a text for each hold and rollout."""
-    if hold := in_force(records, CLUSTER):
+    if hold := blocking_decision(records, CLUSTER):
         yield "maintenance", f"{hold}. To lift the hold: `{hold.continue_command}`"
     for rollout in open_rollouts(records):
         date = rollout.updated.partition("T")[0]
@@ -47,7 +49,9 @@ def labeled_lines(records: Records) -> Iterator[tuple[str, str]]:
             cluster_state += f", approved by {rollout.approved_by}"
         yield (
             "rollout",
-            printable_line(f"{rollout.name}: {in_force(records, rollout.name) or _state(rollout)}; {cluster_state}"),
+            printable_line(
+                f"{rollout.name}: {blocking_decision(records, rollout.name) or _state(rollout)}; {cluster_state}"
+            ),
         )
 
 

@@ -6,7 +6,7 @@ from orchestrator.kube import permissions as need
 _PODS = (*need.rules("", "pods", "list"), *need.rules("policy", "poddisruptionbudgets", "list"), *need.CONTROLLERS)
 #: The Leases of the lock, and of holds and rollouts. Without a namespace, so that `status` needs only one role.
 _LOCK = (
-    *need.rules(*need.LEASE_KIND, "get", name=need.NAME, optional=True),
+    *need.rules(*need.LEASE_KIND, "get", name=need.RUN_LOCK_NAME, optional=True),
     *need.rules(*need.LEASE_KIND, "get", name=need.RECORDS_NAME, optional=True),
 )
 _API_SERVERS = need.rules("discovery.k8s.io", "endpointslices", "list", optional=True)

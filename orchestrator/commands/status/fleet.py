@@ -40,7 +40,7 @@ def show_fleet(clusters: Sequence[FleetCluster], common: Common, *, check: bool)
             version=report.overview.server_version,
             summary=output.summary(report.overview),
             attention="; ".join(filter(None, (*map(str, report.unfinished), problems))),
-            run=report.run,
+            run=report.lock_holder,
             hold=decisions.cluster_hold(report.records),
             rollouts=decisions.open_rollouts(report.records),
         )

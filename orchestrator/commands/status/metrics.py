@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from orchestrator.commands.status.attention import findings
 from orchestrator.commands.status.overview import LockHolder, StatusReport
 from orchestrator.maintenance.fleet.marks import is_open, marks_in
-from orchestrator.maintenance.holds.model import CLUSTER, Hold, in_force
+from orchestrator.maintenance.holds.model import CLUSTER, Hold, blocking_decision
 from orchestrator.output.prometheus import gauge
 
 PREFIX = "orchestrator_status_"
@@ -20,7 +20,7 @@ def render(status: StatusReport, stopped_since: Mapping[str, float] | None = Non
     """
     cluster = {"context": status.context or "in-cluster"}
     credentials_expire = None if status.credentials.renews else status.credentials.expires
-    holders = [status.run] if status.run else []
+    holders = [status.lock_holder] if status.lock_holder else []
     metrics = (
         ("timestamp_seconds", "When the cluster was read.", [(cluster, status.at)]),
         (
@@ -85,4 +85,4 @@ def _progress(run: LockHolder) -> str:
 def _holds(records: Mapping[str, str]) -> Iterator[Hold]:
     """Return the holds on the cluster, and on its unfinished rollouts."""
     rollouts = {mark.key for mark in marks_in(records) if is_open(mark, records)}
-    return filter(None, (in_force(records, subject) for subject in (CLUSTER, *sorted(rollouts))))
+    return filter(None, (blocking_decision(records, subject) for subject in (CLUSTER, *sorted(rollouts))))

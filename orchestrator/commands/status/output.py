@@ -90,8 +90,8 @@ def _summary_fields(result: StatusReport) -> Iterator[tuple[str, str]]:
     yield "version", f"API server {overview.server_version or 'unknown'}, kubelet {_kubelet_versions(overview)}"
     if result.trial:
         yield "trial", trials.describe(result.trial, at)
-    if result.run:
-        yield "run", describe_run(result.run)
+    if result.lock_holder:
+        yield "run", describe_run(result.lock_holder)
     yield from decisions.labeled_lines(result.records)
     yield "nodes", _nodes_line(overview)
     yield "applications", _applications_line(overview)
@@ -115,7 +115,7 @@ def _checks_line(overview: Overview) -> str:
 def _details(overview: Overview, max_rows: int | None, *, wide: bool) -> dict[str, list[str]]:
     """Return the sections that only `-v` shows."""
     unschedulable = [f"{n.node.name}: {'; '.join(n.obstacles)}" for n in overview.nodes if n.obstacles]
-    empty = [f"{n.node.name}: {why_empty}" for n in overview.nodes if (why_empty := n.empty)]
+    empty = [f"{n.node.name}: {why_empty}" for n in overview.nodes if (why_empty := n.why_empty)]
     return {
         "UNSCHEDULABLE NODES": bullets(limited(unschedulable, max_rows)),
         "EMPTY NODES": bullets(limited(empty, max_rows)),
@@ -134,7 +134,7 @@ def _unfinished(states: Iterable[Unfinished]) -> list[str]:
 
 
 def _backup_line(last: NewestBackup, at: float) -> str:
-    if error := last.unread:
+    if error := last.why_unreadable:
         return f"unknown: {error}"
     return f"{ago(at - last.at)} ago, {last.name}" if last.at is not None else "none on this machine"
 
@@ -190,13 +190,13 @@ def _etcd_line(etcd: EtcdOverview) -> str:
         details = [f"{sum(member.ready for member in etcd.members)} of {count(len(etcd.members), 'member')} ready"]
     else:
         details = ["its members are not visible in the API"]
-    if etcd.without:
-        details.append(f"no member on {names(etcd.without)}")
+    if etcd.nodes_without_member:
+        details.append(f"no member on {names(etcd.nodes_without_member)}")
     if etcd.strays:
         details.append(f"a different cluster on {names(etcd.strays)}")
-    if etcd.answers is None:
+    if etcd.api_check_passes is None:
         details.append("the API server's etcd check cannot be read")
-    elif not etcd.answers:
+    elif not etcd.api_check_passes:
         details.append("the API server's etcd check fails")
     return f"{_ETCD[etcd.health]} ({', '.join(details)})"
 
@@ -250,7 +250,7 @@ def _blocking_line(pdb: BlockingBudget) -> str:
 
 
 def _control_plane_problems(overview: Overview) -> Iterator[str]:
-    if overview.empty:
+    if overview.etcd_looks_empty:
         yield (
             "the API server that answered has no workloads and no control plane nodes: its etcd member may have lost "
             f"its data, and started an empty cluster. To check: {suggest.orchestrator('etcd status')}"
@@ -258,7 +258,7 @@ def _control_plane_problems(overview: Overview) -> Iterator[str]:
     for node in overview.etcd.strays:
         repair = suggest.orchestrator("etcd replace-member", node)
         yield f"node {node} serves a different etcd cluster, whose writes will be lost. To repair it: {repair}"
-    for node in overview.detached:
+    for node in overview.detached_api_servers:
         if node not in overview.etcd.strays:
             yield (
                 f"the API server on {node} is not an endpoint of the kubernetes Service: it has just stopped, or it "
@@ -431,8 +431,8 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
         etcd=build(
             schema.EtcdShape,
             overview.etcd,
-            api_server_check=overview.etcd.answers,
-            control_planes_without=overview.etcd.without,
+            api_server_check=overview.etcd.api_check_passes,
+            control_planes_without=overview.etcd.nodes_without_member,
         ),
         certificates=schema.CertificatesShape(
             iso(status.server_expires),
@@ -440,13 +440,13 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
         ),
         backup=schema.BackupShape(iso(status.backup.at), status.backup.name),
         trial=trials.document(status.trial),
-        run=status.run,
+        run=status.lock_holder,
         hold=decisions.cluster_hold(status.records),
         rollouts=decisions.open_rollouts(status.records),
-        detached_api_servers=list(overview.detached),
+        detached_api_servers=list(overview.detached_api_servers),
         outdated_kube_proxy=str(addons.kube_proxy) if addons and addons.kube_proxy else None,
         outdated_core_dns=str(addons.coredns) if addons and addons.coredns else None,
-        empty=overview.empty,
+        empty=overview.etcd_looks_empty,
         health_checks=[
             schema.HealthCheckShape(each.check.name, not each.failure, list(each.problems.values()), each.error)
             for each in overview.checks
@@ -481,7 +481,7 @@ def _node(state: NodeState, reboot: RebootNeed | None) -> schema.NodeShape:
         node,
         ready_since=iso(node.ready_since),
         cordon=_cordon(state.cordon) if state.cordon else None,
-        empty=state.empty or None,
+        empty=state.why_empty or None,
         reboot=reboot,
     )
 

@@ -56,7 +56,7 @@ class NodeState:
     obstacles: tuple[str, ...]  # what keeps new pods off the node; empty if it can take workloads
     pods: int  # the number of pods that have not finished
     applications: int  # the number of applications with a pod here, including DaemonSets
-    empty: str  # why only DaemonSet pods and static pods run here; "" if others do
+    why_empty: str  # why only DaemonSet pods and static pods run here; "" if others do
     placements: tuple[Placement, ...]  # why its pods run here; only for control plane nodes
     blocking_taints: str = ""  # the taint with which Kubernetes keeps pods off this Ready node, or ""
 
@@ -124,9 +124,9 @@ class EtcdOverview:
     """The state of etcd according to the API. The members themselves are only queried with `--hosts`."""
 
     health: EtcdHealth
-    answers: bool | None  # the result of the API server's etcd check; None if unknown
+    api_check_passes: bool | None  # the result of the API server's etcd check; None if unknown
     members: tuple[EtcdMember, ...]
-    without: tuple[str, ...]  # control plane nodes without an etcd pod, if others have one
+    nodes_without_member: tuple[str, ...]  # control plane nodes without an etcd pod, if others have one
     strays: tuple[str, ...] = ()  # nodes that serve a different etcd cluster; only known with `--hosts`
 
 
@@ -146,9 +146,11 @@ class Overview:
     missing: tuple[MissingPods, ...] = ()  # applications with fewer pods than desired
     left_behind: tuple[Pod, ...] = ()  # pods that a drain detached from their ReplicaSets and did not evict
     checks: tuple[CheckResult, ...] = ()  # the user's health checks, and the built-in ones that apply
-    detached: tuple[str, ...] = ()  # nodes whose API server is ready, but is no endpoint of the `kubernetes` Service
+    detached_api_servers: tuple[
+        str, ...
+    ] = ()  # nodes whose API server is ready, but is no endpoint of the `kubernetes` Service
     outdated_addons: OutdatedAddons | None = None
-    empty: bool = False  # the API server that answered seems to have a new, empty etcd
+    etcd_looks_empty: bool = False  # the API server that answered seems to have a new, empty etcd
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +159,7 @@ class NewestBackup:
 
     name: str = ""  # the name of the snapshot; "" without one
     at: float | None = None  # when the snapshot was taken, in seconds since the epoch; None without one
-    unread: str = ""  # why the directory cannot be read, or ""
+    why_unreadable: str = ""  # why the directory cannot be read, or ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,7 +190,7 @@ class StatusReport:
     stopped_runs: Mapping[str, str] = field(default_factory=dict)
     trial: Trial | None = None  # the upgrade that is on trial
     unfinished: tuple[Unfinished, ...] = ()  # in the order in which they have to be resolved
-    run: LockHolder | None = None  # None if no run holds the lock, or this user may not read it
+    lock_holder: LockHolder | None = None  # None if no run holds the lock, or this user may not read it
     records: Mapping[str, str] = field(default_factory=dict)  # holds and rollouts
 
 
@@ -214,7 +216,7 @@ def overview(
     all_applications = applications(active_pods, all_workloads, owners)
     missing_counts = {}
     for application in all_applications:
-        if count := application.missing(now):
+        if count := application.missing_pod_count(now):
             missing_counts[application.identity] = count
     under_replicated = [pod for pod in active_pods if owners.identity(pod) in missing_counts]
     blocking_budgets, overlapping = _pdb_problems(tuple(budgets), active_pods, under_replicated)
@@ -249,7 +251,7 @@ def _node(node: Node, pods: Sequence[Pod], owners: Owners, server_version: str, 
         obstacles=node_obstacles,
         pods=len(pods),
         applications=len({owners.identity(p) for p in pods if not p.mirror}),
-        empty=_why_empty(pods, node_obstacles),
+        why_empty=_why_empty(pods, node_obstacles),
         placements=_placements(node, pods) if node.control_plane else (),
         blocking_taints=blocking_taints(node, now),
     )
@@ -364,7 +366,7 @@ def _explain_blocking(budget: Budget, unready: tuple[str, ...], *, lacks_pods: b
         closed_budget = ClosedBudget(corrected_why)
     can_evict_unready = budget.always_allow_unhealthy and unready
     why = f"{closed_budget.why}; unready pods can still be evicted" if can_evict_unready else closed_budget.why
-    return BlockingBudget(budget, why, never=closed_budget.never, unready=unready)
+    return BlockingBudget(budget, why, never=closed_budget.is_permanent, unready=unready)
 
 
 def _etcd(pods: Iterable[Pod], nodes: Sequence[Node], *, answers: bool | None) -> EtcdOverview:
@@ -378,7 +380,9 @@ def _etcd(pods: Iterable[Pod], nodes: Sequence[Node], *, answers: bool | None) -
     if rancher.distribution(nodes):  # k3s or RKE2: roles say which servers have a member
         static_pods = {m.node: m for m in members}
         members = tuple(_rancher_member(n, static_pods.get(n.name)) for n in nodes if rancher.ETCD_ROLE in n.roles)
-        return EtcdOverview(_etcd_health(members, without=(), answers=answers), answers, members, without=())
+        return EtcdOverview(
+            _etcd_health(members, without=(), answers=answers), answers, members, nodes_without_member=()
+        )
     hosts = {m.node for m in members}
     # If no node has a member, etcd is external, and none is missing.
     without = tuple(n.name for n in nodes if n.control_plane and members and n.name not in hosts)

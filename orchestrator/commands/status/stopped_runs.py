@@ -33,7 +33,7 @@ def stopped_since(app: Connection) -> dict[str, float]:
 
 def without_leftover_lock(status: StatusReport) -> StatusReport:
     """Leave out the expired lock of a killed run that has nothing left to resume. Only the next run removes it."""
-    holder = status.run
-    if holder and not holder.active and any(run.id == holder.id and run.over for run in runs.listing()):
-        return replace(status, run=None)
+    holder = status.lock_holder
+    if holder and not holder.active and any(run.id == holder.id and run.nothing_to_resume for run in runs.listing()):
+        return replace(status, lock_holder=None)
     return status

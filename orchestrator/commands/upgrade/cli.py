@@ -1,6 +1,6 @@
 """`upgrade plan`, `upgrade apply` and `upgrade finish`.
 
-`prepared.unaccepted` are the blocking findings that --accept does not cover. A hop is one version on the way to the
+A hop is one version on the way to the
 target. `with_tried_data` checks that each new version can read a copy of the data, and `with_checked_flags` that it
 knows the component flags that the upgrade keeps.
 """
@@ -107,7 +107,7 @@ def plan(
     if common.output.for_people:
         say("")
     show(common.output, report.document(prepared, past_durations), text)
-    if prepared.unaccepted:
+    if prepared.blocking_findings:
         if hint := _resume_hint(app):
             say(hint)
         raise typer.Exit(REFUSED)
@@ -205,10 +205,10 @@ def _upgrade(
     if prepared.blocked_by_trial:
         worst_finding = prepared.findings[0]
         raise Refused(f"{worst_finding.text}; nothing was changed", remedy=worst_finding.remedy)
-    if try_data and not prepared.unaccepted:
+    if try_data and not prepared.blocking_findings:
         prepared = with_tried_data(app, prepared, options.accept, log, fetch=not dry_run)
         prepared = with_checked_flags(app.reader, prepared, options.accept)
-    if prepared.unaccepted:
+    if prepared.blocking_findings:
         raise _refusal(app, prepared)
     if text := findings_to_show(app, prepared.findings, prepared.accepted):
         say(f"\n{text}")
@@ -226,8 +226,8 @@ def _upgrade(
 
 
 def _refusal(app: App, prepared: PreparedUpgrade) -> Refused:
-    why, remedy = refusal(prepared.unaccepted)
-    flags = accept_flags(prepared.unaccepted)
+    why, remedy = refusal(prepared.blocking_findings)
+    flags = accept_flags(prepared.blocking_findings)
     if prepared.loses_edits:
         remedy = "to keep the edits, upgrade with this command:"
         flags = (KEEP_EDITS,)

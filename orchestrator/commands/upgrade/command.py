@@ -60,7 +60,7 @@ def prepare(
     refuse_unfinished(app.reader, _COMMANDS[options.trial], control_planes, nodes, as_findings=_REPORTED_AS_FINDINGS)
 
     # First, because other work on the hosts would change what the checks read.
-    reboots = options.hosts is not None and options.hosts.policy is not RebootPolicy.NEVER
+    reboots = options.host_updates is not None and options.host_updates.policy is not RebootPolicy.NEVER
     rebooting = selected if reboots else ()
     host_findings = check_hosts(app, selected, options.accept, say, rebooting=rebooting, require_reachable=False)
     at_once = len(selected) if options.strategy == "all-at-once" else options.max_unavailable
@@ -133,10 +133,10 @@ def _prepare_services(inputs: UpgradeInputs, options: UpgradeOptions) -> Prepare
         current=upgrade.current,
         hops=upgrade.path,
         findings=findings,
-        unaccepted=all_checks.blocking(findings, options.accept, upgrades=bool(upgrade.path or upgrade.etcd)),
+        blocking_findings=all_checks.blocking(findings, options.accept, upgrades=bool(upgrade.path or upgrade.etcd)),
         accepted=all_checks.waived(findings, options.accept),
         strategy=options.strategy,
-        why=why,
+        strategy_reason=why,
         plan=upgrade.plan,
         behind=upgrade.behind,
         services=upgrade.services,

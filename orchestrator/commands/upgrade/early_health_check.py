@@ -58,6 +58,6 @@ def _leader_problems(reader: ClusterReader, lease_ages: LeaseAge) -> tuple[str, 
         return (f"cannot read the leader election Leases: {err}",)
     problems = []
     for name, lease in leases.items():
-        if lease and lease_ages.age_s(name, lease, LEADER_LEASE_S) > LEADER_LEASE_S:
+        if lease and lease_ages.observe_age_s(name, lease, LEADER_LEASE_S) > LEADER_LEASE_S:
             problems.append(f"{name} has no leader")
     return tuple(problems)

@@ -53,7 +53,7 @@ def read_edits(
     kubeadm = min(usable, key=lambda each: by_name[each.node].kubeadm or ())  # the closest to the addons' version
     host = by_name[kubeadm.node]
     user_patches = nodes[kubeadm.node].patches
-    skips_disabled = all(hop.to.line >= _SKIPS_DISABLED_SINCE for hop in path)
+    skips_disabled = all(hop.to.major_minor >= _SKIPS_DISABLED_SINCE for hop in path)
     try:
         return _with_addons(edits, kubeadm, host, configuration, user_patches, skips_disabled=skips_disabled)
     except (FactUnreadable, HostError) as err:
@@ -66,13 +66,14 @@ def _compare_node(reader: ClusterReader, host: HostFacts, kubelet_config: str, p
         edits = survey.compare_kubelet(files, kubelet_config)
         if not host.control_plane:
             return _ComparedNode(edits)
-        # `host.kubeadm` and `host.server` are the versions of kubeadm and of the API server; `line` is (major, minor).
-        if host.kubeadm is None or (host.server and host.kubeadm.line < host.server.line):
-            problem = f"kubeadm is {host.kubeadm or 'not installed'}, but the API server is {host.server}"
-            remedy = f"install kubeadm {host.server} on {host.node}"
+        if host.kubeadm is None or (
+            host.api_server_version and host.kubeadm.major_minor < host.api_server_version.major_minor
+        ):
+            problem = f"kubeadm is {host.kubeadm or 'not installed'}, but the API server is {host.api_server_version}"
+            remedy = f"install kubeadm {host.api_server_version} on {host.node}"
             return _ComparedNode(edits | FoundEdits(problem=problem, remedy=remedy))
         kubeadm = survey.kubeadm_of(reader, host.node, str(host.kubeadm), files)
-        return _ComparedNode(survey.compare_static_pods(kubeadm, files) | edits, kubeadm, files.patches)
+        return _ComparedNode(survey.compare_static_pods(kubeadm, files) | edits, kubeadm, files.user_patches)
     except (FactUnreadable, HostError) as err:
         return _ComparedNode(FoundEdits(problem=str(err), remedy=err.remedy))
 

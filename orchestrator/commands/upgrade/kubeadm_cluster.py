@@ -1,6 +1,6 @@
 """Read what the upgrade of a kubeadm cluster depends on: hosts, etcd, available versions, and preflight facts.
 
-The `line` of a version is its (major, minor). A version is offered if a repository or `--files` has it.
+A version is offered if a repository or `--files` has it.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ def _check_supported(hosts: Mapping[str, HostFacts], cluster_services: ClusterSe
 
 
 def _current_version(hosts: Mapping[str, HostFacts], control_planes: Sequence[str]) -> Version:
-    versions = {name: hosts[name].server for name in control_planes}
+    versions = {name: hosts[name].api_server_version for name in control_planes}
     unknown = [name for name, version in versions.items() if version is None]
     if unknown or not control_planes:
         raise Refused(
@@ -135,7 +135,7 @@ def find_path(
     """Return the upgrade path, and the next minor version if no repository offers it."""
     offered = _offered_versions(packages, wanted)
     missing_minor = ""
-    if not options.to and wanted.line not in {version.line for version in offered}:
+    if not options.to and wanted.major_minor not in {version.major_minor for version in offered}:
         missing_minor = minor(wanted)
         wanted = cluster.current  # upgrade to the newest patch of the current minor version
     # The current version is a valid target even if it is no longer offered.
@@ -170,7 +170,7 @@ def _offered_versions(packages: NodePackages, wanted: Version) -> set[Version]:
         versions = {version for offer in by_minor.values() for version in offer.versions}
         by_node.append(versions)
     common = set.intersection(*by_node) if by_node else set()
-    if any(version.line == wanted.line for version in common):
+    if any(version.major_minor == wanted.major_minor for version in common):
         return common
     return set().union(*by_node)
 

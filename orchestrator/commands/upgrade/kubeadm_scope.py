@@ -21,7 +21,7 @@ from orchestrator.errors import Refused
 from orchestrator.kube.versions import (
     Stage,
     UpgradePath,
-    downgrade,
+    downgrade_error,
     minor,
 )
 from orchestrator.maintenance.components.addons import OutdatedAddons
@@ -52,15 +52,15 @@ def find_scope(inputs: UpgradeInputs, options: UpgradeOptions, cluster: KubeadmC
     app = inputs.app
     inputs.log("Reading --files" if options.files else "Checking the package repositories")
     wanted = parse_target(options.to, cluster.current)
-    if wanted.line < cluster.current.line:
-        raise downgrade(cluster.current, wanted)
+    if wanted.major_minor < cluster.current.major_minor:
+        raise downgrade_error(cluster.current, wanted)
 
     # New workers get the same packages as the control plane nodes, so the old workers' repositories do not matter.
     replaces_workers = options.strategy == "replace"
     installing = cluster.control_planes if replaces_workers else cluster.selected
     hosts = [cluster.hosts[name] for name in installing if name in cluster.hosts]
     # If all nodes use packages, `--files` can only be meant for an etcd that runs as a systemd service.
-    files_are_for_etcd = inputs.services.of(ETCD) and all(host.source != FILES.name for host in hosts)
+    files_are_for_etcd = inputs.services.of(ETCD) and all(host.install_method != FILES.name for host in hosts)
     kubernetes_options = replace(options, files=()) if files_are_for_etcd else options
     offers.check_files_given(hosts, kubernetes_options.files)
     files = ReleaseFiles(options.files, inputs.log)

@@ -74,7 +74,7 @@ def check_through_api(app: Connection, options: UpgradeOptions) -> ApiOnlyPlan:
             managed_by, reported, target=None, findings=(), unchecked=("anything: the API server's version is unknown",)
         )
     wanted = parse_target(options.to, current)
-    is_downgrade = wanted.line < current.line
+    is_downgrade = wanted.major_minor < current.major_minor
     target = None if is_downgrade else wanted
     findings = list(_skew(nodes, current, target))
     unchecked = list(_NEED_HOSTS)
@@ -101,7 +101,7 @@ def _skew(nodes: Sequence[Node], current: Version, target: Version | None) -> It
     parsed = ((node.name, versions.parse(node.kubelet_version)) for node in nodes)
     kubelets = [Component("kubelet", name, version) for name, version in parsed if version]
     server_by_check = {"Skew": current}
-    if target and target.line > current.line:
+    if target and target.major_minor > current.major_minor:
         server_by_check["SkewOnTheWay"] = Version(current.major, current.minor + 1, 0)
     for check, server in server_by_check.items():
         for violation in versions.violations([Component("kube-apiserver", "", server), *kubelets]):

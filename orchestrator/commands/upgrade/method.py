@@ -26,7 +26,7 @@ class WorkerBatch:
 
     nodes: Sequence[str]
     following: Sequence[str]  # the next batch, if it may be prepared meanwhile
-    soaking: Sequence[str] = ()  # the canaries, if this is their last batch and others follow
+    canaries_to_soak: Sequence[str] = ()  # the canaries, if this is their last batch and others follow
 
 
 class UpgradeMethod(ABC):
@@ -75,7 +75,7 @@ class UpgradeMethod(ABC):
         others = workers[self.options.canary :]
         canary_batches = self._split(canaries)
         if canaries and others:
-            canary_batches[-1] = replace(canary_batches[-1], soaking=canaries)
+            canary_batches[-1] = replace(canary_batches[-1], canaries_to_soak=canaries)
         return canary_batches + self._split(others)
 
     def _split(self, workers: Sequence[str]) -> list[WorkerBatch]:
@@ -98,7 +98,7 @@ class UpgradeMethod(ABC):
         if upgraded and self.options.soak_s:
             self.build.wave([self.steps.soak_control_plane(upgraded[0])])
 
-    def pause(self, after: str, node: str) -> None:
+    def pause_if_requested(self, after: str, node: str) -> None:
         """Add the pause that the user asked for, if this is its stage and the plan has none yet."""
         if self.pause_after == after:
             self.pause_after = ""

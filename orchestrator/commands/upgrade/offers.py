@@ -35,7 +35,7 @@ class KubeadmChecks:
 
 def check_files_given(hosts: Sequence[HostFacts], locations: Sequence[str]) -> None:
     """Raise if hosts need `--files` and it is missing, or the other way round."""
-    without_packages = [host.node for host in hosts if host.source == FILES.name]
+    without_packages = [host.node for host in hosts if host.install_method == FILES.name]
     if without_packages and not locations:
         remedy = f"say where the new binaries are: --files https://dl.k8s.io/release\nor {FORMS}"
         if len(without_packages) < len(hosts):
@@ -58,16 +58,15 @@ def read_offers(
 
     def ask(node: str, minor_version: str) -> AvailablePackages:
         host = by_name[node]
-        if host.source == FILES.name:
+        if host.install_method == FILES.name:
             versions = {version: str(version) for version in versions_in_files if minor(version) == minor_version}
-            return AvailablePackages(versions, error="", absent=not versions)
+            return AvailablePackages(versions, error="", not_released=not versions)
         try:
-            return parse_available(reader.ask(host.node, SOURCES[host.source].offers, minor_version))
+            return parse_available(reader.ask(host.node, SOURCES[host.install_method].offers, minor_version))
         except OrchestratorError as err:
             return AvailablePackages(versions={}, error=str(err))
 
-    # `host.source` is apt, dnf or files. `host.sources` lists the files that configure Kubernetes repositories.
-    nodes_with_source = [host.node for host in hosts if host.sources or host.source == FILES.name]
+    nodes_with_source = [host.node for host in hosts if host.repository_files or host.install_method == FILES.name]
     answers = run_all(list(product(nodes_with_source, minors)), lambda pair: ask(*pair))
     offers: dict[str, dict[str, AvailablePackages]] = {node: {} for node in by_name}
     for node in nodes_with_source:
@@ -81,7 +80,7 @@ def files_to_send(
     """Return the verified files that a host without packages gets for each version of the upgrade path."""
     # kubeadm upgrades kube-proxy and CoreDNS for the whole cluster, so unselected nodes need their images, too.
     files_were_given = bool(files.shown)
-    if host.source != FILES.name or not files_were_given:
+    if host.install_method != FILES.name or not files_were_given:
         return {}
     staged = {}
     for hop in path:
@@ -100,16 +99,19 @@ def run_kubeadm_checks(
     offer = offers[host.node].get(minor(to))
     if offer is None or to not in offer.versions:
         return KubeadmChecks()  # the finding PackageVersion covers that
-    source = SOURCES[host.source]
+    source = SOURCES[host.install_method]
     args = (minor(to), offer.versions[to], str(to))
     # This check is expected to fail on a node that is a container.
     ignored = kubeadm.SYSTEM_VERIFICATION if host.layout.container else ""
     upload = {"stdin": Path(files.binary("kubeadm", to, host.architecture).path)} if source is FILES else {}
     try:
-        answer = reader.ask(host.node, source.preflight, *args, offer.with_key, ignored, **upload)
+        answer = reader.ask(host.node, source.preflight, *args, offer.renewed_key, ignored, **upload)
     except OrchestratorError as err:
         return KubeadmChecks(problem=str(err))
     errors, problem = kubeadm.parse_preflight(answer)
     return KubeadmChecks(
-        errors, problem, images=kubeadm.parse_required_images(answer), images_problem=kubeadm.parse_unlisted(answer)
+        errors,
+        problem,
+        images=kubeadm.parse_required_images(answer),
+        images_problem=kubeadm.parse_image_list_error(answer),
     )

@@ -38,10 +38,10 @@ class UpgradeOptions(MaintenanceOptions):
     files: tuple[str, ...] = ()  # where to find the binaries for hosts without packages
     workers: WorkerOrder = WorkerOrder.EACH_HOP
     pause_after: str = ""  # one of `PAUSES`, or ""
-    hosts: HostOptions | None = None  # OS updates and reboots; None for neither
+    host_updates: HostOptions | None = None  # OS updates and reboots; None for neither
     patches: str = ""  # a directory on the nodes with the user's kubeadm patches
     keep_edits: bool = False  # carry manual edits over with patches
-    renews: bool = True  # kubeadm renews certificates
+    renews_certificates: bool = True  # kubeadm renews certificates
     close_connections: bool = True  # close connections to an API server or etcd that is shutting down
     kubeadm_timeout_s: float = KUBEADM_S  # kubeadm is killed after this time
     trial: TrialPhase = TrialPhase.NONE

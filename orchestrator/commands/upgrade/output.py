@@ -16,7 +16,7 @@ from orchestrator.maintenance.findings import finding_list
 from orchestrator.maintenance.host_updates import output as systems
 from orchestrator.maintenance.rolling.durations import Durations, last_duration
 from orchestrator.output.bodies import build
-from orchestrator.output.console import verb
+from orchestrator.output.console import step_label
 from orchestrator.output.text import wrapped
 from orchestrator.text import elapsed, names
 
@@ -28,7 +28,7 @@ def document(upgrade: PreparedUpgrade, durations: Durations) -> schema.UpgradePl
         upgrade,
         current=str(upgrade.current),
         hops=[schema.HopShape(str(hop.to), hop.workers) for hop in upgrade.hops],
-        strategy_why=upgrade.why,
+        strategy_why=upgrade.strategy_reason,
         services=services.document(upgrade.services),
         etcd_hops=[str(version) for version in upgrade.etcd],
         findings=finding_list(upgrade.findings, upgrade.accepted),
@@ -39,7 +39,7 @@ def document(upgrade: PreparedUpgrade, durations: Durations) -> schema.UpgradePl
             for step in lane.steps
         ],
         trial=trials.document(upgrade.trial),
-        hosts=systems.document(upgrade.work) if upgrade.work.targets else None,
+        hosts=systems.document(upgrade.host_updates) if upgrade.host_updates.targets else None,
     )
 
 
@@ -65,7 +65,7 @@ def _describe_all(steps: Sequence[Step[Any]], plan: Plan, durations: Durations) 
 
 
 def _describe(step: Step[Any], plan: Plan, durations: Durations) -> str:
-    text = verb(step.action)
+    text = step_label(step.action)
     id_suffix = step.id.partition(":")[2]  # the component of a switch, or the stage of a hook
     if step.action == "packages.prefetch" and not step.params.images:
         text = "download packages"

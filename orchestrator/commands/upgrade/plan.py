@@ -22,7 +22,7 @@ def upgrade(method: UpgradeMethod, path: Sequence[Stage]) -> Plan:
             method.soak_control_plane()
         for batch in batches:
             method.upgrade_workers(stage.to, batch.nodes, next_workers=batch.following)
-            method.pause("first-worker", batch.nodes[0])
-            method.soak(batch.soaking)
+            method.pause_if_requested("first-worker", batch.nodes[0])
+            method.soak(batch.canaries_to_soak)
     method.end(path)
     return method.build.plan("upgrade", method.title(path))

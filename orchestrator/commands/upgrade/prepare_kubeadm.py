@@ -61,10 +61,10 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
         kubeadm_cluster.situation(
             app, plan, inputs.survey, scope.cluster, scope.keys.packages, scope.files, scope.path
         ),
-        readiness=inputs.host_findings,
+        host_findings=inputs.host_findings,
         missing_minor=scope.missing_minor,
         at_once=options.strategy == "all-at-once",
-        renews=options.renews,
+        renews_certificates=options.renews_certificates,
         skips_etcd=options.trial is TrialPhase.BEGIN,
         edits=edits,
         keeps_edits=options.keeps_edits,
@@ -75,13 +75,13 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
         current=cluster.current,
         hops=scope.path,
         findings=findings,
-        unaccepted=all_checks.blocking(findings, options.accept, upgrades=bool(scope.path or scope.etcd.path)),
+        blocking_findings=all_checks.blocking(findings, options.accept, upgrades=bool(scope.path or scope.etcd.path)),
         accepted=all_checks.waived(findings, options.accept),
         strategy=options.strategy,
-        why=strategy_why,
+        strategy_reason=strategy_why,
         plan=plan,
         behind=() if scope.path else kubeadm_cluster.older_nodes(scope.cluster),
-        work=work,
+        host_updates=work,
         services=scope.etcd.layout.services,
         etcd=scope.etcd.path,
         trial=trial,
@@ -121,9 +121,11 @@ def _read_hosts(app: Connection, options: UpgradeOptions, scope: UpgradeScope) -
     if scope.path:
         hosts = [cluster.hosts[node.name] for node in nodes]
         edits = read_edits(app.reader, hosts, cluster.configuration, scope.path, options.patches)
-    if not options.hosts:
+    if not options.host_updates:
         return edits, HostWork()
-    return edits, read_work(app.reader, nodes, options.hosts, cluster.control_planes, leading_nodes(cluster.etcd))
+    return edits, read_work(
+        app.reader, nodes, options.host_updates, cluster.control_planes, leading_nodes(cluster.etcd)
+    )
 
 
 def _build_plan(
@@ -165,15 +167,20 @@ def _upgrade_nodes(
         is_control_plane = name in cluster.control_planes
         is_selected = name in cluster.selected
         node = UpgradeNode(
-            name, is_control_plane, etcd=False, etcd_leader=name in leaders, upgrade=is_selected, host=task_of.get(name)
+            name,
+            is_control_plane,
+            etcd=False,
+            etcd_leader=name in leaders,
+            selected=is_selected,
+            os_work=task_of.get(name),
         )
         if host := cluster.hosts.get(name):  # otherwise it is unreachable, which is a finding
             node = replace(
                 node,
                 etcd="etcd" in host.manifests,
                 uses_own_api_server=not is_control_plane or host.uses_own_api_server,
-                at=host.installed_version,
-                packages=host.source != FILES.name,
+                installed_version=host.installed_version,
+                packages=host.install_method != FILES.name,
                 container=host.layout.container,
                 files=offers.files_to_send(host, files, path, upgraded=is_selected),
             )
@@ -190,10 +197,10 @@ def _held_by_trial(cluster: KubeadmCluster, trial: Trial, options: UpgradeOption
         current=cluster.current,
         hops=(),
         findings=found,
-        unaccepted=found,
+        blocking_findings=found,
         accepted=(),
         strategy=options.strategy,
-        why="",
+        strategy_reason="",
         plan=plan,
         trial=trial,
     )

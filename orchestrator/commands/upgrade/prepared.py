@@ -28,15 +28,15 @@ class PreparedUpgrade:
 
     current: Version  # the version of the oldest API server
     hops: UpgradePath
-    findings: tuple[Finding, ...]  # all findings, worst first; `unaccepted` has those that block the upgrade
-    unaccepted: tuple[Finding, ...]
+    findings: tuple[Finding, ...]  # all findings, worst first; `blocking_findings` has those that block the upgrade
+    blocking_findings: tuple[Finding, ...]
     accepted: tuple[str, ...]
-    strategy: str  # if `auto` chose it, `why` has the reason
-    why: str
+    strategy: str  # if `auto` chose it, `strategy_reason` has the reason
+    strategy_reason: str
     plan: Plan
     #: If there is nothing to do: unselected nodes that are older than `current`, with their versions.
     behind: tuple[str, ...] = ()
-    work: HostWork = field(default_factory=HostWork)  # OS updates and reboots
+    host_updates: HostWork = field(default_factory=HostWork)  # OS updates and reboots
     services: tuple[HostService, ...] = ()  # the components that run as systemd services
     etcd: tuple[Version, ...] = ()  # the upgrade path of etcd, if it runs as a service
     trial: Trial | None = None  # the trial in progress
@@ -54,7 +54,7 @@ class PreparedUpgrade:
         return replace(
             self,
             findings=worst_first([*self.findings, *new_findings]),
-            unaccepted=worst_first([*self.unaccepted, *unaccepted(new_findings, accept)]),
+            blocking_findings=worst_first([*self.blocking_findings, *unaccepted(new_findings, accept)]),
             accepted=tuple(
                 sorted({*self.accepted, *(finding.check for finding in new_findings if finding.check in accept)})
             ),
@@ -63,7 +63,7 @@ class PreparedUpgrade:
     @property
     def loses_edits(self) -> bool:
         """Whether the upgrade is blocked by edits that `--keep-edits` would keep."""
-        return any(finding.remedy == KEEP_HINT for finding in self.unaccepted)
+        return any(finding.remedy == KEEP_HINT for finding in self.blocking_findings)
 
     @property
     def renews_keys(self) -> bool:
@@ -73,7 +73,7 @@ class PreparedUpgrade:
     @property
     def idle(self) -> bool:
         """Whether there is nothing to do."""
-        return not self.hops and not self.etcd and self.work.idle and not self.renews_keys
+        return not self.hops and not self.etcd and self.host_updates.idle and not self.renews_keys
 
     @property
     def blocked_by_trial(self) -> bool:

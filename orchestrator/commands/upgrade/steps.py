@@ -2,7 +2,7 @@
 
 Both run as a job: a command that continues on the host if the connection breaks. In the facts, `job_state` is `absent`
 until the job starts and `ended` once it has exited, and `succeeded` means that its exit code was 0.
-A version's `line` is its major and minor number. In a trial, the new control plane emulates the previous minor version.
+In a trial, the new control plane emulates the previous minor version.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class UpgradeWithKubeadm(Converge):
         accept: tuple[str, ...]  # names of kubeadm's preflight checks that may fail
         options: tuple[str, ...]  # extra kubeadm flags
         after: dict[str, str]  # control plane node -> the ID of the step that upgrades it
-        kubeadm: str  # the ID of the step that installs kubeadm
+        install_step_id: str = msgspec.field(name="kubeadm")  # the ID of the step that installs kubeadm
         limit_s: float  # kubeadm is killed after this time
         close_connections: bool = True  # close connections to an API server or etcd that is shutting down
         #: The minor version that the static pods have to emulate afterwards; "" for none, None if it does not matter.
@@ -88,7 +88,7 @@ class UpgradeWithKubeadm(Converge):
             **msgspec.structs.asdict(static_pods.static_pod_versions(host, job)),
             control_plane=host.control_plane,
             kubeadm=str(host.kubeadm or ""),
-            kubelet={"installed": str(host.kubelet or ""), "running": str(host.running or "")},
+            kubelet={"installed": str(host.kubelet or ""), "running": str(host.running_kubelet_version or "")},
             servers=_server_versions(reader, step.params.control_planes),
             emulated={} if step.params.emulated is None else emulated_versions(host.manifests),
         )
@@ -106,8 +106,8 @@ class UpgradeWithKubeadm(Converge):
             return Blocked(
                 f"{step.node}: cannot upgrade to {version} because kubeadm is {facts.kubeadm or 'not installed'}",
                 f"resume the run to install kubeadm {version}, or install it on {step.node} yourself",
-                until=step.params.kubeadm,
-                then=work,
+                unblocked_by=step.params.install_step_id,
+                preview_reason=work,
             )
         return _check_version_skew(facts, step, version, work) or Needed(work + _earlier_attempt(facts))
 
@@ -294,7 +294,7 @@ def _earlier_attempt(facts: StaticPodVersions) -> str:
 
 def _server_versions(reader: ClusterReader, control_planes: Iterable[str]) -> dict[str, str]:
     """Return each node's API server version: the older of manifest and process, or "" if it has neither."""
-    return {name: str(packages.host_facts(reader, name).server or "") for name in control_planes}
+    return {name: str(packages.host_facts(reader, name).api_server_version or "") for name in control_planes}
 
 
 def _check_version_skew(
@@ -313,12 +313,12 @@ def _check_version_skew(
                 "must be within one minor version of each other",
                 f"first upgrade {name} to within one minor version of {version}",
             )
-        if not facts.control_plane and server.line < version.line:
+        if not facts.control_plane and server.major_minor < version.major_minor:
             return Blocked(
                 f"{step.node}: cannot upgrade a worker to {version} while the API server on {name} is {server}",
                 f"upgrade {name} first",
-                until=step.params.after.get(name, ""),
-                then=work,
+                unblocked_by=step.params.after.get(name, ""),
+                preview_reason=work,
             )
     return None
 
@@ -341,7 +341,7 @@ class UpgradeKubelet(Converge):
 
         after: dict[str, str]  # control plane node -> the ID of the step that upgrades it
         drain: DrainParams  # the parameters of the node's drain
-        drained: str  # the ID of the drain step
+        drain_step_id: str = msgspec.field(name="drained")  # the ID of the drain step
         close_connections: bool = True  # close connections to an API server or etcd that is shutting down
 
     class Facts(KubeletFacts, frozen=True, kw_only=True):
@@ -370,12 +370,12 @@ class UpgradeKubelet(Converge):
         work = f"kubelet {facts.running or 'not running'} to {version}"
         for name, text in facts.servers.items():
             server = parse(text)
-            if server is None or server.line < version.line:
+            if server is None or server.major_minor < version.major_minor:
                 return Blocked(
                     f"{step.node}: kubelet {version} would be newer than {name}'s API server ({text or 'unknown'})",
                     f"upgrade {name} first",
-                    until=step.params.after.get(name, ""),
-                    then=work,
+                    unblocked_by=step.params.after.get(name, ""),
+                    preview_reason=work,
                 )
         if not facts.unschedulable:
             reason = f"{step.node} is no longer cordoned"
@@ -384,7 +384,10 @@ class UpgradeKubelet(Converge):
         else:
             return Needed(work)
         return Blocked(
-            reason, "resume the run to cordon and drain the node again", until=step.params.drained, then=work
+            reason,
+            "resume the run to cordon and drain the node again",
+            unblocked_by=step.params.drain_step_id,
+            preview_reason=work,
         )
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -397,7 +400,7 @@ def kubelet_state(reader: ClusterReader, step: Step[Any]) -> KubeletFacts:
     """Read the step's packages, the status of its command, and which kubelet runs."""
     host = packages.host_facts(reader, step.node)
     state = msgspec.structs.asdict(packages.package_state(reader, step))
-    return KubeletFacts(**state, running=str(host.running or ""), replaced=host.replaced)
+    return KubeletFacts(**state, running=str(host.running_kubelet_version or ""), replaced=host.kubelet_binary_replaced)
 
 
 def install_and_restart(
@@ -406,7 +409,7 @@ def install_and_restart(
     """Install the step's packages. If that restarts an etcd member, first wait until quorum does not depend on it."""
     # The first start of a kubelet with another minor version restarts static pods.
     running = parse(facts.running)
-    if running is None or running.line != packages.target_version(step).line:
+    if running is None or running.major_minor != packages.target_version(step).major_minor:
         wait_for_quorum_without(writer, step, facts.job_state, run)
         announce_api_downtime(step, run)
     run.guard()

@@ -1,6 +1,6 @@
 """What an upgrade or a rollback will do, on one screen: for its confirmation, and for `upgrade plan`.
 
-An upgrade has one hop for each version on its path. Its `work` is the OS updates and reboots that come with it.
+An upgrade has one hop for each version on its path.
 In a trial, the new control plane emulates the previous minor version, so it can still be rolled back.
 """
 
@@ -155,12 +155,12 @@ def nothing_to_do(upgrade: PreparedUpgrade) -> str:
 
 
 def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> list[str]:
-    lines = [host_updates_output.text(upgrade.work, durations), ""] if upgrade.work.targets else []
+    lines = [host_updates_output.text(upgrade.host_updates, durations), ""] if upgrade.host_updates.targets else []
     lines += wrapped(f"{_title(upgrade, cluster)} ({estimated_duration(upgrade.plan, durations)})", _HANGING_INDENT)
     lines += [*outline(upgrade.plan), *services.etcd_line(upgrade.services, upgrade.etcd)]
-    chosen_automatically = bool(upgrade.why)
+    chosen_automatically = bool(upgrade.strategy_reason)
     if chosen_automatically or upgrade.strategy != "rolling":
-        note = upgrade.why or _STRATEGY_NOTES.get(upgrade.strategy, "")
+        note = upgrade.strategy_reason or _STRATEGY_NOTES.get(upgrade.strategy, "")
         lines += _labelled("Strategy", f"{upgrade.strategy} ({note})" if note else upgrade.strategy)
     lines += _labelled("API downtime", _api_downtime(upgrade))
     lines += _labelled("Workload downtime", _workload_downtime(upgrade.findings))
@@ -215,18 +215,18 @@ def _title(upgrade: PreparedUpgrade, cluster: str) -> str:
 
 def _verdict(upgrade: PreparedUpgrade, apply: Suggestion, *, verbose: bool) -> list[str]:
     lines = [] if verbose else [_verbose_hint(upgrade.findings)]
-    if not upgrade.unaccepted:
+    if not upgrade.blocking_findings:
         warnings = group_findings(f for f in upgrade.findings if f.severity is Severity.WARNING)
         caveat = f", with {count(len(warnings), 'warning')}" if warnings else ""
         return [*lines, f"Ready to upgrade{caveat}.", f"Next: {apply}"]
     lines += wrapped(
-        f"Not ready to upgrade: blocked by {', '.join(_finding_names(upgrade.unaccepted))}.", _HANGING_INDENT
+        f"Not ready to upgrade: blocked by {', '.join(_finding_names(upgrade.blocking_findings))}.", _HANGING_INDENT
     )
     if upgrade.loses_edits:
         lines.append(f"To keep the edits: {replace(apply, args=(*apply.args, KEEP_EDITS))}")
     else:
         lines.append("Next: fix the problems above, then run this command again.")
-    if flags := accept_flags(upgrade.unaccepted):
+    if flags := accept_flags(upgrade.blocking_findings):
         args = [word for flag in flags for word in flag.split()]
         lines.append(f"To upgrade anyway: {replace(apply, args=(*apply.args, *args))}")
     return lines
@@ -261,7 +261,7 @@ def _api_downtime(upgrade: PreparedUpgrade) -> str:
         outages.append(f"15-45s{each} while {single.where} is upgraded")
     elif restarts and "EtcdQuorum" in by_check:
         outages.append("up to a minute each time an etcd member restarts")
-    rebooting_nodes = upgrade.work.outages  # only those whose reboot takes the API down
+    rebooting_nodes = upgrade.host_updates.outages  # only those whose reboot takes the API down
     if rebooting_nodes:
         outages.append(f"while {names(list(rebooting_nodes), _MAX_NAMES)} reboots")
     outages += _address_outages(upgrade.api_address, upgrade.plan)

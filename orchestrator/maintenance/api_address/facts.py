@@ -50,7 +50,7 @@ class HostAddresses:
     enabled: bool  # keepalived starts at a boot
     paused: bool  # this program has stopped keepalived, and a timer will start it
     #: keepalived would take the address after a boot, whether or not the API server is up.
-    takes_blindly: bool
+    preempts_without_health_check: bool
     priority: VrrpPriority | None  # None unless the priority alone decides whether keepalived takes the address
     interfaces: frozenset[str]  # with their alternative names; empty if they are unknown
 
@@ -91,7 +91,7 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
         keepalived_runs=runs,
         enabled=parts.text("enabled") == "enabled",
         paused=paused,
-        takes_blindly=preempts and not has_health_check,
+        preempts_without_health_check=preempts and not has_health_check,
         priority=_priority(tokens),
         interfaces=frozenset(_INTERFACE_NAME.findall(parts.text("links"))),
     )
@@ -168,7 +168,9 @@ class ApiAddress:
     holders: tuple[str, ...]  # the nodes that have it now
     managers: Mapping[str, str]  # node -> the program that would put the address there
     configured: tuple[str, ...] = ()  # the nodes whose keepalived has the address, even if it is stopped
-    blind: tuple[str, ...] = ()  # the nodes whose keepalived may take it before their API server is up
+    nodes_ignoring_api_health: tuple[
+        str, ...
+    ] = ()  # the nodes whose keepalived may take it before their API server is up
 
     def successors(self, node: str) -> tuple[str, ...]:
         """Return the other nodes that can hold the address."""
@@ -205,7 +207,11 @@ def _locate_address(address: str, port: int, hosts: Mapping[str, HostAddresses])
         holders=tuple(node for node, host in hosts.items() if address in host.assigned),
         managers={node: host.managers[address] for node, host in hosts.items() if address in host.managers},
         configured=tuple(configured),
-        blind=tuple(node for node, host in competing.items() if host.takes_blindly or _always_wins(node, competing)),
+        nodes_ignoring_api_health=tuple(
+            node
+            for node, host in competing.items()
+            if host.preempts_without_health_check or _always_wins(node, competing)
+        ),
     )
 
 

@@ -32,7 +32,7 @@ def describe(address: ApiAddress | None, stopping: Collection[str], *, reboots: 
         lines.append(f"API downtime: until {address.address} moves away from {holders[0]}, which cannot hand it over.")
     elif holders:
         lines.append(f"API downtime: while {holders[0]} is down, because no other node can hold {address.address}.")
-    taking_too_early = [node for node in address.blind if node in stopping]
+    taking_too_early = [node for node in address.nodes_ignoring_api_health if node in stopping]
     if reboots and taking_too_early:
         lines.append(
             f"API downtime: possible after the boot of {names(taking_too_early)}, where keepalived may take "

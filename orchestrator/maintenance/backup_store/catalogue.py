@@ -47,10 +47,10 @@ class Catalogue:
 
     url: str
     snapshots: tuple[StoredSnapshot, ...]  # those with a record, newest first
-    unread: tuple[tuple[str, str], ...] = ()  # file -> why it is not a valid record
-    strays: tuple[str, ...] = ()  # `.db` and `.recovery.tar` files without a record
+    invalid_records: tuple[tuple[str, str], ...] = ()  # file -> why it is not a valid record
+    files_without_record: tuple[str, ...] = ()  # `.db` and `.recovery.tar` files without a record
     #: Snapshots from other tools, newest first. Commands accept their file names.
-    unrecorded: tuple[StoreEntry, ...] = ()
+    foreign_snapshots: tuple[StoreEntry, ...] = ()
 
 
 def all_copies(catalogues: Iterable[Catalogue]) -> Iterator[StoredSnapshot]:
@@ -82,9 +82,9 @@ def read(store: ReadOnlyStore) -> Catalogue:
     return Catalogue(
         store.url,
         snapshots=tuple(sorted(snapshots, key=lambda s: (-s.record.at, s.record.name))),
-        unread=tuple(invalid_records),
-        strays=tuple(sorted(strays)),
-        unrecorded=tuple(sorted(foreign, key=lambda file: (-file.modified, file.name))),
+        invalid_records=tuple(invalid_records),
+        files_without_record=tuple(sorted(strays)),
+        foreign_snapshots=tuple(sorted(foreign, key=lambda file: (-file.modified, file.name))),
     )
 
 

@@ -21,7 +21,13 @@ import pyrage  # type: ignore[import-untyped]
 from orchestrator.compression import import_zstd
 from orchestrator.errors import SnapshotInvalid, StoreError
 from orchestrator.maintenance.backup_store.destinations.base import readable
-from orchestrator.maintenance.backup_store.keys import ENCRYPTED, Identity, Recipient, parse_recipient, read_identities
+from orchestrator.maintenance.backup_store.keys import (
+    AGE_HEADERS,
+    Identity,
+    Recipient,
+    parse_recipient,
+    read_identities,
+)
 from orchestrator.maintenance.backup_store.records import Part
 from orchestrator.paths import fsync_directory, fsync_file
 
@@ -92,8 +98,8 @@ def unpack(
     The target is a new file, or an open and empty one, such as one in memory.
     """
     with _OutputFile(target, source=source, limit_bytes=limit_bytes) as sink, _open(source) as file:
-        header = file.read(max(map(len, ENCRYPTED)))
-        encrypted = header.startswith(ENCRYPTED)
+        header = file.read(max(map(len, AGE_HEADERS)))
+        encrypted = header.startswith(AGE_HEADERS)
         file.seek(0)
         keys = read_identities(source, identities) if encrypted else []
         writer = _Decompressor(sink, source) if compressed else sink

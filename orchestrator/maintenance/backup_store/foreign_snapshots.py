@@ -16,7 +16,7 @@ from pathlib import Path
 from orchestrator.errors import BadUsage, SnapshotInvalid
 from orchestrator.maintenance.backup_store import encryption
 from orchestrator.maintenance.backup_store.destinations.base import PIECE_BYTES, save
-from orchestrator.maintenance.backup_store.keys import ENCRYPTED
+from orchestrator.maintenance.backup_store.keys import AGE_HEADERS
 
 #: No database is larger. Source: etcd, "System limits": 8 GiB is the suggested maximum.
 LIMIT_BYTES = 64 << 30
@@ -41,19 +41,19 @@ def looks_like_snapshot(name: str) -> bool:
 
 def is_packed(path: Path) -> bool:
     """Return whether a file is encrypted, compressed or an archive."""
-    return _first_bytes(path).startswith((*ENCRYPTED, *_OPENERS, *_ARCHIVES, _ZSTD_MAGIC))
+    return _first_bytes(path).startswith((*AGE_HEADERS, *_OPENERS, *_ARCHIVES, _ZSTD_MAGIC))
 
 
 def _first_bytes(path: Path) -> bytes:
     with path.open("rb") as file:
-        return file.read(max(map(len, ENCRYPTED)))
+        return file.read(max(map(len, AGE_HEADERS)))
 
 
 def unpack(path: Path, directory: Path, identities: Sequence[Path] = ()) -> Path:
     """Decrypt and decompress a file into `directory`. Return the new file, or `path` if it is plain."""
     header = _first_bytes(path)
     plain = directory / f"{path.name}.plain"
-    if header.startswith(ENCRYPTED):
+    if header.startswith(AGE_HEADERS):
         if not identities:
             raise BadUsage(f"{path} is encrypted", remedy="pass the private key with --identity FILE")
         encryption.unpack(path, plain, compressed=False, identities=identities, limit_bytes=LIMIT_BYTES)

@@ -14,7 +14,7 @@ from orchestrator.errors import BadUsage, SnapshotInvalid
 from orchestrator.text import decode_text
 
 #: The beginning of encrypted files. Source: age-encryption.org/v1, "The header" and "ASCII armor".
-ENCRYPTED = (b"age-encryption.org/v1\n", b"-----BEGIN AGE ENCRYPTED FILE-----")
+AGE_HEADERS = (b"age-encryption.org/v1\n", b"-----BEGIN AGE ENCRYPTED FILE-----")
 _AGE_IDENTITY_PREFIX = "AGE-SECRET-KEY-1"
 _PKCS8 = b"-----BEGIN PRIVATE KEY-----"
 _PRIVATE_KEY_PREFIXES = ("AGE-SECRET-KEY-", "AGE-PLUGIN-", "-----BEGIN")
@@ -27,7 +27,7 @@ Recipient: TypeAlias = object
 Identity: TypeAlias = object
 
 
-def check_recipients(texts: Sequence[str]) -> tuple[str, ...]:
+def resolve_recipients(texts: Sequence[str]) -> tuple[str, ...]:
     """Return the public keys, without duplicates and without the comments of SSH keys.
 
     Args:
@@ -103,7 +103,7 @@ def _identities_in(path: Path) -> list[Identity]:
     with contextlib.suppress(UnicodeDecodeError):
         content = "\n".join([*decode_text(content).strip().splitlines(), ""]).encode()
     try:
-        is_pem_key = content.startswith(b"-----BEGIN") and not content.startswith(ENCRYPTED)
+        is_pem_key = content.startswith(b"-----BEGIN") and not content.startswith(AGE_HEADERS)
         if is_pem_key:
             return [pyrage.ssh.Identity.from_buffer(_to_openssh(content) if content.startswith(_PKCS8) else content)]
         lines = [line.strip() for line in content.decode("ascii", errors="replace").splitlines()]
@@ -116,7 +116,7 @@ def _identities_in(path: Path) -> list[Identity]:
             f"cannot use the identity in {path}: {err}",
             remedy="use an age key (AGE-SECRET-KEY-1…), or an ed25519 or RSA SSH key, without a passphrase",
         ) from err
-    if content.startswith(ENCRYPTED):
+    if content.startswith(AGE_HEADERS):
         raise BadUsage(
             f"{path} is itself encrypted", remedy=f"decrypt it into memory first: age -d {path} >/dev/shm/id"
         )

@@ -18,7 +18,7 @@ from orchestrator.errors import SnapshotInvalid
 from orchestrator.maintenance.snapshot_format.snapshot import Peer
 
 #: The version of the format. Records with a higher number are refused.
-SHAPE = 1
+FORMAT_VERSION = 1
 RECORD = ".json"
 DATA = ".db"
 RECOVERY = ".recovery.tar"
@@ -82,7 +82,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     sha256: str
     data: Part
     members: tuple[Peer, ...]
-    shape: int = SHAPE
+    shape: int = FORMAT_VERSION
     run: str = ""  # the run that took it; "" if there was none
     storage: str = ""  # the version of its data; "" before etcd 3.6
     compact_revision: int = 0  # 0 if nothing was compacted
@@ -157,7 +157,7 @@ def encode(record: msgspec.Struct) -> bytes:
 class _RecordVersion(msgspec.Struct):
     """The fields that records of every version have."""
 
-    shape: int = SHAPE
+    shape: int = FORMAT_VERSION
     tool: str = ""
 
 
@@ -182,7 +182,7 @@ def decode_as(kind: type[T], content: bytes, where: str, what: str) -> T:
     with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError):
         # If even the version cannot be decoded, the full decoding below reports the error.
         version = decoder(_RecordVersion).decode(content)
-        if version.shape > SHAPE:
+        if version.shape > FORMAT_VERSION:
             raise SnapshotInvalid(
                 f"{where} was written by a newer version of orchestrator ({version.tool})",
                 remedy="upgrade to that version or a newer one",

@@ -71,7 +71,7 @@ class RetentionResult:
 
     record: Record
     keep: bool
-    rules: tuple[str, ...]
+    reasons: tuple[str, ...]
 
 
 def evaluate(
@@ -80,7 +80,7 @@ def evaluate(
     now: float,
     *,
     unfinished: Collection[str] = (),
-    good: Collection[str],
+    complete_names: Collection[str],
 ) -> tuple[RetentionResult, ...]:
     """Decide which snapshots to keep. The order of `records` does not matter; the result is newest first.
 
@@ -99,7 +99,7 @@ def evaluate(
         policy: What to keep.
         now: Seconds since the epoch.
         unfinished: Runs that have not completed. The snapshots taken before their changes are kept.
-        good: The names of the snapshots whose files are all present.
+        complete_names: The names of the snapshots whose files are all present.
 
     Source: etcd `server/etcdserver/api/membership`: a member's id is a hash of its peer URLs and the cluster token, the
     cluster's id one of its members' ids; `etcdutl snapshot restore` needs a new token.
@@ -111,7 +111,7 @@ def evaluate(
         groups.setdefault(_cluster_key(record), []).append(record)
     results = {}
     for cluster, group in groups.items():
-        complete = [record for record in group if record.name in good]
+        complete = [record for record in group if record.name in complete_names]
         good_names = {record.name for record in complete if record.drill is None or record.drill.ok}
         results[cluster] = _evaluate_cluster(group, policy, now, unfinished, good_names)
     return tuple(results[_cluster_key(record)][record.name] for record in newest_first)
@@ -154,13 +154,13 @@ def _evaluate_cluster(
         name = record.name
         reasons = reasons_to_keep[name]
         if name in deleted_by_limit and name not in spared_for_minimum:
-            results[name] = RetentionResult(record, keep=False, rules=(deleted_by_limit[name],))
+            results[name] = RetentionResult(record, keep=False, reasons=(deleted_by_limit[name],))
         elif name in added_for_minimum or name in spared_for_minimum:
-            results[name] = RetentionResult(record, keep=True, rules=(*reasons, f"minimum {policy.minimum}"))
+            results[name] = RetentionResult(record, keep=True, reasons=(*reasons, f"minimum {policy.minimum}"))
         elif reasons:
-            results[name] = RetentionResult(record, keep=True, rules=reasons)
+            results[name] = RetentionResult(record, keep=True, reasons=reasons)
         else:
-            results[name] = RetentionResult(record, keep=False, rules=("no rule keeps it",))
+            results[name] = RetentionResult(record, keep=False, reasons=("no rule keeps it",))
     return results
 
 

@@ -105,25 +105,25 @@ def prepare(app: Connection, options: BackupRequest, log: Callable[[str], None])
         recovery=request.recovery and bool(request.recipients) and not _api_servers_are_services(etcd),
         recovery_node=api_server_hosts[0] if api_server_hosts else "",  # "" means `node`
         hosts=recorded_hosts(app, etcd.hosts, etcd.unreached),
-        servers=api_server_hosts,
+        api_server_hosts=api_server_hosts,
         unfinished=unfinished_runs(),
         superseded=obsolete_plans,
-        abandoned=_plans_with_files_on_hosts(app, etcd, earlier),
-        used=_vanished_directories(request.destinations),
-        lock=lock_node,
+        leftovers_on_hosts=_plans_with_files_on_hosts(app, etcd, earlier),
+        vanished_directories=_vanished_directories(request.destinations),
+        lock_node=lock_node,
     )
     return planner.backup(request_with_facts)
 
 
 def _separate_api_server_hosts(etcd: Etcd, node: str) -> tuple[str, ...]:
     """If `node` is a dedicated etcd host, return the API servers' hosts, which have the cluster's keys."""
-    api_server_hosts = tuple(name for name, host in etcd.hosts.items() if host.etcd_servers)
+    api_server_hosts = tuple(name for name, host in etcd.hosts.items() if host.api_server_etcd_urls)
     return () if node in api_server_hosts else api_server_hosts
 
 
 def _resolve_options(options: BackupRequest) -> BackupRequest:
     """Check the options without using the cluster. Return them with recipients and destinations resolved."""
-    recipients = keys.check_recipients(options.recipients)
+    recipients = keys.resolve_recipients(options.recipients)
     urls = destinations(options.destinations)
     _check_syntax(options.keep, urls)
     return replace(options, recipients=recipients, destinations=urls)
@@ -164,7 +164,7 @@ def unfinished_runs() -> tuple[str, ...]:
     """Return the runs whose snapshots must be kept: those that have not completed, and those of open trials."""
     listed = runs.listing()
     upgrades = runs.journals(run for run in listed if run.id.startswith(("upgrade-", "rollback-")))
-    return (*(run.id for run in listed if not run.over), *_open_trials(upgrades))
+    return (*(run.id for run in listed if not run.nothing_to_resume), *_open_trials(upgrades))
 
 
 def _open_trials(upgrades: Iterable[journal.Contents]) -> list[str]:
@@ -251,7 +251,7 @@ def _restore_tool_warnings(reader: ClusterReader, etcd: Etcd) -> Iterator[str]:
 
 def _api_servers_are_services(etcd: Etcd) -> bool:
     """Whether an API server is a systemd unit or a bare process. A recovery set only covers kubeadm's files."""
-    return any("kube-apiserver" in (*host.units, *host.loose) for host in etcd.hosts.values())
+    return any("kube-apiserver" in (*host.units, *host.unmanaged_components) for host in etcd.hosts.values())
 
 
 def _alarm_member_id(alarm: str) -> str:
@@ -511,7 +511,7 @@ def prune(
                 continue
         complete = {copy.record.name for copy in stored if copy.is_complete}
         decisions = retention.evaluate(
-            [copy.record for copy in stored], policy, now, unfinished=unfinished_runs(), good=complete
+            [copy.record for copy in stored], policy, now, unfinished=unfinished_runs(), complete_names=complete
         )
         if not dry_run:
             store.tidy(_LEFTOVER_S, now)

@@ -110,12 +110,12 @@ def _has_member(host: EtcdHost) -> bool:
 
 
 def _has_api_server(host: EtcdHost) -> bool:
-    return bool(host.etcd_servers)
+    return bool(host.api_server_etcd_urls)
 
 
 def _knows_roles(cluster: Topology) -> bool:
     """Return whether any source other than --via says which hosts are control plane nodes."""
-    named = {host.name for host in cluster.named}
+    named = {host.name for host in cluster.via_hosts}
     if any(host.name not in named for host in cluster.control_planes):
         return True
     return any(node.control_plane for node in cluster.nodes)
@@ -129,7 +129,7 @@ def _query_hosts(cluster: Topology, names: Sequence[str], record: Record | None)
     if not only_named_hosts:
         hosts, unreached = etcd_status.add_service_hosts(cluster, hosts, unreached)
     known_cas = _known_cas(app, record)
-    named = {host.name for host in cluster.named}
+    named = {host.name for host in cluster.via_hosts}
     # If no host has a known CA, the cluster's CA may have been replaced, so all hosts are kept.
     if any(host.ca_sha256 in known_cas for host in hosts.values()):
         for name, host in list(hosts.items()):
@@ -173,7 +173,7 @@ def ensure_address_known(
         if match := _find_address(app, node, usable_record):
             host, source = match
         elif chosen:
-            (host,) = cluster.named
+            (host,) = cluster.via_hosts
             source = "its name"
         else:
             err.remedy += "\nor pass --via HOST with a control plane node, or --here to use this machine"

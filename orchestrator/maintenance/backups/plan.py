@@ -45,27 +45,27 @@ class BackupRequest:
 
     unfinished: tuple[str, ...] = ()  # runs that have not completed. Their snapshots are kept
     superseded: tuple[str, ...] = ()  # plans of failed runs whose files are no longer needed
-    abandoned: tuple[tuple[str, str], ...] = ()  # node and plan of failed runs that left files on that node
-    used: tuple[str, ...] = ()  # directories that received an earlier backup, but no longer exist
+    leftovers_on_hosts: tuple[tuple[str, str], ...] = ()  # node and plan of failed runs that left files on that node
+    vanished_directories: tuple[str, ...] = ()  # directories that received an earlier backup, but no longer exist
     #: The node whose disk holds the run's lock while the API is down or rejects writes, as during an alarm. All runs
     #: then use the same node. "" if the lock is a Lease.
-    lock: str = ""
+    lock_node: str = ""
     hosts: tuple[RecordedHost, ...] = ()  # for the snapshot's record
     recovery_node: str = ""  # the control plane node that provides the recovery set; "" for `node`
-    servers: tuple[str, ...] = ()  # hosts with an API server, if `node` has none
+    api_server_hosts: tuple[str, ...] = ()  # hosts with an API server, if `node` has none
 
 
 def backup(request: BackupRequest) -> Plan:
     staged_snapshot = f"staging/{request.name}.db"
     staged_recovery_set = f"staging/{request.name}.recovery.tar" if request.recovery else ""
-    lock_params: dict[str, Any] = {"without_api": True, "lock": request.lock} if request.lock else {}
+    lock_params: dict[str, Any] = {"without_api": True, "lock_node": request.lock_node} if request.lock_node else {}
     build = PlanBuilder(plan=request.name)
 
     def in_order() -> Iterator[Step[Any]]:
         step = partial(build.step, request.node)
         if request.superseded:
             yield step(steps.SupersedeBackups.Params(plans=request.superseded), FILE_S)
-        for node, plan in request.abandoned:
+        for node, plan in request.leftovers_on_hosts:
             # The builder fills in this plan's name, but the files to delete belong to the failed plan.
             tidy = build.step(node, TidyHost.Params(), FILE_S, mark=f"/{plan}")
             yield replace(tidy, params=TidyHost.Params(plan=plan))
@@ -73,7 +73,7 @@ def backup(request: BackupRequest) -> Plan:
             file=staged_snapshot,
             reason=request.reason,
             hosts=request.hosts,
-            control_planes=request.servers,
+            control_planes=request.api_server_hosts,
             **lock_params,
         )
         yield step(snapshot, SNAPSHOT_S)
@@ -88,7 +88,7 @@ def backup(request: BackupRequest) -> Plan:
             recipients=request.recipients,
             level=request.level,
             pin=request.pin,
-            used=request.used,
+            vanished_directories=request.vanished_directories,
             file=staged_snapshot,
             recovery=staged_recovery_set,
             destinations=request.destinations,
@@ -119,8 +119,8 @@ def backup(request: BackupRequest) -> Plan:
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Plan the cleanup of a backup's temporary files. Stored snapshots stay."""
-    lock = next((s.params.lock for s in plan.steps_of(TakeSnapshot.Params)), "")
-    build = PlanBuilder(of_run=run, without_api=bool(lock), lock=lock)
+    lock = next((s.params.lock_node for s in plan.steps_of(TakeSnapshot.Params)), "")
+    build = PlanBuilder(of_run=run, without_api=bool(lock), lock_node=lock)
     cleanup_steps: list[Step[Any]] = [*plan.steps_of(steps.UnstageFiles.Params), *plan.steps_of(TidyHost.Params)]
     if history.has_started and cleanup_steps:
         build.wave([build.step(step.node, step.params, step.timeout_s) for step in cleanup_steps])

@@ -20,10 +20,10 @@ from orchestrator.errors import BackupError, OrchestratorError, SnapshotInvalid
 from orchestrator.maintenance.backups import recovery_set
 from orchestrator.maintenance.backups.recovery_set import (
     CONFIGMAPS,
+    ETCDUTL_PATH,
     LAYOUT,
     MANIFESTS,
-    SIGNED,
-    TOOL,
+    PER_NODE_CERTIFICATES,
     NewMember,
     RecoverySetInfo,
 )
@@ -173,7 +173,7 @@ def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMem
     with tarfile.open(fileobj=archive, mode="w") as tar:
         for path, file in sorted(source.files.items()):
             is_host_file = path.startswith("/")
-            is_recreated_by_kubeadm = path in SIGNED or _is_kubeconfig(path)
+            is_recreated_by_kubeadm = path in PER_NODE_CERTIFICATES or _is_kubeconfig(path)
             if not is_host_file or is_recreated_by_kubeadm:
                 continue
             target = path
@@ -184,7 +184,7 @@ def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMem
                 target = f"{aside}/{path.rpartition('/')[2]}"
             _add(tar, f"{HOST}{target}", file)
         if tool := source.info.restore_tool:
-            _add(tar, TOOL, replace(source.files[tool], mode=0o700, uid=0, gid=0))
+            _add(tar, ETCDUTL_PATH, replace(source.files[tool], mode=0o700, uid=0, gid=0))
         _add(tar, CONFIGURATION, ArchivedFile(recovery_set.init_configuration(source.info, node).encode()))
     return archive.getvalue()
 

@@ -26,8 +26,8 @@ PKI = HostLayout().pki
 MANIFESTS = "/etc/kubernetes/manifests"
 #: The paths of kubeadm's ConfigMaps, the restore tool and etcdctl in the set. All others are absolute host paths.
 CONFIGMAPS = "configmaps.yaml"
-TOOL = "tools/etcdutl"
-CLIENT = "tools/etcdctl"
+ETCDUTL_PATH = "tools/etcdutl"
+ETCDCTL_PATH = "tools/etcdctl"
 #: The host's `HostLayout` as JSON. Earlier releases ignore files in `tools`, and their sets do not have this one.
 LAYOUT = "tools/layout.json"
 #: Files that kubeadm cannot create again. Source: kubeadm's documentation, "Manual certificate distribution".
@@ -50,7 +50,7 @@ _CA_KEYS = frozenset(path for path in SHARED if path.endswith("ca.key"))
 _STACKED_ETCD_FILES = frozenset((f"{MANIFESTS}/etcd.yaml", f"{PKI}/etcd/ca.crt", f"{PKI}/etcd/ca.key"))
 #: Per-node certificates and keys, which kubeadm creates on each node. Source: `kubeadm init phase certs all`,
 #: 1.36.
-SIGNED = tuple(
+PER_NODE_CERTIFICATES = tuple(
     f"{PKI}/{name}.{end}"
     for name in (
         "apiserver",
@@ -186,11 +186,11 @@ def parse_set(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) ->
 
 
 def _restore_tool(etcd: Manifest, paths_in_set: Collection[str]) -> str:
-    if TOOL in paths_in_set:
-        return TOOL
+    if ETCDUTL_PATH in paths_in_set:
+        return ETCDUTL_PATH
     # Earlier releases stored only etcdctl if the image had no etcdutl. Source: etcd 3.6 removed its `snapshot restore`.
-    if CLIENT in paths_in_set and etcd.version and etcd.version.line < (3, 6):
-        return CLIENT
+    if ETCDCTL_PATH in paths_in_set and etcd.version and etcd.version.major_minor < (3, 6):
+        return ETCDCTL_PATH
     return ""
 
 

@@ -157,7 +157,7 @@ class Repository:
     def _not_found(self, name: str, contents: Sequence[Catalogue], failed: Sequence[DestinationFailure]) -> BadUsage:
         known = [copy.record.name for copy in catalogue.all_copies(contents)]
         for content in contents:
-            known += [file.name for file in content.unrecorded]
+            known += [file.name for file in content.foreign_snapshots]
         hint = "pass the destination that has it with --from"
         if known:
             hint = f"did you mean {closest(name, known, min_similarity=0.3) or known[0]}?"
@@ -361,7 +361,7 @@ class VerifiedCopies:
     first_intact: VerifiedSnapshot  # the first intact copy. Its file is deleted
     copies: tuple[Copy, ...] = ()  # the result for each destination that could be read; none for a file
     failures: tuple[OrchestratorError, ...] = ()  # why copies are damaged, and why destinations could not be read
-    unrecorded: tuple[DestinationFailure, ...] = ()  # where the time of the verification could not be written
+    failed_updates: tuple[DestinationFailure, ...] = ()  # where the time of the verification could not be written
 
 
 def verify(repository: Repository, name: str) -> VerifiedCopies:

@@ -26,7 +26,7 @@ from orchestrator.errors import ApiError, FactUnreadable, HostError, Orchestrato
 from orchestrator.maintenance.backup_store import records
 from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
 from orchestrator.maintenance.backup_store.encryption import pack
-from orchestrator.maintenance.backup_store.keys import check_recipients
+from orchestrator.maintenance.backup_store.keys import resolve_recipients
 from orchestrator.maintenance.backup_store.records import KeyHash, Part, Record, RecordedHost
 from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_hash, parse_host
 from orchestrator.maintenance.etcd.queries import ETCD_HASH, ETCD_HOST
@@ -137,7 +137,7 @@ class TakeSnapshot(Converge):
             return self.Facts(path=str(encrypted), intact=True)
         # The snapshot of `etcd backup` is encrypted later, when it is stored.
         precedes_change = step.params.reason.startswith("pre-")
-        recipients = check_recipients(self.tools.backup_recipients) if precedes_change else ()
+        recipients = resolve_recipients(self.tools.backup_recipients) if precedes_change else ()
         intact = (
             path is not None
             and read_record(path) is not None
@@ -224,7 +224,7 @@ def _file_version(path: Path) -> tuple[int, ...]:
 
 
 def _has_api_server(host: EtcdHost) -> bool:
-    return bool(host.etcd_servers)
+    return bool(host.api_server_etcd_urls)
 
 
 def _api_server_host(reader: ClusterReader, etcd: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:
@@ -268,7 +268,7 @@ def _build_record(
         name = (manager.flag("cluster-name") if manager else "") or CLUSTER  # kubeadm's default name
     membership = read_external_members(reader, step.node) if etcd.external else read_members(reader, (step.node,))
     cluster_id = next((s.cluster for s in membership.statuses), 0)
-    api_server_version = host.server or server.kubernetes
+    api_server_version = host.api_server_version or server.api_server_version
     return Record(
         name=records.snapshot_name(name, at, snapshot.revision),
         at=at,

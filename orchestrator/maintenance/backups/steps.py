@@ -200,7 +200,9 @@ class StoreSnapshot(Converge):
         recipients: tuple[str, ...]  # age public keys; none for no encryption
         level: int | None  # the compression level of zstd; None for no compression
         pin: str  # why the snapshot is pinned; "" if it is not
-        used: tuple[str, ...] = ()  # directories that received an earlier backup, but no longer exist
+        vanished_directories: tuple[str, ...] = msgspec.field(
+            default=(), name="used"
+        )  # directories that received an earlier backup, but no longer exist
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         stored: dict[str, bool | str]  # destination -> whether it has the snapshot, or why it cannot be read
@@ -258,7 +260,7 @@ class StoreSnapshot(Converge):
     ) -> None:
         destination = parse_destination(url)
         store = writer.store(destination.url, step.node, open_store)
-        vanished_directories = step.params.used
+        vanished_directories = step.params.vanished_directories
         if url in vanished_directories and (gone := missing_directory(url)):
             # Such as a directory on a share that is not mounted.
             make = f"mkdir {shlex.quote(str(gone))}"
@@ -381,10 +383,10 @@ class ApplyRetention(Converge):
             retention.parse(step.params.keep),
             self.clock.wall(),
             unfinished=step.params.unfinished,
-            good={copy.record.name for copy in of_this_cluster if copy.is_complete},
+            complete_names={copy.record.name for copy in of_this_cluster if copy.is_complete},
         )
         # For a snapshot that is not kept, `rules` holds the reason.
-        return {result.record.name: result.rules[0] for result in results if not result.keep}
+        return {result.record.name: result.reasons[0] for result in results if not result.keep}
 
 
 # ---- temporary files --------------------------------------------------------------------------------------------

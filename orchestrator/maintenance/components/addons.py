@@ -66,7 +66,7 @@ class _AddonImage:
         own = self.version
         if not own or not expected:
             return None
-        is_older = (own.line, own.patch) < (expected.line, expected.patch)  # `line` is (major, minor)
+        is_older = (own.major_minor, own.patch) < (expected.major_minor, expected.patch)
         return own if is_older else None
 
 

@@ -34,7 +34,7 @@ from orchestrator.shell import invocation, script
 #: plan, etcd's data directory, the new data directory if any, and the units of components that are services.
 RESTORE = define("restore", script(__file__, "static_pod_facts.sh"), 30.0)
 #: These stop before etcd does, and start after it. Source: Kubernetes, "Restoring an etcd cluster".
-SERVERS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
+KUBE_COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 RELEASE_LEASES = script(__file__, "release_leases.sh")
 
 Arguments = Mapping[str, str | Sequence[str]]
@@ -52,7 +52,7 @@ class ControlPlane:
     provider: str = ""
     #: This host's API server is up. So the kubelet has read its pods, and stops static pods itself.
     api_serves: bool = False
-    components: tuple[str, ...] = ("etcd", *SERVERS)  # without etcd, `member`, `peer` and `data` are ""
+    components: tuple[str, ...] = ("etcd", *KUBE_COMPONENTS)  # without etcd, `member`, `peer` and `data` are ""
     units: tuple[str, ...] = ()  # as in `HostParams`
     link: str = ""  # the data directory in etcd.yaml, if it leads to `data` through a symlink
 
@@ -60,7 +60,7 @@ class ControlPlane:
 class HostParams(StepParams, frozen=True, kw_only=True):
     """The data directory on the host. Plan builders fill it in."""
 
-    LOCK = "both"  # the API server stops, so the run's lock is on a node's disk as well as in the API
+    LOCK_LOCATION = "both"  # the API server stops, so the run's lock is on a node's disk as well as in the API
 
     data: str = ""
     target: str = ""  # a new directory for the restored data; "" if it replaces the old data
@@ -71,7 +71,9 @@ class StaticPodFacts(StepFacts, frozen=True, kw_only=True):
     """The control plane components of a host, and etcd's data directories there."""
 
     manifests: list[str] = []  # the components that may run: a manifest is in place, or a unit is not kept down
-    aside: list[str] = []  # those that the run has stopped, and can start again
+    stopped_by_run: list[str] = msgspec.field(
+        default_factory=list, name="aside"
+    )  # those that the run has stopped, and can start again
     kept_down: list[str] = []  # the services among them. Not named `held`: every undo reads that as packages
     processes: list[str] = []  # those that are running
     kubelet_stopped: bool = msgspec.field(name="halted", default=False)  # the run has stopped the kubelet
@@ -155,7 +157,7 @@ def needed_unless_running(
     if not running:
         return Needed(why)
     remedy = "resume the run, which stops it first" if stopped else "stop it, then resume"
-    return Blocked(f"{step.node}: {', '.join(running)} is running", remedy, until=stopped, then=why)
+    return Blocked(f"{step.node}: {', '.join(running)} is running", remedy, unblocked_by=stopped, preview_reason=why)
 
 
 def parse_static_pods(output: Sections) -> StaticPodFacts:
@@ -166,7 +168,7 @@ def parse_static_pods(output: Sections) -> StaticPodFacts:
     held_units = [section.fields[0] for section in output.get("held", ())]
     return StaticPodFacts(
         manifests=manifest_names(output.text("manifests")) + startable_units,
-        aside=manifest_names(output.text("aside")) + held_units,
+        stopped_by_run=manifest_names(output.text("aside")) + held_units,
         kept_down=held_units,
         processes=sorted({section.fields[0] for section in output.get("process", ())}),
         kubelet_stopped="halted" in output,
@@ -206,11 +208,13 @@ class StopStaticPods(HostStep):
 
         names: tuple[str, ...]
         by_kubelet: bool = False  # the kubelet stops them itself, because its API server is up
-        back: bool = False  # for an undo: they stop only if there is old data to put back
+        only_if_old_data_saved: bool = msgspec.field(
+            default=False, name="back"
+        )  # for an undo: they stop only if there is old data to put back
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         """Done when there is neither a manifest nor a process."""
-        stops_to_put_data_back = step.params.back
+        stops_to_put_data_back = step.params.only_if_old_data_saved
         if stops_to_put_data_back and not facts.old_data_saved:
             return Done("the old data is in place, so nothing has to stop")
         remaining = [name for name in step.params.names if name in facts.manifests or name in facts.processes]
@@ -254,7 +258,7 @@ class StartStaticPods(HostStep):
         return {"names": _with_manifest(step, facts)}
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: StaticPodFacts, run: StepContext) -> None:
-        stopped_leaders = [name for name in step.params.names if name in LEADERS and name in facts.aside]
+        stopped_leaders = [name for name in step.params.names if name in LEADERS and name in facts.stopped_by_run]
         if stopped_leaders and self.releases_leases:
             run.guard()
             self.run_script(writer, step, RELEASE_LEASES, names=stopped_leaders)
@@ -266,4 +270,4 @@ def _is_started(name: str, facts: StaticPodFacts) -> bool:
 
 
 def _with_manifest(step: Step[StartStaticPods.Params], facts: StaticPodFacts) -> list[str]:
-    return [name for name in step.params.names if name in facts.manifests or name in facts.aside]
+    return [name for name in step.params.names if name in facts.manifests or name in facts.stopped_by_run]

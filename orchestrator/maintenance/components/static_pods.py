@@ -10,7 +10,14 @@ import msgspec
 from orchestrator import suggest
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts, parse_static_pods
-from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC, OtherData, data_dir, keep_data, parse_other_data
+from orchestrator.cluster.facts.kubeadm import (
+    BACKUPS,
+    STATIC,
+    DataDirMismatch,
+    data_dir,
+    keep_data_instructions,
+    parse_other_data,
+)
 from orchestrator.cluster.protocols import ClusterReader, JobStatus
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Step, StepFacts
@@ -47,7 +54,7 @@ def outdated_static_pods(reader: ClusterReader, node: str, *, mirrors_may_lag: b
     return parse_static_pods(reader.ask(node, queries.STATIC_PODS, node), mirrors_may_lag=mirrors_may_lag)
 
 
-def find_other_data(reader: ClusterReader, host: HostFacts, new_dir: str) -> OtherData | None:
+def find_other_data(reader: ClusterReader, host: HostFacts, new_dir: str) -> DataDirMismatch | None:
     """Return the data on which a new manifest would start etcd, if that is not its current data.
 
     `new_dir` is the data directory in the new manifest.
@@ -69,7 +76,9 @@ def find_misplaced_data(
     found = run_all(tuple(hosts), lambda name: find_other_data(reader, hosts[name], new_dir))
     directories = [host.manifests["etcd"].data_dir for host in hosts.values() if "etcd" in host.manifests]
     return {
-        name: (str(data), keep_data(name, data, configuration, directories)) for name, data in found.items() if data
+        name: (str(data), keep_data_instructions(name, data, configuration, directories))
+        for name, data in found.items()
+        if data
     }
 
 

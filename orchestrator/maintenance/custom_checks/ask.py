@@ -57,7 +57,7 @@ def first_results(
                 namespace = check.namespace if resource.namespaced else ""
                 runnable.append(msgspec.structs.replace(check, path=resource.path(namespace)))
         except ValueError as err:
-            failed.append(CheckResult(check, error=str(err), mistaken=True))
+            failed.append(CheckResult(check, error=str(err), is_misconfigured=True))
         except (_LikelyTypoError, OrchestratorError) as err:
             failed.append(CheckResult(check, error=str(err)))
     results = run_all(runnable, _ValidatingRunner(source, types, wall()).run)

@@ -44,7 +44,9 @@ class HealthCheck(msgspec.Struct, frozen=True, omit_defaults=True):
     command: str = ""
     directory: str = ""  # where the command runs
 
-    known: tuple[str, ...] = ()  # the subjects that were failing before the run, and are not required
+    preexisting_subjects: tuple[str, ...] = msgspec.field(
+        default=(), name="known"
+    )  # the subjects that were failing before the run, and are not required
     known_numbers: tuple[tuple[str, float], ...] = ()  # `CheckResult.numbers` before the run
 
 
@@ -55,10 +57,12 @@ class CheckResult:
     check: HealthCheck
     problems: Mapping[str, str] = field(default_factory=dict)  # subject, such as an object or an alert -> its problem
     error: str = ""  # why there is no result
-    mistaken: bool = False  # the error is a mistake in the check
-    versions: Mapping[str, str] = field(default_factory=dict)  # object -> its value of `updated`
+    is_misconfigured: bool = False  # the error is a mistake in the check
+    status_times: Mapping[str, str] = field(default_factory=dict)  # object -> its value of `updated`
     incomplete: str = ""  # why problems may still be missing
-    unsettled: Mapping[str, str] = field(default_factory=dict)  # like `problems`, for objects in a normal transition
+    transient_problems: Mapping[str, str] = field(
+        default_factory=dict
+    )  # like `problems`, for objects in a normal transition
     numbers: Mapping[str, float] = field(default_factory=dict)  # how bad the problems are, such as the OSDs down
     fingerprints: Mapping[str, str] = field(default_factory=dict)  # an alert's fingerprint -> its subject
     has_watchdog: bool = False  # Alertmanager lists Watchdog, the alert that always fires
@@ -73,10 +77,10 @@ class CheckResult:
     @property
     def undecided(self) -> str:
         """Why it is too early to take a node down, even if nothing fails; "" if it is not."""
-        return self.incomplete or self._describe_new(self.unsettled)
+        return self.incomplete or self._describe_new(self.transient_problems)
 
     def _describe_new(self, problems: Mapping[str, str]) -> str:
-        known = set(self.check.known)
+        known = set(self.check.preexisting_subjects)
         new = [text for subject, text in problems.items() if subject not in known]
         return names(list(dict.fromkeys(new)), MAX_PROBLEMS)
 
@@ -100,8 +104,8 @@ def old_problems(results: Iterable[CheckResult]) -> OldProblems:
         if result.error or result.incomplete:
             continue
         name = result.check.name
-        problems = {**result.problems, **result.unsettled}
-        for subject in result.check.known:
+        problems = {**result.problems, **result.transient_problems}
+        for subject in result.check.preexisting_subjects:
             if subject in problems:
                 remaining[f"{name}: {subject}"] = f"{name}: {problems[subject]}"
             elif not result.check.alertmanager:

@@ -62,10 +62,12 @@ def _evaluate_conditions(check: HealthCheck, manifests: Sequence[Mapping[str, An
 
     status_times = _status_times(check, manifests)
     if not problems:
-        return CheckResult(check, versions=status_times, unsettled=transient)
+        return CheckResult(check, status_times=status_times, transient_problems=transient)
     # A run tolerates the problems that Ceph had before it began, but only while they do not get worse.
     numbers, worse = _compare_numbers(check, ceph_clusters)
-    return CheckResult(check, problems | worse, versions=status_times, unsettled=transient, numbers=numbers)
+    return CheckResult(
+        check, problems | worse, status_times=status_times, transient_problems=transient, numbers=numbers
+    )
 
 
 def _why_ceph_is_stale(check: HealthCheck, ceph_clusters: Iterable[Mapping[str, Any]], now: float | None) -> str:
@@ -129,7 +131,7 @@ def _values_at_path(path: str, manifest: Mapping[str, Any]) -> list[str]:
     items: list[Any] = []
     for value in selected:
         items.extend(value if isinstance(value, dict | list) else [value])
-    return [text for item in items if (text := wait_for.plain(item))]
+    return [text for item in items if (text := wait_for.format_like_go(item))]
 
 
 def _namespaced_name(manifest: Mapping[str, Any]) -> str:

@@ -29,7 +29,7 @@ def required_checks(results: Iterable[CheckResult]) -> tuple[HealthCheck, ...]:
     return tuple(
         msgspec.structs.replace(
             result.check,
-            known=(*result.problems, *result.unsettled),
+            preexisting_subjects=(*result.problems, *result.transient_problems),
             known_numbers=tuple(result.numbers.items()),
             needs_watchdog=result.has_watchdog,
         )

@@ -31,7 +31,7 @@ def unseen_fields(check: HealthCheck, manifests: Manifests) -> Iterator[wait_for
     for requirement in (*wait_for.requirements((*check.wait_for, *check.unless)), *other_fields):
         field = requirement if isinstance(requirement, wait_for.FieldValue) else any_condition
         values = (value for manifest in manifests for value in field.path.find(manifest))
-        if not any(field.value in (_ANY_VALUE, wait_for.plain(value)) for value in values):
+        if not any(field.value in (_ANY_VALUE, wait_for.format_like_go(value)) for value in values):
             yield field
 
 

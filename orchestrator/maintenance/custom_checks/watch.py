@@ -35,7 +35,7 @@ class _WaitState:
             name = result.check.name
             problem = result.failure or result.undecided
             if disrupted and not result.error:
-                self.first_status_times.setdefault(name, result.versions)
+                self.first_status_times.setdefault(name, result.status_times)
                 problem = problem or self._why_outdated(result)
             if problem:
                 self.passing_since.pop(name, None)
@@ -48,7 +48,7 @@ class _WaitState:
 
     def _why_outdated(self, result: CheckResult) -> str:
         first = self.first_status_times[result.check.name]
-        unchanged = [key for key, status_time in result.versions.items() if first.get(key) == status_time]
+        unchanged = [key for key, status_time in result.status_times.items() if first.get(key) == status_time]
         return f"waiting for a new status of {names(unchanged)}" if unchanged else ""
 
 
@@ -59,7 +59,7 @@ class CheckWatch:
         self._clock = clock
         self._waits: dict[str, _WaitState] = {}  # by step ID; each step runs in one thread
 
-    def problems(self, source: CheckSource, step: str, checks: Sequence[HealthCheck], *, disrupted: bool) -> list[str]:
+    def poll(self, source: CheckSource, step: str, checks: Sequence[HealthCheck], *, disrupted: bool) -> list[str]:
         """Run the checks, unless they have just failed, and return why they do not pass.
 
         After a node was `disrupted`, a good result may simply be out of date. Then a check only passes once its

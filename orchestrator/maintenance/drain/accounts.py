@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from orchestrator.kube.workloads import ApplicationKey, replicated
+from orchestrator.kube.workloads import ApplicationKey, replicated_application
 from orchestrator.maintenance.drain.waits import POD_LIST, waiting_for_new_pod
 from orchestrator.maintenance.drain_rules.budgets import explained
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from orchestrator.kube.model import Budget, Pod
 
 #: How often an eviction is tried although a PDB allows none: the watch may be broken, or its numbers stale.
-PROBE_S = 5.0
+TRY_ANYWAY_S = 5.0
 
 
 @dataclass(slots=True)
@@ -62,12 +62,12 @@ class BudgetAccount:
     def schedule_attempt(self, now: float) -> float:
         """Schedule an eviction although the PDB allows none, unless one is scheduled. Return its time."""
         if self.try_anyway_at is None:
-            self.try_anyway_at = now + PROBE_S
+            self.try_anyway_at = now + TRY_ANYWAY_S
         return self.try_anyway_at
 
     def record_attempt(self, now: float) -> None:
         """Note that an eviction is tried now although the PDB allows none."""
-        self.try_anyway_at = now + PROBE_S
+        self.try_anyway_at = now + TRY_ANYWAY_S
 
     def _cancel_attempt_if_allowed(self) -> None:
         if self.allows_eviction():
@@ -160,7 +160,7 @@ class WorkloadAccount:
 
     def pod_changed(self, pod: Pod, now: float, *, gone: bool) -> None:
         """Record the state of another pod of the workload. Pods of other workloads are ignored."""
-        if self.others is None or pod.uid in self.uids_to_evict or replicated(pod) != self.identity:
+        if self.others is None or pod.uid in self.uids_to_evict or replicated_application(pod) != self.identity:
             return
         self.others.pop(pod.uid, None)
         if gone or pod.deleting_since is not None or pod.finished:
@@ -183,7 +183,7 @@ class WorkloadAccount:
 
 
 @dataclass(frozen=True, slots=True)
-class Replacing:
+class ReplacementWaits:
     """How long pods of workloads without a PDB wait for replacements."""
 
     pods: Collection[str] = ()  # UIDs of the pods that fit on another node; only these can have replacements
@@ -193,12 +193,14 @@ class Replacing:
 
 
 def workload_accounts(
-    pods: Iterable[Pod], budgets: Iterable[BudgetAccount], replacing: Replacing, now: float
+    pods: Iterable[Pod], budgets: Iterable[BudgetAccount], replacing: ReplacementWaits, now: float
 ) -> dict[str, WorkloadAccount]:
     """Return an account for each workload that waits for replacements and that no PDB covers."""
     by_workload: dict[ApplicationKey, list[Pod]] = defaultdict(list)
     for pod in pods:
-        if pod.uid in replacing.pods and (identity := replicated(pod)):  # None if no other pod can replace it
+        if pod.uid in replacing.pods and (
+            identity := replicated_application(pod)
+        ):  # None if no other pod can replace it
             by_workload[identity].append(pod)
     accounts = {}
     for identity, on_node in by_workload.items():

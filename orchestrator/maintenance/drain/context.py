@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from orchestrator.maintenance.drain_rules.eviction_strategy import EVICTION, EvictionStrategy
+from orchestrator.maintenance.drain_rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
 from orchestrator.maintenance.drain_rules.moved_pods import serves
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ class DrainContext:
 
     def strategy(self, pod: Pod) -> EvictionStrategy:
         """Return how the pod leaves the node."""
-        return self.strategies.get(pod.key, EVICTION)
+        return self.strategies.get(pod.key, PLAIN_EVICTION)
 
     @property
     def pods_to_relabel(self) -> list[Pod]:

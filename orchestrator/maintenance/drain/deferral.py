@@ -1,6 +1,6 @@
 """Evict the pods whose workloads will be down only after the moves, because the new pods may need them to start.
 
-A move starts a pod's replacement before its eviction. A pod `has_room` if another node can run it. A pod that
+A move starts a pod's replacement before its eviction. A pod that
 `moves_alone` is the only backend of an admission webhook, so it gets a phase of the drain to itself.
 """
 
@@ -22,7 +22,7 @@ def held_back_pods(drain: DrainContext) -> dict[str, State]:
     has_moves_elsewhere = drain.shared.others_may_move(drain.node, drain.started_at) or drain.shared.has_failed_move
     for pod in drain.pods:
         strategy = drain.strategy(pod)
-        waits_for_other_nodes = has_moves_elsewhere and not strategy.has_room
+        waits_for_other_nodes = has_moves_elsewhere and not strategy.fits_elsewhere
         if strategy.goes_down and (has_moves or waits_for_other_nodes):
             states[pod.uid] = State.DEFERRED
     return states
@@ -46,10 +46,10 @@ def resolve_deferred(drain: DrainContext, queue: QueueView, now: float) -> Itera
     wait_ends_at = min(drain.waits_end_at, drain.started_at + drain.params.replacement_timeout_s)
     waits_for_other_nodes = drain.shared.others_may_move(drain.node, now) and now < wait_ends_at
     for pod in queue.next_phase():
-        if drain.strategy(pod).has_room:
+        if drain.strategy(pod).fits_elsewhere:
             yield Released(pod)
         elif drain.shared.has_failed_move:
-            drain.kept.spared.append(pod.key)
+            drain.kept.without_other_node.append(pod.key)
             yield Kept(pod)
         elif not waits_for_other_nodes:
             yield Released(pod)

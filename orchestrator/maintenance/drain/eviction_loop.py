@@ -19,7 +19,7 @@ from orchestrator.errors import OrchestratorError, describe_error
 from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import Evicted, EvictionAnswer, Gone
 from orchestrator.maintenance.drain import deferral, events
-from orchestrator.maintenance.drain.accounts import Replacing
+from orchestrator.maintenance.drain.accounts import ReplacementWaits
 from orchestrator.maintenance.drain.context import DrainContext
 from orchestrator.maintenance.drain.eviction_queue import EvictionQueue
 from orchestrator.maintenance.drain.eviction_requests import Requester, withdraw
@@ -75,11 +75,11 @@ class NodeDrain:
         run = self._drain.run
         run.guard()
         if not self._queue.is_evicting:
-            run.waiting()  # no eviction is in flight, so the run may stop here
+            run.raise_if_stopping()  # no eviction is in flight, so the run may stop here
         now = run.clock.now()
         if now >= self._deadline():
             raise self._reporter.report_timeout()
-        if not run.stopping():
+        if not run.is_stop_requested():
             self._release_pods(now)
             self._start_evictions(now)
         self._evict_disconnected(now)
@@ -108,7 +108,7 @@ class NodeDrain:
     def _idle_s(self, now: float) -> float:
         """Return the seconds until the next eviction, report or deadline."""
         times = [self._reporter.next_at, self._disconnector.next_at(), self._deadline()]
-        if not self._drain.run.stopping():
+        if not self._drain.run.is_stop_requested():
             times += [self._queue.next_at(now), self._mover.next_at(now)]
         return _seconds_until_earliest(times, now)
 
@@ -292,11 +292,13 @@ def _create_queue(drain: DrainContext, budgets: tuple[Budget, ...]) -> EvictionQ
     )
 
 
-def _replacement_waits(drain: DrainContext) -> Replacing:
+def _replacement_waits(drain: DrainContext) -> ReplacementWaits:
     """Return which pods may wait for replacements on other nodes, and for how long."""
     wait_limit_s = drain.params.replacement_timeout_s
     if not wait_limit_s or drain.params.disable_eviction:
-        return Replacing(pods=())
+        return ReplacementWaits(pods=())
     # A pod can be replaced if another node can run the new pod, and admission control will not reject it (`futile`).
-    replaceable = {pod.uid for pod in drain.pods if drain.strategy(pod).has_room and not drain.strategy(pod).futile}
-    return Replacing(replaceable, wait_limit_s, drain.waits_end_at, drain.shared.evicted)
+    replaceable = {
+        pod.uid for pod in drain.pods if drain.strategy(pod).fits_elsewhere and not drain.strategy(pod).futile
+    }
+    return ReplacementWaits(replaceable, wait_limit_s, drain.waits_end_at, drain.shared.evicted)

@@ -24,9 +24,9 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, EvictionAnswer, Gone, TryLater
 from orchestrator.maintenance.drain.accounts import (
-    PROBE_S,
+    TRY_ANYWAY_S,
     BudgetAccount,
-    Replacing,
+    ReplacementWaits,
     WorkloadAccount,
     workload_accounts,
 )
@@ -136,8 +136,8 @@ class Progress:
 
     total: int  # the number of pods to evict
     gone: int  # the number of pods that are gone
-    leaving: tuple[str, ...]  # pods that are terminating
-    leaving_until: float | None  # the wall-clock time at which the last grace period ends; None without one
+    terminating: tuple[str, ...]
+    grace_ends_at: float | None  # the wall-clock time at which the last grace period ends; None without one
     waiting: tuple[Waiting, ...]  # what the other pods wait for
     denied: tuple[Denial, ...]
 
@@ -180,7 +180,7 @@ class EvictionQueue:
         parallel: int,  # the largest number of concurrent evictions
         evict_terminating: bool = False,  # also evict pods that are terminating, to change their grace period
         skip_wait_s: int = 0,  # do not wait for pods whose grace period ended longer ago than this; 0 waits for all
-        replacing: Replacing | None = None,
+        replacing: ReplacementWaits | None = None,
         held: Mapping[str, State] | None = None,  # UID -> the state of the pods that stay until `release`
         now: float,
     ) -> None:
@@ -194,7 +194,7 @@ class EvictionQueue:
         self._finalizing: dict[str, _Item] = {}  # terminated pods with finalizers, by UID
 
         self._budgets = {budget.key: BudgetAccount(budget) for budget in budgets}
-        self._workloads = workload_accounts(pods, self._budgets.values(), replacing or Replacing(), now)
+        self._workloads = workload_accounts(pods, self._budgets.values(), replacing or ReplacementWaits(), now)
         self._read_namespace_at = {account.identity.namespace: now for account in self._workloads.values()}
         self._unreplaced: list[WorkloadAccount] = []
 
@@ -433,8 +433,8 @@ class EvictionQueue:
         return Progress(
             total=len(self._items),
             gone=self._count[State.GONE],
-            leaving=tuple(pod.key for pod in leaving),
-            leaving_until=max(ends, default=None),
+            terminating=tuple(pod.key for pod in leaving),
+            grace_ends_at=max(ends, default=None),
             waiting=self._waiting(),
             denied=tuple(Denial(item.pod.key, item.why, item.remedy) for item in denied),
         )
@@ -526,7 +526,7 @@ class EvictionQueue:
             self._enqueue(item)
 
     def _track_finalizers(self, item: _Item) -> None:
-        only_finalizers_remain = item.pod.kept_s(now=0.0) is not None  # for how long does not matter here
+        only_finalizers_remain = item.pod.held_by_finalizers_s(now=0.0) is not None  # for how long does not matter here
         if only_finalizers_remain:
             self._finalizing[item.pod.uid] = item
 
@@ -590,7 +590,7 @@ class EvictionQueue:
             self.wants_budgets = True
         else:
             account.has_refused = True
-            account.try_anyway_at = now + (answer.retry_after_s or PROBE_S)
+            account.try_anyway_at = now + (answer.retry_after_s or TRY_ANYWAY_S)
         can_wait_for_pdb_update = answer.retry_after_s is None and key in self._limiting_accounts(item)
         if can_wait_for_pdb_update:
             self._set_state(item, State.WAITING)
@@ -621,5 +621,6 @@ class EvictionQueue:
         item.why = why
         self._set_state(item, State.WAITING)
         if retry_after_s is None:
-            retry_after_s = min(RETRY_MAX_S, RETRY_FIRST_S * 2 ** (item.tries - 1))
+            doublings = min(item.tries - 1, 32)  # a float overflows after 1,023
+            retry_after_s = min(RETRY_MAX_S, RETRY_FIRST_S * 2**doublings)
         heapq.heappush(self._retries, _Retry(now + retry_after_s, next(self._sequence), item))

@@ -135,7 +135,7 @@ class Requester:
                 self._fall_back(pod, request.failure)  # a responder may also end a pod, and leave its object
             elif _is_being_handled(request, self._drain.run.clock.wall()):
                 self._handled_at[pod.uid] = now
-                report = shorten(request.says, MAX_REPORT_LENGTH) or "no report yet"
+                report = shorten(request.responder_message, MAX_REPORT_LENGTH) or "no report yet"
                 self._notify(RequestPending(pod, f"{WAITING_FOR}responder {request.responder}: {report}"))
             elif now - self._handled_at[pod.uid] < UNHANDLED_TIMEOUT_S:
                 self._notify(RequestPending(pod, f"{WAITING_FOR}a controller to handle the EvictionRequest"))
@@ -159,7 +159,7 @@ def _is_being_handled(request: EvictionRequest, wall: float) -> bool:
     """Return whether a responder works on the request, or the controller will pass it on to the next one."""
     if not request.responder:
         return False
-    has_reported = bool(request.says)
+    has_reported = bool(request.responder_message)
     if request.responder == EVICTOR and not has_reported:  # a running evictor reports immediately
         return False
-    return wall - request.heard_at < HEARTBEAT_TIMEOUT_S
+    return wall - request.last_heartbeat < HEARTBEAT_TIMEOUT_S

@@ -12,7 +12,7 @@ import msgspec
 
 from orchestrator.engine.plan import StepFacts
 from orchestrator.maintenance.drain_rules.budgets import why_closed
-from orchestrator.maintenance.drain_rules.eviction_strategy import EVICTION, EvictionStrategy
+from orchestrator.maintenance.drain_rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes, workload_name
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon, is_recreated, why_no_node
 from orchestrator.maintenance.forecast.facts import PodImpact, Verdict
@@ -41,14 +41,14 @@ class Expectations(StepFacts, frozen=True, kw_only=True):
 
 def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Sequence[Pod]) -> Expectations:
     """Summarize the forecast for evicting `pods` from `node`."""
-    surveyed = survey.handlings_on(node)
-    strategies = {pod.key: surveyed.get(pod.key, EVICTION) for pod in pods}
-    requires_moves = any(strategy.required for strategy in strategies.values())
+    surveyed = survey.strategies_on(node)
+    strategies = {pod.key: surveyed.get(pod.key, PLAIN_EVICTION) for pod in pods}
+    requires_moves = any(strategy.move_required for strategy in strategies.values())
     if requires_moves and "deployments" in survey.facts.unread:
         # Repeat the failed read of all namespaces to raise its error: `--move-first always` needs Deployments.
         reader.deployments(namespace="")
 
-    unschedulable = [pod for pod in pods if _needs_another_node(pod) and not strategies[pod.key].has_room]
+    unschedulable = [pod for pod in pods if _needs_another_node(pod) and not strategies[pod.key].fits_elsewhere]
     unavailable = {}
     if unschedulable:
         other_nodes = [each for each in survey.facts.nodes if each.name != node]
@@ -90,7 +90,7 @@ def _impacts_on(survey: DrainSurvey, node: str) -> list[tuple[str, PodImpact]]:
 def _downtime(survey: DrainSurvey, node: str, strategies: Mapping[str, EvictionStrategy]) -> dict[str, str]:
     reasons = {}
     for workload, impact in _impacts_on(survey, node):
-        obstacle = strategies.get(impact.name, EVICTION).obstacle
+        obstacle = strategies.get(impact.name, PLAIN_EVICTION).obstacle
         is_schedulable = not impact.pending
         if obstacle and impact.verdict is Verdict.DOWN and is_schedulable:
             reasons[workload] = obstacle.why
@@ -100,7 +100,7 @@ def _downtime(survey: DrainSurvey, node: str, strategies: Mapping[str, EvictionS
 def _unmovable(strategies: Mapping[str, EvictionStrategy]) -> dict[str, list[str]]:
     reasons = {}
     for key, strategy in strategies.items():
-        if strategy.required and strategy.obstacle:
+        if strategy.move_required and strategy.obstacle:
             reasons[key] = [strategy.obstacle.why]
     return reasons
 
@@ -120,6 +120,6 @@ def _blocking_budgets(survey: DrainSurvey, node: str, pods: Iterable[Pod]) -> li
     notes = []
     for budget in survey.facts.budgets:
         blocker = why_closed(budget)
-        if blocker and blocker.never and any(budget.covers(pod) for pod in blocked):
+        if blocker and blocker.is_permanent and any(budget.covers(pod) for pod in blocked):
             notes.append(f"PDB {budget.key} ({budget.rule}): {blocker.why}")
     return notes

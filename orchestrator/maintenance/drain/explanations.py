@@ -65,10 +65,10 @@ class Explanations:
         """Return the progress. Pods that still run after their grace period wait for something, too."""
         progress = self._queue.progress()
         clock = self._clock
-        late_s = 0.0 if progress.leaving_until is None else clock.wall() - progress.leaving_until
+        late_s = 0.0 if progress.grace_ends_at is None else clock.wall() - progress.grace_ends_at
         if late_s < LATE_S:
             return progress
-        waits = Waiting(why=LATE, budget="", pods=progress.leaving, since=clock.now() - late_s, application=LATE)
+        waits = Waiting(why=LATE, budget="", pods=progress.terminating, since=clock.now() - late_s, application=LATE)
         return replace(progress, waiting=(*progress.waiting, waits))
 
     def investigate(self, waiting: Waiting, now: float) -> None:
@@ -129,8 +129,8 @@ class Explanations:
         """Return what each of the pods that are left waits for, then what Kubernetes says about that."""
         lines = [f"  {names(waiting.pods)}: {self.why(waiting)}" for waiting in progress.waiting]
         is_late = any(waiting.application == LATE for waiting in progress.waiting)
-        if progress.leaving and not is_late:
-            lines.append(f"  {names(progress.leaving)}: still terminating")
+        if progress.terminating and not is_late:
+            lines.append(f"  {names(progress.terminating)}: still terminating")
         lines += [f"  {denial.pod}: {denial.why}" for denial in progress.denied]
         lines += [f"  {cause}" for cause in dict.fromkeys(self._causes(progress))]
         return lines
@@ -145,7 +145,7 @@ class Explanations:
             budget = self._queue.budget(waiting.budget)
             blocker = why_closed(budget) if budget else None
             may_open = self._lacks_pods(waiting) or self._on_demand.issuperset(waiting.pods)
-            if blocker and blocker.never and not may_open:
+            if blocker and blocker.is_permanent and not may_open:
                 hints.append(f"PDB {waiting.budget}: {blocker.remedy}")
         hints += [waiting.remedy for waiting in progress.waiting if waiting.remedy]
         causes = self._causes(progress)

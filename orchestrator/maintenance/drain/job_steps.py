@@ -81,7 +81,7 @@ class AwaitJobs(Wait):
         if not facts.unschedulable:
             remedy = f"resume the run, or cordon the node yourself: {suggest.orchestrator('cordon', step.node)}"
             why = f"{step.node} is not cordoned, so new Jobs could start on it"
-            return Blocked(why, remedy, until=step.params.cordon, then=what)
+            return Blocked(why, remedy, unblocked_by=step.params.cordon, preview_reason=what)
         return Needed(what, again=True)
 
     def watch(self, reader: KubeReader, step: Step[Params], facts: Facts, run: StepContext) -> None:

@@ -29,7 +29,7 @@ class KeptPods:
     """What all phases of one node's drain have kept."""
 
     failed: dict[str, FailedMove] = field(default_factory=dict)  # by Deployment
-    spared: list[str] = field(default_factory=list)  # the keys of the pods that no other node can run
+    without_other_node: list[str] = field(default_factory=list)  # the keys of the pods that no other node can run
 
     def forget_recovered(self, evicted: set[str]) -> None:
         """Forget the failures of Deployments with an `evicted` pod: its replacement has become ready after all."""
@@ -38,8 +38,8 @@ class KeptPods:
     def lines(self) -> list[str]:
         """Describe the pods for an error message."""
         lines = [f"  {name}: {move.why}" for name, move in self.failed.items()]
-        if self.spared:
-            lines.append(f"  also kept, for lack of another node: {names(self.spared)}")
+        if self.without_other_node:
+            lines.append(f"  also kept, for lack of another node: {names(self.without_other_node)}")
         return lines
 
     def error(self, node: str, strategies: Mapping[str, EvictionStrategy], stranded: Sequence[str]) -> GoalNotReached:
@@ -54,7 +54,7 @@ class KeptPods:
         pods = [key for move in self.failed.values() for key in move.pods]
         head = f"{count(len(pods), 'working pod')} on {node} not evicted, to avoid an outage"
         flags = [accept_flag(AT_RISK, ",".join(self.failed))]
-        has_move_first_always = any(strategies[key].required for key in pods)
+        has_move_first_always = any(strategies[key].move_required for key in pods)
         if has_move_first_always:
             flags.append("--move-first auto")
         return GoalNotReached(

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.drain_rules.eviction_strategy import EVICTION, EvictionStrategy
+from orchestrator.maintenance.drain_rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
 from orchestrator.maintenance.drain_rules.moved_pods import original_labels, workload_key_of
 
 if TYPE_CHECKING:
@@ -30,10 +30,10 @@ def groups(pods: Iterable[Pod], evict_last: Sequence[str]) -> tuple[tuple[Pod, .
 def webhooks_first(pods: Sequence[Pod], handlings: Mapping[str, EvictionStrategy]) -> list[tuple[Pod, ...]]:
     """Split the pods into phases: one for each webhook backend that has to move alone, then one for all others.
 
-    `handlings` has the strategies by pod key. `EVICTION` is the default strategy, a plain eviction.
+    `handlings` has the strategies by pod key.
     """
     # Source: hashicorp/vault-k8s#141: two injectors overwrite each other's CA, and pods then start without secrets.
-    backends = {workload_key_of(pod) for pod in pods if handlings.get(pod.key, EVICTION).moves_alone}
+    backends = {workload_key_of(pod) for pod in pods if handlings.get(pod.key, PLAIN_EVICTION).moves_alone}
     phases = [_pods_of(workload, pods) for workload in sorted(backends)]
     others = tuple(pod for pod in pods if workload_key_of(pod) not in backends)
     return [*phases, others] if others else phases

@@ -124,7 +124,7 @@ def _read_workloads(
         for key in to_read:
             found[key] = _WorkloadPods(f"{key.namespace}/{key.name}", evicted_by_workload[key], before[key], after[key])
         to_read = {key for key in to_read if found[key].awaits_scheduling}
-        if not to_read or run.clock.now() >= deadline or run.stopping():
+        if not to_read or run.clock.now() >= deadline or run.is_stop_requested():
             break
         run.clock.sleep(PAUSE_S)
     return [found[key] for key in sorted(found) if found[key].after or not _is_scaled_to_zero(reader, key)]

@@ -39,7 +39,7 @@ class Reporter:
         progress = self._explanations.progress()
         for waiting in progress.waiting:
             self._explanations.investigate(waiting, now)
-        summary = (progress.gone, len(progress.leaving), progress.waiting, tuple(self._explanations.found.items()))
+        summary = (progress.gone, len(progress.terminating), progress.waiting, tuple(self._explanations.found.items()))
         if summary != self._last_summary or now >= self._heartbeat_at:
             self._last_summary = summary
             self._heartbeat_at = now + HEARTBEAT_S
@@ -48,13 +48,13 @@ class Reporter:
     def emit(self, progress: Progress) -> None:
         """Report this progress now."""
         clock = self._drain.run.clock
-        until = progress.leaving_until  # when the last grace period of the terminating pods ends
+        until = progress.grace_ends_at  # when the last grace period of the terminating pods ends
         self._drain.run.emit(
             "drain.progress",
             total=progress.total,
             left=progress.left,
-            leaving=len(progress.leaving),
-            leaving_pods=list(progress.leaving[:MAX_NAMES]),
+            leaving=len(progress.terminating),
+            leaving_pods=list(progress.terminating[:MAX_NAMES]),
             grace_left_s=None if until is None else max(0, math.ceil(until - clock.wall())),
             waiting=[self._wait_fields(waiting) for waiting in progress.waiting],
         )

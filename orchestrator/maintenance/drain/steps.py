@@ -34,7 +34,7 @@ from orchestrator.maintenance.drain.stranded import stranded_workloads
 from orchestrator.maintenance.drain_rules.classification import ClassifiedPods, classify_pods
 from orchestrator.maintenance.drain_rules.conditions import DrainConditions
 from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreScheduling, Uncordon
-from orchestrator.maintenance.drain_rules.eviction_strategy import EVICTION, EvictionStrategy
+from orchestrator.maintenance.drain_rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
 from orchestrator.maintenance.drain_rules.filters import (
     PodAction,
     PodVerdict,
@@ -77,8 +77,8 @@ def _dry_run_eviction(
     would_remove = dry_run.would_delete if deletes else dry_run.would_evict
     answer = would_remove(pod, grace_s=params.grace_period_s, timeout_s=timeout_s)
     if isinstance(answer, BudgetExhausted):
-        strategies = survey_node(dry_run, pod.node, params, now).handlings_on(pod.node)
-        if strategies.get(pod.key, EVICTION).moves_first:  # its replacement will make the PDB allow the eviction
+        strategies = survey_node(dry_run, pod.node, params, now).strategies_on(pod.node)
+        if strategies.get(pod.key, PLAIN_EVICTION).moves_first:  # its replacement will make the PDB allow the eviction
             return Evicted()
     return answer
 
@@ -95,16 +95,22 @@ class Drain(Converge):
         unschedulable: bool = False
         evict: list[str] = []  # the pods that have to go
         refused: dict[str, list[str]] = {}  # pod -> why it blocks the drain
-        waits: dict[str, list[str]] = {}  # the same, for reasons that somebody can remove while the drain waits
+        fixable_blockers: dict[str, list[str]] = msgspec.field(
+            default_factory=dict, name="waits"
+        )  # the same, for reasons that somebody can remove while the drain waits
         flags: list[str] = []  # the flags that would allow the refused pods to go
         remedies: list[str] = []
-        returning: dict[str, str] = {}  # UID -> key of the pods that ignore the cordon
+        ignoring_cordon: dict[str, str] = msgspec.field(
+            default_factory=dict, name="returning"
+        )  # UID -> key of the pods that ignore the cordon
         pinned: list[str] = []  # the pods with `spec.nodeName`
         conditions_missing: bool = False  # the node's conditions do not report the drain yet
         requests: int | None = None  # the number of the node's EvictionRequests; None if the drain makes none
         responders: list[str] = []  # who responds to these requests
         jobs: list[str] = []  # the pods that finish before the drain, by `--wait-for-jobs`
-        last: list[int] = []  # the size of each group of `--evict-last`
+        evict_last_sizes: list[int] = msgspec.field(
+            default_factory=list, name="last"
+        )  # the size of each group of `--evict-last`
         interrupted: dict[str, int] = {}  # workload of `--interrupt` with a pod on the node -> its Ready pods
         stranded: list[str] = []  # those of them that no other node can run
         has_storage_pods: bool = False  # some pods serve the volumes of others, and go last
@@ -138,12 +144,12 @@ class Drain(Converge):
         expected = msgspec.structs.replace(expected, unavailable=unavailable)
 
         interrupted = [pod for pod in to_evict if is_interrupted(pod, step.params.interrupt)]
-        strategies = read_survey().handlings_on(step.node) if interrupted else {}
-        stranded = [pod for pod in interrupted if not strategies.get(pod.key, EVICTION).has_room]
+        strategies = read_survey().strategies_on(step.node) if interrupted else {}
+        stranded = [pod for pod in interrupted if not strategies.get(pod.key, PLAIN_EVICTION).fits_elsewhere]
 
         blockers = classified.having(PodAction.REFUSE)
         reasons = [reason for verdict in blockers for reason in verdict.reasons]
-        refused = {verdict.pod.key: _reason_texts(verdict) for verdict in blockers if not verdict.waits}
+        refused = {verdict.pod.key: _reason_texts(verdict) for verdict in blockers if not verdict.is_fixable_blocker}
         refused |= interruption.refusals(reader, interrupted, classified.budgets)
         _, *last_groups = groups(to_evict, step.params.evict_last)
         return self.Facts(
@@ -151,17 +157,19 @@ class Drain(Converge):
             unschedulable=node.unschedulable,
             evict=[pod.key for pod in to_evict],
             refused=refused,
-            waits={verdict.pod.key: _reason_texts(verdict) for verdict in blockers if verdict.waits},
+            fixable_blockers={
+                verdict.pod.key: _reason_texts(verdict) for verdict in blockers if verdict.is_fixable_blocker
+            },
             flags=sorted({reason.flag for reason in reasons if reason.flag}),
             remedies=sorted({reason.remedy for reason in reasons if reason.remedy}),
-            returning=_ignoring_cordon(to_evict),
+            ignoring_cordon=_ignoring_cordon(to_evict),
             pinned=[pod.key for pod in to_evict if pod.pinned],
             conditions_missing=step.params.node_conditions and self._conditions.missing(node),
             requests=requests,
             responders=sorted({name for pod in to_evict for name in pod.responders}),
             jobs=list(classified.jobs),
             has_storage_pods=any(map(serves_volumes, to_evict)),
-            last=[len(group) for group in last_groups],
+            evict_last_sizes=[len(group) for group in last_groups],
             interrupted=interruption.ready_pods(reader, _workload_names(interrupted)),
             stranded=_workload_names(stranded),
         )
@@ -174,15 +182,15 @@ class Drain(Converge):
             flag = "--move-first-of NAMESPACE/NAME=auto" if step.params.move_first_of else "--move-first auto"
             remedy = f"to evict these pods without replacing them first, use {flag}"
             return refusal(step.node, facts.unmovable, remedies=[remedy])
-        recreated = _recreated_on_node(facts.returning, recorded(history, step.id, self.Facts))
-        pods_left = len(facts.evict) + len(facts.waits) + len(facts.refused) - len(recreated)
+        recreated = _recreated_on_node(facts.ignoring_cordon, recorded(history, step.id, self.Facts))
+        pods_left = len(facts.evict) + len(facts.fixable_blockers) + len(facts.refused) - len(recreated)
         what = "; ".join(_describe(facts, step.params, pods_left, recreated))
         if not facts.unschedulable:
             return Blocked(
                 f"{step.node} is not cordoned, so evicted pods could return to it",
                 f"resume the run, or cordon the node yourself: {suggest.orchestrator('cordon', step.node)}",
-                until=step.params.cordon,
-                then=what,
+                unblocked_by=step.params.cordon,
+                preview_reason=what,
             )
         unfinished = pods_left or facts.conditions_missing or facts.requests
         return Needed(what, again=True) if unfinished else Done(what)
@@ -215,7 +223,9 @@ class Drain(Converge):
         selectors = (None, *step.params.evict_last)  # the first group has the pods that no selector matches
         for index, selector in enumerate(selectors):
             classified = classify_pods(writer, step.node, step.params, run.clock.wall())
-            remaining = [each.pod for each in classified.verdicts if each.outcome is PodAction.EVICT or each.waits]
+            remaining = [
+                each.pod for each in classified.verdicts if each.outcome is PodAction.EVICT or each.is_fixable_blocker
+            ]
             remaining = _without_recreated(remaining, run.first_facts(facts))
             remaining = [pod for pod in remaining if not is_interrupted(pod, step.params.interrupt)]
             if skip_storage_pods:
@@ -249,7 +259,8 @@ class Drain(Converge):
         run.emit("drain.interrupting", workloads=_workload_names(pods))
         deleting = msgspec.structs.replace(step.params, disable_eviction=True, grace_period_s=None)
         strategies = {
-            pod.key: EvictionStrategy(has_room=workload_name(pod) not in facts.stranded, goes_down=True) for pod in pods
+            pod.key: EvictionStrategy(fits_elsewhere=workload_name(pod) not in facts.stranded, goes_down=True)
+            for pod in pods
         }
         self._run_eviction_loops(writer, replace(step, params=deleting), run, classified, pods, strategies)
 
@@ -263,10 +274,10 @@ class Drain(Converge):
     ) -> None:
         """Move or evict `pods`, wait until they are gone, and report what that has done to their workloads."""
         surveyed = survey_node(writer, step.node, step.params, run.clock.wall())
-        strategies = surveyed.handlings_on(step.node)
+        strategies = surveyed.strategies_on(step.node)
         # Warn once about each permission or admission policy that prevents moves.
-        obstacles = (strategies.get(pod.key, EVICTION).obstacle for pod in pods)
-        refusals = {obstacle.why for obstacle in obstacles if obstacle and obstacle.refused}
+        obstacles = (strategies.get(pod.key, PLAIN_EVICTION).obstacle for pod in pods)
+        refusals = {obstacle.why for obstacle in obstacles if obstacle and obstacle.access_denied}
         for why in sorted(refusals - self._warned):
             self._warned.add(why)
             run.emit("drain.degraded", level="warning", what=MOVES, why=why)
@@ -304,10 +315,12 @@ class Drain(Converge):
         # `failed`: the Deployments whose replacements fail. `spared`: the pods that no other node can run, which are
         # kept too after a failed move on any node.
         kept = self._shared.kept[step.node]
-        if kept.failed or (kept.spared and self._shared.has_failed_move):
+        if kept.failed or (kept.without_other_node and self._shared.has_failed_move):
             raise kept.error(step.node, strategies, stranded_workloads(writer, run.history()))
-        if spared := tuple(pod for pod in pods if pod.key in kept.spared):  # the replacement has recovered after all
-            kept.spared.clear()
+        if spared := tuple(
+            pod for pod in pods if pod.key in kept.without_other_node
+        ):  # the replacement has recovered after all
+            kept.without_other_node.clear()
             self._run_eviction_loops(writer, step, run, classified, spared, strategies)
 
 
@@ -315,7 +328,7 @@ def _blocking_pods(facts: Drain.Facts, *, has_started: bool) -> dict[str, list[s
     """Return the pods that block the drain, with the reasons."""
     if has_started:  # then the drain waits for problems that somebody can fix at any time
         return facts.refused
-    blocking = facts.refused | facts.waits
+    blocking = facts.refused | facts.fixable_blockers
     # Jobs finish before the drain, so they need no flag, and no PDB blocks them.
     for key in facts.jobs:
         blocking.pop(key, None)
@@ -329,7 +342,7 @@ def _recreated_on_node(ignoring_cordon: Mapping[str, str], before: Drain.Facts |
     """
     if before is None:
         return {}
-    return {uid: key for uid, key in ignoring_cordon.items() if uid not in before.returning}
+    return {uid: key for uid, key in ignoring_cordon.items() if uid not in before.ignoring_cordon}
 
 
 def _ignoring_cordon(pods: Iterable[Pod]) -> dict[str, str]:
@@ -365,8 +378,8 @@ def _count_requests(reader: KubeReader, step: Step[DrainParams]) -> tuple[int | 
 def _describe(facts: Drain.Facts, params: DrainParams, pods_left: int, recreated: Mapping[str, str]) -> Iterator[str]:
     """Yield the parts of the step's description."""
     yield f"{count(pods_left, 'pod')} to evict"
-    if pods_left and facts.last:
-        sizes = zip(params.evict_last, facts.last, strict=True)
+    if pods_left and facts.evict_last_sizes:
+        sizes = zip(params.evict_last, facts.evict_last_sizes, strict=True)
         yield "evicted last: " + ", then ".join(f"{count(size, 'pod')} with {selector}" for selector, size in sizes)
     if pods_left and facts.requests is not None:
         responders = f" (responders: {names(facts.responders)})" if facts.responders else ""
@@ -387,7 +400,7 @@ def _describe(facts: Drain.Facts, params: DrainParams, pods_left: int, recreated
 def _describe_ignoring_cordon(facts: Drain.Facts, recreated: Mapping[str, str]) -> list[str]:
     """Describe the pods that ignore the cordon: those that may return to the node, and those that have."""
     found: dict[str, list[str]] = defaultdict(list)
-    for uid, key in facts.returning.items():
+    for uid, key in facts.ignoring_cordon.items():
         what = "back on this node" if uid in recreated else "may return to this node"
         why = "of spec.nodeName" if key in facts.pinned else "of a toleration for the cordon"
         found[f"{what}, because {why}"].append(key)

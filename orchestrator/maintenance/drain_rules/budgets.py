@@ -29,7 +29,7 @@ class ClosedBudget:
     remedy: str = ""  # what makes the PDB allow an eviction; "" if it will once its pods are ready
 
     @property
-    def never(self) -> bool:
+    def is_permanent(self) -> bool:
         """The PDB can never allow an eviction as it is."""
         return bool(self.remedy)
 

@@ -181,8 +181,9 @@ class RestoreCordonState(_UncordonStep):
         """Leave a cordon that is older than the run, or that somebody took over since."""
         before = recorded(history, step.params.cordon, CordonFacts)
         if before is None and not facts.unschedulable:
-            # While the step in `until` is still to be done, the preview shows `then` instead of blocking.
-            return Blocked("not cordoned yet", "resume the run", until=step.params.cordon, then=_SCHEDULABLE)
+            return Blocked(
+                "not cordoned yet", "resume the run", unblocked_by=step.params.cordon, preview_reason=_SCHEDULABLE
+            )
         if not facts.unschedulable:
             return Done("not cordoned")
         cordon_predates_run = before is None or before.unschedulable

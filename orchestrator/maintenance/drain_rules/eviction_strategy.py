@@ -13,18 +13,18 @@ class Obstacle:
     """Why a pod's replacement does not start before the eviction."""
 
     why: str
-    risk: bool = False  # the move is possible, but not known to be safe; `--move-first always` accepts that
-    refused: bool = False  # the cause is a permission or an admission policy, which deserves a warning
+    overridable: bool = False  # the move is possible, but not known to be safe; `--move-first always` accepts that
+    access_denied: bool = False  # the cause is a permission or an admission policy, which deserves a warning
 
 
 @dataclass(frozen=True, slots=True)
 class EvictionStrategy:
     """What the drain does with one pod. By default it evicts the pod, as kubectl does."""
 
-    has_room: bool = True  # another node can run its replacement, or an autoscaler may add one
+    fits_elsewhere: bool = True  # another node can run its replacement, or an autoscaler may add one
     futile: bool = False  # its replacement will not be admitted, and the user accepts that: nothing is waited for
     moves_first: bool = False  # its replacement starts before the eviction
-    required: bool = False  # `--move-first always`: it is never evicted before its replacement serves
+    move_required: bool = False  # `--move-first always`: it is never evicted before its replacement serves
     obstacle: Obstacle | None = None  # why it does not move first although that would help
     #: The labels that take it out of its Services before the eviction; none if it keeps all its labels.
     service_labels: Mapping[str, str] = field(default_factory=dict)
@@ -34,7 +34,7 @@ class EvictionStrategy:
     deployment: Deployment | None = None  # None if the flags let no label of the pod change
     start_s: float | None = None  # how long a pod of its workload took to become ready
     autoscaled: bool = False  # an autoscaler adds nodes for pending pods
-    despite: bool = False  # the user accepts the eviction even if its replacement fails
+    accepts_outage: bool = False  # the user accepts the eviction even if its replacement fails
     moves_alone: bool = False  # it is the only backend of a webhook that admits pods, so no others start meanwhile
     goes_down: bool = False  # its eviction leaves its workload without a Ready pod
     opens_on_demand: bool = False  # its PDB is closed on purpose, and opens during the drain
@@ -46,4 +46,4 @@ class EvictionStrategy:
 
 
 #: The default: a plain eviction.
-EVICTION = EvictionStrategy()
+PLAIN_EVICTION = EvictionStrategy()

@@ -70,7 +70,7 @@ class PodVerdict:
     reasons: tuple[Reason, ...] = ()
 
     @property
-    def waits(self) -> bool:
+    def is_fixable_blocker(self) -> bool:
         """The pod cannot be evicted now, and a drain that has begun waits until somebody fixes that."""
         return self.outcome is PodAction.REFUSE and all(reason.remedy for reason in self.reasons)
 
@@ -149,7 +149,7 @@ def _is_unmanaged(pod: Pod) -> bool:
 
 def is_stuck_on_finalizers(pod: Pod, now: float) -> bool:
     """Return whether finalizers keep the object of a terminated pod for longer than usual."""
-    kept_s = pod.kept_s(now)
+    kept_s = pod.held_by_finalizers_s(now)
     return kept_s is not None and kept_s > KEPT_S
 
 

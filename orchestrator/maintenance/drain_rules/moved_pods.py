@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from orchestrator import suggest
 from orchestrator.kube.model import MoveRecord
-from orchestrator.kube.workloads import ApplicationKey, replicated
+from orchestrator.kube.workloads import ApplicationKey, replicated_application
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Pod
@@ -97,4 +97,4 @@ def workload_key_of(pod: Pod) -> ApplicationKey:
         return ApplicationKey(pod.namespace, "Deployment", deployment_of(pod))
     if pod.controller is None or pod.mirror:
         return ApplicationKey(pod.namespace, "Pod", pod.name)
-    return replicated(pod) or ApplicationKey(pod.namespace, pod.controller.kind, pod.controller.name)
+    return replicated_application(pod) or ApplicationKey(pod.namespace, pod.controller.kind, pod.controller.name)

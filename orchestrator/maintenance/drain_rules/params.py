@@ -6,6 +6,8 @@ from collections.abc import Iterable
 from dataclasses import fields
 from enum import StrEnum
 
+import msgspec
+
 from orchestrator.engine.plan import StepParams
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.drain_rules.filters import Rules
@@ -46,7 +48,7 @@ class DrainParams(StepParams, frozen=True):
     move_first: str = ""
     move_first_of: tuple[str, ...] = ()  # the same for single Deployments, such as `shop/db=never`
     #: The subjects of `--accept ApplicationsAtRisk`: the verdicts `never` and `lost`, or workloads as `NAMESPACE/NAME`.
-    despite: tuple[str, ...] = ()
+    accepted_risks: tuple[str, ...] = msgspec.field(default=(), name="despite")
     #: How long running Jobs may take to finish before any pod is evicted; 0 evicts them.
     wait_for_jobs_s: float = NO_WAIT
     evict_last: tuple[str, ...] = ()  # label selectors of the pods that go after all others, in this order

@@ -98,7 +98,7 @@ def _kind(pod: Pod, owners: Owners) -> UnmanagedKind | None:
         return UnmanagedKind.STATIC
     if pod.controller is None:
         return UnmanagedKind.NAKED
-    if owners.missing(pod.controller):
+    if owners.is_missing(pod.controller):
         return UnmanagedKind.ORPHAN
     group, _, _ = pod.controller.api_version.rpartition("/")
     is_known_workload_kind = (pod.controller.kind, group) in LISTED

@@ -48,7 +48,7 @@ def in_style_of(pod: Mapping[str, Any], old: Mapping[str, Any]) -> Pod:
 def in_style_of_version(pod: Mapping[str, Any], version: Version) -> Pod:
     """Like `in_style_of`, if only the older Kubernetes version is known."""
     result = copy.deepcopy(dict(pod))
-    if version.line < _NAMED_PORTS_SINCE:
+    if version.major_minor < _NAMED_PORTS_SINCE:
         _use_port_numbers(component_container(result))
         result["metadata"]["creationTimestamp"] = None
     return result

@@ -54,8 +54,8 @@ class NodeFiles:
 
     manifests: Mapping[str, Manifest]
     kubelet: Document | None  # None if the node does not use kubeadm's file, or the file is not valid
-    patches: PatchFiles = field(default_factory=dict)  # the user's own
-    saved: PatchFiles | None = None  # those in `patches.DIRECTORY`; None if it does not exist
+    user_patches: PatchFiles = field(default_factory=dict)
+    saved_patches: PatchFiles | None = None  # those in `patches.DIRECTORY`; None if it does not exist
 
     @property
     def documents(self) -> dict[str, Document]:
@@ -83,8 +83,8 @@ def read_files(reader: ClusterReader, node: str, directory: str = "") -> NodeFil
     return NodeFiles(
         manifests={name: Manifest(path, files[path]) for name, path in _MANIFESTS.items() if path in files},
         kubelet=load_configuration(files.get(KUBELET_CONFIG, "")) if uses_kubeadms_file else None,
-        patches=user_patches,
-        saved=None if _is_missing(parts, patches.DIRECTORY) else _below(patches.DIRECTORY, files),
+        user_patches=user_patches,
+        saved_patches=None if _is_missing(parts, patches.DIRECTORY) else _below(patches.DIRECTORY, files),
     )
 
 

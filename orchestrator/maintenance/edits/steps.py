@@ -60,7 +60,7 @@ class WritePatches(Converge):
         """What the patches have to contain."""
 
         version: str
-        kubeadm: str  # the ID of the step that installs kubeadm
+        install_step_id: str = msgspec.field(name="kubeadm")  # the ID of the step that installs kubeadm
         edits: tuple[KeptEdit, ...] = ()
         directory: str = ""  # of the user's own patches
         etcd_flags: tuple[str, ...] = ()  # flags that etcd gets in addition, such as `--name=value`
@@ -87,7 +87,12 @@ class WritePatches(Converge):
         work = f"keep {count(len(edits), 'manual edit')}" if edits else f"set etcd's {names(step.params.etcd_flags)}"
         if facts.kubeadm != version:
             why = f"{step.node}: cannot write patches for {version}: kubeadm is {facts.kubeadm or 'not installed'}"
-            return Blocked(why, f"resume the run to install kubeadm {version}", until=step.params.kubeadm, then=work)
+            return Blocked(
+                why,
+                f"resume the run to install kubeadm {version}",
+                unblocked_by=step.params.install_step_id,
+                preview_reason=work,
+            )
         patches_flag = ("--patches", step.params.directory) if step.params.directory else ()
         plan_again = suggest.orchestrator("upgrade plan --keep-edits --to", version.removeprefix("v"), *patches_flag)
         if facts.changed:
@@ -123,15 +128,15 @@ def _needed_patches(reader: ClusterReader, step: Step[WritePatches.Params]) -> _
     dropped: list[Edit] = []
     if not etcd_edits and all(edit.target == KUBELET for edit in edits):
         # The kubelet gets a merge patch, which does not depend on what kubeadm would write.
-        needed = patches.patch_files(edits, planned={}, user_patches=files.patches)
+        needed = patches.patch_files(edits, planned={}, user_patches=files.user_patches)
     else:
         kubeadm = survey.kubeadm_of(reader, step.node, str(target_version(step)), files)
-        planned = kubeadm.render(dict.fromkeys(edit.target for edit in (*edits, *etcd_edits)), files.patches)
+        planned = kubeadm.render(dict.fromkeys(edit.target for edit in (*edits, *etcd_edits)), files.user_patches)
         # etcd exits if it gets both a flag and the equivalent environment variable.
         edits += [edit for edit in etcd_edits if not _is_set_by_variable(edit.flag, edits, planned["etcd"])]
-        needed = patches.patch_files(edits, planned, files.patches)
+        needed = patches.patch_files(edits, planned, files.user_patches)
         _, dropped = survey.render_with_patches(kubeadm, edits, needed)
-    is_on_node = needed == files.saved
+    is_on_node = needed == files.saved_patches
     return _Patches(needed, saved=is_on_node, dropped=[str(KeptEdit.of(edit)) for edit in dropped])
 
 

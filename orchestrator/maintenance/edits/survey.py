@@ -60,11 +60,11 @@ def compare_static_pods(kubeadm: Kubeadm, files: NodeFiles) -> FoundEdits:
     current = {target: document for target, document in files.documents.items() if target != KUBELET}
     if invalid := sorted(files.manifests.keys() - current.keys()):
         return FoundEdits(problem=f"{invalid[0]}.yaml is not a valid pod")
-    planned, default = _render_planned_and_default(kubeadm, current, files.patches)
+    planned, default = _render_planned_and_default(kubeadm, current, files.user_patches)
     edits = []
     for target, pod in current.items():
         edits += find_edits(target, pod, in_style_of(planned[target], pod), in_style_of(default[target], pod))
-    return _try_patches(kubeadm, FoundEdits(tuple(edits), planned=planned), files.patches)
+    return _try_patches(kubeadm, FoundEdits(tuple(edits), planned=planned), files.user_patches)
 
 
 def compare_kubelet(files: NodeFiles, cluster_configuration: str) -> FoundEdits:
@@ -74,7 +74,7 @@ def compare_kubelet(files: NodeFiles, cluster_configuration: str) -> FoundEdits:
     if files.kubelet is None or not default:
         return FoundEdits()
     try:
-        planned = patches.patched_kubelet(default, files.patches)
+        planned = patches.patched_kubelet(default, files.user_patches)
     except ValueError as err:
         return FoundEdits(problem=str(err))
     edits = tuple(find_edits(KUBELET, files.kubelet, planned, default))

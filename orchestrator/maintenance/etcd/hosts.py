@@ -65,8 +65,8 @@ class EtcdService:
     data: str  # the data directory, with symlinks resolved; it may not exist
     home: str  # the directory of the etcd binary
     files: tuple[str, ...] = ()  # its --config-file, and its unit's environment files
-    lacks: tuple[str, ...] = ()  # configured certificates and keys that are missing
-    forced: bool = False  # it has --force-new-cluster
+    missing_files: tuple[str, ...] = ()  # configured certificates and keys that are missing
+    forces_new_cluster: bool = False  # it has --force-new-cluster
     wrapped: bool = False  # a shell or script passes --initial-cluster, so a drop-in cannot override it
 
 
@@ -88,8 +88,8 @@ class EtcdHost:
     version: str = ""  # the version of the running binary
     flags: Mapping[str, str] = field(default_factory=dict)  # name -> value, from the command line or the environment
     manifest: Manifest | None = None  # the static pod's manifest; None if there is none
-    etcd_servers: str = ""  # `--etcd-servers` of this host's API server
-    kubernetes: Version | None = None  # the version of the API server in its manifest; None if there is none
+    api_server_etcd_urls: str = ""  # `--etcd-servers` of this host's API server
+    api_server_version: Version | None = None  # the version of the API server in its manifest; None if there is none
     ca_sha256: str = ""  # SHA-256 of the cluster's CA certificate; "" if there is no such file
     tools: Mapping[str, str] = field(default_factory=dict)  # `etcdctl` and `etcdutl` -> path, if they exist
     data_directory: DataDirectory | None = None  # None if it does not exist
@@ -108,11 +108,13 @@ class EtcdHost:
     addresses: tuple[str, ...] = ()  # all addresses of the host, with loopback; empty if unknown
     prefix: str = ""  # `--etcd-prefix` of this host's API server
     units: Mapping[str, str] = field(default_factory=dict)  # component -> unit, for components that systemd starts
-    holds: tuple[str, ...] = ()  # the drop-ins with which an unfinished run keeps these units stopped
-    loose: tuple[str, ...] = ()  # Kubernetes components that are running but are neither static pods nor services
+    stop_drop_ins: tuple[str, ...] = ()  # the drop-ins with which an unfinished run keeps these units stopped
+    unmanaged_components: tuple[
+        str, ...
+    ] = ()  # Kubernetes components that are running but are neither static pods nor services
     service: EtcdService | None = None  # None unless systemd starts etcd
     #: Component -> the files that may be its manifest, if the kubelet's directory lacks it. Only read for a restore.
-    absent: Mapping[str, tuple[MovedManifest, ...]] = field(default_factory=dict)
+    moved_manifests: Mapping[str, tuple[MovedManifest, ...]] = field(default_factory=dict)
 
     trial: Trial | None = None  # the upgrade trial in the API server's manifest
     #: The addresses and DNS names in the certificate of etcd's server; empty if unknown.
@@ -130,7 +132,7 @@ class EtcdHost:
         return f"etcd's certificate on {self.node} is valid for {', '.join(valid) or 'no address'}, not {missing[0]}"
 
     @property
-    def renewal(self) -> str:
+    def renewal_hint(self) -> str:
         """The hint for an etcd certificate that has expired or lacks an address."""
         return _ISSUE_AGAIN if self.service else str(suggest.orchestrator("certificates renew"))
 
@@ -156,7 +158,7 @@ class EtcdHost:
         return self.start_method not in ("", "stopped")
 
     @property
-    def name(self) -> str:
+    def member_name(self) -> str:
         return self.flags.get("name", "")
 
     @property
@@ -165,7 +167,7 @@ class EtcdHost:
         return parse(self.version) or (self.manifest.version if self.manifest else None)
 
     @property
-    def listed(self) -> tuple[tuple[str, str], ...]:
+    def initial_cluster(self) -> tuple[tuple[str, str], ...]:
         """Name and peer URL of each member in the manifest: this member, and those that existed when it joined."""
         # Source: kubeadm 1.36 and 1.37, `phases/etcd/local.go`: it writes `--initial-cluster` once, when a member
         # joins.
@@ -192,7 +194,7 @@ class EtcdHost:
     @property
     def stacked(self) -> bool:
         """Whether the host is a kubeadm control plane node with a stacked etcd."""
-        return self.manifest is not None and bool(self.etcd_servers)
+        return self.manifest is not None and bool(self.api_server_etcd_urls)
 
     @property
     def settings(self) -> str:
@@ -218,7 +220,11 @@ class EtcdHost:
     @property
     def external(self) -> bool:
         """Whether the API server uses an etcd on other machines."""
-        return bool(self.etcd_servers) and not _LOOPBACK_URL.search(self.etcd_servers) and not self.has_etcd
+        return (
+            bool(self.api_server_etcd_urls)
+            and not _LOOPBACK_URL.search(self.api_server_etcd_urls)
+            and not self.has_etcd
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,7 +242,7 @@ class Etcd:
     def node_of(self, member: Member) -> str:
         """Return the member's node; "" if it is unknown."""
         for name, host in self.hosts.items():
-            if set(host.peer_urls) & set(member.peer_urls) or (host.name and host.name == member.name):
+            if set(host.peer_urls) & set(member.peer_urls) or (host.member_name and host.member_name == member.name):
                 return name
         return ""
 
@@ -253,15 +259,15 @@ class Etcd:
             if host.certificate_expires and host.certificate_expires <= self.at:
                 expired.append(name)
         if expired:
-            yield f"etcd's certificates on {', '.join(expired)} have expired: {self.hosts[expired[0]].renewal}"
+            yield f"etcd's certificates on {', '.join(expired)} have expired: {self.hosts[expired[0]].renewal_hint}"
         # A single member is reached on loopback, so its advertised address does not matter.
         has_several_members = len(self.facts.members or self.hosts) > 1
         for name, host in self.hosts.items():
             if host.certificate_mismatch and has_several_members:
-                yield f"{host.certificate_mismatch}: {host.renewal}"
+                yield f"{host.certificate_mismatch}: {host.renewal_hint}"
             if host.service and host.runs and "etcdctl" not in host.tools:
                 yield f"{name} has no etcdctl to query its member: {host.install_hint('etcdctl')}"
-            if host.holds:
+            if host.stop_drop_ins:
                 status = suggest.orchestrator("status")
                 yield f"{name}: `cluster stop` or an unfinished run keeps its services stopped; see `{status}`"
 
@@ -302,17 +308,17 @@ def parse_host(node: str, output: str) -> EtcdHost:
         tools=tools,
         prefix=text("prefix"),
         units=units,
-        holds=tuple(file for section in parts.get("unit", ()) for file in section.text.split()),
-        loose=tuple(section.fields[0] for section in parts.get("loose", ())),
+        stop_drop_ins=tuple(file for section in parts.get("unit", ()) for file in section.text.split()),
+        unmanaged_components=tuple(section.fields[0] for section in parts.get("loose", ())),
         service=_parse_service(units["etcd"], parts) if "etcd" in units else None,
         manifest=manifest,
-        etcd_servers=text("servers"),
-        kubernetes=server.version if server else parse(server_binary_version),
+        api_server_etcd_urls=text("servers"),
+        api_server_version=server.version if server else parse(server_binary_version),
         ca_sha256=text("authority").partition(" ")[0],
         data_directory=_parse_data_directory(parts["data"][0], text("entries")) if "data" in parts else None,
         problem="not running",
         duplicate_manifests=tuple((section.fields[0], section.fields[1]) for section in parts.get("copy", ())),
-        absent={section.fields[0]: _moved_manifests(section) for section in parts.get("absent", ())},
+        moved_manifests={section.fields[0]: _moved_manifests(section) for section in parts.get("absent", ())},
         certificate_expires=of_certificate(text("certificate").encode()),
         certificate_names=_certificate_names(text("certificate")),
         trial=running_trial(manifests.values()),
@@ -376,7 +382,7 @@ def _ip_addresses(hosts: Iterable[str]) -> list[str]:
 
 def manifests_to_put_back(host: EtcdHost) -> tuple[MovedManifest, ...]:
     """Return the manifests that were moved away by hand. Refuse if one is ambiguous, or needed and not found."""
-    for component, candidates in host.absent.items():
+    for component, candidates in host.moved_manifests.items():
         paths = [manifest.path for manifest in candidates]
         problem = f"{host.node}: {component}.yaml is missing from {KUBELET_DIRECTORY}"
         target = f"{KUBELET_DIRECTORY}/{component}.yaml"
@@ -392,7 +398,7 @@ def manifests_to_put_back(host: EtcdHost) -> tuple[MovedManifest, ...]:
                 f"{problem}, and there are {len(paths)} different copies of it",
                 remedy="\n".join((f"on {host.node}, move the current one back, then repeat this command:", *moves)),
             )
-    return tuple(candidates[0] for candidates in host.absent.values() if len(candidates) == 1)
+    return tuple(candidates[0] for candidates in host.moved_manifests.values() if len(candidates) == 1)
 
 
 def _moved_manifests(section: Section) -> tuple[MovedManifest, ...]:
@@ -414,21 +420,21 @@ def refuse_services(host: EtcdHost) -> None:
     """Refuse a host whose services cannot be stopped, or would not start with new data."""
     node = host.node
     service = host.service
-    if host.holds:  # only with ORCHESTRATOR_IGNORE_STATES: otherwise the unfinished state was refused before
+    if host.stop_drop_ins:  # only with ORCHESTRATOR_IGNORE_STATES: otherwise the unfinished state was refused before
         raise Refused(
             f"{node}: systemd drop-ins from another run would prevent its services from starting",
-            remedy=f"on {node}: rm {' '.join(host.holds)}; systemctl daemon-reload",
+            remedy=f"on {node}: rm {' '.join(host.stop_drop_ins)}; systemctl daemon-reload",
         )
     if service is None:
         return
-    if service.forced:
+    if service.forces_new_cluster:
         raise Refused(
             f"{node}: {service.unit} sets force-new-cluster, so the member would start its own cluster",
             remedy=f"remove that setting on {node}; to find it: systemctl cat {service.unit}",
         )
-    if service.lacks:
+    if service.missing_files:
         raise Refused(
-            f"missing on {node}: {', '.join(service.lacks)}",
+            f"missing on {node}: {', '.join(service.missing_files)}",
             remedy=f"{service.unit} needs them: copy them from a backup, or issue them again with etcd's CA",
         )
     flag_files = (value for name, value in host.flags.items() if name.endswith("-file"))
@@ -446,8 +452,8 @@ def _parse_service(unit: str, parts: Sections) -> EtcdService:
         data=" ".join(parts["directory"][0].fields),
         home=" ".join(parts["home"][0].fields),
         files=tuple(filter(None, parts.text("needs").splitlines())),
-        lacks=tuple(dict.fromkeys(" ".join(section.fields) for section in parts.get("lacks", ()))),
-        forced="forced" in parts,
+        missing_files=tuple(dict.fromkeys(" ".join(section.fields) for section in parts.get("lacks", ()))),
+        forces_new_cluster="forced" in parts,
         wrapped="wrapped" in parts,
     )
 

@@ -17,7 +17,7 @@ from orchestrator.engine.plan import Blocked, Step, StepFacts
 from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.components import static_pod_steps as static_pods
-from orchestrator.maintenance.etcd.membership import initial_cluster, members_of_node, unhealthy_members
+from orchestrator.maintenance.etcd.membership import initial_cluster, members_of_node, obstacles_to_new_member
 from orchestrator.maintenance.etcd.quorum import ask_members
 from orchestrator.shell import invocation, script
 
@@ -31,8 +31,10 @@ class MemberListFacts(StepFacts, frozen=True, kw_only=True):
     """What the other members say about the member of a node. IDs are in hex."""
 
     responding_node: str = msgspec.field(default="", name="speaker")  # the node whose member responded; "" if none did
-    old: list[str] = []  # the IDs of the node's old members that are still listed
-    new: str = ""  # the ID of its new member
+    old_ids: list[str] = msgspec.field(
+        default_factory=list, name="old"
+    )  # the IDs of the node's old members that are still listed
+    new_id: str = msgspec.field(default="", name="new")  # the ID of its new member
     votes: bool = False  # the new member is not a learner
     behind: int | None = None  # by how many entries it lags; None if it does not respond
     unhealthy: list[str] = msgspec.field(default_factory=list, name="lacking")  # the other members that are not healthy
@@ -44,16 +46,16 @@ def read_member_list(reader: ClusterReader, step: Step[Any]) -> MemberListFacts:
     params = step.params
     responding_node, etcd = ask_members(reader, params.others)
     node_members = members_of_node(etcd.members, params.member, params.peers)
-    new = next((member for member in node_members if f"{member.id:x}" not in params.old), None)
+    new = next((member for member in node_members if f"{member.id:x}" not in params.old_ids), None)
     status = etcd.status_by_id.get(new.id) if new else None
     max_raft_index = max((each.raft_index for each in etcd.statuses), default=0)
     return MemberListFacts(
         responding_node=responding_node,
-        old=[f"{member.id:x}" for member in etcd.members if f"{member.id:x}" in params.old],
-        new=f"{new.id:x}" if new else "",
+        old_ids=[f"{member.id:x}" for member in etcd.members if f"{member.id:x}" in params.old_ids],
+        new_id=f"{new.id:x}" if new else "",
         votes=bool(new and not new.learner),
         behind=max_raft_index - status.raft_applied if status else None,
-        unhealthy=list(unhealthy_members(etcd, [f"{member.id:x}" for member in node_members])),
+        unhealthy=list(obstacles_to_new_member(etcd, [f"{member.id:x}" for member in node_members])),
         cluster=initial_cluster(etcd.members, params.member, params.peers),
     )
 
@@ -68,12 +70,14 @@ class MemberListStep(Converge):
 class MemberParams(static_pods.HostParams, frozen=True, kw_only=True):
     """The member that is replaced. The plan builder fills it in."""
 
-    LOCK = "api"  # the run keeps its lock in the Kubernetes API, not on a host's disk
+    LOCK_LOCATION = "api"  # the run keeps its lock in the Kubernetes API, not on a host's disk
 
     member: str = ""  # its name
     peers: tuple[str, ...] = ()  # its peer URLs
     others: tuple[str, ...] = ()  # the nodes of all other members that respond
-    old: tuple[str, ...] = ()  # the hex IDs of the members that are listed for this node
+    old_ids: tuple[str, ...] = msgspec.field(
+        default=(), name="old"
+    )  # the hex IDs of the members that are listed for this node
 
 
 def without_quorum(facts: MemberListFacts) -> Blocked | None:

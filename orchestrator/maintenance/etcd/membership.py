@@ -31,7 +31,7 @@ def members_of_node(members: Iterable[Member], name: str, peers: Iterable[str]) 
     return tuple(m for m in members if m.name == name or urls & set(m.peer_urls))
 
 
-def unhealthy_members(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ...]:
+def obstacles_to_new_member(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ...]:
     """Return why etcd would refuse a new member after those with the hex IDs in `removed` are gone."""
     # Source: etcd, `mayAddMember` with its strict check, which is the default. Up to 3.5.29 and 3.6.10 etcd adds a
     # member only while every voter has been connected for five seconds. Since 3.5.30, 3.6.11 and 3.7.0 a quorum is
@@ -57,8 +57,12 @@ def unhealthy_members(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ..
 def _adds_members_with_quorum_only(status: MemberStatus) -> bool:
     """Whether this version of etcd adds members as long as a quorum is connected, even if some voters are not."""
     version = parse(status.version)
-    first_patch = {(3, 5): 30, (3, 6): 11}  # by `version.line`, which is (major, minor)
-    return version is not None and version.line >= (3, 5) and version.patch >= first_patch.get(version.line, 0)
+    first_patch = {(3, 5): 30, (3, 6): 11}
+    return (
+        version is not None
+        and version.major_minor >= (3, 5)
+        and version.patch >= first_patch.get(version.major_minor, 0)
+    )
 
 
 def quorum_problem_without(facts: EtcdFacts, member_ids: Iterable[int]) -> str:

@@ -95,7 +95,7 @@ def leading_hosts(reader: ClusterReader, hosts: Iterable[str], etcd: EtcdFacts) 
     if leaders <= set(hosts):
         return leaders
     outcomes = attempt_all(hosts, lambda name: parse_host(name, reader.ask(name, ETCD_HOST)))
-    return frozenset(outcome.item for outcome in outcomes if outcome.value and outcome.value.name in leaders)
+    return frozenset(outcome.item for outcome in outcomes if outcome.value and outcome.value.member_name in leaders)
 
 
 def read_external_members(reader: ClusterReader, node: str) -> EtcdFacts:
@@ -130,7 +130,7 @@ def why_not_restart(reader: ClusterReader, node: str, control_planes: Sequence[s
     elif "embedded" in sections(reader.ask(node, ETCD)):
         return why_not_stop(read_embedded(reader, control_planes), node)
     elif (host := parse_host(node, reader.ask(node, ETCD_HOST))).has_etcd:
-        name = host.name
+        name = host.member_name
         peers = host.peer_urls
     else:
         return ""

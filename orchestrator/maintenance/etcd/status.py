@@ -169,7 +169,7 @@ def with_members(
     """Add the members that these hosts report. If none lists any, use the API servers' etcd endpoints."""
     hosts = mark_strays(hosts)
     clients = _external_etcd_clients(hosts)
-    endpoints = hosts[clients[0]].etcd_servers if clients else ""
+    endpoints = hosts[clients[0]].api_server_etcd_urls if clients else ""
     facts = read_members(reader, [name for name, host in hosts.items() if host.runs and host.problem != STRAY])
     etcd = Etcd(cluster, at, hosts, facts, external=endpoints, unreached=unreached)
     if facts.members:
@@ -183,7 +183,7 @@ def with_members(
 
 def _external_etcd_clients(hosts: Mapping[str, EtcdHost]) -> list[str]:
     """Return the hosts whose API server uses an external etcd; none if any API server has etcd on its own host."""
-    if any(host.etcd_servers and host.has_etcd for host in hosts.values()):
+    if any(host.api_server_etcd_urls and host.has_etcd for host in hosts.values()):
         return []
     return [name for name, host in hosts.items() if host.external]
 

@@ -69,7 +69,7 @@ class ExportWriter:
 
         If `private`, only this user may read the files.
         """
-        self.former: Mapping[str, Any] = {}  # the index of the export that the directory already has
+        self.previous_index: Mapping[str, Any] = {}  # the index of the export that the directory already has
         self._target = target
         self._is_archive = target.name.endswith(ARCHIVE)
         self._private = private
@@ -117,14 +117,14 @@ class ExportWriter:
                 remedy=f"chmod 700 {self._target}",
             )
         if (self._target / INDEX).exists():
-            self.former = parse_index((self._target / INDEX).read_bytes(), self._target / INDEX)
+            self.previous_index = parse_index((self._target / INDEX).read_bytes(), self._target / INDEX)
         elif others := sorted(path.name for path in self._target.iterdir() if not path.name.startswith(".")):
             raise BadUsage(
                 f"{self._target} is not an export, and contains other files, such as {others[0]}",
                 remedy="use a new directory",
             )
 
-    def former_content(self, path: str) -> bytes | None:
+    def prepare_path_and_read_previous(self, path: str) -> bytes | None:
         """Return a file of the former export, or None. Also create the file's directory if it is missing."""
         self._make_directory(path)
         if self._existed_before[_directory_of(path)]:
@@ -139,7 +139,7 @@ class ExportWriter:
                 if self._closed:
                     return
                 self._ensure_started()
-                if self.former_content(path) != content:
+                if self.prepare_path_and_read_previous(path) != content:
                     self._write(path, content)
                 self._written.add(path)
         except OSError as err:
@@ -152,14 +152,14 @@ class ExportWriter:
         """
         try:
             self._ensure_started()
-            exported = _resources_in(self.former) | _resources_in(index)
+            exported = _resources_in(self.previous_index) | _resources_in(index)
             for path in self._old_files():
                 ref = parse_path(path)
                 # The user's own files may have similar names, such as apps/base/kustomization.yaml.
                 if ref and (ref.resource, ref.group) in exported and not keeps(ref):
                     self._delete(path)
             content = _index_file(index)
-            if self.former_content(INDEX) != content:
+            if self.prepare_path_and_read_previous(INDEX) != content:
                 self._write(INDEX, content)
             if self._is_archive:
                 self._pack()
@@ -176,7 +176,7 @@ class ExportWriter:
         else:
             self._directory.mkdir(mode=0o700 if self._private else 0o777, parents=True, exist_ok=True)
         self._existed_before[_TOP_DIRECTORY] = True
-        self._write(INDEX, _index_file({**self.former, "complete": False}))
+        self._write(INDEX, _index_file({**self.previous_index, "complete": False}))
 
     def _make_directory(self, path: str) -> None:
         """Create the directory of a file, and record whether it existed before this export."""

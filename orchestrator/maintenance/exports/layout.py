@@ -9,9 +9,9 @@ from dataclasses import dataclass
 INDEX = "orchestrator.yaml"
 #: Each object has a file with one of these suffixes.
 MANIFEST = ".yaml"
-ENCRYPTED = ".yaml.age"
+ENCRYPTED_SECRET_SUFFIX = ".yaml.age"  # noqa: S105  part of a file name
 #: A Secret without its values. `kubectl apply -R` must not apply it, or it would empty the real Secret.
-LEFT_OUT = ".left-out"
+OMITTED_SECRET_SUFFIX = ".left-out"  # noqa: S105  part of a file name
 
 #: The directory of objects without a namespace. No namespace has this name (RFC 1123 labels).
 _CLUSTER = "_cluster"
@@ -43,7 +43,9 @@ def path_of(ref: ObjectPath, suffix: str = MANIFEST) -> str:
 
 def parse_path(path: str) -> ObjectPath | None:
     """Return the object of a file, or None if an export does not write such a path."""
-    suffix = next((suffix for suffix in (ENCRYPTED, MANIFEST, LEFT_OUT) if path.endswith(suffix)), "")
+    suffix = next(
+        (suffix for suffix in (ENCRYPTED_SECRET_SUFFIX, MANIFEST, OMITTED_SECRET_SUFFIX) if path.endswith(suffix)), ""
+    )
     parts = path.removesuffix(suffix).replace(_CONTINUATION, "").split("/")
     if not suffix or len(parts) != 3:
         return None

@@ -18,7 +18,7 @@ import yaml
 from orchestrator.compression import import_zstd
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.exports.files import ARCHIVE, parse_index, read_facts
-from orchestrator.maintenance.exports.layout import ENCRYPTED, INDEX
+from orchestrator.maintenance.exports.layout import ENCRYPTED_SECRET_SUFFIX, INDEX
 from orchestrator.maintenance.exports.read_content import as_text, read_file, read_stream
 from orchestrator.maintenance.exports.read_manifests import TOO_DEEP, read_documents
 from orchestrator.output.text import count
@@ -42,7 +42,7 @@ class Export:
 
     source: Path
     index: Mapping[str, Any]  # empty without an index
-    others: set[str] = field(default_factory=set)  # files in the directory that contain no Kubernetes objects
+    skipped_files: set[str] = field(default_factory=set)  # files in the directory that contain no Kubernetes objects
     content: bytes | None = field(default=None, repr=False)  # of a single file: a pipe can be read only once
 
     @property
@@ -70,8 +70,9 @@ class Export:
 
     def notes(self) -> Iterator[str]:
         """Yield notes for the user. Call this after reading all files."""
-        if self.others:
-            yield f"skipped {count(len(self.others), 'file')} without objects: {names(sorted(self.others), 5)}"
+        if self.skipped_files:
+            skipped = sorted(self.skipped_files)
+            yield f"skipped {count(len(skipped), 'file')} without objects: {names(skipped, 5)}"
 
     def objects(self, decrypt: Callable[[bytes], bytes] | None = None) -> Iterator[ExportedObject]:
         """Yield the objects of all manifests. Without `decrypt`, encrypted Secrets are skipped."""
@@ -82,7 +83,7 @@ class Export:
         self, path: str, content: bytes, decrypt: Callable[[bytes], bytes] | None = None
     ) -> Iterator[ExportedObject]:
         """Yield the objects of one of `files`, like `objects`."""
-        if path.endswith(ENCRYPTED) and decrypt:
+        if path.endswith(ENCRYPTED_SECRET_SUFFIX) and decrypt:
             content = decrypt(content)
         elif not path.endswith(MANIFEST_SUFFIXES):
             return
@@ -92,7 +93,7 @@ class Export:
         facts = _parse_facts(name, text)
         # A directory may also contain other tools' files. A file that the user named has to be a manifest.
         if not self.is_single_file and manifests and not any(map(is_meant_for_clusters, manifests)):
-            self.others.add(path)
+            self.skipped_files.add(path)
             return
         for manifest in manifests:
             if not is_object(manifest):

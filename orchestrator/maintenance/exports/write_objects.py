@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from orchestrator.errors import BadUsage
-from orchestrator.kube.manifests import applicable, created_again
+from orchestrator.kube.manifests import applicable, is_recreated_by_kubernetes
 from orchestrator.maintenance.exports.files import ExportWriter, as_file
 from orchestrator.maintenance.exports.layout import ObjectPath, path_of
 
@@ -15,7 +15,7 @@ from orchestrator.maintenance.exports.layout import ObjectPath, path_of
 def open_new_export(target: Path) -> ExportWriter:
     """Check that Secrets can be written there, and that no other export would be replaced."""
     writer = ExportWriter(target, private=True)
-    if writer.former:  # the index of an earlier export
+    if writer.previous_index:
         raise BadUsage(f"{target} already contains an export", remedy="use a new directory")
     return writer
 
@@ -36,7 +36,7 @@ def write_objects(
     """
     kinds = {}
     # Leave out what a controller or the API server recreates.
-    written = [stored for stored in objects if raw or not created_again(stored)]
+    written = [stored for stored in objects if raw or not is_recreated_by_kubernetes(stored)]
     for stored in written:
         api_version = stored["apiVersion"]
         kind = stored["kind"]
@@ -44,7 +44,7 @@ def write_objects(
         resource = resources[api_version, kind]
         object_namespace = metadata.get("namespace", "")
         cleaned = applicable(stored)  # without the fields that only the server writes
-        content = as_file(stored, {}) if raw else as_file(cleaned.manifest, cleaned.facts)
+        content = as_file(stored, {}) if raw else as_file(cleaned.manifest, cleaned.restore_metadata)
         group = api_version.rpartition("/")[0]
         writer.add(path_of(ObjectPath(object_namespace, resource, group, metadata["name"])), content)
         kinds[resource, api_version] = {

@@ -38,7 +38,7 @@ def precheck(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
     """Report the impact of a plan's drains on workloads, and return what blocks the command."""
     forecast = _read_and_forecast(app, plan)
     _report(app, forecast)
-    return (output.blocked(forecast),) if any(each.stops for each in forecast.applications) else ()
+    return (output.blocked(forecast),) if any(each.blocks_command for each in forecast.applications) else ()
 
 
 def displaced_workloads(app: Connection, plan: Plan) -> tuple[str, ...]:
@@ -62,7 +62,7 @@ def precheck_node_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
 
 def _needs_warning(workload: ApplicationForecast) -> bool:
     is_noticeable = not workload.impact.is_harmless or workload.impact.is_degraded or workload.has_side_effects
-    is_reported_as_error = workload.stops or not workload.is_evictable
+    is_reported_as_error = workload.blocks_command or not workload.is_evictable
     return is_noticeable and not is_reported_as_error
 
 

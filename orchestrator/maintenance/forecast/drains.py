@@ -75,7 +75,7 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     # Simulate the drains for the pods that leave.
     removed = {node for stage in stages for node in stage.removed}
     impact_rules = ImpactRules(lookup, flags, rules, removed)
-    simulations = list(simulate(lookup, stages, removals, budgets=not flags.disable_eviction))
+    simulations = list(simulate(lookup, stages, removals, respects_pdbs=not flags.disable_eviction))
     outcomes = [_impacts_by_workload(impact_rules, simulation, kubectl_verdicts) for simulation in simulations]
     by_workload: _ImpactsByWorkload = defaultdict(list, merge_simulations(outcomes))
 
@@ -90,9 +90,9 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     without_new_nodes = Lookup(facts) if any(stage.replaced for stage in stages) else lookup
     _add_lost_volumes(without_new_nodes, removed, by_workload)
 
-    applications = (_workload_forecast(identity, each, flags.despite) for identity, each in by_workload.items())
+    applications = (_workload_forecast(identity, each, flags.accepted_risks) for identity, each in by_workload.items())
     result = NodeForecast.of(nodes, applications, [*unread_notes(facts), *_unmatched_interrupts(facts, flags)])
-    return replace(result, handlings=eviction_strategies(lookup, rules, simulations))
+    return replace(result, eviction_strategies=eviction_strategies(lookup, rules, simulations))
 
 
 def _unmatched_interrupts(facts: ClusterFacts, flags: DrainParams) -> list[str]:
@@ -103,7 +103,7 @@ def _unmatched_interrupts(facts: ClusterFacts, flags: DrainParams) -> list[str]:
 
 def _staying_impact(pod: Pod) -> PodImpact:
     why = "static pod" if pod.mirror else "DaemonSet pod"
-    return PodImpact(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0, routine=True)
+    return PodImpact(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0, is_expected=True)
 
 
 def _stuck_impact(pod: Pod, now: float) -> PodImpact:
@@ -187,7 +187,7 @@ def _with_refusals(impact: PodImpact, verdict: PodVerdict) -> PodImpact:
     impact = replace(impact, refusals=verdict.reasons)
     # A reason with a remedy has to be fixed, so there is no verdict to accept.
     if blocker := next((reason for reason in verdict.reasons if reason.remedy), None):
-        return replace(impact, verdict=Verdict.NEVER, why=blocker.text, remedy=blocker.remedy, stops=None)
+        return replace(impact, verdict=Verdict.NEVER, why=blocker.text, remedy=blocker.remedy, verdict_to_accept=None)
     return impact
 
 
@@ -206,7 +206,7 @@ def _add_lost_volumes(lookup: Lookup, removed: set[str], by_workload: _ImpactsBy
         # Without node affinity, a directory is on the node of the pod that uses it.
         is_unpinned_directory = volume.directory and volume.node_terms is None and not volume.shared
         user_node = user.node if user and is_unpinned_directory else ""
-        node = lookup.disk_of(volume) or user_node
+        node = lookup.node_storing(volume) or user_node
         if node not in removed:
             continue
         namespace, _, claim = volume.claim.partition("/")
@@ -214,7 +214,9 @@ def _add_lost_volumes(lookup: Lookup, removed: set[str], by_workload: _ImpactsBy
         what = f"its PVC {claim}" if user else "this PVC"
         why = f"the data of {what} is on a local disk of {node}, which is being removed"
         remedy = "copy the data to a volume on another node first"
-        impact = PodImpact(user.key if user else volume.claim, node, Verdict.LOST, why, remedy, stops=Verdict.LOST)
+        impact = PodImpact(
+            user.key if user else volume.claim, node, Verdict.LOST, why, remedy, verdict_to_accept=Verdict.LOST
+        )
         # The data loss replaces the pod's other impacts, except those that say why the drain refuses it.
         by_workload[identity] = [
             impact,
@@ -231,7 +233,9 @@ def _workload_forecast(
         by_pod[impact.name].append(impact)
     all_impacts = [impact for pod_impacts in by_pod.values() for impact in pod_impacts]
     is_accepted_by_name = f"{identity.namespace}/{identity.name}" in accepted_risks
-    accepted = is_accepted_by_name or all(impact.stops in accepted_risks for impact in all_impacts if impact.stops)
+    accepted = is_accepted_by_name or all(
+        impact.verdict_to_accept in accepted_risks for impact in all_impacts if impact.verdict_to_accept
+    )
     # Take the refusals from the last impact: `_add_lost_volumes` puts its own first, and that has none.
     worst_impacts = (
         replace(worst(pod_impacts), refusals=pod_impacts[-1].refusals) for _, pod_impacts in sorted(by_pod.items())

@@ -111,17 +111,19 @@ class PodImpact:
     remedy: str = ""
     gap_s: float | None = None  # about how long the pod is missing; 0 if not at all, None if not known
     rounds: int = 0  # in how many rounds its PDB lets the pods of this node go; 0 without a PDB
-    stops: Verdict | None = None  # commands refuse to start, unless the user accepts this verdict or the workload
+    verdict_to_accept: Verdict | None = (
+        None  # commands refuse to start, unless the user accepts this verdict or the workload
+    )
     refusals: tuple[Reason, ...] = ()  # why a drain refuses the pod by kubectl's rules
     pending: bool = False  # its new pod cannot be scheduled, at least for a while
     leaves_data: bool = False  # its new pod starts without the data that it wrote to a hostPath volume
     blocking_taints: bool = False  # cordons, taints and node selectors alone keep its new pod off all nodes
     lacks: tuple[str, ...] = ()  # why otherwise suitable nodes have no room, such as `insufficient cpu`
-    given_up_s: float | None = None  # when Kubernetes deletes the pod of a lost node; None if it never does
+    deleted_after_s: float | None = None  # when Kubernetes deletes the pod of a lost node; None if it never does
     hangs: bool = False  # no new pod runs until the lost node is back or `node lost` fences it
     returns: bool = False  # the pod, or its new pod, runs on the lost node when that is back
     others_serve: bool = False  # while it waits for a node, its workload has Ready pods elsewhere
-    routine: bool = False  # all goes as the workload's owner expects, so a summary need not say how
+    is_expected: bool = False  # all goes as the workload's owner expects, so a summary need not say how
     drops_requests: bool = False  # it cannot leave its Services before its eviction
     data_paths: tuple[str, ...] = ()  # where it mounts emptyDir volumes that seem to hold data
     scratch_paths: tuple[str, ...] = ()  # where it mounts the other emptyDir volumes
@@ -136,7 +138,7 @@ class PodImpact:
     @property
     def is_harmless(self) -> bool:
         """Whether the verdict deserves no warning. The pod may still lose data."""
-        is_expected_wait = self.verdict is Verdict.WAITS and self.routine
+        is_expected_wait = self.verdict is Verdict.WAITS and self.is_expected
         moves_or_stays = self.verdict.rank >= Verdict.MOVES.rank
         return moves_or_stays or self.is_degraded or is_expected_wait
 
@@ -156,7 +158,7 @@ def worst(impacts: Iterable[F]) -> F:
 
 def _worst_first(impact: PodImpact) -> tuple[bool, bool, int, bool, bool, int]:
     """Return a sort key. False sorts first, so each boolean is true for the milder case."""
-    lets_command_start = impact.stops is None
+    lets_command_start = impact.verdict_to_accept is None
     finds_node = not impact.pending
     is_never_missing = impact.gap_s == 0
     return lets_command_start, impact.is_harmless, impact.verdict.rank, finds_node, is_never_missing, -impact.rounds
@@ -181,9 +183,9 @@ class ApplicationForecast:
         return worst(self.impacts)
 
     @property
-    def stops(self) -> bool:
+    def blocks_command(self) -> bool:
         """Whether it blocks a command until the user accepts the risk."""
-        return not self.accepted and any(impact.stops for impact in self.impacts)
+        return not self.accepted and any(impact.verdict_to_accept for impact in self.impacts)
 
     @property
     def refusals(self) -> tuple[Reason, ...]:
@@ -223,7 +225,7 @@ class ApplicationForecast:
     @property
     def label(self) -> str:
         """Its word on screens. Losing emptyDir data outweighs any verdict that does not block the command."""
-        return Verdict.LOST.shown if self.data_paths and not self.impact.stops else self.impact.label
+        return Verdict.LOST.shown if self.data_paths and not self.impact.verdict_to_accept else self.impact.label
 
     @property
     def why(self) -> str:
@@ -240,7 +242,7 @@ class ApplicationForecast:
     def flags(self) -> tuple[str, ...]:
         """The flags that would let a command continue, for `-o json`. Scripts rely on the spelling `--despite`."""
         flags = list(dict.fromkeys(reason.flag for reason in self.refusals if reason.flag))
-        if self.stops:
+        if self.blocks_command:
             flags.append(f"--despite {self.name}")
         return tuple(flags)
 
@@ -253,7 +255,7 @@ class NodeForecast:
     applications: tuple[ApplicationForecast, ...]
     notes: tuple[str, ...] = ()
     #: What the drain does with each pod that leaves, by the node and the key of the pod.
-    handlings: Mapping[str, Mapping[str, EvictionStrategy]] = field(default_factory=dict)
+    eviction_strategies: Mapping[str, Mapping[str, EvictionStrategy]] = field(default_factory=dict)
 
     @classmethod
     def of(
@@ -266,4 +268,4 @@ class NodeForecast:
     @property
     def refused(self) -> bool:
         """Whether the command would stop before it changes anything."""
-        return any(application.stops or application.refusals for application in self.applications)
+        return any(application.blocks_command or application.refusals for application in self.applications)

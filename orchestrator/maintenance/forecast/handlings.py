@@ -38,7 +38,9 @@ def eviction_strategies(
         first = departures[0]
         by_node[node][key] = replace(
             strategy,
-            moves_alone=strategy.moves_first and first.alone and workload_key_of(first.pod) in lookup.webhooks,
+            moves_alone=strategy.moves_first
+            and first.no_ready_pod_stays
+            and workload_key_of(first.pod) in lookup.webhooks,
             goes_down=_goes_down(first, strategy),
             opens_on_demand=_waits_for_pdb_to_open(lookup, first),
         )
@@ -47,7 +49,7 @@ def eviction_strategies(
 
 def _waits_for_pdb_to_open(lookup: Lookup, departure: Departure) -> bool:
     """Return whether the pod's PDB blocks the eviction only until an operator reacts, or a Job finishes."""
-    blocking_pdb = None if departure.left else departure.budget
+    blocking_pdb = None if departure.has_left_node else departure.budget
     return blocking_pdb is not None and bool(opening_condition(lookup, departure.pod, blocking_pdb))
 
 
@@ -56,8 +58,10 @@ def _goes_down(departure: Departure, strategy: EvictionStrategy) -> bool:
     is_protected = strategy.relabels or (departure.budget is not None and departure.budget.needed > 0)
     if is_protected or not departure.pod.ready or departure.pod.completes or departure.removal is Removal.ASKED:
         return False
-    can_take_turns = departure.together != 1 and strategy.has_room  # one pod serves while another is replaced
-    return departure.alone and not can_take_turns
+    can_take_turns = (
+        departure.ready_leaving_count != 1 and strategy.fits_elsewhere
+    )  # one pod serves while another is replaced
+    return departure.no_ready_pod_stays and not can_take_turns
 
 
 def obstacle_to_moving_first(rules: MoveRules, departure: Departure) -> Obstacle | None:
@@ -68,8 +72,8 @@ def obstacle_to_moving_first(rules: MoveRules, departure: Departure) -> Obstacle
     wants_move = departure.needs_move or mode is MoveFirst.ALWAYS
     if mode is MoveFirst.NEVER or not wants_move:
         return None
-    if departure.no_surge:
-        return _NO_NODE if departure.unfit else _NO_SURGE
+    if departure.no_room_for_extra_pod:
+        return _NO_NODE if departure.scheduling_failure else _NO_SURGE
     return rules.obstacle(departure.pod)
 
 
@@ -77,14 +81,14 @@ def _strategy(
     lookup: Lookup, rules: MoveRules, departures: Sequence[Departure], *, autoscaled: bool
 ) -> EvictionStrategy:
     def may_get_new_node(departure: Departure) -> bool:
-        return autoscaled and departure.unfit is not None and may_add_node(departure.unfit)
+        return autoscaled and departure.scheduling_failure is not None and may_add_node(departure.scheduling_failure)
 
     def extra_pod_fits(departure: Departure) -> bool:
-        return not departure.no_surge or may_get_new_node(departure)
+        return not departure.no_room_for_extra_pod or may_get_new_node(departure)
 
     pod = departures[0].pod
     removal = departures[0].removal
-    has_room = any(each.unfit is None or may_get_new_node(each) for each in departures)
+    fits_elsewhere = any(each.scheduling_failure is None or may_get_new_node(each) for each in departures)
     refusal_accepted = rules.accepts_refusal(pod)
     moves_first = any(each.tries_move and extra_pod_fits(each) for each in departures)
     mode = rules.mode(pod)
@@ -93,14 +97,16 @@ def _strategy(
     abrupt = rules.exits_in_service(pod)
     # These pods keep their labels, so the drain needs no details about their Services.
     if mode is MoveFirst.NEVER or removal in (Removal.ASKED, Removal.RETURNS, Removal.INTERRUPTED):
-        return EvictionStrategy(has_room, refusal_accepted, required=required, obstacle=obstacle, abrupt=abrupt)
+        return EvictionStrategy(
+            fits_elsewhere, refusal_accepted, move_required=required, obstacle=obstacle, abrupt=abrupt
+        )
     services = lookup.services_of(pod)
     labels, _ = rules.service_labels(pod)
     # Leaving the Services helps only if other pods take the connections.
-    others_serve = moves_first or not any(each.alone for each in departures)
+    others_serve = moves_first or not any(each.no_ready_pod_stays for each in departures)
     may_relabel = bool(labels) and rules.may_leave_services(pod, labels, moves_first=moves_first)
     return EvictionStrategy(
-        has_room,
+        fits_elsewhere,
         refusal_accepted,
         moves_first,
         required,
@@ -110,7 +116,7 @@ def _strategy(
         abrupt=abrupt,
         headless=any(service.headless for service in services),
         deployment=lookup.deployment(pod),
-        start_s=lookup.start_s(workload_key_of(pod)),
+        start_s=lookup.startup_time_s(workload_key_of(pod)),
         autoscaled=autoscaled,
-        despite=rules.accepts_outage(pod),
+        accepts_outage=rules.accepts_outage(pod),
     )

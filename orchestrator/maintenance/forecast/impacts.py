@@ -13,7 +13,7 @@ from orchestrator.kube.admission import RefusedBy
 from orchestrator.kube.model import Budget, EmptyDirContent, Pod, Workload
 from orchestrator.kube.scheduling import DEFAULT_SCHEDULER
 from orchestrator.kube.selectors import Selector
-from orchestrator.kube.workloads import ApplicationKey, replicated
+from orchestrator.kube.workloads import ApplicationKey, replicated_application
 from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, why_closed
 from orchestrator.maintenance.drain_rules.classification import runs_job
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes, workload_name
@@ -140,7 +140,7 @@ def _interrupt_hint(pod: Pod) -> str:
 
 def _as_blocked(impact: PodImpact, why: str, remedy: str) -> PodImpact:
     """Return the impact with the verdict "blocked", which the user must accept before the command starts."""
-    return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
+    return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, verdict_to_accept=Verdict.NEVER)
 
 
 def _as_delayed(impact: PodImpact, why: str) -> PodImpact:
@@ -161,7 +161,7 @@ class ImpactRules:
     def of(self, identity: ApplicationKey, departures: Sequence[Departure]) -> list[PodImpact]:
         """Return the impact of each departure of a workload."""
         has_manual_step = any(each.pod.manual_step for each in departures)
-        start_s = None if has_manual_step else self._lookup.start_s(identity)
+        start_s = None if has_manual_step else self._lookup.startup_time_s(identity)
         impacts = []
         for departure in departures:
             impact = self._impact(identity, departure, len(departures), start_s)
@@ -173,11 +173,11 @@ class ImpactRules:
         self, identity: ApplicationKey, departure: Departure, pod_count: int, start_s: float | None
     ) -> PodImpact:
         pod = departure.pod
-        unfit = departure.unfit
+        unfit = departure.scheduling_failure
         impact = PodImpact(pod.key, departure.node, Verdict.MOVES, why="")
         if unfit:
-            impact = replace(impact, pending=True, lacks=unfit.lacks, blocking_taints=unfit.blocking_taints)
-        if not departure.left:
+            impact = replace(impact, pending=True, lacks=unfit.lacks, blocking_taints=unfit.excluded_from_all_nodes)
+        if not departure.has_left_node:
             return self._not_evicted(impact, departure)
         if (identity.kind == "Job" or runs_job(pod)) and (job := self._job_impact(impact, departure, pod_count)):
             return job
@@ -195,8 +195,8 @@ class ImpactRules:
 
     def _rescheduled(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
         """Return the impact on a pod whose replacement goes through the scheduler."""
-        if departure.unfit:
-            impact = self._unschedulable(impact, departure, departure.unfit)
+        if departure.scheduling_failure:
+            impact = self._unschedulable(impact, departure, departure.scheduling_failure)
         else:
             impact = self._scheduled(impact, departure, start_s)
         if self._causes_outage(departure):
@@ -205,16 +205,18 @@ class ImpactRules:
 
     def _with_failed_requests(self, impact: PodImpact, departure: Departure) -> PodImpact:
         """Add that requests may fail while the workload's other pods keep serving."""
-        keeps_serving = impact.is_degraded or (impact.verdict is Verdict.MOVES and impact.routine)
+        keeps_serving = impact.is_degraded or (impact.verdict is Verdict.MOVES and impact.is_expected)
         if departure.moved_first or not keeps_serving:
             return impact
-        why = self._rules.why_requests_fail(departure.pod, moves_first=False, no_other_backend=departure.alone)
+        why = self._rules.why_requests_fail(
+            departure.pod, moves_first=False, no_other_backend=departure.no_ready_pod_stays
+        )
         return replace(impact, why=f"{impact.why}; {_REQUESTS_FAIL} {why}", drops_requests=True) if why else impact
 
     def _with_admission(self, impact: PodImpact, pod: Pod) -> PodImpact:
         """Add what the dry run of the new pod has found."""
         refusal = self._rules.refusal_of_new_pod(pod)
-        if refusal is None or impact.stops:
+        if refusal is None or impact.verdict_to_accept:
             return impact
         message = shorten(refusal.message, MAX_MESSAGE_LENGTH)
         if refusal.by is RefusedBy.KUBERNETES:
@@ -234,14 +236,14 @@ class ImpactRules:
         notes += [f"the data in {path} stays on {departure.node}" for path in paths]
         if not notes:
             return impact
-        return replace(impact, why="; ".join([impact.why, *notes]), leaves_data=bool(paths), routine=False)
+        return replace(impact, why="; ".join([impact.why, *notes]), leaves_data=bool(paths), is_expected=False)
 
     def _replaced_first(self, impact: PodImpact, pod: Pod) -> PodImpact:
         why_labels_stay = self._rules.why_requests_fail(pod, moves_first=True, no_other_backend=False)
         why = f"no downtime: {_MOVES_FIRST}"
         if why_labels_stay:
             why = f"{_MOVES_FIRST}, but {_REQUESTS_FAIL} {why_labels_stay}"
-        return replace(impact, why=why, gap_s=0.0, routine=True, drops_requests=bool(why_labels_stay))
+        return replace(impact, why=why, gap_s=0.0, is_expected=True, drops_requests=bool(why_labels_stay))
 
     def _obstacle_suffix(self, departure: Departure) -> str:
         """Return the end of a reason that says why the pod does not move first; "" if nobody expects it to."""
@@ -264,15 +266,17 @@ class ImpactRules:
             return replace(impact, verdict=Verdict.UNKNOWN, why="its Job could not be read, and may not allow a retry")
         if rule := why_job_fails(self._lookup, departure.pod, pod_count, evicted=not self._flags.disable_eviction):
             why = f"the Job has run for {age}, and fails if this pod is evicted ({rule})"
-            return replace(impact, verdict=Verdict.LOST, why=why, remedy=_LET_FINISH, stops=Verdict.LOST)
+            return replace(impact, verdict=Verdict.LOST, why=why, remedy=_LET_FINISH, verdict_to_accept=Verdict.LOST)
         return None
 
     def _causes_outage(self, departure: Departure) -> bool:
         """Return whether the pod's workload has no ready pod for a while."""
-        fits_no_node = departure.unfit is not None
-        gets_new_node = departure.unfit is not None and self._may_get_new_node(departure.unfit)
+        fits_no_node = departure.scheduling_failure is not None
+        gets_new_node = departure.scheduling_failure is not None and self._may_get_new_node(
+            departure.scheduling_failure
+        )
         replacement_starts_first = departure.moved_first or (departure.tries_move and gets_new_node)
-        is_among_last_ready = departure.alone and departure.pod.ready
+        is_among_last_ready = departure.no_ready_pod_stays and departure.pod.ready
         if replacement_starts_first or not is_among_last_ready:
             return False
         if departure.budget:
@@ -280,10 +284,10 @@ class ImpactRules:
         is_deleted = self._flags.disable_eviction or departure.removal is Removal.INTERRUPTED
         # Without a PDB, the drain keeps a workload's last Ready pods until the others have replacements.
         drain_waits = self._flags.replacement_timeout_s > 0 and not is_deleted
-        is_only_pod = departure.together == 1
+        is_only_pod = departure.ready_leaving_count == 1
         stays_pending = fits_no_node and not gets_new_node
         waiting_helps = not is_only_pod and not stays_pending
-        keeps_serving = drain_waits and waiting_helps and replicated(departure.pod) is not None
+        keeps_serving = drain_waits and waiting_helps and replicated_application(departure.pod) is not None
         return not keeps_serving
 
     def _scheduled(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
@@ -301,7 +305,9 @@ class ImpactRules:
         impact = replace(impact, gap_s=start_s, rounds=departure.rounds)
         if self._causes_outage(departure):
             how = "deleted (--interrupt)" if departure.removal is Removal.INTERRUPTED else "evicted"
-            which = f"its only pod is {how}" if departure.together == 1 else f"all of its Ready pods are {how}"
+            which = (
+                f"its only pod is {how}" if departure.ready_leaving_count == 1 else f"all of its Ready pods are {how}"
+            )
             return replace(
                 impact,
                 verdict=Verdict.DOWN,
@@ -311,7 +317,7 @@ class ImpactRules:
         return replace(
             impact,
             why=f"one pod fewer {_describe_gap(start_s)}{rounds}{self._obstacle_suffix(departure)}",
-            routine=True,
+            is_expected=True,
         )
 
     def _unschedulable(self, impact: PodImpact, departure: Departure, unfit: Unfit) -> PodImpact:
@@ -319,17 +325,17 @@ class ImpactRules:
         node = departure.node
         lookup = self._lookup
         why, remedy = explain_unschedulable(unfit)
-        is_last = departure.alone and not self._has_peers(pod)
+        is_last = departure.no_ready_pod_stays and not self._has_peers(pod)
         others_serve = pod.ready and not is_last
         others_suffix = "; its other pods keep serving" if others_serve else ""
         down = replace(impact, verdict=Verdict.DOWN, others_serve=others_serve)
-        if any(lookup.disk_of(volume) == node for volume in lookup.volumes_of(pod)):
+        if any(lookup.node_storing(volume) == node for volume in lookup.volumes_of(pod)):
             return replace(down, why=f"its volume is on {node}{others_suffix}")
         operator = lookup.operator(pod)
-        if operator and not any(lookup.selects(pod, other) for other in lookup.nodes if other != node):
+        if operator and not any(lookup.allows_node(pod, other) for other in lookup.nodes if other != node):
             return replace(down, why=f"{operator} keeps it on {node}{others_suffix}")
         if self._may_get_new_node(unfit):
-            drain_keeps_pod = departure.alone and pod.ready and not self._causes_outage(departure)
+            drain_keeps_pod = departure.no_ready_pod_stays and pod.ready and not self._causes_outage(departure)
             delayed = _as_delayed(impact, f"the drain waits for the autoscaler to add a node; {why}")
             evicted = replace(down, why=f"until the autoscaler adds a node, {why}{others_suffix}")
             return delayed if departure.tries_move or drain_keeps_pod else evicted
@@ -338,7 +344,7 @@ class ImpactRules:
         tolerates_loss = others_serve and bool(obstacles) and obstacles <= _ONE_POD_PER_NODE
         is_expected = self._only_worker == node or tolerates_loss or departure.removal is Removal.INTERRUPTED
         node_returns = node not in self._removed
-        if departure.replaced or (is_expected and node_returns):
+        if departure.eventually_scheduled or (is_expected and node_returns):
             return replace(down, why=f"until {node} is back, {why}{others_suffix}", remedy=remedy)
         if not pod.ready and node_returns:
             return replace(down, why=f"it is already not Ready, and {why}", remedy=remedy)
@@ -382,12 +388,14 @@ class ImpactRules:
         # A webhook that has to admit its own backend's new pod is a deadlock.
         admitting = [w for w in webhooks if w.pods.holds(pod.labels)]
         unsure = [w for w in admitting if _needs_unread_labels(lookup, w.namespaces)]
-        matching = [w for w in admitting if w not in unsure and w.namespaces.holds(lookup.namespace(pod.namespace))]
+        matching = [
+            w for w in admitting if w not in unsure and w.namespaces.holds(lookup.namespace_labels(pod.namespace))
+        ]
         if certain := [webhook for webhook in matching if not webhook.conditional]:
             why = f"it is the only backend of webhook {certain[0].name}, which has to admit its new pod"
             return _as_blocked(impact, why, remedy)
         possible = [*matching, *unsure]
-        if possible and not impact.stops:
+        if possible and not impact.verdict_to_accept:
             why = f"it is the only backend of webhook {possible[0].name}, which may have to admit its new pod"
             return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=remedy)
         return replace(impact, why=f"{impact.why}; webhook {webhooks[0].name} rejects new pods during that time")
@@ -397,7 +405,7 @@ class ImpactRules:
     def _not_evicted(self, impact: PodImpact, departure: Departure) -> PodImpact:
         pod = departure.pod
         budget = departure.budget
-        unfit = departure.unfit
+        unfit = departure.scheduling_failure
         if budget and (on_purpose := self._blocked_on_purpose(impact, pod, budget)):
             return on_purpose
         if unfit is None:
@@ -422,7 +430,7 @@ class ImpactRules:
             if budget.key not in self._opens_on_demand:
                 self._opens_on_demand[budget.key] = opens_on_demand(self._lookup, budget)
             delayed = _as_delayed(impact, f"{pdb} blocks until {condition}")
-            return replace(delayed, routine=self._opens_on_demand[budget.key])
+            return replace(delayed, is_expected=self._opens_on_demand[budget.key])
         if operator := operator_of(self._lookup, pod, budget):
             why = f"{pdb} never allows the eviction, because {operator} has no other instance that could take over"
             remedy = f"run a second instance, or {_interrupt_hint(pod)}"
@@ -441,7 +449,7 @@ class ImpactRules:
         # If the replacement starts first, even a PDB that needs all pods has one to spare.
         extra_pod_helps = departure.tries_move and 0 < budget.needed <= budget.expected and not budget.failed
         may_allow_later = missing_pods > 0 or extra_pod_helps
-        if blockage and blockage.never and not may_allow_later:
+        if blockage and blockage.is_permanent and not may_allow_later:
             why = f"{pdb}: {blockage.why}{self._obstacle_suffix(departure)}"
             is_only_pod = pod.controller is not None and len(covered) == 1
             remedy = f"{blockage.remedy}; or {_interrupt_hint(pod)}" if is_only_pod else blockage.remedy
@@ -496,12 +504,19 @@ def _unknown_outcome(outcomes: Sequence[_Outcome], *, lacks_room: bool) -> _Outc
     """Return the worst outcome with the verdict "unknown". It blocks the command only if the cluster lacks room."""
     impacts = _worst_outcome(outcomes)
     worst_impact = worst(impacts)
-    to_accept = worst_impact.stops if lacks_room else None
+    to_accept = worst_impact.verdict_to_accept if lacks_room else None
     may_stay_pending = any(_has_pending_pod(outcome) for outcome in outcomes)
     why_uncertain = _MAY_NOT_FIT if may_stay_pending else _MAY_MOVE_TWICE
     why = _NO_ROOM_FOR_ALL if to_accept else why_uncertain
     return [
-        replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=worst_impact.remedy, gap_s=None, stops=to_accept)
+        replace(
+            impact,
+            verdict=Verdict.UNKNOWN,
+            why=why,
+            remedy=worst_impact.remedy,
+            gap_s=None,
+            verdict_to_accept=to_accept,
+        )
         for impact in impacts
     ]
 
@@ -512,7 +527,7 @@ def _outcomes_differ(outcomes: Sequence[_Outcome]) -> bool:
 
 
 def _blocks_command(outcome: _Outcome) -> bool:
-    return any(impact.stops for impact in outcome)
+    return any(impact.verdict_to_accept for impact in outcome)
 
 
 def _has_pending_pod(outcome: _Outcome) -> bool:

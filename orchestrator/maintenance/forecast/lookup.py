@@ -266,7 +266,7 @@ class Lookup:
         """Return whether the node matches one of the terms. None means any node."""
         return terms is None or any(term.holds(self.labels[node]) for term in terms)
 
-    def selects(self, pod: Pod, node: str) -> bool:
+    def allows_node(self, pod: Pod, node: str) -> bool:
         """Return whether the pod's node selector and node affinity allow the node."""
         return pod.node_selector.items() <= self.labels[node].items() and self.matches(pod.scheduling.node_terms, node)
 
@@ -290,7 +290,7 @@ class Lookup:
                 paths.append(f"the hostPath volume {volume.name}")
         return paths
 
-    def disk_of(self, volume: PersistentVolume) -> str:
+    def node_storing(self, volume: PersistentVolume) -> str:
         """Return the node that has the volume's data on a disk of its own; "" if no node does."""
         if volume.node_terms is None:
             return ""
@@ -330,17 +330,17 @@ class Lookup:
             pods = _candidates(selector, with_label, pods)
         return [pod for pod in pods if selector.holds(pod.labels) and _is_active(pod)]
 
-    def namespace(self, name: str) -> Mapping[str, str]:
+    def namespace_labels(self, name: str) -> Mapping[str, str]:
         """Return the labels of a namespace."""
         return {NAMESPACE_NAME: name, **self.facts.namespaces.get(name, {})}
 
-    def in_term(self, term: PodTerm, owner: Pod, pod: Pod) -> bool:
+    def term_selects(self, term: PodTerm, owner: Pod, pod: Pod) -> bool:
         """Return whether a term of the pod `owner` is about `pod`."""
         if term.namespace_selector is None:
             in_namespace = pod.namespace in (term.namespaces or (owner.namespace,))
         else:
             in_namespace = pod.namespace in term.namespaces or term.namespace_selector.holds(
-                self.namespace(pod.namespace)
+                self.namespace_labels(pod.namespace)
             )
         return in_namespace and term.selector is not None and term.selector.holds(pod.labels)
 
@@ -351,7 +351,7 @@ class Lookup:
             candidates = (
                 pod for where in _term_namespaces(terms[0], owner) for pod in self.selected(terms[0].selector, where)
             )
-            pods = [pod for pod in candidates if all(self.in_term(term, owner, pod) for term in terms)]
+            pods = [pod for pod in candidates if all(self.term_selects(term, owner, pod) for term in terms)]
             self._groups[cache_key] = PodGroup(topology_key, pods)
         return self._groups[cache_key]
 
@@ -376,7 +376,7 @@ class Lookup:
         theirs: list[PodGroup] = []
         for namespace in (pod.namespace, _ANY_NAMESPACE):
             terms = self._anti_affinity_terms(namespace).selecting(pod)
-            theirs += [owners for term, owners in terms if self.in_term(term, owner=owners.pods[0], pod=pod)]
+            theirs += [owners for term, owners in terms if self.term_selects(term, owner=owners.pods[0], pod=pod)]
         own = (self.group(term.topology_key, (term,), pod) for term in pod.scheduling.anti_affinity)
         return [group for group in (*theirs, *own) if group.pods]
 
@@ -406,7 +406,7 @@ class Lookup:
 
     # ---- workloads ------------------------------------------------------------------------------------------------
 
-    def members(self, identity: ApplicationKey) -> Collection[Pod]:
+    def pods_of(self, identity: ApplicationKey) -> Collection[Pod]:
         """Return the pods of a workload."""
         return self._pods_by[_application_if_active].get(identity, ())
 
@@ -436,8 +436,8 @@ class Lookup:
         owner = workload.controller if workload else pod.controller
         return "" if owner is None or _is_built_in(owner.kind, owner.api_version) else f"{owner.kind} {owner.name}"
 
-    def start_s(self, identity: ApplicationKey) -> float | None:
+    def startup_time_s(self, identity: ApplicationKey) -> float | None:
         """Return how long the quickest pod of a workload took to become ready; None if unknown."""
-        times = (pod.ready_since - pod.created for pod in self.members(identity) if pod.ready and pod.ready_since)
+        times = (pod.ready_since - pod.created for pod in self.pods_of(identity) if pod.ready and pod.ready_since)
         # The API has whole seconds, and a gap of 0 would mean that no pod is missing.
         return min((max(1.0, took) for took in times if 0 <= took <= _LONGEST_START_S), default=None)

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 
 from orchestrator.kube.admission import Refusal, RefusedBy
 from orchestrator.kube.model import Deployment, Pod, StorageKind
-from orchestrator.kube.policy_engines import why_labels_stay
+from orchestrator.kube.policy_engines import why_unsafe_to_relabel
 from orchestrator.kube.scheduling import HOSTNAME
 from orchestrator.maintenance.drain_rules.eviction_strategy import Obstacle
 from orchestrator.maintenance.drain_rules.moved_pods import (
@@ -76,23 +76,27 @@ class MoveRules:
 
     def _first_obstacle(self, pod: Pod, labels: Mapping[str, str]) -> Obstacle | None:
         accepts_risks = self.mode(pod) is MoveFirst.ALWAYS
-        return next((each for each in self._all_obstacles(pod, labels) if not (each.risk and accepts_risks)), None)
+        return next(
+            (each for each in self._all_obstacles(pod, labels) if not (each.overridable and accepts_risks)), None
+        )
 
     def _all_obstacles(self, pod: Pod, labels: Mapping[str, str]) -> Iterator[Obstacle]:
         """Yield the reasons not to start a replacement while the pod runs with these `labels`."""
         deployment = self._lookup.deployment(pod)
         if deployment is None:
             unread = "deployments" in self._facts.unread
-            yield Obstacle(f"its Deployment {'could not be read' if unread else 'does not exist'}", refused=unread)
+            yield Obstacle(
+                f"its Deployment {'could not be read' if unread else 'does not exist'}", access_denied=unread
+            )
         elif not pod.move:
             yield from map(Obstacle, self._deployment_obstacles(deployment))
             yield from map(Obstacle, self._node_obstacles(pod))
             yield from map(Obstacle, self._selector_obstacles(pod))
             yield from self._admission_obstacles(pod)
-            yield from (Obstacle(why, risk=True) for why in self._risks(pod, deployment, labels))
+            yield from (Obstacle(why, overridable=True) for why in self._risks(pod, deployment, labels))
             for field, what in _REQUIRED_FACTS.items():
                 if field in self._facts.unread:
-                    yield Obstacle(f"{what} could not be read", risk=True, refused=True)
+                    yield Obstacle(f"{what} could not be read", overridable=True, access_denied=True)
 
     def _deployment_obstacles(self, deployment: Deployment) -> Iterator[str]:
         if deployment.strategy != "RollingUpdate":
@@ -138,10 +142,13 @@ class MoveRules:
         """Yield what the dry runs have found."""
         if refusal := self._facts.refused_moves.get(workload_key_of(pod)):
             if refusal.by is RefusedBy.RBAC:
-                yield Obstacle(f"you are not allowed to patch pods in {pod.namespace}", risk=True, refused=True)
+                yield Obstacle(
+                    f"you are not allowed to patch pods in {pod.namespace}", overridable=True, access_denied=True
+                )
             else:
                 yield Obstacle(
-                    f"changing its labels was denied: {shorten(refusal.message, MAX_MESSAGE_LENGTH)}", refused=True
+                    f"changing its labels was denied: {shorten(refusal.message, MAX_MESSAGE_LENGTH)}",
+                    access_denied=True,
                 )
         if (refusal := self._facts.refused_pods.get(workload_key_of(pod))) and refusal.by is RefusedBy.QUOTA:
             yield Obstacle("a ResourceQuota has no room for an extra pod")
@@ -158,7 +165,7 @@ class MoveRules:
         # The scheduler counts the old pod, and so avoids its zone. Nothing moves the new pod back afterwards. The old
         # pod's own node is cordoned, so a rule about nodes is not affected.
         # Source: https://github.com/kubernetes/kubernetes/issues/122909
-        for term in pod.scheduling.apart:  # topology spread and preferred anti-affinity
+        for term in pod.scheduling.avoided_pods:  # topology spread and preferred anti-affinity
             if term.topology_key == HOSTNAME or term.selector is None or not term.selector.holds(labels):
                 continue
             if len(self._lookup.group(term.topology_key, (term,), pod).pods) > 1:
@@ -176,7 +183,7 @@ class MoveRules:
 
     def accepts_outage(self, pod: Pod) -> bool:
         """Return whether the user accepts that the pod's workload does not come back."""
-        accepted = self._flags.despite  # verdicts and workloads, from `--accept ApplicationsAtRisk=`
+        accepted = self._flags.accepted_risks  # verdicts and workloads, from `--accept ApplicationsAtRisk=`
         return "never" in accepted or f"{pod.namespace}/{workload_key_of(pod).name}" in accepted
 
     # ---- the labels of Services --------------------------------------------------------------------------------------
@@ -211,7 +218,7 @@ class MoveRules:
             return {}, "its Service's traffic policy is Local"
         if {"policies", "policy_engines"} & self._facts.unread:
             return {}, "the network policies could not be read"
-        if why := why_labels_stay(self._facts.policy_engines, pod, services):
+        if why := why_unsafe_to_relabel(self._facts.policy_engines, pod, services):
             return {}, why
         return self._fewest_labels(pod, [service.selector for service in services])
 

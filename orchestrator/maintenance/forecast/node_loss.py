@@ -51,7 +51,7 @@ def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False)
     removals = {key: Removal.EVICTED for key, impact in unreplaced.items() if impact is None}
     simulations: list[dict[ApplicationKey, list[PodImpact]]] = []
     # To the scheduler, the loss is like a drain that ignores PDBs.
-    for simulation in simulate(lookup, [NodeStage(drained=tuple(nodes))], removals, budgets=False):
+    for simulation in simulate(lookup, [NodeStage(drained=tuple(nodes))], removals, respects_pdbs=False):
         simulated: dict[ApplicationKey, list[PodImpact]] = defaultdict(list)
         for departure in simulation:
             simulated[workload_key_of(departure.pod)].append(loss.impact_of_replacement(departure))
@@ -108,9 +108,15 @@ class _Loss:
     def _impact(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> PodImpact:
         others_serve = self._serves_elsewhere(pod)
         impact = PodImpact(
-            pod.key, pod.node, verdict, why, remedy, given_up_s=self._deleted_after_s(pod), others_serve=others_serve
+            pod.key,
+            pod.node,
+            verdict,
+            why,
+            remedy,
+            deleted_after_s=self._deleted_after_s(pod),
+            others_serve=others_serve,
         )
-        if impact.given_up_s is None:  # the pod is never deleted, so it keeps its data and template
+        if impact.deleted_after_s is None:  # the pod is never deleted, so it keeps its data and template
             return impact
         return with_side_effects(self._lookup, impact, pod, causes_outage=not others_serve)
 
@@ -119,7 +125,7 @@ class _Loss:
         return replace(self._impact(pod, verdict, why, remedy), returns=True)
 
     def _serves_elsewhere(self, pod: Pod) -> bool:
-        return any(other.ready and other.node not in self._lost for other in self._lookup.members(workload_key_of(pod)))
+        return any(other.ready and other.node not in self._lost for other in self._lookup.pods_of(workload_key_of(pod)))
 
     def impact_if_not_replaced(self, pod: Pod) -> PodImpact | None:
         """Return the impact on a pod that gets no new pod on another node; None if it gets one."""
@@ -134,10 +140,10 @@ class _Loss:
             return self._impact_until_node_returns(pod, Verdict.DOWN, why)
         if identity.kind == "Pod":
             return self._impact(pod, Verdict.LOST, "it has no controller, so nothing would recreate it")
-        lost_pods = sum(other.node in self._lost for other in lookup.members(identity))
+        lost_pods = sum(other.node in self._lost for other in lookup.pods_of(identity))
         if rule := why_job_fails(lookup, pod, lost_pods, evicted=True):
             return self._impact(pod, Verdict.LOST, f"the Job fails without this pod ({rule})")
-        if any(lookup.disk_of(volume) == pod.node for volume in lookup.volumes_of(pod)):
+        if any(lookup.node_storing(volume) == pod.node for volume in lookup.volumes_of(pod)):
             return self._impact_until_node_returns(
                 pod, Verdict.DOWN, f"its volume is on {pod.node}: this pod is down until the node is back"
             )
@@ -169,14 +175,16 @@ class _Loss:
     def impact_of_replacement(self, departure: Departure) -> PodImpact:
         """Return the impact on a pod that its controller replaces."""
         pod = departure.pod
-        if why := why_unpredictable(self._lookup, pod, departure.unfit):
+        if why := why_unpredictable(self._lookup, pod, departure.scheduling_failure):
             return self._impact(pod, Verdict.UNKNOWN, why)
-        if departure.unfit:
+        if departure.scheduling_failure:
             return replace(
-                self._impact_until_node_returns(pod, Verdict.NEVER, *explain_unschedulable(departure.unfit)),
+                self._impact_until_node_returns(
+                    pod, Verdict.NEVER, *explain_unschedulable(departure.scheduling_failure)
+                ),
                 pending=True,
             )
-        gap_s = (self._deleted_after_s(pod) or 0.0) + (self._lookup.start_s(workload_key_of(pod)) or 0.0)
+        gap_s = (self._deleted_after_s(pod) or 0.0) + (self._lookup.startup_time_s(workload_key_of(pod)) or 0.0)
         rounded_s = round(gap_s / 60) * 60 if gap_s > 120 else gap_s
         when = "immediately" if self._fenced else f"after about {ago(rounded_s)}"
         known_gap_s = None if pod.manual_step else gap_s

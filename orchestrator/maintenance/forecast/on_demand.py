@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.products import Trait, has_trait
-from orchestrator.kube.workloads import replicated
+from orchestrator.kube.workloads import replicated_application
 from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.output.text import ago
@@ -20,7 +20,7 @@ def operator_of(lookup: Lookup, pod: Pod, budget: Budget) -> str:
 def opening_condition(lookup: Lookup, pod: Pod, budget: Budget) -> str:
     """Return until when a closed PDB blocks the pod's eviction; "" if a drain gives it no reason to open."""
     identity = workload_key_of(pod)
-    others = [other for other in lookup.members(identity) if other.key != pod.key]
+    others = [other for other in lookup.pods_of(identity) if other.key != pod.key]
     if identity.kind == "Job":
         return f"the Job finishes; it has run for {ago(lookup.facts.now - pod.created)}"
     # Source: CloudNativePG, `docs/src/kubernetes_upgrade.md`: the cordon makes a replica the primary, and a single
@@ -47,9 +47,9 @@ def opens_on_demand(lookup: Lookup, budget: Budget) -> bool:
     def opens(pod: Pod) -> bool:
         identity = workload_key_of(pod)
         # An operator that only manages a StatefulSet or Deployment knows nothing about a PDB that somebody has added.
-        if budget.owner is None and replicated(pod) and lookup.operator(pod):
+        if budget.owner is None and replicated_application(pod) and lookup.operator(pod):
             return False
-        may_be_only_instance = pod.claims and len(pods) == 1 and len(lookup.members(identity)) == 1
+        may_be_only_instance = pod.claims and len(pods) == 1 and len(lookup.pods_of(identity)) == 1
         if may_be_only_instance and not has_trait(pod, Trait.RESTARTED_BY_OPERATOR):
             return False
         return identity.kind != "Job" and bool(opening_condition(lookup, pod, budget))

@@ -52,7 +52,7 @@ def _why(application: ApplicationForecast, *, brief: bool = False) -> str:
 
 
 def _is_fine(each: ApplicationForecast) -> bool:
-    return each.impact.routine and each.impact.is_harmless and each.is_evictable and not each.has_side_effects
+    return each.impact.is_expected and each.impact.is_harmless and each.is_evictable and not each.has_side_effects
 
 
 def _summary_of_fine(fine: Sequence[ApplicationForecast], width: int | None) -> list[str]:
@@ -71,7 +71,7 @@ def _accept_flags(blocking: Sequence[ApplicationForecast]) -> list[str]:
     if len(blocking) <= _MAX_ACCEPTED:
         workloads = ",".join(dict.fromkeys(each.name for each in blocking))
         return [accept_flag(AT_RISK, workloads)] if workloads else []
-    verdicts = {impact.stops for each in blocking for impact in each.impacts if impact.stops}
+    verdicts = {impact.verdict_to_accept for each in blocking for impact in each.impacts if impact.verdict_to_accept}
     return sorted(accept_flag(AT_RISK, verdict.shown.replace(" ", "-")) for verdict in verdicts)
 
 
@@ -86,8 +86,8 @@ def _remedies(applications: Sequence[ApplicationForecast]) -> list[str]:
 
 def blocked(forecast: NodeForecast) -> Blocked:
     """Return the refusal of a command that would hang, leave a workload down, or lose data."""
-    blocking = [each for each in forecast.applications if each.stops]
-    verdicts = {impact.stops for each in blocking for impact in each.impacts}
+    blocking = [each for each in forecast.applications if each.blocks_command]
+    verdicts = {impact.verdict_to_accept for each in blocking for impact in each.impacts}
     at_risk = f"{count(len(blocking), 'workload')} {'is' if len(blocking) == 1 else 'are'} at risk"
     lines = [f"cannot drain {names(forecast.nodes, 3)}: {at_risk}"]
     lines += [f"  {each.name} ({each.impact.verdict.shown}): {each.impact.why}" for each in blocking[:_MAX_LISTED]]
@@ -101,7 +101,7 @@ def blocked(forecast: NodeForecast) -> Blocked:
 
 def refusal(forecast: NodeForecast) -> tuple[str, str]:
     """Return the message and the hint of `blocked` for a finding, which has no command line to add flags to."""
-    blocking = [each for each in forecast.applications if each.stops]
+    blocking = [each for each in forecast.applications if each.blocks_command]
     hints = [*_remedies(blocking), f"to continue anyway, add `{' '.join(_accept_flags(blocking))}`"]
     return blocked(forecast).why, "\n".join(hints)
 
@@ -177,7 +177,7 @@ def _conclusion(forecast: NodeForecast, noun: str, command: Suggestion | None) -
     has_refusal_without_flag = "" in kubectl_flags
     if has_refusal_without_flag:
         return [f"The {noun} would be refused, and no flag overrides that."]
-    flags = [*kubectl_flags, *_accept_flags([each for each in forecast.applications if each.stops])]
+    flags = [*kubectl_flags, *_accept_flags([each for each in forecast.applications if each.blocks_command])]
     if command:
         accepting = replace(command, args=(*command.args, *(word for flag in flags for word in flag.split())))
         return [f"The {noun} would be refused. To accept these risks, run:", f"  {accepting}"]
@@ -189,8 +189,8 @@ def _timeline(forecast: NodeForecast, width: int | None) -> list[str]:
     evicted: dict[float, dict[str, None]] = defaultdict(dict)  # seconds after the loss -> ordered set of workloads
     for each in forecast.applications:
         for impact in each.impacts:
-            if impact.given_up_s is not None:
-                evicted[impact.given_up_s][each.name] = None
+            if impact.deleted_after_s is not None:
+                evicted[impact.deleted_after_s][each.name] = None
     stuck = [each.name for each in forecast.applications if any(impact.hangs for impact in each.impacts)]
     returning = [each.name for each in forecast.applications if any(impact.returns for impact in each.impacts)]
     rows = [
@@ -230,7 +230,7 @@ def _application(each: ApplicationForecast) -> dict[str, Any]:
         "remedy": impact.remedy or None,
         "gapSeconds": impact.gap_s,
         "rounds": impact.rounds or None,
-        "stops": each.stops or bool(each.refusals),
+        "stops": each.blocks_command or bool(each.refusals),
         "flags": list(each.flags),
         "degraded": impact.is_degraded,
         "dataPaths": list(each.data_paths),
@@ -243,7 +243,7 @@ def _application(each: ApplicationForecast) -> dict[str, Any]:
                 "node": pod.node,
                 "verdict": pod.verdict.value,
                 "why": pod.why,
-                "givenUpSeconds": pod.given_up_s,
+                "givenUpSeconds": pod.deleted_after_s,
                 "hangs": pod.hangs,
                 "returns": pod.returns,
             }

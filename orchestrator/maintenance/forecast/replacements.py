@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from orchestrator.kube.admission import RefusedBy
 from orchestrator.kube.model import Pod
-from orchestrator.kube.workloads import ApplicationKey, Owners, of_daemon_set, replicated
+from orchestrator.kube.workloads import ApplicationKey, Owners, of_daemon_set, replicated_application
 from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.lookup import Lookup
@@ -54,7 +54,9 @@ class ReplacementForecast:
 
     risks: tuple[Risk, ...] = ()
     notes: tuple[str, ...] = ()  # what could not be checked
-    bound: frozenset[str] = frozenset()  # the keys of the pods whose replacements can only start on the same node
+    node_bound_pods: frozenset[str] = (
+        frozenset()
+    )  # the keys of the pods whose replacements can only start on the same node
 
     def accepting(self, *kinds: RiskKind) -> ReplacementForecast:
         """Return the forecast without the risks that the user has accepted."""
@@ -95,9 +97,9 @@ def forecast(facts: ClusterFacts, *, rollout: bool) -> ReplacementForecast:
 
 def _owner_risks(facts: ClusterFacts, owners: Owners, pod: Pod) -> Iterator[Risk]:
     owner = pod.controller
-    if owner is None or ("workloads" not in facts.unread and owners.missing(owner)):
+    if owner is None or ("workloads" not in facts.unread and owners.is_missing(owner)):
         yield Risk(pod, RiskKind.NO_OWNER, "no controller", "no controller would recreate it")
-    elif replicated(pod) is None and not of_daemon_set(pod):
+    elif replicated_application(pod) is None and not of_daemon_set(pod):
         why = f"{owner.kind} {owner.name} may not recreate it"
         yield Risk(pod, RiskKind.NO_OWNER, f"run by a {owner.kind}", why)
 
@@ -137,7 +139,7 @@ def _returns_to_node(lookup: Lookup, pod: Pod) -> bool:
 def _may_run_on(lookup: Lookup, pod: Pod, node: str) -> bool:
     """Return whether the pod's node selector and volumes allow the node. Taints and free capacity may change."""
     mountable = all(lookup.matches(volume.node_terms, node) for volume in lookup.volumes_of(pod))
-    return mountable and lookup.selects(pod, node)
+    return mountable and lookup.allows_node(pod, node)
 
 
 def _scheduling_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:

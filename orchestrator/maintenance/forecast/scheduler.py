@@ -64,7 +64,7 @@ class Unfit:
         return tuple(sorted(why for why in self.reasons if _is_lack_of_room(why)))
 
     @property
-    def blocking_taints(self) -> bool:
+    def excluded_from_all_nodes(self) -> bool:
         """Whether the state, the taints and the labels of the nodes alone keep the pod off all of them."""
         return {*self.reasons} <= {*CLOSED_NODES, SELECTOR}
 
@@ -211,7 +211,7 @@ class Scheduler:
         """Describe why the node cannot run the pod. Room comes last: more of it helps only if no rule objects."""
         if why := _why_excluded(pod, self._lookup.nodes[node], self._cordoned):
             return why
-        if not self._lookup.selects(pod, node):
+        if not self._lookup.allows_node(pod, node):
             return SELECTOR
         if pod.claims and not self._can_mount_volumes(pod, node):
             return VOLUME
@@ -229,7 +229,7 @@ class Scheduler:
         labels = self._lookup.labels[node]
         return all(
             self._lookup.matches(volume.node_terms, node)
-            and all(topology.key not in labels or topology.holds(labels) for topology in volume.places)
+            and all(topology.key not in labels or topology.holds(labels) for topology in volume.topology)
             for volume in self._lookup.volumes_of(pod)
         )
 
@@ -319,7 +319,7 @@ class Scheduler:
         matches = {
             term.topology_key: self._track_pods(lookup.group(term.topology_key, terms, pod)).counts for term in terms
         }
-        is_first_pod = not any(matches.values()) and all(lookup.in_term(term, pod, pod) for term in terms)
+        is_first_pod = not any(matches.values()) and all(lookup.term_selects(term, pod, pod) for term in terms)
 
         def refusal(node: str) -> str:
             labels = lookup.labels[node]
@@ -379,7 +379,7 @@ def _spread_eligibility(
     restricts_nodes = constraint.honors_affinity and (pod.node_selector or pod.scheduling.node_terms is not None)
     return lambda node: (
         keys <= lookup.nodes[node].labels.keys()
-        and (not restricts_nodes or lookup.selects(pod, node))
+        and (not restricts_nodes or lookup.allows_node(pod, node))
         and not (constraint.honors_taints and _why_excluded(pod, lookup.nodes[node], cordoned))
     )
 

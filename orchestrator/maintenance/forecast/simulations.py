@@ -53,14 +53,16 @@ class Departure:
     node: str
     removal: Removal
     budget: Budget | None
-    alone: bool  # no ready pod of its workload stays on another node
-    together: int  # the number of ready pods of its workload that leave in this stage
+    no_ready_pod_stays: bool  # no ready pod of its workload stays on another node
+    ready_leaving_count: int  # the number of ready pods of its workload that leave in this stage
     needs_move: bool = False  # an eviction would interrupt its workload, or its PDB would block it
-    left: bool = False  # it has left its node
-    no_surge: bool = False  # no node can run its new pod while the old one runs
+    has_left_node: bool = False
+    no_room_for_extra_pod: bool = False  # no node can run its new pod while the old one runs
     moved_first: bool = False
-    unfit: Unfit | None = None  # why no node could run its new pod, or that of a pod for which its PDB waits
-    replaced: bool = False  # its new pod has a node, at the latest at the end of the command
+    scheduling_failure: Unfit | None = (
+        None  # why no node could run its new pod, or that of a pod for which its PDB waits
+    )
+    eventually_scheduled: bool = False  # its new pod has a node, at the latest at the end of the command
     rounds: int = 0  # how many rounds of evictions its PDB requires
 
     @property
@@ -95,14 +97,14 @@ def with_new_nodes(facts: ClusterFacts, stages: Sequence[NodeStage]) -> ClusterF
 
 
 def simulate(
-    lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal], *, budgets: bool
+    lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal], *, respects_pdbs: bool
 ) -> Iterator[list[Departure]]:
-    """Yield the departures of each simulation. `removals` is by pod key. With `budgets`, PDBs are respected."""
+    """Yield the departures of each simulation. `removals` is by pod key."""
     simulations = min(_MAX_SIMULATIONS, max(_MIN_SIMULATIONS, _TOTAL_EVICTIONS // max(1, len(removals))))
     if simulations > _MIN_SIMULATIONS and _fit_in_any_order(lookup, stages, removals):
         simulations = _MIN_SIMULATIONS
     for number in range(simulations):
-        yield _Simulation(lookup, stages, removals, number, budgets=budgets).run()
+        yield _Simulation(lookup, stages, removals, number, respects_pdbs=respects_pdbs).run()
 
 
 def _fit_in_any_order(lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal]) -> bool:
@@ -136,13 +138,13 @@ class _Simulation:
         removals: Mapping[str, Removal],
         number: int,
         *,
-        budgets: bool,
+        respects_pdbs: bool,
     ) -> None:
         self._lookup = lookup
         self._stages = stages
         self._removals = removals
         self._number = number
-        self._respects_pdbs = budgets
+        self._respects_pdbs = respects_pdbs
         self._scheduler = Scheduler(lookup, (name + _NEW for stage in stages for name in stage.replaced))
         self._unreplaced_by_pdb: Counter[str] = Counter()  # ready pods that have left, and have no new ones
         self._pending: list[Departure] = []
@@ -173,7 +175,7 @@ class _Simulation:
         while changed:
             for departure in waiting:
                 self._try_to_leave(departure)
-            still_waiting = [departure for departure in waiting if not departure.left]
+            still_waiting = [departure for departure in waiting if not departure.has_left_node]
             for workload in self._old_pod_removers:
                 self._remove_old_pods(workload)
             self._old_pod_removers.clear()
@@ -181,13 +183,15 @@ class _Simulation:
             changed = any_scheduled or len(still_waiting) < len(waiting)
             waiting = still_waiting
         for departure in departures:
-            if departure.replaced:
-                departure.unfit = None
+            if departure.eventually_scheduled:
+                departure.scheduling_failure = None
         # A pod that its PDB keeps is waiting for another pod's replacement, so report why that one has no node.
-        unfit_by_pdb = {each.budget.key: each.unfit for each in self._pending if each.budget and each.pod.ready}
+        unfit_by_pdb = {
+            each.budget.key: each.scheduling_failure for each in self._pending if each.budget and each.pod.ready
+        }
         for departure in waiting:
             if departure.budget:
-                departure.unfit = unfit_by_pdb.get(departure.budget.key, departure.unfit)
+                departure.scheduling_failure = unfit_by_pdb.get(departure.budget.key, departure.scheduling_failure)
         return departures
 
     def _departures(self, nodes: Sequence[str]) -> list[Departure]:
@@ -201,10 +205,10 @@ class _Simulation:
             return pod.ready and pod.key not in leaving and bool(scheduler.node_of(pod))
 
         all_ready_leave = {
-            workload for workload in ready_leaving if not any(map(serves_elsewhere, lookup.members(workload)))
+            workload for workload in ready_leaving if not any(map(serves_elsewhere, lookup.pods_of(workload)))
         }
         only_on_cordoned = {
-            workload for workload in ready_leaving if not any(map(self._stays_ready, lookup.members(workload)))
+            workload for workload in ready_leaving if not any(map(self._stays_ready, lookup.pods_of(workload)))
         }
         departures = []
         for pod, node in leaving.values():
@@ -218,8 +222,8 @@ class _Simulation:
                     node,
                     self._removals[pod.key],
                     budget,
-                    alone=workload in all_ready_leave,
-                    together=ready_leaving[workload],
+                    no_ready_pod_stays=workload in all_ready_leave,
+                    ready_leaving_count=ready_leaving[workload],
                     needs_move=workload in only_on_cordoned or pdb_blocks or has_begun_move,
                 )
             )
@@ -254,14 +258,14 @@ class _Simulation:
         # A move adds a Ready pod first, so the PDB only has to be satisfied, and needs no pod to spare.
         if departure.tries_move and (budget is None or self._spare_pods(budget) >= 0):
             moved = self._try_to_move_first(departure)
-            departure.left = moved
+            departure.has_left_node = moved
             departure.moved_first = moved
-            departure.no_surge = not moved
+            departure.no_room_for_extra_pod = not moved
             if moved or removal is Removal.MOVES_OR_STAYS:
                 return
         if budget and removal not in (Removal.FINISHES, Removal.ASKED) and not self._allows_eviction(budget, pod):
             return
-        departure.left = True
+        departure.has_left_node = True
         if removal is Removal.RETURNS:
             return
         self._scheduler.move(pod, to=_NO_NODE)
@@ -281,7 +285,7 @@ class _Simulation:
         """
         if departure.pod.move:  # a run has begun the move, so the new pod exists already
             self._scheduler.move(departure.pod, to=_NO_NODE)
-            departure.replaced = True
+            departure.eventually_scheduled = True
             return True
         pod = departure.pod
         scheduled = self._try_to_schedule(departure)
@@ -330,10 +334,10 @@ class _Simulation:
         pod = departure.pod
         nodes = self._scheduler.find(pod)
         if isinstance(nodes, Unfit):
-            departure.unfit = nodes
+            departure.scheduling_failure = nodes
             return False
         self._scheduler.move(pod, min(nodes, key=lambda node: self._node_order(pod, node)))
-        departure.replaced = True
+        departure.eventually_scheduled = True
         return True
 
     def _eviction_order(self, pod: Pod) -> tuple[float, str]:

@@ -32,7 +32,7 @@ from orchestrator.kube.model import (
 )
 from orchestrator.kube.recent import NODES, RecentReads
 from orchestrator.kube.snapshot import on_nodes
-from orchestrator.kube.workloads import ApplicationKey, of_daemon_set, replicated
+from orchestrator.kube.workloads import ApplicationKey, of_daemon_set, replicated_application
 from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes
 from orchestrator.maintenance.drain_rules.moved_pods import (
@@ -93,9 +93,9 @@ class DrainSurvey:
     facts: ClusterFacts
     forecast: NodeForecast
 
-    def handlings_on(self, node: str) -> Mapping[str, EvictionStrategy]:
+    def strategies_on(self, node: str) -> Mapping[str, EvictionStrategy]:
         """Return what the drain of a node does with each pod, by its key."""
-        return self.forecast.handlings.get(node, {})
+        return self.forecast.eviction_strategies.get(node, {})
 
 
 def survey(source: FactSource, stages: Sequence[NodeStage], flags: DrainParams, now: float) -> DrainSurvey:
@@ -173,7 +173,7 @@ def survey_replacements(
     )
     if any(pod.claims for pod in facts.pods):
         facts = _read_optional_fields(facts, recent, volumes=source.volumes)
-    checked = [pod for pod in Lookup(facts).pods if pod.node and (replicated(pod) or of_daemon_set(pod))]
+    checked = [pod for pod in Lookup(facts).pods if pod.node and (replicated_application(pod) or of_daemon_set(pod))]
     refused = _refusals(checked, partial(_check_new_pod, source), max_workloads=None)
     return replacements.forecast(replace(facts, refused_pods=refused), rollout=rollout)
 
@@ -244,7 +244,7 @@ def _with_move_checks(
     source: FactSource, recent: RecentReads, facts: ClusterFacts, drained: Collection[str], flags: DrainParams
 ) -> ClusterFacts:
     """Add the network policies and the results of dry runs, as far as the pods on the drained nodes need them."""
-    pods = [pod for pod in on_nodes(facts.pods, drained) if serves(pod) and (pod.move or replicated(pod))]
+    pods = [pod for pod in on_nodes(facts.pods, drained) if serves(pod) and (pod.move or replicated_application(pod))]
     rules = MoveRules(Lookup(facts), flags)
     movable = [pod for pod in pods if rules.mode(pod) is not MoveFirst.NEVER and not rules.obstacle(pod)]
     if movable:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from orchestrator.cluster.facts import queries
@@ -27,28 +28,46 @@ MAX_EXPLAINED = 5
 class Baseline(StepFacts, frozen=True, kw_only=True):
     """How healthy the cluster was before a node was changed."""
 
-    owners: dict[str, int] = {}  # workload with pods on the node -> its Ready pods
-    unready: list[str] = []  # the DaemonSets whose pods on the node were not Ready
-    budgets: dict[str, int] | None = None  # PDB -> its Ready pods; None in a journal of an older version
+    ready_by_owner: dict[str, int] = msgspec.field(
+        name="owners", default_factory=dict
+    )  # workload with pods on the node -> its Ready pods
+    ignored_daemon_sets: list[str] = msgspec.field(
+        name="unready", default_factory=list
+    )  # the DaemonSets whose pods on the node were not Ready
+    ready_by_pdb: dict[str, int] | None = msgspec.field(
+        name="budgets", default=None
+    )  # PDB -> its Ready pods; None in a journal of an older version
     watches: int | None = None  # the watches on pods and Services; None if an API server did not respond
-    members: list[str] = []  # etcd members on other nodes that were not running, such as the learner of a failed join
+    absent_etcd_members: list[str] = msgspec.field(
+        name="members", default_factory=list
+    )  # etcd members on other nodes that were not running, such as the learner of a failed join
     kubelet: KubeletReach | None = None
     pods: PodReach | None = None
     reports_no_access: bool = False  # this is the first node whose kubelet could not be checked
-    workloads: dict[str, str] = {}  # controller of a pod on the node -> the key of its workload
-    covered: dict[str, list[str]] = {}  # PDB -> those of these workloads that it covers
+    workload_by_owner: dict[str, str] = msgspec.field(
+        name="workloads", default_factory=dict
+    )  # controller of a pod on the node -> the key of its workload
+    workloads_by_pdb: dict[str, list[str]] = msgspec.field(
+        name="covered", default_factory=dict
+    )  # PDB -> those of these workloads that it covers
 
     def without_excused(self, accepted: Collection[str], changed: Collection[str]) -> Baseline:
         """Return the baseline without the workloads that were accepted, or that their owners have changed since."""
-        excused = {key for key in self.workloads.values() if subject_of(key) in accepted or key in changed}
+        excused = {key for key in self.workload_by_owner.values() if subject_of(key) in accepted or key in changed}
         if not excused:
             return self
         return replace(
             self,
-            owners={owner: ready for owner, ready in self.owners.items() if self.workloads[owner] not in excused},
-            unready=[*self.unready, *excused],  # health checks ignore the DaemonSets in this list
-            budgets={
-                key: ready for key, ready in (self.budgets or {}).items() if excused.isdisjoint(self.covered[key])
+            ready_by_owner={
+                owner: ready
+                for owner, ready in self.ready_by_owner.items()
+                if self.workload_by_owner[owner] not in excused
+            },
+            ignored_daemon_sets=[*self.ignored_daemon_sets, *excused],
+            ready_by_pdb={
+                key: ready
+                for key, ready in (self.ready_by_pdb or {}).items()
+                if excused.isdisjoint(self.workloads_by_pdb[key])
             },
         )
 

@@ -77,13 +77,13 @@ class NoteBaseline(RunOnce):
         replicated = compare.replicated_workloads(controllers)
         kubelet, reachable_pods = self._check_reach_once(reader, step)
         return Baseline(
-            owners={owner: each.ready for owner, each in replicated.items() if owner in workload_by_owner},
-            workloads=workload_by_owner,
-            unready=sorted({owner for owner, _ in compare.unready_daemons(reader, step.node)}),
-            budgets={budget.key: budget.healthy for budget in budgets},
-            covered={budget.key: covered_workloads(budget) for budget in budgets},
+            ready_by_owner={owner: each.ready for owner, each in replicated.items() if owner in workload_by_owner},
+            workload_by_owner=workload_by_owner,
+            ignored_daemon_sets=sorted({owner for owner, _ in compare.unready_daemons(reader, step.node)}),
+            ready_by_pdb={budget.key: budget.healthy for budget in budgets},
+            workloads_by_pdb={budget.key: covered_workloads(budget) for budget in budgets},
             watches=compare.count_watches(reader, step.params.control_planes),
-            members=_absent_etcd_peers(reader, step),
+            absent_etcd_members=_absent_etcd_peers(reader, step),
             kubelet=kubelet,
             pods=reachable_pods,
             reports_no_access=step.id == self._no_access_step_id,
@@ -105,13 +105,13 @@ class NoteBaseline(RunOnce):
 
     def decide(self, facts: Baseline, step: Step[Params], history: History) -> Decision:
         note = f"; {KUBELETS_UNASKED}" if facts.reports_no_access else ""
-        return Needed(f"record the health of {count(len(facts.owners), 'workload')}{note}")
+        return Needed(f"record the health of {count(len(facts.ready_by_owner), 'workload')}{note}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Baseline, run: StepContext) -> None:
         """Change nothing: the journal has the facts of the probe."""
 
     def result(self, facts: Baseline, step: Step[Params]) -> str:
-        return f"recorded the health of {count(len(facts.owners), 'workload')}"
+        return f"recorded the health of {count(len(facts.ready_by_owner), 'workload')}"
 
 
 def _workloads_by_owner(owners: Iterable[str], controllers: Iterable[Workload]) -> dict[str, str]:

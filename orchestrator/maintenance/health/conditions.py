@@ -90,7 +90,7 @@ def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
         "owners": HealthCondition(
             comparison=Comparison(
                 lambda reader, _: compare.read_pod_shortages(reader),
-                lambda shortages, baseline, *_: compare.missing_pods(baseline.owners, shortages),
+                lambda shortages, baseline, *_: compare.missing_pods(baseline.ready_by_owner, shortages),
             )
         ),
         "daemons": HealthCondition(
@@ -101,7 +101,7 @@ def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
         "budgets": HealthCondition(
             comparison=Comparison(
                 lambda reader, _: compare.read_unsatisfied_pdbs(reader),
-                lambda budgets, baseline, *_: compare.degraded_pdbs(baseline.budgets, budgets),
+                lambda budgets, baseline, *_: compare.degraded_pdbs(baseline.ready_by_pdb, budgets),
             )
         ),
         "watches": HealthCondition(
@@ -118,7 +118,7 @@ def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
 
 
 def _custom_check_problems(watch: CheckWatch, reader: ClusterReader, scope: Scope) -> list[str]:
-    return watch.problems(reader, scope.step, scope.custom, disrupted=scope.disrupted)
+    return watch.poll(reader, scope.step, scope.custom, disrupted=scope.disrupted)
 
 
 def _node_problems(leases: LeaseAge, reader: ClusterReader, scope: Scope) -> list[str]:
@@ -127,14 +127,14 @@ def _node_problems(leases: LeaseAge, reader: ClusterReader, scope: Scope) -> lis
 
 
 def _lost_members(absent: Mapping[str, str], baseline: Baseline, _node: str, _waited_s: float) -> list[str]:
-    already_absent = baseline.members
+    already_absent = baseline.absent_etcd_members
     return [problem for name, problem in absent.items() if name not in already_absent]
 
 
 def _newly_unready_daemons(
     unready: list[tuple[str, str]], baseline: Baseline, _node: str, _waited_s: float
 ) -> list[str]:
-    return [problem for owner, problem in unready if owner not in baseline.unready]
+    return [problem for owner, problem in unready if owner not in baseline.ignored_daemon_sets]
 
 
 def _missing_watches(watches: int | None, baseline: Baseline, _node: str, waited_s: float) -> list[str]:
@@ -158,7 +158,7 @@ def _component_problems(reader: ClusterReader, scope: Scope) -> list[str]:
     problems = []
     if "kube-apiserver" not in host.manifests:
         units = parse_units(reader.ask(scope.node, UNITS))
-        if units.replace_static_pods:  # the control plane runs as systemd units
+        if units.has_services_instead_of_static_pods:  # the control plane runs as systemd units
             return units.problems(scope.node, scope.version)
     for name in CONTROL_PLANE:
         manifest = host.manifests.get(name)
@@ -196,6 +196,6 @@ def _leader_problems(leases: LeaseAge, reader: ClusterReader, _: Scope) -> list[
     # Nobody deletes a lease, so a component without one holds no elections. Source: k3s, `pkg/cluster/cluster.go`:
     # with SQLite, it has `--leader-elect=false`.
     renewals = {name: lease for name in LEADERS if (lease := reader.leader_lease(name))}
-    ages = {name: leases.age_s(name, lease, LEADER_LEASE_S) for name, lease in renewals.items()}
+    ages = {name: leases.observe_age_s(name, lease, LEADER_LEASE_S) for name, lease in renewals.items()}
     stale = {name: age_s for name, age_s in ages.items() if age_s > LEADER_LEASE_S}
     return [f"{name} has no leader: its lease is {elapsed(age_s)} old" for name, age_s in stale.items()]

@@ -28,7 +28,7 @@ class LeaseAge:
         self._seen: dict[str, tuple[float, float]] = {}  # lease -> its renewal time, and when that was seen to change
         self._mutex = threading.Lock()
 
-    def age_s(self, name: str, lease: LeaseRenewal | None, fresh_s: float) -> float:
+    def observe_age_s(self, name: str, lease: LeaseRenewal | None, fresh_s: float) -> float:
         """Return the age of a lease; infinite without one, 0 if its clock is wrong and it changed within `fresh_s`."""
         if lease is None:
             return math.inf
@@ -50,7 +50,7 @@ def node_problem(leases: LeaseAge, reader: ClusterReader, name: str, version: st
         return f"{name} is not Ready ({node.why_not_ready})"
     if version and node.kubelet_version != version:
         return f"{name} reports kubelet {node.kubelet_version}, not {version} yet"
-    age_s = leases.age_s(name, reader.kubelet_lease(name), NODE_LEASE_S)
+    age_s = leases.observe_age_s(name, reader.kubelet_lease(name), NODE_LEASE_S)
     if age_s > NODE_LEASE_S:
         how_long = f"for {elapsed(age_s)}" if age_s < math.inf else "yet"
         return f"{name} has not renewed its lease {how_long}"

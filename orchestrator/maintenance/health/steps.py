@@ -67,7 +67,9 @@ class HealthGate(Wait):
         checks: tuple[str, ...]
         version: str  # the version that components must run; "" for any
         lasts_s: float  # how long API servers must respond without interruption
-        noted: str  # the id of the step that recorded the baseline; "" without one
+        baseline_step_id: str = msgspec.field(
+            name="noted"
+        )  # the id of the step that recorded the baseline; "" without one
         #: The parameters of a drain: if it has no pods to evict, only `api` is checked.
         drain: dict[str, Any] | None = None
         rollback: bool = False  # the check belongs to a rollback
@@ -77,10 +79,12 @@ class HealthGate(Wait):
         mirrors_may_lag: bool = False  # static pods have to be current, but not their mirror pods
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        wrong: list[str] = []  # what is wrong, whatever the baseline was
+        problems: list[str] = msgspec.field(
+            name="wrong", default_factory=list
+        )  # what is wrong, whatever the baseline was
         observed: dict[str, Any] = {}  # condition -> what its comparison with the baseline has read
         revisions: dict[str, str] = {}  # of all workloads; only read once the check has had to wait
-        well_s: float = 0.0  # for how long nothing was wrong
+        healthy_s: float = msgspec.field(name="well_s", default=0.0)
         waited_s: float = 0.0
         #: The problems that custom checks had before the run.
         old_problems: OldProblems = msgspec.field(default_factory=OldProblems)
@@ -117,7 +121,7 @@ class HealthGate(Wait):
         current_revisions = {}
         excuse_after_s = min(EXCUSE_AFTER_S, (step.timeout_s or math.inf) / 2)
         try:
-            if params.noted and self._has_waited(step, excuse_after_s):
+            if params.baseline_step_id and self._has_waited(step, excuse_after_s):
                 # With these, `decide` excuses the workloads that their owners have changed during the run.
                 current_revisions = revisions(reader.workloads())
             for name, condition in chosen.items():
@@ -129,14 +133,14 @@ class HealthGate(Wait):
         with self._mutex:
             if problems:
                 self._healthy_since.pop(step.id, None)
-            well_s = now - self._healthy_since.get(step.id, now)
+            healthy_s = now - self._healthy_since.get(step.id, now)
             waited_s = now - self._waiting_since.get(step.id, now)
         old = self._custom_checks.old_problems(step.id)
         return self.Facts(
-            wrong=problems,
+            problems=problems,
             observed=observed,
             revisions=current_revisions,
-            well_s=well_s,
+            healthy_s=healthy_s,
             waited_s=waited_s,
             old_problems=old,
         )
@@ -146,21 +150,21 @@ class HealthGate(Wait):
         lasts_s = step.params.lasts_s
         if not history.has_started:  # no step has started, so the cluster is not yet in the state that this one checks
             return Needed(self.describe(step))
-        baseline = recorded(history, step.params.noted, Baseline) or Baseline()
+        baseline = recorded(history, step.params.baseline_step_id, Baseline) or Baseline()
         accepted = accepted_in(history)
         baseline = baseline.without_excused(accepted, changed_workloads(history, facts.revisions))
         # A control plane node always has to work, because the next one could cost etcd its quorum.
         if step.node in accepted and step.node not in step.params.control_planes:
             facts = _without_problems_of(step.node, facts)
-        problems = list(facts.wrong)
+        problems = list(facts.problems)
         for name, condition in self._conditions.items():
             if condition.comparison and name in facts.observed:
                 problems += condition.comparison.regressions(facts.observed[name], baseline, step.node, facts.waited_s)
         problems += _recurring_problems(facts.old_problems, history)
         if problems:
             return Needed("; ".join(problems[:MAX_PROBLEMS]), again=lasts_s > 0)
-        if facts.well_s < lasts_s:
-            return Needed(f"healthy for {elapsed(facts.well_s)} of {elapsed(lasts_s)}", again=True)
+        if facts.healthy_s < lasts_s:
+            return Needed(f"healthy for {elapsed(facts.healthy_s)} of {elapsed(lasts_s)}", again=True)
         return Done(_describe_health(facts, step.params, baseline))
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -175,7 +179,7 @@ class HealthGate(Wait):
             return  # the runner repeats `probe` and `decide`
         while run.deadline is None or self.clock.now() < run.deadline:
             run.guard()
-            problems = facts.wrong or self._monitor_api(reader, step)
+            problems = facts.problems or self._monitor_api(reader, step)
             if not problems:
                 with self._mutex:
                     self._healthy_since[step.id] = self.clock.now() - lasts_s
@@ -234,8 +238,8 @@ class HealthGate(Wait):
 
 def _without_problems_of(node: str, facts: HealthGate.Facts) -> HealthGate.Facts:
     observed = {name: seen for name, seen in facts.observed.items() if name not in _NODE_CONDITIONS}
-    problems = [text for text in facts.wrong if not text.startswith(f"{node} ")]
-    return msgspec.structs.replace(facts, observed=observed, wrong=problems)
+    problems = [text for text in facts.problems if not text.startswith(f"{node} ")]
+    return msgspec.structs.replace(facts, observed=observed, problems=problems)
 
 
 def _recurring_problems(old_problems: OldProblems, history: History) -> list[str]:
@@ -250,11 +254,11 @@ def _recurring_problems(old_problems: OldProblems, history: History) -> list[str
 
 def _describe_health(facts: HealthGate.Facts, params: HealthGate.Params, baseline: Baseline) -> str:
     """Return the message of a check that has passed."""
-    message = f"healthy for {elapsed(facts.well_s)}" if params.lasts_s else "healthy"
+    message = f"healthy for {elapsed(facts.healthy_s)}" if params.lasts_s else "healthy"
     if params.custom:
         message += f": {check_names(params.custom)}"
     unready_daemon_sets = {owner for owner, _problem in facts.observed.get("daemons", ())}
-    preexisting = sorted(unready_daemon_sets.intersection(baseline.unready))
+    preexisting = sorted(unready_daemon_sets.intersection(baseline.ignored_daemon_sets))
     preexisting += list(facts.old_problems.remaining.values())[:MAX_PROBLEMS]
     if preexisting:
         message += f", except for what was already failing: {', '.join(preexisting)}"

@@ -19,7 +19,7 @@ from orchestrator.errors import Abandoned, ApiError, ApiForbidden, BadUsage, Fac
 from orchestrator.features import Holding, run_kind
 from orchestrator.kube.records import Records
 from orchestrator.maintenance.holds.local import local_hold
-from orchestrator.maintenance.holds.model import CLUSTER, Hold, HoldState, hold_of, in_force, latest, with_hold
+from orchestrator.maintenance.holds.model import CLUSTER, Hold, HoldState, blocking_decision, hold_of, latest, with_hold
 
 #: The commands of a playbook that start a run with `Holding.WITH_CLUSTER`.
 _HELD_COMMANDS = ("drain", "reboot", "os-upgrade", "upgrade apply", "upgrade finish", "node run", "node remove")
@@ -75,10 +75,10 @@ class HoldGate:
         holds = [hold_of(records, run) for run in run_ids]
         if rollout:
             holds.append(latest([hold_of(records, rollout), local_hold(rollout)]))
-        cluster_hold = in_force(records, CLUSTER)
+        cluster_hold = blocking_decision(records, CLUSTER)
         if cluster_hold and (obeys_cluster_hold or cluster_hold.run in run_ids):
             holds.append(cluster_hold)
-        return next((hold for hold in holds if hold and hold.stops), None)
+        return next((hold for hold in holds if hold and hold.blocks_work), None)
 
     def _read(self) -> Records:
         """Read the decisions. An outage must not stop the run that repairs it, and older roles must keep working."""

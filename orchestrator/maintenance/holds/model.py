@@ -38,7 +38,7 @@ class Hold(msgspec.Struct, frozen=True):
     run: str = ""  # for `CLUSTER`: the run that is held too, even if it takes no node out of service
 
     @property
-    def stops(self) -> bool:
+    def blocks_work(self) -> bool:
         """Whether no further work may start."""
         return self.state is not HoldState.CONTINUED
 
@@ -64,10 +64,10 @@ def hold_of(records: Records, subject: str) -> Hold | None:
         return Hold(subject, HoldState.HELD, by="somebody", at=0.0, reason="the record cannot be read")
 
 
-def in_force(records: Records, subject: str) -> Hold | None:
+def blocking_decision(records: Records, subject: str) -> Hold | None:
     """Return the decision about a subject if it stops the work."""
     hold = hold_of(records, subject)
-    return hold if hold and hold.stops else None
+    return hold if hold and hold.blocks_work else None
 
 
 def latest(holds: Iterable[Hold | None]) -> Hold | None:
@@ -75,7 +75,7 @@ def latest(holds: Iterable[Hold | None]) -> Hold | None:
     return max(filter(None, holds), key=lambda hold: (hold.state is HoldState.ABANDONED, hold.at), default=None)
 
 
-def following(hold: Hold, earlier: Hold | None) -> Hold:
+def dated_after(hold: Hold, earlier: Hold | None) -> Hold:
     """Date a decision after the one that it replaces, whose author may have had a faster clock.
 
     Repeating a decision without a reason keeps the earlier reason.

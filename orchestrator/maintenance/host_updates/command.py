@@ -1,7 +1,6 @@
 """Prepare `os-upgrade`, `reboot` and `node run`: read the hosts, run the safety checks, and build the plan.
 
-A target (`HostTask`) is the work on one host. Its `reboot` is None if the host is asked after the installation, and
-`restarts` means that the container runtime, the kubelet or the network may restart.
+A target (`HostTask`) is the work on one host. Its `reboot` is None if the host is asked after the installation.
 """
 
 from __future__ import annotations
@@ -172,7 +171,7 @@ def _run_checks(
     """Run the safety checks for the hosts that are changed in place."""
     targets = [target for target in work.targets if not target.idle and target.name not in work.replaced]
     rebooting = [target.name for target in targets if target.may_reboot]
-    stopping = [nodes[target.name] for target in targets if target.restarts or target.may_reboot]
+    stopping = [nodes[target.name] for target in targets if target.restarts_node_services or target.may_reboot]
 
     findings = list(check_hosts(app, [target.name for target in targets], options.accept, say, rebooting=rebooting))
     findings += quorum_findings(stopping, etcd)
@@ -356,7 +355,7 @@ def read_work(
             name,
             reboot=False if name in reboot_refusals else reboot,
             updates=tuple(f"{update.name}={update.new}" for update in host.updates),
-            restarts=bool(host.restarts),
+            restarts_node_services=bool(host.disruptive_packages),
             control_plane=name in control_planes,
             etcd_leader=name in etcd_leaders,
         )
@@ -383,7 +382,9 @@ def _with_command(target: HostTask, options: HostOptions, kubelet: str, *, can_r
     if wanted and has_version(kubelet, wanted):
         return replace(target, reboot=False)
     asks_afterwards = options.policy is RebootPolicy.IF_REQUIRED and can_reboot
-    return replace(target, command=options.command, restarts=True, reboot=None if asks_afterwards else target.reboot)
+    return replace(
+        target, command=options.command, restarts_node_services=True, reboot=None if asks_afterwards else target.reboot
+    )
 
 
 def _read_host(
@@ -400,7 +401,7 @@ def _read_host(
             f"{name}: cannot determine whether it needs a reboot: {answer.unknown}",
             remedy=f"fix that on {name}, or reboot it anyway: {suggest.orchestrator('reboot', name)}",
         )
-    return HostUpdates(system="", reboot=answer.required, reboots=answer.packages)
+    return HostUpdates(system="", reboot_pending=answer.required, packages_requiring_reboot=answer.packages)
 
 
 def _reboot_refusals(reader: ClusterReader, nodes: Sequence[Node], options: HostOptions) -> dict[str, Refused]:

@@ -153,7 +153,7 @@ class RunHostCommand(Converge):
     class Params(StepParams, frozen=True):
         """The user's command."""
 
-        CONFIRMED = True  # it can lose data, so the user confirms the plan even for a single node
+        NEEDS_CONFIRMATION = True  # it can lose data, so the user confirms the plan even for a single node
 
         argv: tuple[str, ...]
         run_timeout_s: float

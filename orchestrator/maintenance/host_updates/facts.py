@@ -108,11 +108,11 @@ class HostUpdates:
     updates: tuple[Update, ...] = ()
     #: Packages that are kept back: held or excluded ones, Kubernetes, and the container runtime.
     kept: tuple[str, ...] = ()
-    reboot: bool | None = None  # the host already needs a reboot; None if unknown
-    reboots: tuple[str, ...] = ()  # the updates after which the host needs a reboot
+    reboot_pending: bool | None = None  # the host already needs a reboot; None if unknown
+    packages_requiring_reboot: tuple[str, ...] = ()
     release: str = ""  # a newer OS release, if the host is locked to an older one
     #: The updates that restart the container runtime, the kubelet or the network.
-    restarts: tuple[str, ...] = ()
+    disruptive_packages: tuple[str, ...] = ()
 
 
 class _Simulation(NamedTuple):
@@ -189,9 +189,9 @@ def parse_updates(node: str, output: str) -> HostUpdates:
         updates,
         kept,
         release=parts.text("release"),
-        reboot=parse_reboot(output).required,
-        reboots=tuple(name for name in names if name in requesting_reboot or needs_reboot([name])),
-        restarts=tuple(name for name in names if name in restarting or name in _SERVICES | _NETWORK),
+        reboot_pending=parse_reboot(output).required,
+        packages_requiring_reboot=tuple(name for name in names if name in requesting_reboot or needs_reboot([name])),
+        disruptive_packages=tuple(name for name in names if name in restarting or name in _SERVICES | _NETWORK),
     )
 
 
@@ -235,7 +235,9 @@ class UpdateFacts(StepFacts, frozen=True, kw_only=True):
     missing: list[str] = []  # the packages that do not have their version yet, or are half installed
     held: list[str] = []
     auto: list[str] = []  # marked as automatically installed
-    services: list[str] = []  # the services that use old files
+    outdated_services: list[str] = msgspec.field(
+        name="services", default_factory=list
+    )  # the services that use old files
     versions: list[str] = []  # `NAME=VERSION` of the installed packages
     job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the step's command
     fetched: bool = False  # that command succeeded
@@ -256,7 +258,7 @@ def parse_installed_updates(output: str, updates: Sequence[str]) -> UpdateFacts:
         missing=[name for name in names if name not in reached or not packages[name].fully_installed],
         held=[name for name in names if name in packages and packages[name].held],
         auto=[name for name in names if name in automatic],
-        services=parts.text("services").split(),
+        outdated_services=parts.text("services").split(),
         versions=[f"{name}={packages[name].revision}" for name in names if name in packages],
     )
 

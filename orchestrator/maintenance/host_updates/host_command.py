@@ -1,7 +1,4 @@
-"""The user's command of `node run`, and what follows from it for each node. Pure.
-
-The `line` of a version is its major and minor number, such as (1, 34).
-"""
+"""The user's command of `node run`, and what follows from it for each node. Pure."""
 
 from __future__ import annotations
 
@@ -64,7 +61,7 @@ def skew_findings(wanted: Version, changed: Sequence[Node], others: Iterable[Nod
         return
     for node in others:
         current = versions.parse(node.kubelet_version)
-        if current and current.line < wanted.line:
+        if current and current.major_minor < wanted.major_minor:
             text = f"it has {current}, so workers at {wanted} would be newer than the control plane"
             yield Finding(VERSION_SKEW, Severity.ERROR, node.name, text, "select the control plane nodes too")
 
@@ -72,7 +69,7 @@ def skew_findings(wanted: Version, changed: Sequence[Node], others: Iterable[Nod
 def is_minor_upgrade(wanted: Version, control_planes: Iterable[Node]) -> bool:
     """Return whether one of these nodes moves to a later minor version."""
     current = (versions.parse(node.kubelet_version) for node in control_planes)
-    return any(version.line < wanted.line for version in current if version)
+    return any(version.major_minor < wanted.major_minor for version in current if version)
 
 
 def api_findings(wanted: Version, requested: Sequence[str] | None) -> Iterator[Finding]:
@@ -83,7 +80,7 @@ def api_findings(wanted: Version, requested: Sequence[str] | None) -> Iterator[F
     for request in requested or ():
         name, _, release = request.removeprefix("/").rpartition("@")
         removed = versions.parse(release)
-        if removed and removed.line <= wanted.line:
+        if removed and removed.major_minor <= wanted.major_minor:
             text = f"clients request {name}, which was removed in {release}"
             remedy = "use its newer version; to find the clients, search the audit log for k8s.io/deprecated"
             yield Finding("RemovedApis", Severity.ERROR, CLUSTER, text, remedy)
@@ -92,7 +89,7 @@ def api_findings(wanted: Version, requested: Sequence[str] | None) -> Iterator[F
 def etcd_findings(wanted: Version, servers: Iterable[Node], etcd: EtcdFacts) -> Iterator[Finding]:
     """Report an embedded etcd of k3s or RKE2 that is too old for the upgrade to 3.6."""
     distribution = rancher.distribution(servers)
-    if distribution is None or wanted.line < _ETCD_36_SINCE:
+    if distribution is None or wanted.major_minor < _ETCD_36_SINCE:
         return
     member_versions = [versions.parse(status.version) for status in etcd.statuses]
     oldest = min((version for version in member_versions if version), default=REPAIRS_MEMBER_LIST_SINCE)

@@ -109,7 +109,7 @@ def confirmation(
         lines.append("Package updates cannot be undone. To list them, add -v.")
     # A run only starts if the user has accepted all errors.
     accepted = _finding_names(prepared, Severity.ERROR)
-    accepted_workload_risks = options.flags.despite
+    accepted_workload_risks = options.flags.accepted_risks
     if accepted_workload_risks:
         accepted.append(AT_RISK)
     if accepted:
@@ -248,10 +248,10 @@ def _effect(host: HostUpdates, target: HostTask, max_causes: int = _MAX_NAMES) -
     if target.command:
         return "drain, run" + {True: ", reboot", None: ", reboot if required", False: ""}[target.reboot]
     if target.reboot:
-        if causing_packages := host.reboots:
+        if causing_packages := host.packages_requiring_reboot:
             return f"drain, reboot (for {names(causing_packages, max_causes)})"
-        return "drain, reboot (already pending)" if host.reboot else "drain, reboot"
-    if disruptive_packages := host.restarts:
+        return "drain, reboot (already pending)" if host.reboot_pending else "drain, reboot"
+    if disruptive_packages := host.disruptive_packages:
         reboot = "no reboot" if target.reboot is False else "reboot if required"
         return f"drain (for {names(disruptive_packages, max_causes)}), {reboot}"
     return "no drain, no reboot" if target.reboot is False else "drain and reboot only if required"

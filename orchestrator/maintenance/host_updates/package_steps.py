@@ -113,7 +113,7 @@ class InstallUpdates(Converge):
         if lost := sorted(set(before.auto) - set(facts.auto)):
             return Needed(f"no longer marked as automatically installed: {names(lost, _MAX_NAMES)}")
         packages = (update.partition("=")[0] for update in step.params.updates)
-        outdated_services = facts.services
+        outdated_services = facts.outdated_services
         # They are not worth listing if the updates require a reboot, which restarts them all.
         if not outdated_services or needs_reboot(packages):
             return Done("installed")

@@ -57,10 +57,10 @@ class HostTask:
     name: str
     reboot: bool | None  # None: the host is asked after the installation
     updates: tuple[str, ...] = ()  # `NAME=VERSION`
-    restarts: bool = False  # an update restarts the container runtime, the kubelet or the network
+    restarts_node_services: bool = False  # an update restarts the container runtime, the kubelet or the network
     control_plane: bool = False
     etcd_leader: bool = False
-    command: HostCommand | None = None  # it may restart anything, so `restarts` is set too
+    command: HostCommand | None = None  # it may restart anything, so `restarts_node_services` is set too
 
     @property
     def idle(self) -> bool:
@@ -75,7 +75,7 @@ class HostTask:
     @property
     def needs_drain(self) -> bool:
         """Whether the work would disrupt pods, so that the node must be drained."""
-        return self.restarts or bool(self.reboot)
+        return self.restarts_node_services or bool(self.reboot)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,8 +93,8 @@ def needs_reboot(host: HostUpdates, policy: RebootPolicy) -> bool | None:
     """Return whether a host reboots after its updates; None if that is only known once they are installed."""
     if policy is not RebootPolicy.IF_REQUIRED:
         return policy is RebootPolicy.ALWAYS
-    is_already_pending = host.reboot
-    updates_requiring_reboot = host.reboots
+    is_already_pending = host.reboot_pending
+    updates_requiring_reboot = host.packages_requiring_reboot
     if is_already_pending or updates_requiring_reboot:
         return True
     return None if host.updates else False
@@ -267,7 +267,7 @@ def fetch(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
 
 def install_in_service(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Install the updates of a host before its drain, if they do not disrupt pods."""
-    if not host.restarts:
+    if not host.restarts_node_services:
         yield from install(steps, host)
 
 
@@ -276,7 +276,7 @@ def install(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     node = host.name
     build = steps.build
     if host.updates and not build.latest(node, InstallUpdates.Params):
-        control_planes = steps.control_planes if host.restarts else ()
+        control_planes = steps.control_planes if host.restarts_node_services else ()
         yield build.step(node, InstallUpdates.Params(updates=host.updates, control_planes=control_planes), INSTALL_S)
     if host.reboot is None and not build.latest(node, CheckReboot.Params):
         yield build.step(node, CheckReboot.Params(), PATCH_S)
@@ -306,8 +306,7 @@ def _update_machine(steps: MaintenanceSteps, new: NewWorkers, machine: NewMachin
         yield reboot_check
         yield build.step(
             machine.name,
-            # `bare`: there is no Node object to wait for yet.
-            Reboot.Params(bare=True, only_if=reboot_check.id, **connection),
+            Reboot.Params(before_join=True, only_if=reboot_check.id, **connection),
             steps.options.reboot_timeout_s,
         )
 

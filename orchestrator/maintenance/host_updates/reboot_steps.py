@@ -89,7 +89,7 @@ class Reboot(Converge):
     class Params(StepParams, frozen=True):
         """How to reboot a host."""
 
-        bare: bool = False  # the host has not joined the cluster yet
+        before_join: bool = msgspec.field(name="bare", default=False)
         accept: tuple[str, ...] = ()  # accepted findings about other activity on the host
 
     class Facts(StepFacts, frozen=True, kw_only=True):
@@ -121,7 +121,7 @@ class Reboot(Converge):
         units = {section.fields[0]: section.fields[1] for section in parts.get("unit", ())}  # name -> state
         boot = parts.text("boot")
         facts = self.Facts(boot=boot, units=units)
-        return facts if step.params.bare else self._with_api_facts(reader, step, facts)
+        return facts if step.params.before_join else self._with_api_facts(reader, step, facts)
 
     def _with_api_facts(self, reader: ClusterReader, step: Step[Any], facts: Facts) -> Facts:
         """Add why the API server does not see the node Ready in this boot, its running containers, and its cordon."""
@@ -154,7 +154,7 @@ class Reboot(Converge):
             return Needed("the host has not shut down yet")
         if problems := self._problems_after_boot(before, facts):
             return Needed(f"{step.node} booted, but {'; '.join(problems)}")
-        return Done("booted" if step.params.bare else "booted and Ready")
+        return Done("booted" if step.params.before_join else "booted and Ready")
 
     @staticmethod
     def _problems_after_boot(before: Facts, facts: Facts) -> list[str]:

@@ -84,7 +84,7 @@ class Jobs:
 
     def read(self, name: str) -> dict[str, Any] | None:
         """Return a Job; None if there is none."""
-        return self.objects.found(f"{self.path}/{quote(name, safe='')}")
+        return self.objects.get_or_none(f"{self.path}/{quote(name, safe='')}")
 
     def remove(self, job: Mapping[str, Any]) -> None:
         """Delete a Job and its pods."""
@@ -134,7 +134,7 @@ class _PodLogs:
 
     def show_new(self, job: Mapping[str, Any]) -> None:
         selector = f"batch.kubernetes.io/controller-uid={job['metadata']['uid']}"
-        pods = self._jobs.objects.listed(f"{self._jobs.core}/pods", selector)
+        pods = self._jobs.objects.list_objects(f"{self._jobs.core}/pods", selector)
         self.is_outage = False
         connection = (job["metadata"].get("annotations") or {}).get(CONNECTION_ANNOTATION, "")
         if not pods:

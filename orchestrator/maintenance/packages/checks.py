@@ -19,14 +19,14 @@ def unusable_repository(
 ) -> Finding:
     """Return the finding for a repository that the host cannot use. `effect` is appended to its text."""
     text = f"cannot use the {minor_version} package repository: {available.error}{effect}"
-    if available.absent:
+    if available.not_released:
         remedy = f"add {minor_version} to that repository or mirror, or use another one: {CHANGE_REPOSITORY}"
     elif SWITCHED_OFF in available.error:
         remedy = f"enable the repository in that file, or use another one: {CHANGE_REPOSITORY}"
-    elif host.source == "dnf":
+    elif host.install_method == "dnf":
         remedy = f"check `dnf makecache` and /etc/yum.repos.d on {host.node}"
     else:
-        key_file = next(iter(available.keys), KEYRING)
+        key_file = next(iter(available.key_expiry_by_file), KEYRING)
         remedy = (
             "check the network and the signing key; to replace an expired key:\n"
             f"{key_renewal(host, minor_version, key_file)}"
@@ -38,7 +38,7 @@ def key_renewal(host: HostFacts, minor_version: str, path: str) -> str:
     """Return the command that fetches the repository's current key."""
     # The key's expiry date is extended while its ID stays, and only newer minors may publish the extension. Source:
     # kubernetes/release#3818.
-    entries = " ".join(entry for source in host.sources for entry in source.entries)
+    entries = " ".join(entry for source in host.repository_files for entry in source.entries)
     # The parts of a URL such as https://mirror.example/core:/stable:/v1.36/deb/ before and after the minor version.
     mirror = re.search(r"(https?://[^\s…]+/v)\d+\.\d+(/deb)/?(?:\s|$)", entries)
     url = f"{mirror[1]}{minor_version}{mirror[2]}" if mirror else f"{REPOSITORY}{minor_version}/deb"

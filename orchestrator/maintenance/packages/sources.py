@@ -27,7 +27,7 @@ INSTALL_AND_RESTART = "install_and_restart.sh"
 class BinarySource:
     """One way to get binaries onto a host."""
 
-    name: str  # as `HostFacts.source`, and the directory of the scripts
+    name: str  # as `HostFacts.install_method`, and the directory of the scripts
     checks: str  # commands that show why an installation fails, for hints
     versions: str  # a command that lists the versions that a host can get
 

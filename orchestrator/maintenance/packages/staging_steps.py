@@ -55,7 +55,7 @@ class StageFiles(Converge):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         programs: list[StagedBinary]  # one for each binary of the step
-        images: list[str]  # the images that the host lacks
+        missing_images: list[str] = msgspec.field(name="images")
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         binaries = step.params.programs
@@ -68,7 +68,7 @@ class StageFiles(Converge):
         host_images = set(parts.text("images").split())
         return self.Facts(
             programs=[StagedBinary(*lines) for lines in staged],
-            images=sorted(name for archive in step.params.images for name in archive.names - host_images),
+            missing_images=sorted(name for archive in step.params.images for name in archive.names - host_images),
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -83,8 +83,10 @@ class StageFiles(Converge):
                     f"{step.node}: {binary.path} should be {binary.name} {binary.version}, but {what}",
                     "run the command again with the right file; the binaries in use were not changed",
                 )
-        if facts.images:
-            missing.append(f"{len(facts.images)} images" if len(facts.images) > 1 else facts.images[0])
+        if facts.missing_images:
+            missing.append(
+                f"{len(facts.missing_images)} images" if len(facts.missing_images) > 1 else facts.missing_images[0]
+            )
         return Needed(f"to upload: {names(missing, 10)}") if missing else Done("already uploaded")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -98,7 +100,7 @@ class StageFiles(Converge):
                 run_command(writer, step.node, argv, timeout_s=30.0, remedy=remedy)
                 host.send(_unchanged(binary), staged.path, mode=0o755, owner="", timeout_s=SEND_S)
         for archive in step.params.images:
-            if archive.names & set(facts.images):
+            if archive.names & set(facts.missing_images):
                 run.guard()
                 argv = invocation(IMPORT_IMAGE, images=archive.images)
                 run_command(writer, step.node, argv, timeout_s=SEND_S, stdin=_unchanged(archive), remedy=remedy)

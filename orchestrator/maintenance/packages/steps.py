@@ -1,7 +1,7 @@
 """Steps for the packages of a node: download, repository, installation.
 
 A job is a step's command on the host, which keeps running if the connection breaks. `source` is how a host gets its
-binaries (apt, dnf or plain files), whereas `sources` are the files that configure its repository.
+binaries (apt, dnf or plain files).
 """
 
 from __future__ import annotations
@@ -62,9 +62,9 @@ class PackageFacts(StepFacts, frozen=True, kw_only=True):
     held: list[str] = []  # including dependencies, because the installation may change them
     fully_installed: bool = msgspec.field(default=False, name="whole")  # all of them are completely installed
     source: str = "apt"  # the name of the `BinarySource`
-    sources: list[str] = []  # the files that configure the repository
+    repository_files: list[str] = msgspec.field(name="sources", default_factory=list)
     job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the command
-    fetched: bool = False  # the command succeeded
+    job_succeeded: bool = msgspec.field(name="fetched", default=False)
 
 
 def package_state(reader: ClusterReader, step: Step[Any]) -> PackageFacts:
@@ -78,10 +78,12 @@ def package_state(reader: ClusterReader, step: Step[Any]) -> PackageFacts:
         held=sorted(name for name, package in host.packages.items() if package.held and name in related),
         fully_installed=all(package.fully_installed for package in installed.values())
         and len(installed) == len(step.params.packages),
-        source=host.source,
-        sources=[file.path for file in host.sources if file.used],  # `used`: enabled, and its repository exists
+        source=host.install_method,
+        repository_files=[
+            file.path for file in host.repository_files if file.used
+        ],  # `used`: enabled, and its repository exists
         job_state=job.state,
-        fetched=job.succeeded,
+        job_succeeded=job.succeeded,
     )
 
 
@@ -168,11 +170,11 @@ class PrefetchPackages(Converge):
         version = target_version(step)
         if not package_problem(facts, tuple(step.params.packages), version, held=[]):
             return Done(f"{version} is installed")
-        if facts.fetched:
+        if facts.job_succeeded:
             return Done("downloaded")
         if source_of(facts) is FILES:  # the binaries are uploaded by another step
             return Needed(f"pull any missing {version} images")
-        if not facts.sources:
+        if not facts.repository_files:
             return _no_repository(step.node)
         return Needed(f"download the {version} packages{' and images' if step.params.images else ''}")
 
@@ -202,17 +204,19 @@ class SetPackageRepository(Converge):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         source: str = "apt"  # the name of the `BinarySource`
-        sources: dict[str, list[str]] = {}  # file -> the minor versions that it refers to
+        minors_by_file: dict[str, list[str]] = msgspec.field(name="sources", default_factory=dict)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = host_facts(reader, step.node)
-        return self.Facts(source=host.source, sources={s.path: list(s.minors) for s in host.sources if s.used})
+        return self.Facts(
+            source=host.install_method, minors_by_file={s.path: list(s.minors) for s in host.repository_files if s.used}
+        )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the files refer only to this minor version, or none: then one repository has all of them."""
-        if not facts.sources:
+        if not facts.minors_by_file:
             return _no_repository(step.node)
-        minors = {name for names in facts.sources.values() for name in names}
+        minors = {name for names in facts.minors_by_file.values() for name in names}
         others = sorted(minors - {step.params.minor})
         if not others:
             return Done(
@@ -264,7 +268,7 @@ def install(
     # An interrupted attempt may have lifted the holds, so use those from before the first one.
     held = " ".join(run.first_facts(facts).held)
     command = command or source_of(facts).install()
-    argv = invocation(command, held=held, sources=" ".join(facts.sources), packages=_with_versions(step))
+    argv = invocation(command, held=held, sources=" ".join(facts.repository_files), packages=_with_versions(step))
     result = run_installation(writer, step, argv, facts.job_state, run)
     remedy = remedy or f"check {source_of(facts).checks} on {step.node}, then resume"
     check_result(writer.host(step.node), result, remedy=remedy)

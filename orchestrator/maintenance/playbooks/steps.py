@@ -42,7 +42,7 @@ _POLL_S = 0.2
 class TaskParams(StepParams, frozen=True):
     """A step of a playbook."""
 
-    CONFIRMED = True  # the step can lose data, so the operator has to confirm the plan
+    NEEDS_CONFIRMATION = True  # the step can lose data, so the operator has to confirm the plan
     ON_NODE = False  # `Step.node` is the step's label, not a node
 
     name: str  # the step's label
@@ -58,7 +58,7 @@ class _Task(RunOnce):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         finished: bool = False  # the command's own run has finished
-        open: str = ""  # the ID of that run, if it can be resumed
+        resumable_run: str = msgspec.field(name="open", default="")  # the ID of that run, if it can be resumed
 
     def decide(self, facts: Facts, step: Step[TaskParams], history: History) -> Decision:
         """Done when the program succeeded, or when it is for failures only."""
@@ -115,7 +115,7 @@ class PlayCommand(_Task):
             end_of_flags = self.args.index("--") if "--" in self.args else len(self.args)
             return [*self.args[:end_of_flags], *self.connection, *flags, *self.args[end_of_flags:]]
 
-        def unattended(self, *, quiet: bool) -> list[str]:
+        def args_without_prompt(self, *, quiet: bool) -> list[str]:
             """Return the command line without a question: the playbook was confirmed as a whole."""
             flags = {"--yes": self.asks, "--quiet": quiet and self.can_be_quiet}
             return self.line(*(flag for flag, given in flags.items() if given))
@@ -125,15 +125,15 @@ class PlayCommand(_Task):
         child = run_of(step.params.plan, step.id)
         if child is None:
             return self.Facts()
-        return self.Facts(finished=child.state == "finished", open=child.id if child.open else "")
+        return self.Facts(finished=child.state == "finished", resumable_run=child.id if child.open else "")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: _Task.Facts, run: StepContext) -> None:
         run.guard()
-        args = step.params.unattended(quiet=self.tools.quiet)
-        if facts.open:
+        args = step.params.args_without_prompt(quiet=self.tools.quiet)
+        if facts.resumable_run:
             # The run recorded its other flags, such as its owner and window. `resume` accepts none of them.
             cluster = [flag for flag in step.params.connection if flag.startswith(("--kubeconfig=", "--context="))]
-            args = ["resume", facts.open, *cluster]
+            args = ["resume", facts.resumable_run, *cluster]
             if self.tools.quiet:
                 args.append("--quiet")
         self._run_here(writer, own_command(*args), step, run, step.params.name)
@@ -175,33 +175,33 @@ class UndoCommand(Converge):
         step: str
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        open: str  # the ID of the command's unfinished run, or ""
-        stays: bool = False  # that run cannot be undone
+        resumable_run: str = msgspec.field(name="open")  # the ID of the command's unfinished run, or ""
+        irreversible: bool = msgspec.field(name="stays", default=False)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         child = run_of(step.params.plan, step.params.step)
         if child is None or not child.open:
-            return self.Facts(open="")
-        return self.Facts(open=child.id, stays=would_stay_open(child.id))
+            return self.Facts(resumable_run="")
+        return self.Facts(resumable_run=child.id, irreversible=would_stay_open(child.id))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when no run is open."""
-        if facts.stays:
+        if facts.irreversible:
             resume = suggest.orchestrator("resume", step.params.of_run)
-            abandon = suggest.orchestrator("undo", facts.open, "--abandon")
+            abandon = suggest.orchestrator("undo", facts.resumable_run, "--abandon")
             return Blocked(
-                f"the changes of run {facts.open} cannot be reverted; nothing was undone",
+                f"the changes of run {facts.resumable_run} cannot be reverted; nothing was undone",
                 f"to continue: {resume}\nto give up, run `{abandon}`, then undo the playbook again",
             )
-        return Needed(f"undo {facts.open}") if facts.open else Done("no command was running")
+        return Needed(f"undo {facts.resumable_run}") if facts.resumable_run else Done("no command was running")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        argv = own_command("undo", facts.open, "--yes", "--abandon")  # even if somebody has undone it by hand
+        argv = own_command("undo", facts.resumable_run, "--yes", "--abandon")  # even if somebody has undone it by hand
         # The `on-end` hook runs once for the whole playbook, so the child must not inherit it.
         with local_environment(writer.chosen_context(), {ON_END: "", runs.PLAYBOOK_RUN: run.run}) as env:
             code = _run_program(self.tools, argv, env, run, {"stdout": sys.stderr})
-        check_exit(code, f"undoing {facts.open}", run)
+        check_exit(code, f"undoing {facts.resumable_run}", run)
 
 
 def run_of(plan: str, step: str) -> runs.RunSummary | None:
@@ -231,7 +231,7 @@ def check_exit(code: int, what: str, run: StepContext, *, may_pause: bool = True
     """Raise the error that corresponds to a program's exit code."""
     if code == Paused.exit_code and may_pause:
         raise Paused(f"{what} paused", remedy="resume the playbook when you are ready")
-    if run.stopping() and code:
+    if run.is_stop_requested() and code:
         raise Interrupted(f"{what} was stopped", remedy="resume the playbook when you are ready")
     if code:
         raise CommandFailed(

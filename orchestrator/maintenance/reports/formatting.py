@@ -19,7 +19,7 @@ from orchestrator.maintenance.reports.schema import (
     RunWait,
 )
 from orchestrator.maintenance.undo import next_commands
-from orchestrator.output.console import verb
+from orchestrator.output.console import step_label
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names
 
@@ -124,7 +124,7 @@ def step_name(step: RunStep) -> str:
     command_line = step.what.partition("\n")[0]
     if len(command_line) > _MAX_COMMAND_LENGTH:
         command_line = command_line[: _MAX_COMMAND_LENGTH - 1] + "…"
-    label = verb(step.action, step.id)
+    label = step_label(step.action, step.id)
     name = label.removeprefix("rollout.")
     return f"{name}: {command_line}" if command_line else name
 

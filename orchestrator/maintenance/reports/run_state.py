@@ -19,7 +19,7 @@ def rollout_state(run: str, stored_state: str) -> str:
     with suppress(BadUsage, FactUnreadable):
         key, _ = journal.read(directory).meta[runs.ROLLOUT]
         # A hold is an operator's order for the rollout. The state of one that stops it is `held` or `abandoned`.
-        if (hold := local_hold(key)) and hold.stops:
+        if (hold := local_hold(key)) and hold.blocks_work:
             return hold.state.value
         if journal.records(directory)[-1].get("exit_code") == Paused.exit_code:
             return "waiting"

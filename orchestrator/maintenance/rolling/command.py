@@ -32,7 +32,7 @@ def read_safeguards(
     run of the same command.
     """
     results = first_results(reader, settings.enabled_checks)
-    if mistakes := [f"{each.check.source}: {each.error}" for each in results if each.mistaken]:
+    if mistakes := [f"{each.check.source}: {each.error}" for each in results if each.is_misconfigured]:
         remedy = "if only some of your clusters have it, add `optional: true`"
         remedy += f"\nto list the types: {suggest.kubectl('api-resources')}"
         raise BadUsage("\n".join(mistakes), remedy=remedy)

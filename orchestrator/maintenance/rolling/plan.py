@@ -84,8 +84,10 @@ class MaintenanceSteps:
         `work` gets the drain's step. Its last step should check the node's health.
         """
         owner = self.options.owner
-        cordon = self.build.step(node, Cordon.Params(owner=owner, reason=self.reason, takes_out=True), PATCH_S)
-        emptying = self.empty(node)
+        cordon = self.build.step(
+            node, Cordon.Params(owner=owner, reason=self.reason, takes_node_out_of_service=True), PATCH_S
+        )
+        emptying = self.drain_steps(node)
         drain = next(step for step in emptying if step.action == DrainParams.ACTION)
         steps = [cordon, *emptying]
         if self.options.safeguards.detach:
@@ -98,7 +100,7 @@ class MaintenanceSteps:
         uncordon = RestoreCordonState.Params(cordon=cordon.id, owner=owner)
         return [*steps, self.build.step(node, uncordon, PATCH_S)]
 
-    def empty(self, node: str) -> list[Step[Any]]:
+    def drain_steps(self, node: str) -> list[Step[Any]]:
         """Drain a cordoned node, and take it out of load balancers."""
         *await_jobs, drain = empty_node(self.build, node, self.options.flags, self.options.drain_timeout_s)
         delay_s = self.options.safeguards.balancer_delay_s
@@ -172,7 +174,7 @@ class MaintenanceSteps:
             version=version,
             control_planes=self.control_planes,
             lasts_s=self.options.lasts_s if lasting else 0.0,
-            noted=self.build.latest(node, NoteBaseline.Params),
+            baseline_step_id=self.build.latest(node, NoteBaseline.Params),
             **more,
         )
         return self.build.step(node, params, self.options.gate_s, f":{name}")
@@ -198,7 +200,7 @@ class MaintenanceSteps:
             version="",
             control_planes=self.control_planes,
             lasts_s=0.0,
-            noted=self.build.latest(baseline_node, NoteBaseline.Params),
+            baseline_step_id=self.build.latest(baseline_node, NoteBaseline.Params),
             soak_s=soak_s,
         )
         return self.build.step(node, params, 2 * soak_s + GATE_S)  # a problem restarts the timer

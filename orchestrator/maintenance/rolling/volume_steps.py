@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import msgspec
+
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.actions import StepContext, Tools, Wait
@@ -39,7 +41,7 @@ class AwaitDetach(Wait):
     class Facts(StepFacts, frozen=True, kw_only=True):
         attached: list[str] = []  # by their PVC, if it is known
         #: They should detach. Not so if they may belong to pods that stay, or if no node can run the CSI controller.
-        expected: bool = False
+        should_detach: bool = msgspec.field(name="expected", default=False)
         waited_s: float = 0.0
 
     def __init__(self, tools: Tools | None = None) -> None:
@@ -67,13 +69,13 @@ class AwaitDetach(Wait):
         if expected and waited_s >= GRACE_S:
             # Nothing detaches unless some node can run the CSI controller.
             expected = any(map(_takes_workloads, reader.nodes()))
-        return self.Facts(attached=[claims.get(v, v) for v in remaining], expected=expected, waited_s=waited_s)
+        return self.Facts(attached=[claims.get(v, v) for v in remaining], should_detach=expected, waited_s=waited_s)
 
     def decide(self, facts: Facts, step: Step[Any], history: History) -> Decision:
         if not facts.attached:
             return Done("no volume is left to detach")
         why = f"still attached: {names(facts.attached)}"
-        must_detach = facts.expected and not step.params.accepted
+        must_detach = facts.should_detach and not step.params.accepted
         if facts.waited_s < GRACE_S or must_detach:
             return Needed(why)
         return Done(f"continuing after {elapsed(GRACE_S)}; {why}")

@@ -28,7 +28,9 @@ def why_obsolete(reader: ClusterReader, plan: Plan, journal: Journal, lane: Lane
     if any(step.action == REMOVE_NODE for step in lane.steps):  # the run itself deletes it
         return ""
     has_soak = any(step.action == Soak.name for step in lane.steps)
-    may_be_our_fault = has_soak or any(step.params.takes_out and step.id in history for step in lane.steps)
+    may_be_our_fault = has_soak or any(
+        step.params.takes_node_out_of_service and step.id in history for step in lane.steps
+    )
     if may_be_our_fault and node not in accepted_in(history):
         return ""
     if not _is_deleted(reader, node):

@@ -54,7 +54,9 @@ def inherited_baseline(run: Contents) -> RunBaseline | None:
     """Return a run's baseline, with all nodes that the run has begun to change."""
     baseline = notes.baseline_of(run.history)
     begun = (step.read(StepParams) for step in run.plan.steps() if step.id in run.history)
-    changed = notes.changed_nodes(run.history).union(step.node for step in begun if step.params.takes_out)
+    changed = notes.changed_nodes(run.history).union(
+        step.node for step in begun if step.params.takes_node_out_of_service
+    )
     return replace(baseline, changed_nodes=tuple(sorted(changed))) if baseline else None
 
 
@@ -77,9 +79,9 @@ def broken_since(run: Contents, results: Iterable[CheckResult]) -> Iterator[Find
         name = result.check.name
         if name not in earlier:
             continue
-        # `known` is what already failed before that run. Older releases stored alerts by fingerprint, not by subject.
-        known = tuple(result.fingerprints.get(key, key) for key in earlier[name].known)
-        earlier_check = replace(earlier[name], known=known)
+        # Older releases stored alerts by fingerprint, not by subject.
+        known = tuple(result.fingerprints.get(key, key) for key in earlier[name].preexisting_subjects)
+        earlier_check = replace(earlier[name], preexisting_subjects=known)
         if failure := CheckResult(earlier_check, result.problems).failure:
             text = f"health check {name} has failed since run {run.run} began, which has not finished: {failure}"
             remedy = f"fix that, then continue that run: {suggest.orchestrator('resume', run.run)}"

@@ -156,7 +156,7 @@ class RestartWatch:
     def __init__(self) -> None:
         self._first_seen: dict[tuple[str, int], float] = {}  # UID and restart count -> when
 
-    def restarting(self, pods: Iterable[Pod], baseline: ClusterHealth, now: float) -> set[str]:
+    def observe(self, pods: Iterable[Pod], baseline: ClusterHealth, now: float) -> set[str]:
         """Return the UIDs of pods that have crashed repeatedly since the baseline, and have not been stable since."""
         uids = set()
         for pod in having(pods, _has_crashed):
@@ -184,7 +184,7 @@ class RunScope:
     accepted: Collection[str] = ()
     displaced: Collection[str] = ()  # workloads for which the forecast found no node
     #: Whether a workload is excused if its spec has changed during the run.
-    excuses_deployments: bool = True
+    excuses_spec_changes: bool = True
 
 
 _PREEXISTING = "already before the run"
@@ -258,7 +258,7 @@ def _spec_change_excuse(key: str, before: ClusterHealth, now: ClusterHealth, sco
     if key not in before.workloads:
         return "created during the run"
     changed = before.workloads[key].revision != now.workloads[key].revision
-    return "its spec has changed" if changed and scope.excuses_deployments else ""
+    return "its spec has changed" if changed and scope.excuses_spec_changes else ""
 
 
 def with_earlier(now: ClusterHealth, earlier: ClusterHealth) -> ClusterHealth:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from orchestrator.engine.plan import History, StepFacts, recorded
 from orchestrator.maintenance.custom_checks.model import HealthCheck
 from orchestrator.maintenance.probe.facts import ProbeResult
@@ -19,7 +21,7 @@ class RunBaseline(StepFacts, frozen=True, kw_only=True):
     """The cluster before the run's first change."""
 
     health: ClusterHealth | None = None
-    unread: str = ""  # why `health` is None
+    why_unreadable: str = msgspec.field(name="unread", default="")  # why `health` is None
     probes: dict[str, ProbeResult] | None = None  # by node; None if no probe could run before the change
     probes_enabled: bool = False
     checks: tuple[HealthCheck, ...] = ()  # the user's checks, unless the plan has steps of its own for them

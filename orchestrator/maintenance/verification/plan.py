@@ -73,7 +73,7 @@ def _baseline_params(
     gates_run_user_checks = any(step.params.custom for step in plan.steps_of(HealthGate.Params))
     return RecordBaseline.Params(
         probes_enabled=request.probes_enabled,
-        probed=nodes_to_probe if probes_before_run else None,
+        nodes_to_probe=nodes_to_probe if probes_before_run else None,
         probes_sample=any(check.probes_sample for check in cluster_checks),
         api_may_be_down=request.mode is not Verification.EACH_NODE,
         checks=() if gates_run_user_checks else request.checks,
@@ -109,7 +109,7 @@ def _waves_with_checks(plan: Plan, request: VerificationRequest) -> Iterator[Wav
         if changed or any(step.action in (REMOVE_NODE, _PAUSE, Soak.name) for step in steps):
             params = VerifyCluster.Params(
                 changed=changed,
-                probes=tuple(step.id for step in steps if step.action == ProbeNode.name),
+                probe_step_ids=tuple(step.id for step in steps if step.action == ProbeNode.name),
                 probes_sample=number in last_control_plane_batches,
                 precondition=True,  # a resumed run repeats the check
             )
@@ -121,7 +121,7 @@ def _nodes_finished_in(wave: Wave) -> tuple[str, ...]:
     changed = []
     for lane in wave.lanes:
         gates = [step for step in lane.steps if step.action == HealthGate.name]
-        leaves_service = any(step.params.takes_out for step in lane.steps)
+        leaves_service = any(step.params.takes_node_out_of_service for step in lane.steps)
         waits_for_own_node = any("node" in gate.params.checks for gate in gates)
         is_removed = any(step.action == REMOVE_NODE for step in lane.steps)
         if gates and (leaves_service or waits_for_own_node) and not is_removed:

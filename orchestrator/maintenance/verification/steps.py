@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -51,7 +52,7 @@ class RecordBaseline(RunOnce):
     class Params(VerifyingParams, frozen=True, kw_only=True):
         probes_enabled: bool = False
         #: The nodes to probe. None for no probes at all, as before a restore, when the cluster may be broken.
-        probed: tuple[str, ...] | None = None
+        nodes_to_probe: tuple[str, ...] | None = msgspec.field(name="probed", default=None)
         probes_sample: bool = False  # also probe the nodes that stand for the whole cluster
         api_may_be_down: bool = False
         checks: tuple[HealthCheck, ...] = ()
@@ -59,7 +60,7 @@ class RecordBaseline(RunOnce):
         earlier: RunBaseline | None = None  # that of the run which this one repeats or reverses
 
     def decide(self, facts: StepFacts, step: Step[Params], history: History) -> Decision:
-        probes = step.params.probes_enabled and step.params.probed
+        probes = step.params.probes_enabled and step.params.nodes_to_probe
         return Needed("nodes and workloads" + (", and what a probe pod can reach" if probes else ""))
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:
@@ -92,10 +93,10 @@ class RecordBaseline(RunOnce):
         earlier: dict[str, ProbeResult] = {}
         if params.earlier and params.earlier.probes:
             earlier = params.earlier.probes
-        if not params.probes_enabled or params.probed is None:
+        if not params.probes_enabled or params.nodes_to_probe is None:
             return earlier or None
         nodes = writer.nodes()
-        wanted = _nodes_to_probe(nodes, params.probed, with_sample=params.probes_sample)
+        wanted = _nodes_to_probe(nodes, params.nodes_to_probe, with_sample=params.probes_sample)
         results = {name: result for name, result in earlier.items() if START in result.passed}
         to_probe = [node for node in nodes if node.name in wanted and node.name not in results]
         checks = dict.fromkeys(wanted, ALL_CHECKS)
@@ -125,7 +126,7 @@ def _baseline_without_api(params: RecordBaseline.Params, why: str) -> RunBaselin
     if earlier and earlier.health:
         still_configured = tuple(check for check in earlier.checks if _as_configured(check) in params.checks)
         return replace(earlier, probes_enabled=params.probes_enabled, checks=still_configured)
-    return RunBaseline(probes_enabled=params.probes_enabled, displaced=params.displaced, unread=why)
+    return RunBaseline(probes_enabled=params.probes_enabled, displaced=params.displaced, why_unreadable=why)
 
 
 def _as_configured(check: HealthCheck) -> HealthCheck:
@@ -178,7 +179,9 @@ class VerifyCluster(RunOnce):
 
     class Params(VerifyingParams, frozen=True, kw_only=True):
         changed: tuple[str, ...] = ()  # nodes that the run has changed, and that must pass a probe
-        probes: tuple[str, ...] = ()  # the IDs of the steps that may just have probed them
+        probe_step_ids: tuple[str, ...] = msgspec.field(
+            name="probes", default=()
+        )  # the IDs of the steps that may just have probed them
         probes_sample: bool = False  # probe the whole cluster instead, because the control plane has changed
         may_lack_access: bool = False  # skip the comparison if this machine has no access to the API
 
@@ -194,7 +197,7 @@ class VerifyCluster(RunOnce):
         verifier = Verifier(writer, run, self.tools, affects_all=step.params.probes_sample)
         for node in step.params.changed:
             latest = recorded(run.history(), notes.PROBED + node, NodeProbe)
-            has_just_passed = latest is not None and latest.step in step.params.probes
+            has_just_passed = latest is not None and latest.step in step.params.probe_step_ids
             if has_just_passed:
                 verifier.passed_nodes.add(node)
 

@@ -2,7 +2,6 @@
 
 The baseline is the cluster's health before the run. A probe starts a pod on a node (the check `START`), and tests what
 that pod can reach. A regression with an `excuse` is reported, but does not stop the run.
-`run.waiting()` raises if the run must stop.
 """
 
 from __future__ import annotations
@@ -53,7 +52,7 @@ def run_probes(
     timeout_s = run.step.timeout_s or _DEFAULT_TIMEOUT_S
     # This grows with the step's timeout, so that slow nodes only need a longer `recovery-timeout`.
     pod_start_timeout_s = max(min(START_S, timeout_s), timeout_s / 10)
-    prober = Prober(writer, run.clock, owner, run.waiting, pod_start_timeout_s)
+    prober = Prober(writer, run.clock, owner, run.raise_if_stopping, pod_start_timeout_s)
     if not nodes:
         prober.clean_up()  # an earlier attempt may have left objects behind
     results = prober.probe(nodes, checks)
@@ -82,7 +81,7 @@ class Verifier:
             accepted=accepted_in(history),
             displaced=self.baseline.displaced,
         )
-        self.summary = HealthSummary(not_compared=self.baseline.unread)
+        self.summary = HealthSummary(not_compared=self.baseline.why_unreadable)
         self.passed_nodes: set[str] = set()  # they are not probed again
         self._checks_passed_on_any_node: set[str] = set()  # no policy blocks these: all probe pods are alike
 
@@ -94,7 +93,7 @@ class Verifier:
             return []
         try:
             now = read_health(
-                self._writer, lambda pods: self._restarts.restarting(pods, before, clock.now()), self._tracker
+                self._writer, lambda pods: self._restarts.observe(pods, before, clock.now()), self._tracker
             )
         except ApiForbidden as err:  # another user has resumed the run
             self.summary = HealthSummary(not_compared=str(err))
@@ -171,7 +170,7 @@ class Verifier:
 
     def attempt(self, check: Callable[[], list[Regression]]) -> list[Regression]:
         """Return what a check finds, and report it. A temporary error counts as a problem."""
-        self._run.waiting()
+        self._run.raise_if_stopping()
         try:
             problems = check()
         except OrchestratorError as err:
@@ -196,7 +195,7 @@ class Verifier:
         end = clock.now() + seconds
         while (left_s := end - clock.now()) > 0:
             clock.sleep(min(1.0, left_s))
-            self._run.waiting()
+            self._run.raise_if_stopping()
 
     def failure(self, headline: str, problems: Sequence[Regression]) -> GoalNotReached:
         """Return the error that stops the run."""

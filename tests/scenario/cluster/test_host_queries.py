@@ -10,7 +10,12 @@ import pytest
 
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_connections, parse_host
-from orchestrator.cluster.facts.kubeadm import OtherData, keep_data, parse_other_data, parse_preflight
+from orchestrator.cluster.facts.kubeadm import (
+    DataDirMismatch,
+    keep_data_instructions,
+    parse_other_data,
+    parse_preflight,
+)
 from orchestrator.cluster.facts.packages import parse_available
 from orchestrator.cluster.facts.reboot import RebootNeed, parse_reboot
 from orchestrator.cluster.facts.sections import sections
@@ -68,8 +73,8 @@ def test_other_etcd_data_directory_is_reported_with_its_date(host):
         parse_other_data(host.do(queries.OTHER_DATA.script, now, new), now) for new in (then, "/same", "/none", now)
     ]
 
-    told = OtherData(now, then, "2026-05-28 20:26 UTC")
-    assert answers == [told, None, OtherData(now, "/none", ""), None]
+    told = DataDirMismatch(now, then, "2026-05-28 20:26 UTC")
+    assert answers == [told, None, DataDirMismatch(now, "/none", ""), None]
 
 
 @pytest.mark.parametrize("new", ["old/restored", "new"])
@@ -79,7 +84,7 @@ def test_suggested_commands_move_etcds_data_to_kubeadms_directory(host, new):
     now, then = f"/{new}", "/old"
     host.manifest("etcd.yaml", f"    path: {now}\n")
 
-    _, commands = keep_data("cp-1", OtherData(now, then, ""), "", (now, then)).split("\n", 1)
+    _, commands = keep_data_instructions("cp-1", DataDirMismatch(now, then, ""), "", (now, then)).split("\n", 1)
     host.do(commands)
 
     assert (host.manifests / "etcd.yaml").read_text() == f"    path: {then}\n"
@@ -144,7 +149,7 @@ def test_expiry_of_a_repository_key_is_read_from_its_file(host, told):
     (sources / "kubernetes.list").write_text(entry)
     host.program("apt-get")
 
-    keys = parse_available(host.do(apt_scripts.OFFERS.script, "1.37")).keys
+    keys = parse_available(host.do(apt_scripts.OFFERS.script, "1.37")).key_expiry_by_file
 
     assert [round((at - time.time()) / 86400) for at in keys.values()] == ([5] if told else [])
 

@@ -56,7 +56,7 @@ def sink():
 
 
 def lease(store, clock, run="restore-1"):
-    return Lease(store, "ann@laptop", run, clock, Recorder(), start_thread=unkept, turns_back=True)
+    return Lease(store, "ann@laptop", run, clock, Recorder(), start_thread=unkept, reverts_etcd=True)
 
 
 def test_lease_is_held_during_the_run_and_released(store, clock, sink):
@@ -179,7 +179,7 @@ def test_failed_renewal_is_not_reported_during_planned_downtime():
         (nodes.cordon(["n1"], owner="ann", reason=""), False),  # its lock is that lease
         (backup.backup(backup.BackupRequest("backup-1", "cp-2", ("/srv",))), False),
         (
-            backup.backup(backup.BackupRequest("backup-1", "cp-2", ("/srv",), lock="cp-1")),
+            backup.backup(backup.BackupRequest("backup-1", "cp-2", ("/srv",), lock_node="cp-1")),
             True,
         ),  # the API may come back
     ],
@@ -239,7 +239,7 @@ def test_a_run_does_not_start_in_the_middle_of_another(application):
 
 @pytest.mark.parametrize(("lock", "host"), [("", None), ("cp-1", "cp-1")])
 def test_backup_without_the_api_uses_the_same_lock_as_restores(application, lock, host):
-    plan = backup.backup(backup.BackupRequest("backup-1", "cp-2", ("/srv",), lock=lock))
+    plan = backup.backup(backup.BackupRequest("backup-1", "cp-2", ("/srv",), lock_node=lock))
 
     leases = application._lock(plan)
 

@@ -23,13 +23,13 @@ def store(clock):
     return FakeLeases(clock)
 
 
-def lease(store, clock, *, turns_back, run="rollback-1"):
-    return Lease(store, "ann@laptop", run, clock, Recorder(), start_thread=unkept, turns_back=turns_back)
+def lease(store, clock, *, reverts_etcd, run="rollback-1"):
+    return Lease(store, "ann@laptop", run, clock, Recorder(), start_thread=unkept, reverts_etcd=reverts_etcd)
 
 
 def an_earlier_run(store, clock):
     """What was stored while another run, which is over, held the cluster."""
-    with lease(store, clock, turns_back=False, run="upgrade-1"):
+    with lease(store, clock, reverts_etcd=False, run="upgrade-1"):
         return store.record
 
 
@@ -44,7 +44,7 @@ def test_outdated_lease_record_is_replaced_and_the_run_continues(store, clock, t
     old = an_earlier_run(store, clock)
     clock.pass_to(clock.now() + LONG_S)
 
-    with lease(store, clock, turns_back=True) as held:
+    with lease(store, clock, reverts_etcd=True) as held:
         turned_back(store, clock, old if there else None)
         held.guard()
         assert store.record.run == "rollback-1"
@@ -55,14 +55,14 @@ def test_run_that_does_not_restore_etcd_loses_the_lease(store, clock):
     old = an_earlier_run(store, clock)
     clock.pass_to(clock.now() + LONG_S)
 
-    with lease(store, clock, turns_back=False) as held:
+    with lease(store, clock, reverts_etcd=False) as held:
         turned_back(store, clock, old)
         with pytest.raises(LeaseLost):
             held.guard()
 
 
 def test_lease_taken_over_meanwhile_stays_with_its_new_holder(store, clock):
-    with lease(store, clock, turns_back=True) as held:
+    with lease(store, clock, reverts_etcd=True) as held:
         now = clock.wall() + LONG_S
         taken = replace(store.record, holder="bob", run="drain-9", acquired=now, renewed=now, resource_version="99")
         turned_back(store, clock, taken)

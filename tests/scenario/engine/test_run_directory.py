@@ -74,7 +74,7 @@ def test_each_run_is_listed_with_its_state():
     a_run("drain-c", "ended", "released", at=30.0)
     a_run("drain-d", started=False, at=20.0)
 
-    assert [(r.id, r.state, r.over) for r in runs.listing()] == [
+    assert [(r.id, r.state, r.nothing_to_resume) for r in runs.listing()] == [
         ("drain-a", "stopped", False),
         ("drain-b", "finished", True),
         ("drain-c", "released", True),
@@ -87,7 +87,7 @@ def test_a_run_that_a_process_works_on_is_running_and_not_over():
         journal.mark("ended")
         (found,) = runs.listing()
 
-    assert (found.state, found.over) == ("running", False)
+    assert (found.state, found.nothing_to_resume) == ("running", False)
 
 
 def left(name="drain-a", **meta):
@@ -145,7 +145,7 @@ def test_a_damaged_run_is_listed_by_its_name_and_hides_no_other():
     (runs.directory("drain-b") / FILE).write_text("nonsense\n")
     os.utime(runs.directory("drain-b"), (5.0, 5.0))
 
-    assert [(r.id, r.state, r.started, r.over) for r in runs.listing()] == [
+    assert [(r.id, r.state, r.started, r.nothing_to_resume) for r in runs.listing()] == [
         ("drain-a", "stopped", 10.0, False),
         ("drain-b", "damaged", 5.0, False),
     ]
@@ -232,7 +232,7 @@ def test_retention_removes_old_completed_runs_and_keeps_unfinished_ones():
     a_run("drain-4", "ended", "released", at=4.0)
     a_run("drain-5", "ended", at=5.0)
 
-    runs.retain(kept=2)
+    runs.prune(kept=2)
 
     assert names() == ["drain-5", "drain-4", "drain-1"]
 
@@ -240,7 +240,7 @@ def test_retention_removes_old_completed_runs_and_keeps_unfinished_ones():
 def test_a_run_that_is_worked_on_is_never_removed():
     with Journal.create(runs.directory("drain-1"), "drain-1", PLAN, meta={}) as journal:
         journal.mark("ended")
-        runs.retain(kept=0)
+        runs.prune(kept=0)
 
         assert names() == ["drain-1"]
 
@@ -249,6 +249,6 @@ def test_a_damaged_run_is_kept_for_a_person_to_look_at():
     a_run("drain-1", "ended")
     (runs.directory("drain-1") / FILE).write_text("nonsense\n")
 
-    runs.retain(kept=0)
+    runs.prune(kept=0)
 
     assert names() == ["drain-1"]

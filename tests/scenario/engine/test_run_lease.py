@@ -23,8 +23,8 @@ class Bench:
         self.keeper = None
         self.over = None
 
-    def lease(self, run="run-1", unattended=lambda _: False):
-        how = {"start_thread": self._beside, "wait": self._wait, "unattended": unattended}
+    def lease(self, run="run-1", has_process_exited=lambda _: False):
+        how = {"start_thread": self._beside, "wait": self._wait, "has_process_exited": has_process_exited}
         return Lease(self.leases, "ann@laptop", run, self.clock, self.sink, **how)
 
     def _beside(self, work):
@@ -166,7 +166,7 @@ def test_a_run_takes_its_own_lease_from_before_a_crash_at_once(bench):
 def test_valid_lease_of_a_dead_run_is_taken_immediately(bench):
     bench.bobs(ago=1)
 
-    with bench.lease(unattended=lambda run: run == "run-9"):
+    with bench.lease(has_process_exited=lambda run: run == "run-9"):
         assert bench.clock.now() == 0
         assert (bench.leases.record.holder, bench.leases.record.run) == ("ann@laptop", "run-1")
 
@@ -181,7 +181,7 @@ def test_a_run_that_is_known_to_be_over_and_is_resumed_meanwhile_keeps_its_lease
         bench.leases.put(replace(bobs, renewed=bench.clock.wall()))
         return next(over)
 
-    with pytest.raises(Locked, match="bob@desk"), bench.lease(unattended=looked):
+    with pytest.raises(Locked, match="bob@desk"), bench.lease(has_process_exited=looked):
         pass
 
     assert bench.leases.record.run == "run-9"

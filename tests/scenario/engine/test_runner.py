@@ -492,7 +492,7 @@ def test_reason_that_follows_another_at_once_still_reaches_the_console(bench):
     pace, shown = Pace(bench.clock), []
 
     def show(event):
-        if event.name == "step.waiting" and pace.shown(replace(event, name="gate.waiting")):
+        if event.name == "step.waiting" and pace.throttle(replace(event, name="gate.waiting")):
             shown.append(event.fields["why"])
 
     bench.deeds, bench.sink = {"deed.do": Gate()}, SimpleNamespace(emit=show)
@@ -532,10 +532,10 @@ def test_running_step_is_listed_and_sees_the_request_to_stop(bench):
 
     class Patient(Deed):
         def apply(self, writer, step, facts, run):
-            reported.append((run.stopping(), list(bench.stop.running)))
+            reported.append((run.is_stop_requested(), list(bench.stop.running)))
             bench.stop.request()
-            reported.append(run.stopping())
-            run.waiting()
+            reported.append(run.is_stop_requested())
+            run.raise_if_stopping()
 
     bench.deeds = {"deed.do": Patient()}
 
@@ -655,7 +655,7 @@ def test_a_preview_judges_every_step_and_needs_nothing_to_change_anything_with(b
     assert [p.decision for p in found] == [
         Done("done"),
         Needed("not done"),
-        Blocked("the floor is wet", "mend it", then="to do"),
+        Blocked("the floor is wet", "mend it", preview_reason="to do"),
     ]
     assert not hasattr(RoomView, "do")
     assert bench.room.changes == []

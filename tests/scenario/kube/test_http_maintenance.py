@@ -46,7 +46,7 @@ def test_local_time_is_used_without_a_date_header(server, reader, clock, headers
     answer = replace(lease("2026-11-24T10:00:00Z"), headers=headers)
     server.on("GET", f"{LEASES}/kube-node-lease/leases/n1", answer)
 
-    assert reader.kubelet_lease("n1").asked == clock.wall()
+    assert reader.kubelet_lease("n1").server_now == clock.wall()
 
 
 PROXY = "/api/v1/nodes/n1/proxy"

@@ -133,7 +133,15 @@ def test_in_a_pod_the_token_is_that_of_the_kubelet_which_renews_it(tmp_path):
     with ApiServer(tls=certificates) as server:
         cluster = Cluster(server=server.url, certificate_authority=str(certificates.ca_file))
         login = User(token_file=str(tmp_path / "token"))
-        pod = Choice((), "", "in-cluster", "service account", renews=True, server=cluster, login=login)
+        pod = Choice(
+            (),
+            "",
+            "in-cluster",
+            "service account",
+            auto_renews_credentials=True,
+            cluster_entry=cluster,
+            user_entry=login,
+        )
 
         assert ServerInfo(Session(pod), FakeClock()).credentials() == Credentials("token", 1234.0, renews=True)
 
@@ -181,7 +189,7 @@ def test_missing_or_invalid_client_certificate_has_no_known_expiry(tmp_path):
 def test_access_review_has_the_attributes_of_the_request(server, about, status, why):
     server.on("POST", REVIEWS, ok({"status": status}))
 
-    assert about.denied(Rule("", "pods/eviction", "create", namespace="shop")) == why
+    assert about.why_denied(Rule("", "pods/eviction", "create", namespace="shop")) == why
     assert server.requests[0].body["spec"]["resourceAttributes"] == {
         "resource": "pods",
         "subresource": "eviction",
@@ -194,14 +202,14 @@ def test_failed_access_review_is_an_error_and_not_a_denial(server, about):
     server.on("POST", REVIEWS, said(403, "may not ask"))
 
     with pytest.raises(ApiError, match="create pods/eviction"):
-        about.denied(Rule("", "pods/eviction", "create"))
+        about.why_denied(Rule("", "pods/eviction", "create"))
 
 
 def test_unreadable_access_review_is_an_error_and_not_a_denial(server, about):
     server.on("POST", REVIEWS, page(200, "<html>"))
 
     with pytest.raises(FactUnreadable, match="this user"):
-        about.denied(Rule("", "pods/eviction", "create"))
+        about.why_denied(Rule("", "pods/eviction", "create"))
 
 
 def test_session_picks_up_credentials_that_a_run_has_renewed(tmp_path):

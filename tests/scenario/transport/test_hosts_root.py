@@ -61,7 +61,7 @@ def test_passwordless_sudo_does_not_prompt(sudo):
     host = machine(Ann())
 
     assert host.run(["cat"], stdin=b"input", timeout_s=LONG_S).stdout == b"input"
-    assert host.sudo() is Sudo.FREE
+    assert host.sudo() is Sudo.PASSWORDLESS
 
 
 def test_a_password_is_asked_for_once_and_is_in_no_argument_and_no_input(sudo):

@@ -60,7 +60,11 @@ HARD_WAY = {
 def test_api_servers_lead_to_etcd_and_a_host_that_is_down_is_not_an_error():
     found = find_services(Network(["10.0.0.1"], HARD_WAY), [WORKER])
 
-    assert {name: each.node for name, each in found.hosts.items()} == {"worker": True, "server": False, "store": False}
+    assert {name: each.is_node for name, each in found.hosts.items()} == {
+        "worker": True,
+        "server": False,
+        "store": False,
+    }
     assert found.nodes_by_host["store"].provider_id == "ssh://10.0.0.5"
     assert list(found.unreached) == ["10.0.0.6"]
     assert "services.hosts" in found.unreached["10.0.0.6"][1]

@@ -66,14 +66,14 @@ def test_heading_without_a_name_is_dropped_with_its_text():
 def test_a_control_plane_reports_what_runs_and_what_is_installed(plane):
     assert plane.node == "dev-control-plane"
     assert plane.boot == "7518f623-7d1d-4ddd-a69b-77841a3a400a"
-    assert (plane.os, plane.source) == ("Debian GNU/Linux 12 (bookworm)", "apt")
-    assert (plane.kubeadm, plane.kubelet, plane.running) == (V136, V136, V136)
-    assert not plane.replaced
+    assert (plane.os, plane.install_method) == ("Debian GNU/Linux 12 (bookworm)", "apt")
+    assert (plane.kubeadm, plane.kubelet, plane.running_kubelet_version) == (V136, V136, V136)
+    assert not plane.kubelet_binary_replaced
     assert plane.arguments[0] == "--bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf"
     assert set(plane.packages) == {"kubeadm", "kubelet", "kubectl"}
     assert all(p.held and p.fully_installed and p.revision == "1.36.3-1.1" for p in plane.packages.values())
     assert plane.unfinished == ""
-    assert [s.minors for s in plane.sources] == [("1.36",)]
+    assert [s.minors for s in plane.repository_files] == [("1.36",)]
 
 
 def test_its_static_pods_are_known_by_manifest_and_by_process(plane):
@@ -88,7 +88,7 @@ def test_its_static_pods_are_known_by_manifest_and_by_process(plane):
     assert server.flag("runtime-config") == ""
     assert server.flag("feature-gates") == ""
     assert plane.manifests["etcd"].flag("data-dir") == "/var/lib/etcd"
-    assert (plane.control_plane, plane.server) == (True, V136)
+    assert (plane.control_plane, plane.api_server_version) == (True, V136)
 
 
 def test_its_disks_settings_and_certificates_are_known(plane):
@@ -111,9 +111,9 @@ def test_its_disks_settings_and_certificates_are_known(plane):
 
 
 def test_a_worker_has_no_part_of_a_control_plane(worker):
-    assert (worker.control_plane, worker.server) == (False, None)
+    assert (worker.control_plane, worker.api_server_version) == (False, None)
     assert (worker.manifests, worker.components, worker.certificates, worker.sizes_bytes) == ({}, {}, (), {})
-    assert worker.running == V136
+    assert worker.running_kubelet_version == V136
     assert len(worker.images) > 10
 
 
@@ -136,13 +136,13 @@ def test_trouble_on_a_host_is_found():
         "@@manifest /etc/kubernetes/manifests/notes.txt\n hello\n",
     )
 
-    assert found.replaced
+    assert found.kubelet_binary_replaced
     assert found.unfinished.endswith("kubelet")
     assert (found.swap, found.cgroup) == (True, "v2")
     assert found.components == {"kube-apiserver": None}
-    assert found.sources == ()
+    assert found.repository_files == ()
     assert found.manifests == {"kube-apiserver": Manifest("/etc/kubernetes/manifests/kube-apiserver.yaml", "spec:")}
-    assert (found.control_plane, found.server) == (True, None)
+    assert (found.control_plane, found.api_server_version) == (True, None)
 
 
 def test_binary_that_shadows_the_packaged_one_is_detected():
@@ -168,7 +168,7 @@ def test_an_api_server_is_as_old_as_the_older_one_of_its_manifest_and_its_proces
         components={"kube-apiserver": parse(process) if process else None},
     )
 
-    assert found.server == (parse(server) if server else None)
+    assert found.api_server_version == (parse(server) if server else None)
 
 
 @pytest.mark.parametrize(
@@ -407,14 +407,14 @@ def test_a_repository_that_has_nothing_of_a_minor_is_named(named, line, why):
 
     found = packages.parse_available(f"@@update 0\n{MADISON}{asked}")
 
-    assert (found.error, found.absent) == (why, bool(why))
+    assert (found.error, found.not_released) == (why, bool(why))
 
 
 def test_a_source_that_is_disabled_is_named():
     found = packages.parse_available("@@update 0\n@@madison\n@@asked 1.37\n@@unused /etc/apt/sources.list.d/k.list\n")
 
     assert found.error == f"/etc/apt/sources.list.d/k.list {SWITCHED_OFF}"
-    assert not found.absent
+    assert not found.not_released
 
 
 NOT_THERE = (
@@ -433,7 +433,7 @@ NOT_THERE = (
     ],
 )
 def test_absent_repository_differs_from_an_unreachable_one(said, absent):
-    assert packages.parse_available(f"@@update 100\n{said}@@madison\n").absent is absent
+    assert packages.parse_available(f"@@update 100\n{said}@@madison\n").not_released is absent
 
 
 @pytest.mark.parametrize("answer", ["", "@@update 0\n", MADISON])
@@ -485,6 +485,10 @@ def test_images_that_a_new_version_wants_are_those_that_its_kubeadm_names():
 
     assert kubeadm.parse_required_images(answer) == ("registry.k8s.io/etcd:3.7.0-0", "registry.k8s.io/pause:3.10.2")
     assert kubeadm.parse_required_images("@@preflight 0\n") == ()
-    assert kubeadm.parse_unlisted(answer) == kubeadm.parse_unlisted("@@wanted 0\n@@unlisted\n W1 x\n") == ""
-    assert kubeadm.parse_unlisted("@@wanted 1\n@@unlisted\n no such config map\n") == "no such config map"
-    assert kubeadm.parse_unlisted("@@wanted 1\n@@unlisted\n") == kubeadm.NO_MESSAGE
+    assert (
+        kubeadm.parse_image_list_error(answer)
+        == kubeadm.parse_image_list_error("@@wanted 0\n@@unlisted\n W1 x\n")
+        == ""
+    )
+    assert kubeadm.parse_image_list_error("@@wanted 1\n@@unlisted\n no such config map\n") == "no such config map"
+    assert kubeadm.parse_image_list_error("@@wanted 1\n@@unlisted\n") == kubeadm.NO_MESSAGE

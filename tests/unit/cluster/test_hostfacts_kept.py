@@ -91,7 +91,7 @@ def test_connections_are_reported_with_their_errors():
 
 def test_a_host_has_one_version_if_all_its_packages_agree():
     packages = {name: Package(name, "1.34.3-1.1", held=True, fully_installed=True) for name in ("kubeadm", "kubelet")}
-    facts = HostFacts("n1", running=parse("v1.34.3"), packages=packages)
+    facts = HostFacts("n1", running_kubelet_version=parse("v1.34.3"), packages=packages)
     mixed = replace(
         facts, packages={**packages, "kubectl": Package("kubectl", "1.33.4-1.1", held=True, fully_installed=True)}
     )

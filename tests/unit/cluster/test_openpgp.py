@@ -103,4 +103,4 @@ def test_damaged_key_never_raises_or_extends_the_expiry(at, change):
 def test_expiry_is_that_of_the_published_key(path, published, ends):
     keys = section(f"key {path}", OURS.key(ENDS) + OTHER.key(ENDS + 5)) + section("published", published)
 
-    assert parse_available(f"@@update 0\n@@madison\n{keys}").keys.get(path) == ends
+    assert parse_available(f"@@update 0\n@@madison\n{keys}").key_expiry_by_file.get(path) == ends

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from orchestrator.cluster.facts.layout import MARK, HostLayout, parse_layout
+from orchestrator.cluster.facts.layout import PKI_VARIABLE, HostLayout, parse_layout
 from tests.fakes import scripts
 
 KUBEADM_KUBELET = "@@flags kubelet\n kubeconfig=/etc/kubernetes/kubelet.conf\n"
@@ -56,5 +56,5 @@ def test_only_binaries_off_the_path_extend_it():
 def test_environment_has_exactly_the_variables_that_the_script_reads():
     variables = HostLayout(pki="/srv/pki").environment()
 
-    assert variables[MARK] == "/srv/pki"
+    assert variables[PKI_VARIABLE] == "/srv/pki"
     assert set(variables) == set(re.findall(r"ORCHESTRATOR_\w+", scripts.whole("cluster/facts/layout.sh")))

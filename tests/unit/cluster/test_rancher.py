@@ -5,7 +5,7 @@ import pytest
 from orchestrator.cluster.facts.units import parse_units
 from orchestrator.commands.status.overview import EtcdHealth, overview
 from orchestrator.kube import rancher
-from orchestrator.kube.manifests import created_again
+from orchestrator.kube.manifests import is_recreated_by_kubernetes
 from orchestrator.kube.model import NodeCondition, Pod
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.findings import Severity
@@ -93,7 +93,7 @@ def test_the_api_needs_a_majority_of_members_and_one_api_server(lost, notes):
 def test_what_describes_the_machines_is_not_exported(version, kind, namespace, name, left_out):
     stored = {"apiVersion": version, "kind": kind, "metadata": {"namespace": namespace, "name": name}}
 
-    assert created_again(stored) is left_out
+    assert is_recreated_by_kubernetes(stored) is left_out
 
 
 def findings(answer, *, reboots=True):
@@ -125,7 +125,7 @@ def test_services_that_do_not_run_or_have_another_version_are_problems():
         "@@unit etcd etcd failed\n@@stopped kube-scheduler\n"
     )
 
-    assert units.replace_static_pods
+    assert units.has_services_instead_of_static_pods
     assert units.problems("a", parse("1.34.3")) == [
         "etcd of a is failed",
         "api of a is v1.33.4, not v1.34.3",
@@ -137,4 +137,4 @@ def test_services_that_do_not_run_or_have_another_version_are_problems():
 def test_kubelet_alone_is_not_a_control_plane(program, replace):
     units = parse_units(f"@@unit {program} {program} active\n")
 
-    assert (units.control_plane, units.replace_static_pods) == (False, replace)
+    assert (units.control_plane, units.has_services_instead_of_static_pods) == (False, replace)

@@ -50,8 +50,8 @@ def test_encoding_and_line_endings_do_not_matter(file, saved):
 
     choice = kubeconfig.choose(str(file), None)
 
-    assert (choice.context, choice.cluster, choice.login.token) == ("prod", "east", "0123456")
-    assert choice.server.insecure_skip_tls_verify
+    assert (choice.context, choice.cluster, choice.user_entry.token) == ("prod", "east", "0123456")
+    assert choice.cluster_entry.insecure_skip_tls_verify
 
 
 @pytest.mark.parametrize(
@@ -117,7 +117,7 @@ def test_a_pipe_is_read_once_and_known_from_then_on(file):
     writer.join()
 
     assert first == second
-    assert first.login.token == "0123456"
+    assert first.user_entry.token == "0123456"
 
 
 def test_a_directory_is_not_a_kubeconfig(tmp_path, file):
@@ -152,8 +152,8 @@ def test_service_account_is_used_in_a_pod(file, monkeypatch, host, server):
 
     choice = kubeconfig.choose(None, None)
 
-    assert (choice.server.server, choice.renews, choice.files) == (server, True, ())
-    assert choice.login.token_file == str(kubeconfig.SERVICE_ACCOUNT / "token")
+    assert (choice.cluster_entry.server, choice.auto_renews_credentials, choice.files) == (server, True, ())
+    assert choice.user_entry.token_file == str(kubeconfig.SERVICE_ACCOUNT / "token")
 
 
 # ---- several files ----------------------------------------------------------------------------------------------
@@ -183,7 +183,7 @@ def test_ambiguous_context_is_refused(tmp_path, monkeypatch, names):
     assert str(first) in str(caught.value)
     assert "https://staging:6443" in str(caught.value)
     assert f"--kubeconfig {second} --context prod" in caught.value.remedy
-    assert kubeconfig.choose(str(second), "prod").server.server == "https://prod:6443"
+    assert kubeconfig.choose(str(second), "prod").cluster_entry.server == "https://prod:6443"
 
 
 def test_the_first_file_may_give_a_cluster_another_address(tmp_path, monkeypatch):
@@ -191,7 +191,7 @@ def test_the_first_file_may_give_a_cluster_another_address(tmp_path, monkeypatch
     shared = of_kubeadm(tmp_path / "b", "prod", "https://prod:6443", b"one")
     monkeypatch.setenv("KUBECONFIG", f"{tunnel}:{shared}")
 
-    assert kubeconfig.choose(None, "prod").server.server == "https://127.0.0.1:6443"
+    assert kubeconfig.choose(None, "prod").cluster_entry.server == "https://127.0.0.1:6443"
 
 
 def test_a_context_without_a_cluster_of_its_own_takes_that_of_another_file(tmp_path, monkeypatch):
@@ -200,4 +200,4 @@ def test_a_context_without_a_cluster_of_its_own_takes_that_of_another_file(tmp_p
     contexts.write_text("contexts: [{name: mine, context: {cluster: kubernetes, user: admin}}]\n")
     monkeypatch.setenv("KUBECONFIG", f"{clusters}:{contexts}")
 
-    assert kubeconfig.choose(None, "mine").server.server == "https://staging:6443"
+    assert kubeconfig.choose(None, "mine").cluster_entry.server == "https://staging:6443"

@@ -19,7 +19,7 @@ from orchestrator.features import Rule
 from orchestrator.features import permissions as needed
 from orchestrator.kube import permissions
 from orchestrator.kube.failures import distrust_remedy, from_response
-from orchestrator.kube.kubeconfig import Choice, reaching
+from orchestrator.kube.kubeconfig import Choice, selection_hint
 
 CHOICE = Choice((Path("k"),), "prod", "c", "u")
 
@@ -122,7 +122,7 @@ def test_what_several_commands_need_is_named_once():
     ],
 )
 def test_hint_repeats_the_kubeconfig_and_context_of_the_run(files, context, remedy):
-    assert reaching(files, context) == remedy
+    assert selection_hint(files, context) == remedy
 
 
 def test_an_owner_is_a_user_at_a_host(monkeypatch):

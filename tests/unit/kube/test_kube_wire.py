@@ -441,7 +441,7 @@ def test_a_pod_that_only_finalizers_keep_is_known():
     ended, running = pod(metadata=leaving, phase="Failed"), pod(metadata=leaving, phase="Running")
 
     assert ended.finalizers == ("a/hold",)
-    assert (ended.kept_s(1_797_552_020.0), running.kept_s(1_797_552_020.0)) == (10.0, None)
+    assert (ended.held_by_finalizers_s(1_797_552_020.0), running.held_by_finalizers_s(1_797_552_020.0)) == (10.0, None)
 
 
 # ---- moves ----------------------------------------------------------------------------------------------------

@@ -4,7 +4,7 @@ import copy
 
 import pytest
 
-from orchestrator.kube.manifests import applicable, created_again, in_order, is_runtime_state
+from orchestrator.kube.manifests import applicable, in_order, is_recreated_by_kubernetes, is_runtime_state
 
 SERVERS = {
     "uid": "u-1",
@@ -70,7 +70,7 @@ def test_owners_are_known_by_name():
 
     found = made("Secret", metadata={"ownerReferences": owners})
 
-    assert found.facts["ownerReferences"] == [
+    assert found.restore_metadata["ownerReferences"] == [
         {"apiVersion": "v1", "kind": "ConfigMap", "name": "a"},
         {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "controller": True},
     ]
@@ -87,8 +87,8 @@ def test_tools_that_apply_keep_their_fields_and_times_and_statuses_do_not_matter
 
     found = made("ConfigMap", metadata={"managedFields": entries})
 
-    assert [entry["manager"] for entry in found.facts["managedFields"]] == ["flux", "helm"]
-    assert all("time" not in entry for entry in found.facts["managedFields"])
+    assert [entry["manager"] for entry in found.restore_metadata["managedFields"]] == ["flux", "helm"]
+    assert all("time" not in entry for entry in found.restore_metadata["managedFields"])
 
 
 def test_finalizers_are_kept_with_a_note():
@@ -214,7 +214,7 @@ def test_reapplied_volume_keeps_its_disk():
 
     assert found.manifest["spec"] == {"persistentVolumeReclaimPolicy": "Retain"}
     assert found.manifest["metadata"].keys() == {"name", "namespace"}
-    assert found.facts == {"reclaimPolicy": "Delete"}
+    assert found.restore_metadata == {"reclaimPolicy": "Delete"}
 
 
 @pytest.mark.parametrize(
@@ -229,7 +229,7 @@ def test_reapplied_volume_keeps_its_disk():
     ],
 )
 def test_finished_objects_are_marked(kind, version, status, finished):
-    assert made(kind, version, spec={}, status=status).facts.get("finished", False) == finished
+    assert made(kind, version, spec={}, status=status).restore_metadata.get("finished", False) == finished
 
 
 def test_only_service_account_tokens_lose_their_data():
@@ -284,7 +284,7 @@ BUNDLE = "certificates.k8s.io/v1"
     ],
 )
 def test_what_kubernetes_creates_is_recognized(kind, version, metadata, fields):
-    assert created_again(stored(kind, version, {"managedFields": None, **metadata}, **fields))
+    assert is_recreated_by_kubernetes(stored(kind, version, {"managedFields": None, **metadata}, **fields))
 
 
 @pytest.mark.parametrize(
@@ -306,7 +306,7 @@ def test_what_kubernetes_creates_is_recognized(kind, version, metadata, fields):
     ],
 )
 def test_what_people_made_or_changed_is_kept(kind, version, metadata, fields):
-    assert not created_again(stored(kind, version, {"managedFields": None, **metadata}, **fields))
+    assert not is_recreated_by_kubernetes(stored(kind, version, {"managedFields": None, **metadata}, **fields))
 
 
 @pytest.mark.parametrize(

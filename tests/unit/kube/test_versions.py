@@ -252,4 +252,4 @@ def test_skew_policy_holds_at_every_step_of_every_path(start, span, behind, work
         one_done = [Component("kube-apiserver", "cp1", hop.to), Component("kube-apiserver", "cp2", current)]
         assert violations([*one_done, Component("kubelet", "w", kubelet), Component("kube-proxy", "w", kubelet)]) == ()
         current, kubelet = hop.to, hop.to if hop.workers else kubelet
-    assert (current.line, kubelet.line) == ((1, start + span), (1, start + span))
+    assert (current.major_minor, kubelet.major_minor) == ((1, start + span), (1, start + span))

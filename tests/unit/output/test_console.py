@@ -8,7 +8,7 @@ import pytest
 from orchestrator.engine.events import Event
 from orchestrator.engine.json_lines import JsonLines
 from orchestrator.maintenance.drain_rules.cordon_steps import RestoreScheduling
-from orchestrator.output.console import LINES, Lines, line_of, progress_line, verb, waiting_line
+from orchestrator.output.console import LINES, Lines, line_of, progress_line, step_label, waiting_line
 from tests.fakes.time import FakeClock
 from tests.unit.output.test_live import OUTAGE, event, run_started
 
@@ -104,8 +104,8 @@ def test_waiting_line_ends_with_the_pods_and_the_time(change, timeout_s, end):
 
 
 def test_action_is_shown_by_its_label_or_else_its_name():
-    assert verb("node.restore_scheduling") == RestoreScheduling.label
-    assert verb("moon.walk") == "moon.walk"
+    assert step_label("node.restore_scheduling") == RestoreScheduling.label
+    assert step_label("moon.walk") == "moon.walk"
 
 
 def test_repeated_line_is_shown_once_until_something_else_happens():

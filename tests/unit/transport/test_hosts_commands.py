@@ -19,7 +19,7 @@ def test_every_command_has_its_locale_and_timeout():
 
 
 def test_sudo_wraps_the_whole_command():
-    free = with_marks(["ls"], timeout_s=1, mark=MARK, sudo=Sudo.FREE)
+    free = with_marks(["ls"], timeout_s=1, mark=MARK, sudo=Sudo.PASSWORDLESS)
     password = with_marks(["ls"], timeout_s=1, mark=MARK, sudo=Sudo.PASSWORD)
 
     assert free[:8] == (*commands.LOCALE, "sudo", "-n", "--", "sh", "-c")
@@ -41,7 +41,7 @@ def test_root_has_the_proxies_of_a_login_by_sudo_too(tmp_path):
     (tmp_path / "environment").write_text(
         "# ours\nPATH=/x\nexport http_proxy=\"http://a:b c@p:1\"\nNO_PROXY='.svc,10.0.0.0/8'"
     )
-    words = with_marks(["sh", "-c", 'echo "$http_proxy $NO_PROXY"'], timeout_s=5, mark=MARK, sudo=Sudo.FREE)
+    words = with_marks(["sh", "-c", 'echo "$http_proxy $NO_PROXY"'], timeout_s=5, mark=MARK, sudo=Sudo.PASSWORDLESS)
     after_sudo = [word.replace("/etc/environment", str(tmp_path / "environment")) for word in words[6:]]
 
     done = subprocess.run(after_sudo, capture_output=True, check=True)

@@ -165,17 +165,17 @@ def test_full_path_in_the_accounts_directory_ignores_home(home):
 def test_without_settings_opensshs_defaults_hold(home):
     found = hop("")
 
-    assert (found.address, found.port, found.key_name) == (NODE, 22, NODE)
+    assert (found.address, found.port, found.known_hosts_name) == (NODE, 22, NODE)
     assert {home / ".ssh/id_rsa", home / ".ssh/id_ed25519"} < set(found.key_files)
     assert found.known_files[:2] == (home / ".ssh/known_hosts", home / ".ssh/known_hosts2")
-    assert found.new_keys == home / ".ssh/known_hosts"
+    assert found.file_for_new_keys == home / ".ssh/known_hosts"
     assert (found.agent, found.identities_only, found.hash_names, found.proxy_command) == ("", False, False, "")
     assert (found.revoked_keys, found.certificate_files) == (None, ())
 
 
 def test_what_a_node_is_called_in_known_hosts_can_be_set():
-    assert hop("Host *\n HostKeyAlias Vault\n Port 2222\n").key_name == "vault"
-    assert hop("Port 2222\n", address="fd00::5").key_name == "[fd00::5]:2222"
+    assert hop("Host *\n HostKeyAlias Vault\n Port 2222\n").known_hosts_name == "vault"
+    assert hop("Port 2222\n", address="fd00::5").known_hosts_name == "[fd00::5]:2222"
 
 
 def test_every_setting_is_read(home, monkeypatch):
@@ -191,14 +191,14 @@ def test_every_setting_is_read(home, monkeypatch):
 
     assert found.key_files == (home / "my key", Path(f"/keys/cp-1-{ME}-22"))
     assert (found.identities_only, found.agent, found.hash_names, found.connect_s) == (True, "/run/agent", True, 3.0)
-    assert (found.known_files, found.new_keys) == ((home / "a b", home / "c"), home / "a b")
+    assert (found.known_files, found.file_for_new_keys) == ((home / "a b", home / "c"), home / "a b")
     assert (found.revoked_keys, found.certificate_files) == (home / "revoked", (home / f"{ADDRESS}-cert.pub",))
 
 
 def test_new_keys_never_go_into_the_system_known_hosts_file():
     found = hop("UserKnownHostsFile none\nGlobalKnownHostsFile /etc/ssh/ssh_known_hosts\n")
 
-    assert found.new_keys is None
+    assert found.file_for_new_keys is None
     assert Path("/etc/ssh/ssh_known_hosts") in found.known_files
 
 
@@ -223,7 +223,7 @@ def test_further_addresses_of_a_node_are_there_for_when_the_first_does_not_answe
     found = hop("ProxyCommand nc %h %p\n", address=ADDRESS, others=("fd00::5",))
 
     assert (found.address, found.fallback.address, found.fallback.fallback) == (ADDRESS, "fd00::5", None)
-    assert (found.key_name, found.fallback.key_name) == (ADDRESS, ADDRESS)
+    assert (found.known_hosts_name, found.fallback.known_hosts_name) == (ADDRESS, ADDRESS)
     assert found.fallback.proxy_command == "nc fd00::5 22"
     assert hop("Host cp-1\n HostName n1\n", address=ADDRESS, others=("fd00::5",)).fallback is None
 
@@ -256,7 +256,7 @@ def test_files_that_tools_write_are_understood(tool):
 
     found = hop(text, address=ADDRESS)
 
-    assert (str(found), found.key_name, str(found.key_files[0]), str(found.new_keys)) == expected
+    assert (str(found), found.known_hosts_name, str(found.key_files[0]), str(found.file_for_new_keys)) == expected
 
 
 def test_an_agents_path_may_have_spaces(home):
@@ -367,7 +367,7 @@ def test_without_an_ssh_binary_a_simpler_parser_reads_them_and_that_is_reported_
     assert str(config.route(NODE, ADDRESS)[-1]) == f"{ME}@10.0.0.5"
     assert str(config.route("cp-9", "10.0.0.9")[-1]).endswith("@10.0.0.9:9")
     assert str(config.route("cp-3", "10.0.0.3")[-1]) == "core@10.0.0.3"
-    assert config.route("cp-3", "10.0.0.3")[-1].new_keys == home / ".ssh/known_hosts"
+    assert config.route("cp-3", "10.0.0.3")[-1].file_for_new_keys == home / ".ssh/known_hosts"
     assert str(config.route("x", user="ann", port=8)[-1]) == "ann@x:8"
     (line,) = said
     assert "no-such-ssh" in line

@@ -33,7 +33,7 @@ def node(name="node-1", **what):
         ),
         (
             {"addresses": (NodeAddress("InternalIP", "10.0.0.5"), NodeAddress("InternalIP", "fd00::5"))},
-            SshLocation("node-1", "10.0.0.5", others=("fd00::5",)),
+            SshLocation("node-1", "10.0.0.5", fallback_addresses=("fd00::5",)),
         ),
         ({"addresses": (NodeAddress("Hostname", "n1"),), "provider_id": "aws:///eu/i-1"}, SshLocation("node-1", "n1")),
     ],

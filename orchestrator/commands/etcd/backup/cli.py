@@ -240,7 +240,7 @@ def verify(
         show(common.output, counts_document, snapshots.format_contents(counts_document, wide=common.wide))
         return
     result = verify_copies(repository, snapshot)
-    for url, err in result.unrecorded:
+    for url, err in result.failed_updates:
         say(f"{url}: the copy is intact, but its record could not be updated: {err}")
     document = report.verified_document(result.first_intact.where, result.first_intact.snapshot, result.copies)
     show(common.output, document, report.format_verified(document))

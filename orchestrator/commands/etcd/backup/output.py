@@ -1,7 +1,7 @@
 """The results of the snapshot commands, as documents and as text.
 
 A `Record` is the metadata that is stored next to a snapshot. A `Catalogue` lists one destination: its snapshots, its
-invalid records (`unread`), its data files without a record (`strays`), and snapshots from other tools (`unrecorded`).
+invalid records, its data files without a record, and snapshots from other tools.
 """
 
 from __future__ import annotations
@@ -149,7 +149,7 @@ def format_list(
 ) -> str:
     """Format the result of `etcd list`. `failed` has the URL and the error of each unreadable destination."""
     snapshots = _by_snapshot(catalogues)
-    if snapshots or any(catalogue.unrecorded for catalogue in catalogues):
+    if snapshots or any(catalogue.foreign_snapshots for catalogue in catalogues):
         lines = _snapshot_table(snapshots, catalogues, now, wide=wide)
     elif catalogues:
         lines = [f"No snapshots found in {', '.join(catalogue.url for catalogue in catalogues)}."]
@@ -172,13 +172,13 @@ def _snapshot_table(
     urls: list[str] = []
     for snapshot in snapshots:
         urls += snapshot.copies.keys()
-    urls += [catalogue.url for catalogue in catalogues if catalogue.unrecorded]
+    urls += [catalogue.url for catalogue in catalogues if catalogue.foreign_snapshots]
     numbers = {url: str(number) for number, url in enumerate(dict.fromkeys(urls), 1)}
 
     dated_rows = [(record.at, _row(record, copies, numbers, now)) for record, copies in snapshots]
     for catalogue in catalogues:
         dated_rows += [
-            (file.modified, _foreign_row(file, numbers[catalogue.url], now)) for file in catalogue.unrecorded
+            (file.modified, _foreign_row(file, numbers[catalogue.url], now)) for file in catalogue.foreign_snapshots
         ]
     dated_rows.sort(key=lambda dated_row: dated_row[0], reverse=True)
 
@@ -200,10 +200,12 @@ def _list_problems(snapshots: Sequence[_ListedSnapshot], catalogues: Sequence[Ca
         if record.drill and not record.drill.ok:
             problems.append(f"{record.name} failed its last drill: {record.drill.text}")
     for catalogue in catalogues:
-        problems += [f"invalid record {catalogue.url}/{name}: {why}" for name, why in catalogue.unread]
+        problems += [f"invalid record {catalogue.url}/{name}: {why}" for name, why in catalogue.invalid_records]
     for catalogue in catalogues:
-        in_table = {file.name for file in catalogue.unrecorded}
-        problems += [f"{catalogue.url}: {name} has no record" for name in catalogue.strays if name not in in_table]
+        in_table = {file.name for file in catalogue.foreign_snapshots}
+        problems += [
+            f"{catalogue.url}: {name} has no record" for name in catalogue.files_without_record if name not in in_table
+        ]
     return problems
 
 
@@ -253,11 +255,11 @@ def list_document(catalogues: Sequence[Catalogue], failed: Sequence[tuple[str, s
     strays = []
     unrecorded = []
     for catalogue in catalogues:
-        unreadable += [UnreadableShape(f"{catalogue.url}/{name}", why) for name, why in catalogue.unread]
-        strays += [f"{catalogue.url}/{name}" for name in catalogue.strays]
+        unreadable += [UnreadableShape(f"{catalogue.url}/{name}", why) for name, why in catalogue.invalid_records]
+        strays += [f"{catalogue.url}/{name}" for name in catalogue.files_without_record]
         unrecorded += [
             UnrecordedShape(file.name, catalogue.url, file.size_bytes, iso(file.modified) or "")
-            for file in catalogue.unrecorded
+            for file in catalogue.foreign_snapshots
         ]
     return build(
         SnapshotList,
@@ -390,7 +392,12 @@ def format_pruned(
     deleted = len([result for result in results if not result.keep])
     summary = f"{'Would delete' if dry_run else 'Deleted'} {deleted} of {count(len(results), 'snapshot')} in {url}"
     rows = [
-        (result.record.name, ago(now - result.record.at), "keep" if result.keep else "delete", "; ".join(result.rules))
+        (
+            result.record.name,
+            ago(now - result.record.at),
+            "keep" if result.keep else "delete",
+            "; ".join(result.reasons),
+        )
         for result in results
     ]
     return "\n".join([summary, *columns(("NAME", "AGE", "ACTION", "REASON"), rows, wide=wide)])
@@ -403,7 +410,11 @@ def pruned_document(results: Sequence[tuple[str, Sequence[RetentionResult]]], *,
             record = decision.record
             snapshots.append(
                 JudgedShape(
-                    where=url, name=record.name, at=iso(record.at) or "", keep=decision.keep, rules=list(decision.rules)
+                    where=url,
+                    name=record.name,
+                    at=iso(record.at) or "",
+                    keep=decision.keep,
+                    rules=list(decision.reasons),
                 )
             )
     return build(SnapshotsPruned, dry_run=dry_run, snapshots=snapshots)

@@ -88,5 +88,5 @@ def check(result: DrillResult) -> None:
     if result.wrong:
         hint = "this snapshot may not be restorable: take a new one, and run the drill again"
         if results.only_encrypted(result):
-            hint = f"some objects are encrypted at rest: {results.KEYS}"
+            hint = f"some objects are encrypted at rest: {results.ENCRYPTION_HINT}"
         raise BackupError(f"{result.snapshot}: the drill on {result.where} failed: {summary(result)}", remedy=hint)

@@ -17,10 +17,14 @@ from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.errors import BackupError, BadUsage, FactUnreadable
-from orchestrator.kube.manifests import applicable, created_again, in_order
+from orchestrator.kube.manifests import applicable, in_order, is_recreated_by_kubernetes
 from orchestrator.maintenance.backups.drill import temporary_server as server
-from orchestrator.maintenance.backups.drill.results import KEYS as PASS_KEYS_HINT
-from orchestrator.maintenance.backups.drill.results import check_decryption, describe_failure, require_binaries
+from orchestrator.maintenance.backups.drill.results import (
+    ENCRYPTION_HINT,
+    check_decryption,
+    describe_failure,
+    require_binaries,
+)
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
 from orchestrator.maintenance.snapshot_format.contents import Key, object_keys
 from orchestrator.shell import script
@@ -120,7 +124,7 @@ def extract(
 
 def _clean_namespace(extracted: Extracted) -> Extracted:
     """Drop the objects that controllers recreate, and prepare the others for `kubectl apply`."""
-    needed = [stored for stored in extracted.manifests if not created_again(stored)]
+    needed = [stored for stored in extracted.manifests if not is_recreated_by_kubernetes(stored)]
     manifests = []
     notes = []
     for stored in in_order(needed):
@@ -284,7 +288,7 @@ def _raise_errors_except_not_found(parts: Sections, wanted: Selection, where: st
         raise _unknown_kind_error(wanted.kind, parts["served"][0].text)
     raise BackupError(
         f"cannot read {wanted.text} on {where}: {error[-300:]}",
-        remedy=f"if the object is encrypted at rest with keys that this host lacks, {PASS_KEYS_HINT}",
+        remedy=f"if the object is encrypted at rest with keys that this host lacks, {ENCRYPTION_HINT}",
     )
 
 

@@ -29,7 +29,7 @@ def find_obstacles(
         obstacles: list[Finding] = []
         if node in restarted:
             obstacles += facts.host_obstacles(hosts[node], output, members=members, now=now)
-        has_api_server = bool(hosts[node].etcd_servers)
+        has_api_server = bool(hosts[node].api_server_etcd_urls)
         if has_api_server:
             error, _ = parse_api(reader.ask(node, queries.API, queries.CHECK_ONCE))
             obstacles += facts.api_check_obstacles(node, output, error, now=now)

@@ -49,16 +49,18 @@ def host_obstacles(host: EtcdHost, output: str, *, members: int, now: float) -> 
             node, "MissingBinary", f"{node} has no {', '.join(missing)}", f"on {node}, install {' '.join(missing)}"
         )
     has_etcd = bool(host.start_method)
-    has_api_server_pod = bool(host.etcd_servers) and "kube-apiserver" not in host.units
+    has_api_server_pod = bool(host.api_server_etcd_urls) and "kube-apiserver" not in host.units
     has_etcd_pod = host.manifest is not None
     has_static_pods = has_etcd_pod or has_api_server_pod
     if has_static_pods:
         yield from _static_pod_obstacles(node, parts)
     if host.certificate_expires is not None and host.certificate_expires <= now and has_etcd:
-        yield _obstacle(node, "ExpiredCertificate", f"etcd's certificate on {node} has expired", remedy=host.renewal)
+        yield _obstacle(
+            node, "ExpiredCertificate", f"etcd's certificate on {node} has expired", remedy=host.renewal_hint
+        )
     # A single member is reached on loopback.
     if host.certificate_mismatch and members > 1:
-        yield _obstacle(node, "CertificateAddress", host.certificate_mismatch, remedy=host.renewal)
+        yield _obstacle(node, "CertificateAddress", host.certificate_mismatch, remedy=host.renewal_hint)
 
 
 def _static_pod_obstacles(node: str, parts: Sections) -> Iterator[Finding]:

@@ -24,7 +24,7 @@ from orchestrator.commands.etcd.rebuild.encryption import require_keys_in_set
 from orchestrator.commands.etcd.rebuild.facts import REBUILD, machine_problems, parse_machine
 from orchestrator.commands.etcd.rebuild.steps import BringFiles, RestoreMemberData, is_plain
 from orchestrator.commands.etcd.restore.command import PreparedPlan
-from orchestrator.commands.etcd.restore.plan import RAISED, initial_cluster
+from orchestrator.commands.etcd.restore.plan import LARGE_REVISION_BUMP, initial_cluster
 from orchestrator.commands.etcd.restore.staging import cleared_after_error
 from orchestrator.commands.etcd.restore.summary import rebuild_summary
 from orchestrator.engine import runs
@@ -110,12 +110,16 @@ def prepare(
             size_bytes=source.snapshot.size_bytes,
         )
         token = f"rebuilt-{secrets.token_hex(8)}"
-        # The revision is raised by `RAISED`, to exceed any that clients have seen.
+        # The revision is raised by `LARGE_REVISION_BUMP`, to exceed any that clients have seen.
         data = RestoreMemberData.Params(
-            cluster=initial_cluster(control_planes), token=token, bump=RAISED, trailer=repository.trailer
+            cluster=initial_cluster(control_planes), token=token, bump=LARGE_REVISION_BUMP, trailer=repository.trailer
         )
         plan = planner.rebuild(
-            control_planes, upload, data, snapshot=source.display_name, revision=source.snapshot.revision + RAISED
+            control_planes,
+            upload,
+            data,
+            snapshot=source.display_name,
+            revision=source.snapshot.revision + LARGE_REVISION_BUMP,
         )
         summary = rebuild_summary(plan, source.display_name, source.record, accepted=accept, now=app.clock.wall())
         return PreparedPlan(plan_name, plan, warnings, summary)

@@ -23,7 +23,8 @@ def require_keys_in_set(recovery: RecoverySet, snapshot: Path, *, trailer: bool)
     path = encryption_config_path(server.text)
     configuration = facts.parse_configuration(recovery.files[path].content) if path else facts.EncryptionConfiguration()
     problems = facts.find_problems(configuration, path, stored)
-    problems += find_wrong_secrets(configuration, path, stored)
+    if configuration:
+        problems += find_wrong_secrets(configuration, path, stored)
     if problems:
         lines = [f"  {problem.text}" for problem in problems]
         raise Refused(

@@ -93,7 +93,7 @@ def machine_problems(host: MachineState, info: RecoverySetInfo, node: NewMember,
 
 
 def _version_problems(host: MachineState, info: RecoverySetInfo, storage: str) -> Iterable[str]:
-    """Compare the machine's software with the recovery set. A version's `line` is its major and minor number."""
+    """Compare the machine's software with the recovery set."""
     server = info.manifests["kube-apiserver"]
     etcd = info.manifests["etcd"].version
     wanted = server.version
@@ -102,7 +102,7 @@ def _version_problems(host: MachineState, info: RecoverySetInfo, storage: str) -
     if wanted is None:
         yield f"cannot determine the version of the recovery set's API server, {server.image}"
         return
-    if kubeadm is None or kubeadm.line != wanted.line:
+    if kubeadm is None or kubeadm.major_minor != wanted.major_minor:
         yield f"kubeadm is {host.kubeadm or 'not installed'}, but the recovery set is from {wanted}"
     if parse(host.kubelet) is None or kubelet_skew(host.kubelet, str(wanted)) is not Skew.WITHIN:
         yield f"the kubelet is {host.kubelet or 'not installed'}, but the recovery set is from {wanted}"
@@ -110,7 +110,7 @@ def _version_problems(host: MachineState, info: RecoverySetInfo, storage: str) -
         yield "kubectl is not installed"
     if not host.runtime:
         yield "neither containerd nor CRI-O is running"
-    if etcd is not None and stored is not None and etcd.line < stored.line:
+    if etcd is not None and stored is not None and etcd.major_minor < stored.major_minor:
         yield f"the recovery set's etcd {etcd} cannot read a snapshot with storage version {storage}"
 
 

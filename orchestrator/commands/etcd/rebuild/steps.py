@@ -25,7 +25,7 @@ from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.backup_store.encryption import decrypt_to_memory
 from orchestrator.maintenance.backups import recovery_archive
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
-from orchestrator.maintenance.backups.recovery_set import SIGNED, NewMember
+from orchestrator.maintenance.backups.recovery_set import PER_NODE_CERTIFICATES, NewMember
 from orchestrator.maintenance.components.static_pod_steps import (
     Arguments,
     HostParams,
@@ -42,7 +42,7 @@ PAUSE_S = 1.0
 
 
 class MachineParams(HostParams, frozen=True):
-    LOCK = "host"  # the run's lock is on a host's disk, because the API cannot store it
+    LOCK_LOCATION = "host"  # the run's lock is on a host's disk, because the API cannot store it
 
 
 class MachineStep(ScriptStep):
@@ -73,7 +73,7 @@ class BringFiles(MachineStep):
     shell = script(__file__, "claim_machine.sh")
 
     class Params(MachineParams, frozen=True, kw_only=True):
-        CONFIRMED = True  # the operator must confirm the plan, even for a single node
+        NEEDS_CONFIRMATION = True  # the operator must confirm the plan, even for a single node
 
         set: str  # the recovery set as it is stored, on this machine
         snapshot: str  # the snapshot as it is stored, on this machine
@@ -171,7 +171,7 @@ class PlaceFiles(MachineStep):
         return Done("installed") if facts.files_installed else Needed("also creates new certificates and kubeconfigs")
 
     def arguments(self, step: Step[Params], facts: MachineState) -> Arguments:
-        return {"signed": SIGNED}  # the per-node certificates and keys, which kubeadm creates again
+        return {"signed": PER_NODE_CERTIFICATES}  # the per-node certificates and keys, which kubeadm creates again
 
 
 class RestoreMemberData(MachineStep):
@@ -182,7 +182,7 @@ class RestoreMemberData(MachineStep):
     shell = script(__file__, "restore_data.sh")
 
     class Params(RestoredMemberParams, frozen=True):
-        LOCK = "host"  # the run's lock is on a host's disk, because the API cannot store it
+        LOCK_LOCATION = "host"  # the run's lock is on a host's disk, because the API cannot store it
 
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         """Done when there is data, because the machine had none before."""

@@ -343,7 +343,7 @@ def replace_member(
 
 def replacement_result(app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
     """Return what a resumed replacement adds to its result: no JSON fields, the last lines, and the exit code."""
-    has_resumed_work = app.begun is not None
+    has_resumed_work = app.started_journal is not None
     text = result_text(outcome.plan, outcome.run, outcome.took_s) if shown and has_resumed_work else ""
     return {}, text, _wait_for_pods(app, outcome)
 

@@ -30,7 +30,7 @@ from orchestrator.errors import ApiError, BadUsage, Refused
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
-from orchestrator.maintenance.components.static_pod_steps import SERVERS, parse_static_pods, query_args
+from orchestrator.maintenance.components.static_pod_steps import KUBE_COMPONENTS, parse_static_pods, query_args
 from orchestrator.maintenance.etcd import membership
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import EtcdHost, EtcdService, refuse_foreign_data, refuse_services
@@ -117,7 +117,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     state = _read_and_check_state(reader, node, hosts, unreachable)
 
     etcd_is_stacked = any(host.stacked for host in hosts.values())
-    components_to_stop = SERVERS if etcd_is_stacked else _dependent_components(state.host)
+    components_to_stop = KUBE_COMPONENTS if etcd_is_stacked else _dependent_components(state.host)
     if components_to_stop:
         refuse_own_api_server(app, _as_node(state, nodes), "which is stopped during the replacement")
     _check_others(state, accept)
@@ -131,10 +131,10 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     member = MemberParams(
         plan=plan_name,
         data=_data_directory(state.host),
-        member=state.host.name,
+        member=state.host.member_name,
         peers=state.host.peer_urls,
         others=state.responding_nodes,
-        old=() if only_needs_promotion else state.own_ids,
+        old_ids=() if only_needs_promotion else state.own_ids,
         # Behind a load balancer, requests may go to a stray's API server, which does not have the Lease.
         without_api=bool(state.facts.alarms) or state.is_stray,
         units=state.host.unit_args,
@@ -157,11 +157,11 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         node,
         member,
         _snapshot_source(state),
-        joined=only_needs_promotion,
+        only_needs_promotion=only_needs_promotion,
         lost=state.other_lost_ids,
         stray=state.is_stray,
         alarms=bool(state.facts.alarms),
-        stops=components_to_stop,
+        components_to_stop=components_to_stop,
         servers=None if etcd_is_stacked else api_hosts,  # None: the same hosts as etcd
         hosts=recorded_hosts(app, hosts, unreachable),
     )
@@ -205,29 +205,31 @@ def _is_started_learner(state: ClusterState) -> bool:
 
 def _usable_api_hosts(state: ClusterState, hosts: Mapping[str, EtcdHost]) -> tuple[str, ...]:
     """Return the API server hosts, except those whose only member is lost as well."""
-    with_api_server = [name for name, host in hosts.items() if host.etcd_servers]
+    with_api_server = [name for name, host in hosts.items() if host.api_server_etcd_urls]
     with_member = (state.node, *state.responding_nodes)
     return tuple(name for name in with_api_server if name in with_member or not _uses_only_own_member(hosts[name]))
 
 
 def _uses_only_own_member(host: EtcdHost) -> bool:
     """Return whether the host's API server uses only the host's own member."""
-    has_one_endpoint = bool(host.etcd_servers) and "," not in host.etcd_servers
+    has_one_endpoint = bool(host.api_server_etcd_urls) and "," not in host.api_server_etcd_urls
     return host.has_etcd and has_one_endpoint
 
 
 def _dependent_components(host: EtcdHost) -> tuple[str, ...]:
     """Return the components that have to stop with the host's member. An API server that uses others keeps running."""
     # Source: systemd.unit(5): with `Requires=`, a unit stops with etcd, and does not start with it.
-    api_service_is_down = API_SERVER in host.units and host.kubernetes is None
+    api_service_is_down = API_SERVER in host.units and host.api_server_version is None
     if not _uses_only_own_member(host) and not api_service_is_down:
         return ()
-    if unmanaged := host.loose:
+    if unmanaged := host.unmanaged_components:
         raise Refused(
             f"{host.node}: {unmanaged[0]} is neither a static pod nor a systemd service",
             remedy="replace the member by hand",
         )
-    return tuple(name for name in SERVERS if name in host.units) if API_SERVER in host.units else SERVERS
+    return (
+        tuple(name for name in KUBE_COMPONENTS if name in host.units) if API_SERVER in host.units else KUBE_COMPONENTS
+    )
 
 
 def _find_host(name: str, hosts: Mapping[str, EtcdHost], unreachable: Mapping[str, str]) -> str:
@@ -238,7 +240,7 @@ def _find_host(name: str, hosts: Mapping[str, EtcdHost], unreachable: Mapping[st
     if name in control_planes:
         return name
     for host in hosts.values():
-        if host.service and host.name == name:
+        if host.service and host.member_name == name:
             return host.node
     close = difflib.get_close_matches(name, control_planes, n=1)
     hint = f"did you mean {close[0]}?" if close else f"use one of: {', '.join(control_planes)}"
@@ -293,9 +295,11 @@ def _read_and_check_state(
         )
     # A control plane node whose member was removed, and not yet replaced, does not count.
     other_hosts = {
-        name: h for name, h in other_hosts.items() if membership.members_of_node(facts.members, h.name, h.peer_urls)
+        name: h
+        for name, h in other_hosts.items()
+        if membership.members_of_node(facts.members, h.member_name, h.peer_urls)
     }
-    own = membership.members_of_node(facts.members, host.name, host.peer_urls)
+    own = membership.members_of_node(facts.members, host.member_name, host.peer_urls)
     return ClusterState(node=node, host=host, other_hosts=other_hosts, facts=facts, own_members=own)
 
 
@@ -310,9 +314,11 @@ def _check_member_setup(
         what = "its etcd is not a systemd service" if host.has_etcd else "it has no etcd member"
         raise Refused(f"{node}: {what}", remedy=f"the members are on {others}: {suggest.orchestrator('etcd status')}")
     if not host.managed:
-        where = f"runs on other machines ({host.etcd_servers})" if host.external else "is not a static pod there"
+        where = (
+            f"runs on other machines ({host.api_server_etcd_urls})" if host.external else "is not a static pod there"
+        )
         raise Refused(f"{node} has no etcd.yaml: etcd {where}", remedy=_moved_manifest_hint(node))
-    if not host.name or not host.peer_urls or not _data_directory(host):
+    if not host.member_name or not host.peer_urls or not _data_directory(host):
         raise Refused(
             f"{node}: etcd's name, peer URL or data directory is unknown", remedy=f"check {host.settings} on {node}"
         )
@@ -351,14 +357,14 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
     """Refuse unless the others have a quorum without this member, and keep it if the new member fails."""
     for name, host in state.other_hosts.items():
         for member in state.own_members:
-            if member.name == host.name or set(member.peer_urls) & set(host.peer_urls):
+            if member.name == host.member_name or set(member.peer_urls) & set(host.peer_urls):
                 raise Refused(
                     f"member {member.id:x} has the same name or address as {name}",
                     remedy=f"compare --name and --initial-advertise-peer-urls in {host.settings} on "
                     f"{state.node} and {name}",
                 )
     facts = state.facts
-    unhealthy = membership.unhealthy_members(facts, state.own_ids)
+    unhealthy = membership.obstacles_to_new_member(facts, state.own_ids)
     if unhealthy:
         raise Refused(
             f"the replacement needs all other members, but not all are healthy: {'; '.join(unhealthy)}",
@@ -416,7 +422,7 @@ def _refuse_healthy_member(reader: ClusterReader, state: ClusterState, accept: S
         return
     facts = state.facts
     ignored_ids = [f"{m.id:x}" for m in facts.members if m not in state.own_members]
-    own_problems = membership.unhealthy_members(facts, ignored_ids)
+    own_problems = membership.obstacles_to_new_member(facts, ignored_ids)
     if own_problems:
         return
     revision = min(s.revision for s in (*state.other_statuses, status))
@@ -455,7 +461,7 @@ def _check_etcd_version(state: ClusterState) -> None:
     host = state.host
     version = host.manifest.version if host.manifest else host.binary_version
     for storage in [parse(s.storage_version or _DEFAULT_STORAGE_VERSION) for s in state.other_statuses]:
-        if storage and version and version.line < storage.line:
+        if storage and version and version.major_minor < storage.major_minor:
             where = "its manifest"
             remedy = f"in etcd.yaml on {node}, use the same image as the other members"
             if host.service:
@@ -515,7 +521,9 @@ def _snapshot_source(state: ClusterState) -> str:
 
     def leads(node: str) -> bool:
         host = state.other_hosts[node]
-        return any(m.id in leaders for m in membership.members_of_node(state.facts.members, host.name, host.peer_urls))
+        return any(
+            m.id in leaders for m in membership.members_of_node(state.facts.members, host.member_name, host.peer_urls)
+        )
 
     return min(state.responding_nodes, key=lambda node: (leads(node), node))
 

@@ -1,7 +1,7 @@
 """Plans that replace an etcd member, undo the replacement while that is possible, and delete the old data.
 
-`SERVERS` are the API server, the controller manager and the scheduler. Journals store an undo as the kind `release`,
-and a cleanup as `confirm`.
+`KUBE_COMPONENTS` are the API server, the controller manager and the scheduler. Journals store an undo as the kind
+`release`, and a cleanup as `confirm`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from orchestrator.engine.plan import History, P, Plan, PlanBuilder, Step
 from orchestrator.errors import Refused
 from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
-from orchestrator.maintenance.components.static_pod_steps import SERVERS
+from orchestrator.maintenance.components.static_pod_steps import KUBE_COMPONENTS
 from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.maintenance.rolling.steps import TidyHost
 
@@ -45,19 +45,18 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
     member: MemberParams,
     snapshot_node: str,
     *,
-    joined: bool = False,
+    only_needs_promotion: bool = False,
     stray: bool = False,
     alarms: bool = False,
     lost: tuple[str, ...] = (),
-    stops: tuple[str, ...] = SERVERS,
+    components_to_stop: tuple[str, ...] = KUBE_COMPONENTS,
     servers: tuple[str, ...] | None = None,
     hosts: tuple[RecordedHost, ...] = (),
 ) -> Plan:
     """Replace the member. Members change only after etcd has stopped on the node, so no two have the same address.
 
-    A member that has `joined` is a learner that only needs promoting.
-    `lost` are the hex IDs of other members that do not respond either, and are not waited for. `stops` are the node's
-    components that stop with its member. `servers` are the API server hosts, if they differ from the etcd hosts.
+    `lost` are the hex IDs of other members that do not respond either, and are not waited for.
+    `servers` are the API server hosts, if they differ from the etcd hosts.
     `hosts` go into the snapshot's record. A `stray` serves a different cluster. With `alarms`, etcd rejects writes.
     """
     # Source: etcd's documentation, "Runtime reconfiguration": remove the old member first, then add the new one;
@@ -76,8 +75,8 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
     stop_before_backup = stray  # every write that a stray accepts is lost
     if not stop_before_backup:
         build.add(snapshot_node, backup, STAGE_S)
-    if not joined:
-        stop_step_id = _add_stop_steps(build, node, stops)
+    if not only_needs_promotion:
+        stop_step_id = _add_stop_steps(build, node, components_to_stop)
         if stop_before_backup:
             build.add(snapshot_node, backup, STAGE_S)
         set_aside_step_id = build.add(node, steps.SetDataAside.Params(stopped=stop_step_id), SWAP_S)
@@ -98,7 +97,7 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
         steps.WaitForMemberQuorum.Params(members=etcd_hosts, revision=ANY_REVISION, lost=lost),
         QUORUM_S,
     )
-    api_server, api_clients = stops[:1], stops[1:]
+    api_server, api_clients = components_to_stop[:1], components_to_stop[1:]
     if api_server:
         build.add(node, steps.StartMember.Params(names=api_server, aside=_NO_STEP_ID), START_S)
         build.add(node, gate(api_hosts, "api"), GATE_S)
@@ -145,7 +144,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
 
 def _has_changed_members(plan: Plan, history: History) -> bool:
     """Return whether a step has started that follows the removal of the old member, or the addition of the new one."""
-    had_old_member = any(step.params.old for step in plan.steps_of(steps.AddLearner.Params))
+    had_old_member = any(step.params.old_ids for step in plan.steps_of(steps.AddLearner.Params))
     old_was_removed = had_old_member and any(step.id in history for step in plan.steps_of(steps.AddLearner.Params))
     new_was_added = any(step.id in history for step in plan.steps_of(steps.StartMember.Params))
     return old_was_removed or new_was_added
@@ -174,6 +173,6 @@ class _MemberPlanBuilder(PlanBuilder):
 
     def step(self, node: str, params: P, timeout_s: float | None, mark: str = "") -> Step[P]:
         if isinstance(params, MemberParams):
-            same = ("data", "member", "peers", "others", "old", "without_api", "units")
+            same = ("data", "member", "peers", "others", "old_ids", "without_api", "units")
             params = msgspec.structs.replace(params, **{name: getattr(self._member, name) for name in same})
         return super().step(node, params, timeout_s, mark)

@@ -3,9 +3,10 @@
 Nothing is deleted: manifests are moved next to the kubelet's directory, and data next to the data directory. The member
 list comes from the other members, because the old one may respond as a cluster of its own.
 
-In a member list, `old` and `new` are the IDs of the node's old members and of its new one. `facts.manifests` lists the
-components that may run, and `facts.aside` those that the run has stopped. `history.has_started` is false in a preview,
-which shows `Blocked(until=STEP, then=TEXT)` as needed, with TEXT, if the earlier STEP is still to be done.
+`facts.manifests` lists the
+components that may run, and `facts.stopped_by_run` those that the run has stopped. `history.has_started` is false in a
+preview, which shows `Blocked(unblocked_by=STEP, preview_reason=TEXT)` as needed, with TEXT, if the earlier STEP is
+still to be done.
 """
 
 from __future__ import annotations
@@ -59,7 +60,9 @@ class MemberHostFacts(StaticPodFacts, frozen=True, kw_only=True):
     missing_files: list[str] = msgspec.field(name="lacks", default_factory=list)
     #: The `--initial-cluster` in the drop-in of etcd's unit.
     drop_in_members: str = msgspec.field(name="joins", default="")
-    listed: MemberListFacts = msgspec.field(default_factory=MemberListFacts)  # only read by the steps that need it
+    member_list: MemberListFacts = msgspec.field(
+        default_factory=MemberListFacts, name="listed"
+    )  # only read by the steps that need it
 
 
 def read_member_host(reader: ClusterReader, step: Step[Any]) -> MemberHostFacts:
@@ -91,7 +94,7 @@ class WaitForMemberQuorum(WaitForQuorum):
     label = "wait for all etcd members"
 
     class Params(WaitForQuorum.Params, frozen=True):
-        LOCK = "api"  # the run's lock is only in the API, which stays up
+        LOCK_LOCATION = "api"  # the run's lock is only in the API, which stays up
 
 
 class StopMember(MemberHostStep, static_pods.StopStaticPods):
@@ -104,7 +107,7 @@ class StopMember(MemberHostStep, static_pods.StopStaticPods):
         names: tuple[str, ...]
         # The base class reads these two, but only a restore sets them.
         by_kubelet: bool = False
-        back: bool = False
+        only_if_old_data_saved: bool = msgspec.field(default=False, name="back")
 
 
 class SetDataAside(MemberHostStep):
@@ -147,13 +150,15 @@ class RemoveMember(MemberListStep):
         """Blocked while another member is unhealthy, or the old one may run: it would continue as its own cluster."""
         if blocked := without_quorum(facts):
             return blocked
-        if not facts.old:
+        if not facts.old_ids:
             return Done("already removed from the etcd cluster")
         if facts.unhealthy:
             return Blocked("; ".join(facts.unhealthy), str(suggest.orchestrator("etcd status")))
-        then = f"remove member {', '.join(facts.old)}"
+        then = f"remove member {', '.join(facts.old_ids)}"
         if facts.runs:
-            return Blocked(f"{step.node}: etcd is running", "resume the run", until=step.params.stopped, then=then)
+            return Blocked(
+                f"{step.node}: etcd is running", "resume the run", unblocked_by=step.params.stopped, preview_reason=then
+            )
         return Needed(then, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -163,7 +168,7 @@ class RemoveMember(MemberListStep):
         decision = self.decide(facts, step, History())
         if isinstance(decision, Blocked):
             raise Refused(decision.why, remedy=decision.remedy)
-        for member in facts.old:
+        for member in facts.old_ids:
             change_members(writer, step, facts, run, "remove", member)
 
 
@@ -179,12 +184,12 @@ class AddLearner(MemberListStep):
     def decide(self, facts: MemberListFacts, step: Step[Params], history: History) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
-        if facts.new:
-            return Done(f"member {facts.new} is listed")
+        if facts.new_id:
+            return Done(f"member {facts.new_id} is listed")
         then = f"add a learner for {step.node}"
-        if facts.old:
-            why = f"member {', '.join(facts.old)} is still listed"
-            return Blocked(why, "resume the run", until=step.params.removed, then=then)
+        if facts.old_ids:
+            why = f"member {', '.join(facts.old_ids)} is still listed"
+            return Blocked(why, "resume the run", unblocked_by=step.params.removed, preview_reason=then)
         return Needed(then, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberListFacts, run: StepContext) -> None:
@@ -204,28 +209,32 @@ class UpdateManifest(MemberHostStep):
         added: str  # the id of the step that added the new member
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> MemberHostFacts:
-        return msgspec.structs.replace(read_member_host(reader, step), listed=read_member_list(reader, step))
+        return msgspec.structs.replace(read_member_host(reader, step), member_list=read_member_list(reader, step))
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
-        if blocked := without_quorum(facts.listed):
+        if blocked := without_quorum(facts.member_list):
             return blocked
         if not facts.manifest:
             return Blocked(f"{step.node} has no etcd.yaml", f"look in /etc/kubernetes/orchestrator-* on {step.node}")
         then = "--initial-cluster with all members, --initial-cluster-state=existing"
-        if not facts.listed.new:
+        if not facts.member_list.new_id:
             why = f"{step.node} is not in the member list"
-            return Blocked(why, "resume the run, which adds it first", until=step.params.added, then=then)
-        if history.has_started and joins(facts.manifest, facts.listed.cluster):
+            return Blocked(
+                why, "resume the run, which adds it first", unblocked_by=step.params.added, preview_reason=then
+            )
+        if history.has_started and joins(facts.manifest, facts.member_list.cluster):
             return Done("etcd.yaml lists all members")
         if "etcd" in facts.manifests:
             why = f"{step.node}: etcd.yaml is in the kubelet's directory"
-            return Blocked(why, "resume the run, which stops etcd first", until=step.params.stopped, then=then)
+            return Blocked(
+                why, "resume the run, which stops etcd first", unblocked_by=step.params.stopped, preview_reason=then
+            )
         return Needed(then, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberHostFacts, run: StepContext) -> None:
         path, mode, owner = facts.manifest_stat
         host = writer.host(step.node)
-        text = manifest_for_join(host.read(path, timeout_s=FILE_S).decode(), facts.listed.cluster)
+        text = manifest_for_join(host.read(path, timeout_s=FILE_S).decode(), facts.member_list.cluster)
         super().apply(writer, step, facts, run)  # runs `shell`, which keeps the copy
         host.write(path, text.encode(), mode=int(mode, 8), owner=owner, timeout_s=FILE_S)
         drop_cached_facts(writer, step.node)
@@ -242,27 +251,29 @@ class JoinByUnit(MemberHostStep):
         added: str  # the id of the step that added the new member
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> MemberHostFacts:
-        return msgspec.structs.replace(read_member_host(reader, step), listed=read_member_list(reader, step))
+        return msgspec.structs.replace(read_member_host(reader, step), member_list=read_member_list(reader, step))
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
-        if blocked := without_quorum(facts.listed):
+        if blocked := without_quorum(facts.member_list):
             return blocked
         then = "--initial-cluster with all members, --initial-cluster-state=existing"
-        if not facts.listed.new:
+        if not facts.member_list.new_id:
             why = f"{step.node} is not in the member list"
-            return Blocked(why, "resume the run, which adds it first", until=step.params.added, then=then)
-        if history.has_started and facts.drop_in_members == facts.listed.cluster:
+            return Blocked(
+                why, "resume the run, which adds it first", unblocked_by=step.params.added, preview_reason=then
+            )
+        if history.has_started and facts.drop_in_members == facts.member_list.cluster:
             return Done("a drop-in lists all members")
         return Needed(then, again=True)
 
     def arguments(self, step: Step[Params], facts: MemberHostFacts) -> Arguments:
-        return {"cluster": facts.listed.cluster}
+        return {"cluster": facts.member_list.cluster}
 
     def stdin(self, writer: ClusterWriter, step: Step[Params], facts: MemberHostFacts) -> bytes:
         """Return the edited copy of etcd's --config-file, if the service has one."""
         configs = parse_etcd_configs(ask_privately(writer.host(step.node), ETCD_CONFIGS))
         text = next((text for unit, text in configs.items() if f"etcd={unit}" in step.params.units), None)
-        return joining_config(text, facts.listed.cluster).encode() if text else b""
+        return joining_config(text, facts.member_list.cluster).encode() if text else b""
 
 
 class RemoveJoinFiles(MemberHostStep):
@@ -295,7 +306,7 @@ class StartMember(MemberHostStep, static_pods.StartStaticPods):
         is_about_to_start_etcd = bool(step.params.aside) and "etcd" not in facts.manifests
         if history.has_started and is_about_to_start_etcd and facts.has_member_dir:
             why = f"{step.node}: {step.params.data} contains data again, because somebody started etcd there"
-            return Blocked(why, "resume the run, which also moves that data aside", until=step.params.aside)
+            return Blocked(why, "resume the run, which also moves that data aside", unblocked_by=step.params.aside)
         return super().decide(facts, step, history)
 
 
@@ -315,10 +326,10 @@ class PromoteLearner(MemberListStep):
         if blocked := without_quorum(facts):
             return blocked
         if facts.votes:
-            return Done(f"member {facts.new} votes")
+            return Done(f"member {facts.new_id} votes")
         if not history.has_started:
             return Needed("once the new member is in sync")
-        if not facts.new:
+        if not facts.new_id:
             return Blocked(
                 f"{step.node} is not in the member list", "somebody removed it: undo the run, and start again"
             )
@@ -332,8 +343,8 @@ class PromoteLearner(MemberListStep):
         return Needed(why, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberListFacts, run: StepContext) -> None:
-        if facts.new and facts.behind is not None and facts.behind <= MAX_RAFT_LAG:
-            change_members(writer, step, facts, run, "promote", facts.new)
+        if facts.new_id and facts.behind is not None and facts.behind <= MAX_RAFT_LAG:
+            change_members(writer, step, facts, run, "promote", facts.new_id)
         drop_cached_facts(writer, step.node, facts.responding_node)
 
 
@@ -349,9 +360,9 @@ class RequireListedMember(MemberListStep):
     def decide(self, facts: MemberListFacts, step: Step[Params], history: History) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
-        removed = [member for member in step.params.old if member not in facts.old]
-        if removed or facts.new:
-            change = f"member {', '.join(removed)} was removed" if removed else f"member {facts.new} was added"
+        removed = [member for member in step.params.old_ids if member not in facts.old_ids]
+        if removed or facts.new_id:
+            change = f"member {', '.join(removed)} was removed" if removed else f"member {facts.new_id} was added"
             return Blocked(
                 f"{change}: the old data on {step.node} no longer belongs to a member, so it cannot be used again",
                 f"this run can only be completed: {suggest.orchestrator('resume', step.params.of_run)}",
@@ -387,7 +398,7 @@ class ReturnStaticPods(MemberHostStep):
         names: tuple[str, ...]
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
-        waiting = [name for name in step.params.names if name in facts.aside]
+        waiting = [name for name in step.params.names if name in facts.stopped_by_run]
         returned = "no unit is kept stopped" if step.params.units else "the manifests are in place"
         if not waiting and facts.kubelet_stopped:
             return Needed("start the kubelet")
@@ -405,7 +416,7 @@ class ForgetMemberData(MemberHostStep):
     shell = script(__file__, "delete_old_data.sh")
 
     class Params(MemberParams, frozen=True):
-        CONFIRMED = True  # the operator must confirm the plan, even for a single node
+        NEEDS_CONFIRMATION = True  # the operator must confirm the plan, even for a single node
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
         if not facts.old_data_saved:

@@ -1,8 +1,7 @@
 """Prepare a restore of etcd: verify the snapshot, check the cluster, run a test restore, and build the plan.
 
 A snapshot's record is the .json file next to it, which describes its cluster. A stray is an etcd that responds at a
-member's address, but serves a different cluster. `trailer` says whether a snapshot ends with its checksum. Only hosts
-with an API server have `etcd_servers`, its flag.
+member's address, but serves a different cluster. `trailer` says whether a snapshot ends with its checksum.
 """
 
 from __future__ import annotations
@@ -134,7 +133,7 @@ def _build_plan(app: Connection, situation: Situation, repository: Repository) -
         file=restored.file,
         trailer=verified.trailer,
         snapshot=verified.record.name if verified.record else Path(situation.options.name).name,
-        shown=_diff_arguments(verified, repository),
+        diff_args=_diff_arguments(verified, repository),
         dead=situation.options.dead,
     )
     plan = planner.restore(
@@ -158,7 +157,7 @@ def _read_control_planes(app: Connection, situation: Situation) -> list[ControlP
         return version is not None
 
     with_api_server_pod = [
-        name for name, host in situation.hosts.items() if host.etcd_servers and API_SERVER not in host.units
+        name for name, host in situation.hosts.items() if host.api_server_etcd_urls and API_SERVER not in host.units
     ]
     serving = run_all(with_api_server_pod, api_serves)
     locations = app.machines.locations()
@@ -207,4 +206,4 @@ def _cluster_name(app: Connection, record: Record | None, in_snapshot: str, *, i
 def failed_early(run: str) -> bool:
     """Return whether a restore failed before etcd started on the restored data, so that it can be undone right away."""
     contents = journal.read(runs.directory(run))
-    return contents.plan.kind == planner.KIND and not planner.begun(contents.plan, contents.history)
+    return contents.plan.kind == planner.KIND and not planner.has_started_etcd(contents.plan, contents.history)

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import ApiError
 from orchestrator.kube.model import Pod
-from orchestrator.kube.workloads import replicated
+from orchestrator.kube.workloads import replicated_application
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.snapshot_format.contents import ROOT, find_root, form_of
 from orchestrator.maintenance.snapshot_format.snapshot import entries
@@ -61,5 +61,5 @@ def _is_same_pod(pod: Pod, value: bytes) -> bool:
 
 def _workload(pod: Pod) -> str:
     # `replicated` returns the Deployment instead of the pod's ReplicaSet.
-    owner = replicated(pod) or pod.controller or pod
+    owner = replicated_application(pod) or pod.controller or pod
     return f"{pod.namespace}/{owner.name}"

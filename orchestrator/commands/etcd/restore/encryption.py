@@ -1,7 +1,4 @@
-"""Refuse a snapshot that the API servers cannot decrypt.
-
-Only hosts with an API server have `etcd_servers`, its flag.
-"""
+"""Refuse a snapshot that the API servers cannot decrypt."""
 
 from __future__ import annotations
 
@@ -28,7 +25,7 @@ class KeyCheck:
         prefix = next((host.prefix for host in hosts.values() if host.prefix), "")
         self._app = app
         self._snapshot = snapshot
-        self._servers = [node for node, host in hosts.items() if host.etcd_servers]
+        self._servers = [node for node, host in hosts.items() if host.api_server_etcd_urls]
         self._stored_objects = check.stored_in_snapshot(snapshot.path, trailer=snapshot.trailer, prefix=prefix)
         self._providers = {objects.cipher.provider for objects in self._stored_objects if objects.cipher}
         self._keys = check.read_server_keys(app.reader, self._stored_objects, self._servers)

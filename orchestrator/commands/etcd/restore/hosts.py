@@ -23,7 +23,7 @@ from orchestrator.maintenance.backup_store.destinations.url import match_node_pa
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.offline_etcd import hosts_of_record
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
-from orchestrator.maintenance.components.static_pod_steps import SERVERS, ControlPlane
+from orchestrator.maintenance.components.static_pod_steps import KUBE_COMPONENTS, ControlPlane
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_host
 from orchestrator.maintenance.etcd.members import serves_reads_despite
@@ -80,7 +80,7 @@ def read_hosts(
 
 
 def _member_names(hosts: Mapping[str, EtcdHost]) -> set[str]:
-    return {host.name for host in hosts.values()}
+    return {host.member_name for host in hosts.values()}
 
 
 def _peer_urls(hosts: Mapping[str, EtcdHost]) -> set[str]:
@@ -132,7 +132,7 @@ def members_without_host(reader: ClusterReader, hosts: Mapping[str, EtcdHost]) -
     serving = [name for name, host in hosts.items() if host.status and serves_reads_despite(host.problem)]
     members = {member.label: member.peer_urls for member in read_members(reader, serving).members}
     if not members:
-        members = {name: (url,) for host in hosts.values() for name, url in host.listed}
+        members = {name: (url,) for host in hosts.values() for name, url in host.initial_cluster}
     urls = _peer_urls(hosts)
     names = _member_names(hosts)
     return {name: peers[0] for name, peers in members.items() if name not in names and not urls & set(peers)}
@@ -150,18 +150,18 @@ def _read_host(reader: ClusterReader, node: str) -> EtcdHost:
 
 def control_plane(host: EtcdHost, location: tuple[str, str], *, api_serves: bool, is_stacked: bool) -> ControlPlane:
     """Return what the plan needs to know about a host. With a stacked etcd, every host has all components."""
-    servers: tuple[str, ...] = SERVERS
+    servers: tuple[str, ...] = KUBE_COMPONENTS
     api_server_is_service = API_SERVER in host.units
-    has_no_api_server = not is_stacked and not host.etcd_servers
+    has_no_api_server = not is_stacked and not host.api_server_etcd_urls
     if api_server_is_service or has_no_api_server:
-        servers = tuple(name for name in SERVERS if name in host.units)
+        servers = tuple(name for name in KUBE_COMPONENTS if name in host.units)
     configured_data_dir = host.manifest.data_dir if host.manifest else host.data
     address, provider = location
     destination = destination_of(Node.at(host.node, address, provider))
     is_symlink = configured_data_dir != host.data
     return ControlPlane(
         name=host.node,
-        member=host.name,
+        member=host.member_name,
         peer=next(iter(host.peer_urls), ""),
         data=host.data,
         address=address or destination,  # `resume` finds hosts by the addresses in the steps
@@ -190,7 +190,7 @@ def _refuse_later_members(
     urls = {url for m in members for url in m.peer_urls} | _peer_urls(hosts)
     joined_later = {}
     for node, host in hosts.items():
-        for name, url in host.listed:
+        for name, url in host.initial_cluster:
             if name not in names and url not in urls:
                 joined_later[name] = (node, url)
     _check_skipped_names(skipped, [*skippable, *joined_later])

@@ -4,8 +4,7 @@ A restore does not change the binaries that run. With the snapshot's version in 
 `kubeadm upgrade node` and `kubeadm join --control-plane` would install that one.
 Source: kubeadm, `FetchInitConfigurationFromCluster`.
 
-In a trial, the new binaries emulate the previous minor version. Only hosts with an API server have `etcd_servers`, its
-flag.
+In a trial, the new binaries emulate the previous minor version.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ def plan_version(
     reader: ClusterReader, hosts: Mapping[str, EtcdHost], configuration: str
 ) -> tuple[KeepKubeadmVersion.Params | None, list[str]]:
     """Return the step that a snapshot with this ClusterConfiguration needs, if any, and warnings."""
-    servers = [host for host in hosts.values() if host.etcd_servers and "kube-apiserver" not in host.units]
+    servers = [host for host in hosts.values() if host.api_server_etcd_urls and "kube-apiserver" not in host.units]
     running = _running_version(servers)
     if running is None or not running.differs_from(configuration):
         return None, []
@@ -42,9 +41,9 @@ def plan_version(
 
 def _running_version(servers: Sequence[EtcdHost]) -> KeepKubeadmVersion.Params | None:
     """Return what the API servers run, if they all agree."""
-    if len({(host.kubernetes, host.trial and host.trial.emulated) for host in servers}) != 1:
+    if len({(host.api_server_version, host.trial and host.trial.emulated) for host in servers}) != 1:
         return None  # an upgrade is in progress, and sets the version when it continues
-    version = servers[0].kubernetes
+    version = servers[0].api_server_version
     trial = servers[0].trial
     if version is None:
         return None

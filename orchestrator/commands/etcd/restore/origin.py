@@ -48,11 +48,11 @@ def origin_findings(
     # Control plane nodes may have been replaced since the snapshot: one common name or peer URL is enough.
     # etcd's cluster ID does not help, because each restore creates a new one.
     members = [host for host in hosts.values() if host.has_etcd]
-    names = {host.name for host in members} | set(dead)
+    names = {host.member_name for host in members} | set(dead)
     shares_a_name = any(member.name in names for member in snapshot.members)
     if snapshot.members and not shares_a_name and not _shares_an_address(snapshot, hosts):
         theirs = ", ".join(f"{m.name or m.id} ({', '.join(m.peer_urls)})" for m in snapshot.members)
-        ours = ", ".join(f"{host.name} ({', '.join(host.peer_urls)})" for host in members)
+        ours = ", ".join(f"{host.member_name} ({', '.join(host.peer_urls)})" for host in members)
         yield other_cluster(CLUSTER, different, remedy, f"its members: {theirs}\nthis cluster: {ours}")
 
 

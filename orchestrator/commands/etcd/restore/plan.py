@@ -1,7 +1,8 @@
 """Plans that restore etcd on all control plane nodes, undo the restore, and delete the old data.
 
-`SERVERS` are the API server, the controller manager and the scheduler. Journals store an undo as the kind `release`,
-and a cleanup as `confirm`. `target` is a new data directory, or "" if the restored data replaces the old data.
+`KUBE_COMPONENTS` are the API server, the controller manager and the scheduler. Journals store an undo as the kind
+`release`, and a cleanup as `confirm`. `target` is a new data directory, or "" if the restored data replaces the old
+data.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.backups.steps import UnstageFiles
 from orchestrator.maintenance.components.static_pod_steps import (
-    SERVERS,
+    KUBE_COMPONENTS,
     ControlPlane,
     HostParams,
     StartStaticPods,
@@ -44,7 +45,7 @@ ANY_REVISION = 0
 #: Added to a revision if the last one that clients have seen is unknown. Source: etcd's documentation, "Disaster
 #: recovery": it covers a week at 1,500 writes a second. Also added to old data that is put back, because the
 #: restored data started at most a million above it.
-RAISED = 1_000_000_000
+LARGE_REVISION_BUMP = 1_000_000_000
 
 
 def restore(
@@ -121,11 +122,13 @@ class ControlPlaneBuilder(PlanBuilder):
         """Stop etcd's clients, then etcd. With `back`, only on hosts that have old data to put back."""
         # A host without a member has no old data to decide by.
         self._on_hosts_of(
-            SERVERS,
-            lambda host, names: StopStaticPods.Params(names=names, back=back and host.name in self.members),
+            KUBE_COMPONENTS,
+            lambda host, names: StopStaticPods.Params(
+                names=names, only_if_old_data_saved=back and host.name in self.members
+            ),
             STOP_S,
         )
-        self.on_members(StopStaticPods.Params(names=("etcd",), back=back), STOP_S)
+        self.on_members(StopStaticPods.Params(names=("etcd",), only_if_old_data_saved=back), STOP_S)
 
     def start_all(self, revision: int) -> None:
         """Start etcd, then the API servers, then their clients. Each of them needs the one before."""
@@ -133,7 +136,7 @@ class ControlPlaneBuilder(PlanBuilder):
         self.on_first(steps.WaitForQuorum.Params(members=self.members, revision=revision), QUORUM_S)
         self._on_hosts_of((API_SERVER,), lambda _, names: StartStaticPods.Params(names=names), START_S)
         self.add(self.servers[0], gate(self.servers, "api"), GATE_S)
-        api_clients = SERVERS[1:]
+        api_clients = KUBE_COMPONENTS[1:]
         self._on_hosts_of(api_clients, lambda _, names: StartStaticPods.Params(names=names), START_S)
         for params in last_gates(self.servers, self.members):
             self.add(params.control_planes[0], params, GATE_S)
@@ -195,7 +198,7 @@ def _components_mark(params: StepParams) -> str:
 
 def gate(names: Iterable[str], *checks: str) -> HealthGate.Params:
     """Return a health check for these control plane nodes, without a baseline or a version."""
-    return HealthGate.Params(checks=checks, version="", control_planes=tuple(names), lasts_s=0.0, noted="")
+    return HealthGate.Params(checks=checks, version="", control_planes=tuple(names), lasts_s=0.0, baseline_step_id="")
 
 
 def last_gates(servers: Sequence[str], members: Sequence[str]) -> tuple[HealthGate.Params, ...]:
@@ -210,7 +213,7 @@ def initial_cluster(control_planes: Iterable[ControlPlane]) -> str:
     return ",".join(f"{host.member}={host.peer}" for host in control_planes if "etcd" in host.components)
 
 
-def begun(plan: Plan, history: History) -> bool:
+def has_started_etcd(plan: Plan, history: History) -> bool:
     """Return whether etcd was started on the restored data. Until then, a failed restore is undone automatically."""
     return any(step.id in history for step in plan.steps_of(StartStaticPods.Params) if "etcd" in step.params.names)
 
@@ -222,7 +225,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     control_planes, restored = _read_restore_plan(plan)
     build = ControlPlaneBuilder(restored.plan, control_planes, target=restored.target, of_run=run)
     source = next((step.node for step in plan.steps_of(TakeSnapshot.Params)), "")
-    etcd_was_started = begun(plan, history)
+    etcd_was_started = has_started_etcd(plan, history)
     # If no member responded before the restore, the old data may be damaged, so its revision is not raised.
     raises_revision = etcd_was_started and source in {host.name for host in control_planes}
 
@@ -252,8 +255,8 @@ def _copy_old_data(build: ControlPlaneBuilder, restored: steps.StageData.Params,
     file = f"{staging_dir}/{restored.plan}.old.db"
     build.add(source, steps.FetchOldData.Params(file=file), STAGE_S)
     # The copy must overtake the restored data, even if the restore has already added the large margin.
-    restore_added_margin = restored.bump >= RAISED
-    bump = restored.bump + RAISED if restore_added_margin else RAISED
+    restore_added_margin = restored.bump >= LARGE_REVISION_BUMP
+    bump = restored.bump + LARGE_REVISION_BUMP if restore_added_margin else LARGE_REVISION_BUMP
     # Unlike a snapshot, a database file has no trailer with a checksum.
     copy = steps.RaiseRevision.Params(
         file=file, cluster=restored.cluster, token=f"{restored.token}-back", bump=bump, trailer=False

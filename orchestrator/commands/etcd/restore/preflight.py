@@ -1,6 +1,6 @@
 """Find everything that blocks a restore, so that the operator can fix it all at once.
 
-Only hosts with an API server have `etcd_servers`, its flag. A host is `stacked` if it has both etcd's static pod and an
+A host is `stacked` if it has both etcd's static pod and an
 API server. A member is `managed` if it is a static pod or a systemd service.
 """
 
@@ -92,16 +92,16 @@ def _by_hand() -> str:
 
 
 def _is_identified(host: EtcdHost) -> bool:
-    return bool(host.managed and host.data and host.name and host.peer_urls)
+    return bool(host.managed and host.data and host.member_name and host.peer_urls)
 
 
 def _topology_findings(situation: Situation) -> Iterator[Finding]:
     """Check that both etcd and API servers were found."""
     hosts = situation.hosts
     if not situation.member_hosts:
-        text = f"no etcd host was found ({next(iter(hosts.values())).etcd_servers})"
+        text = f"no etcd host was found ({next(iter(hosts.values())).api_server_etcd_urls})"
         yield _forbidden("NoEtcdHost", CLUSTER, text, f"{etcds.LIST_HOSTS_HINT}\nor {_by_hand()}")
-    only_etcd_hosts = all(host.managed and not host.etcd_servers for host in hosts.values())
+    only_etcd_hosts = all(host.managed and not host.api_server_etcd_urls for host in hosts.values())
     if only_etcd_hosts:
         text = f"no API server was found on {', '.join(hosts)}, and a restore has to stop the API servers"
         yield _forbidden("NoApiServer", CLUSTER, text, f"for the control plane, {etcds.LIST_HOSTS_HINT}")
@@ -111,7 +111,7 @@ def _component_findings(host: EtcdHost) -> Iterator[Finding]:
     """Check that the host's components can be stopped and started again."""
     yield from _refusal_as_findings("MissingManifest", host, manifests_to_put_back)
     yield from _refusal_as_findings("ServiceSettings", host, refuse_services)
-    for component in host.loose:
+    for component in host.unmanaged_components:
         text = f"{component} is neither a static pod nor a systemd service"
         yield _forbidden("UnmanagedComponent", host.node, text, _by_hand())
 
@@ -136,7 +136,7 @@ def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
             "RestoreTool", node, f"{node} has no etcdctl, which a restore needs", host.install_hint("etcdctl")
         )
     storage = parse(storage_version or _DEFAULT_STORAGE_VERSION)
-    if storage and host.binary_version and host.binary_version.line < storage.line:
+    if storage and host.binary_version and host.binary_version.major_minor < storage.major_minor:
         text = f"etcd {host.binary_version} cannot read a snapshot with storage version {storage_version}"
         yield _forbidden("NewerSnapshot", node, text, "upgrade the control plane first, or use an older snapshot")
 

@@ -27,8 +27,8 @@ def revision_bump(hosts: Mapping[str, EtcdHost], snapshot: Snapshot, restored_be
     # An etcd that lost its data starts again at revision 1, so its revision says nothing about the clients.
     all_respond = len(live) == len(hosts)
     is_current = all_respond and max(live) == highest
-    # `RAISED` is a much larger margin, for when the last revision is unknown.
-    return highest - snapshot.revision + (MARGIN if is_current else planner.RAISED)
+    # `LARGE_REVISION_BUMP` is a much larger margin, for when the last revision is unknown.
+    return highest - snapshot.revision + (MARGIN if is_current else planner.LARGE_REVISION_BUMP)
 
 
 def highest_restored_revision(app: Connection) -> int:

@@ -68,7 +68,7 @@ class CollectManifests(HostStep):
         manifests: tuple[tuple[str, str, str], ...]  # component, SHA-256 and path of each
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        known = (*facts.manifests, *facts.aside)  # in the kubelet's directory, or moved aside by this run
+        known = (*facts.manifests, *facts.stopped_by_run)  # in the kubelet's directory, or moved aside by this run
         paths = [path for component, _, path in step.params.manifests if component not in known]
         return Needed(f"move {', '.join(paths)} back") if paths else Done("no manifest is missing")
 
@@ -100,7 +100,7 @@ class StageData(HostStep):
     label = "prepare the restored data"
 
     class Params(RestoredMemberParams, frozen=True, kw_only=True):
-        CONFIRMED = True  # the operator must confirm the plan, even for a single node
+        NEEDS_CONFIRMATION = True  # the operator must confirm the plan, even for a single node
 
         file: str  # the decrypted snapshot on this machine
         link: str = ""  # the path in etcd.yaml, if it is a symlink to `data`; plan builders fill it in
@@ -129,7 +129,7 @@ class RaiseRevision(HostStep):
     class Params(StageData.Params, frozen=True):
         """Like `StageData.Params`, for the old database."""
 
-        CONFIRMED = False  # a copy loses no data, so it needs no confirmation
+        NEEDS_CONFIRMATION = False  # a copy loses no data, so it needs no confirmation
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if facts.has_bumped_copy:
@@ -190,7 +190,7 @@ class ForgetOldData(HostStep):
     shell = script(__file__, "delete_old_data.sh")
 
     class Params(HostParams, frozen=True):
-        CONFIRMED = True  # the operator must confirm the plan, even for a single node
+        NEEDS_CONFIRMATION = True  # the operator must confirm the plan, even for a single node
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if not facts.old_data_saved and not facts.deletion_started:
@@ -209,7 +209,7 @@ class WaitForQuorum(Converge):
     label = "wait for all etcd members"
 
     class Params(StepParams, frozen=True):
-        LOCK = "both"  # the run's lock is in the API and on a host's disk
+        LOCK_LOCATION = "both"  # the run's lock is in the API and on a host's disk
 
         members: tuple[str, ...]  # the nodes of the members
         revision: int  # the revision that each member has to reach
@@ -246,7 +246,7 @@ class WaitForQuorum(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Clear the alarms once all members agree. Everything else resolves itself."""
-        run.waiting()
+        run.raise_if_stopping()
         alarm_would_return = facts.quota_used >= MAX_QUOTA_USAGE and all(
             alarm.startswith(NOSPACE) for alarm in facts.alarms
         )
@@ -302,7 +302,7 @@ class CompareStates(Converge):
         file: str  # the file of the restored snapshot
         trailer: bool  # that file ends with its checksum
         snapshot: str  # the name of the restored snapshot
-        shown: tuple[str, ...]  # the arguments that identify it for `etcd diff`
+        diff_args: tuple[str, ...] = msgspec.field(name="shown")  # the arguments that identify it for `etcd diff`
         dead: tuple[str, ...]  # control plane nodes that are permanently gone
 
     class Facts(StepFacts, frozen=True, kw_only=True):

@@ -58,7 +58,7 @@ def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], 
 
 def _diff_command(reader: ClusterReader, comparison: CompareStates.Params, backup_name: str) -> str:
     """Return the command that compares the pre-restore backup with the restored snapshot; "" if one is unknown."""
-    snapshot_args = comparison.shown
+    snapshot_args = comparison.diff_args
     if not snapshot_args:
         return ""
     needs_key = "-i" not in snapshot_args and encrypted_snapshot(reader, comparison.before)

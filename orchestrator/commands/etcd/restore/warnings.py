@@ -36,7 +36,7 @@ def _manifest_warnings(host: EtcdHost) -> Iterator[str]:
             f"{node}: {manifest.component}.yaml is missing; the restore moves it back from {manifest.path}"
             " (cancel if that is an old copy)"
         )
-    for component, candidates in host.absent.items():
+    for component, candidates in host.moved_manifests.items():
         if not candidates:
             yield f"{node}: {component}.yaml is missing and was not found; {component} stays down until you put it back"
 
@@ -45,8 +45,8 @@ def _version_warnings(record: Record | None, hosts: Mapping[str, EtcdHost]) -> l
     """Warn if the snapshot is from another minor version, whose objects the API server may be unable to read."""
     old = parse(record.kubernetes) if record else None
     for name, host in hosts.items():
-        new = host.kubernetes
-        minor_differs = old and new and old.line != new.line
+        new = host.api_server_version
+        minor_differs = old and new and old.major_minor != new.major_minor
         if minor_differs:
             versions = f"the snapshot is from Kubernetes {old}, but {name} runs {new}"
             return [f"{versions}: objects in API versions that {new} does not support will be unreadable"]

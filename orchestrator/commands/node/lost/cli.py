@@ -53,12 +53,14 @@ def lost(
     app = application(common)
     (name,) = NodeSelection(nodes=[node]).resolve(app)
     prepared = losses.prepare(app, name, fenced=fenced, timeout_s=timeout_s)
-    for unmanaged in prepared.gone:  # pods that no controller will recreate
+    for unmanaged in prepared.unmanaged_pods:  # pods that no controller will recreate
         consequence = unmanaged.lost.text
         warn(f"warning: {unmanaged.pod.key}: {unmanaged.why}: {consequence}")
     outcome = perform.run_plan(app, prepared.plan, summary=losses.summary(name, app.cluster_label))
     member = losses.etcd_member(app, name)
-    json_fields = {"lost": {"unmanaged": [each.pod.key for each in prepared.gone], "etcdMember": member or None}}
+    json_fields = {
+        "lost": {"unmanaged": [each.pod.key for each in prepared.unmanaged_pods], "etcdMember": member or None}
+    }
     advice = [losses.etcd_advice(app, member)] if member else []
     if not outcome.exit_code:
         advice += losses.return_advice(app, name)

@@ -21,7 +21,7 @@ class PreparedLoss:
     """The plan, and the pods that will not be recreated."""
 
     plan: Plan
-    gone: tuple[Unmanaged, ...]
+    unmanaged_pods: tuple[Unmanaged, ...]
 
 
 def prepare(app: Connection, name: str, *, fenced: bool, timeout_s: float | None) -> PreparedLoss:

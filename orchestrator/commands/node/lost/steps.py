@@ -41,7 +41,7 @@ class SetOutOfService(Converge):
     class Params(StepParams, frozen=True):
         """`fenced`: the operator says that the machine has no power."""
 
-        CONFIRMED = True  # the step can lose data, so the operator must confirm the plan
+        NEEDS_CONFIRMATION = True  # the step can lose data, so the operator must confirm the plan
 
         fenced: bool = False
 

@@ -85,7 +85,7 @@ def roll_out(request: RolloutRequest, common: Common, ports: RolloutPorts) -> in
     if common.dry_run is not DryRunChoice.NONE:
         return _RolloutCall(rollout, fleet, RecordFile(rollout.key), request, common, ports).preview(risks)
     if line := command_line.process.line:
-        line.notifies_itself = True  # a rollout runs the `on-end` hook and writes its metrics itself
+        line.reports_own_result = True  # a rollout runs the `on-end` hook and writes its metrics itself
     with locked_record(rollout.key) as file:
         was_refused_last_time = line and forget_refusal(line)
         if was_refused_last_time:
@@ -146,9 +146,9 @@ def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tupl
         clusters=clusters,
         stages=fleet.stages,
         command=tuple(args),
-        on=request.on,
+        management_context=request.on,
         # Without directories, so that it is the same in every checkout.
-        request=rollout_key(path.name, Path(fleet_file.name), variables, request.label),
+        portable_key=rollout_key(path.name, Path(fleet_file.name), variables, request.label),
         is_built_in=is_built_in,
     )
     return rollout, describe_risks(commands)
@@ -190,7 +190,7 @@ class _RolloutCall:
         pending = [name for name, run in standing.runs.items() if run.state is RunState.PENDING]
         prepare.refuse_duplicates(self._dry_run_clusters(pending, verbose=True))
         say(output.plan_text(self.rollout, risks))
-        if (hold := self.shared.hold()) and hold.stops:  # it has not been lifted
+        if (hold := self.shared.hold()) and hold.blocks_work:  # it has not been lifted
             say(f"The rollout was {hold}")
         self._show(standing, run=None, state="finished" if self._is_finished() else "needed")
         return 0 if self._is_finished() else WORK_NEEDED
@@ -212,7 +212,7 @@ class _RolloutCall:
         planned = intake.planned_identities(record, rollout, retried_unreadable)
         if new := [name for name in rollout.clusters if name not in planned]:
             intake.record_plans(record, rollout, self._dry_run_and_confirm(new, planned, risks))
-        record.on = rollout.on
+        record.on = rollout.management_context
         intake.approve(record, rollout, self.request.approve, self._owner)
         intake.accept(record, rollout, intake.parse_accepted(self.request.accept))
         self.file.save()
@@ -223,9 +223,9 @@ class _RolloutCall:
 
     def _refuse_other_executor(self) -> None:
         record = self.file.record
-        in_progress = [name for name, each in record.clusters.items() if each.started and not each.finished]
+        in_progress = [name for name, each in record.clusters.items() if each.start_attempted and not each.finished]
         ran_on_this_machine = bool(record.run)
-        if record.on != self.rollout.on and in_progress and ran_on_this_machine:
+        if record.on != self.rollout.management_context and in_progress and ran_on_this_machine:
             how = f"with --on {record.on}" if record.on else "without --on"
             raise Refused(
                 f"the run of {in_progress[0]} was started {how}, and its journal is there", remedy=f"continue {how}"
@@ -318,7 +318,7 @@ class _RolloutCall:
         for row in rows:
             record = records.clusters[row.name]
             record.rollout_state = result.state
-            if row.name not in standing.elsewhere:  # otherwise, the process that owns the run records its state
+            if row.name not in standing.owned_elsewhere:  # otherwise, the process that owns the run records its state
                 record.state = row.state
                 # Records never contain the error of a run, because it may quote a secret.
                 record.why = "" if standing.runs[row.name].why else row.why
@@ -336,7 +336,7 @@ class _RolloutCall:
                 self.rollout, self.file.record, output.RolloutVerdict("refused", err.exit_code, str(err))
             )
             with suppress(OrchestratorError):  # it must not hide `err`
-                readable_with_record = self.shared.seen.keys() & self.file.record.shared.keys()
+                readable_with_record = self.shared.seen.keys() & self.file.record.last_synced.keys()
                 self.shared.exchange(readable_with_record)
 
     def _write_metrics(self, state: str) -> None:

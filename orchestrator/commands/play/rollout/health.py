@@ -59,7 +59,7 @@ class HealthSample:
         """Compare with the cluster before its run. A changed spec is no excuse, as it may be the playbook's work."""
         if baseline is None or self.health is None:
             return []
-        expected = RunScope(changed_nodes=baseline.nodes, accepted=accepted, excuses_deployments=False)
+        expected = RunScope(changed_nodes=baseline.nodes, accepted=accepted, excuses_spec_changes=False)
         return [each.text for each in compare(baseline, self.health, expected) if not each.excuse]
 
     def failure(self, known: Collection[str], accepted: Collection[str], *, ignores_known: bool) -> str:

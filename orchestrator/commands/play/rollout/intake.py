@@ -1,8 +1,4 @@
-"""Bring the records of a rollout in line with its files, and with the operator's flags.
-
-A cluster has two digests: `digest` (recorded as `planned`) covers the input of its dry run, and `change` covers only
-what its steps do.
-"""
+"""Bring the records of a rollout in line with its files, and with the operator's flags."""
 
 from __future__ import annotations
 
@@ -43,17 +39,17 @@ def migrate(records: RolloutRecord, rollout: FleetRollout, home: str, owner: str
     """Fill in the fields that earlier releases did not record. `home` identifies where the journals are."""
     for name, cluster in rollout.clusters.items():
         record = records.clusters.get(name)
-        if record is None or record.change:  # only records without `change` can be that old
+        if record is None or record.steps_digest:  # only records without `steps_digest` can be that old
             continue
         record.first_variables = record.first_variables or variable_digests(cluster, rollout.key)
-        if record.started:
+        if record.start_attempted:
             # The text of a built-in playbook changes with the release, which is not an edit.
-            is_unchanged = record.planned == cluster.digest or rollout.is_built_in
-            record.change = cluster.change if is_unchanged else "unknown"
-            record.target = requested_version(cluster) if is_unchanged else ""
-            record.home = home
+            is_unchanged = record.dry_run_digest == cluster.dry_run_digest or rollout.is_built_in
+            record.steps_digest = cluster.steps_digest if is_unchanged else "unknown"
+            record.target_version = requested_version(cluster) if is_unchanged else ""
+            record.journal_location = home
             record.started_by = owner
-            record.ignores_known = True  # those releases ignored checks that were failing before the run
+            record.ignores_preexisting = True  # those releases ignored checks that were failing before the run
 
 
 def planned_identities(records: RolloutRecord, rollout: FleetRollout, to_replan: Collection[str]) -> dict[str, str]:
@@ -63,21 +59,21 @@ def planned_identities(records: RolloutRecord, rollout: FleetRollout, to_replan:
         record = records.clusters.get(name)
         if record is None:
             continue
-        is_plan_current = record.planned == cluster.digest and name not in to_replan
-        if record.started or is_plan_current:
+        is_plan_current = record.dry_run_digest == cluster.dry_run_digest and name not in to_replan
+        if record.start_attempted or is_plan_current:
             identities[name] = record.identity
     return identities
 
 
 def record_plans(records: RolloutRecord, rollout: FleetRollout, identities: Mapping[str, str]) -> None:
     """Record the clusters that have just had a dry run. They need a new approval."""
-    has_begun = any(record.started or record.attempt > 0 for record in records.clusters.values())
+    has_begun = any(record.start_attempted or record.attempt > 0 for record in records.clusters.values())
     for name, identity in identities.items():
         cluster = rollout.clusters[name]
         is_new = name not in records.clusters
         record = records.clusters.setdefault(name, ClusterRecord(identity=identity))
         record.identity = identity
-        record.planned = cluster.digest
+        record.dry_run_digest = cluster.dry_run_digest
         record.approved_by = ""
         record.refused = ""
         if is_new or not has_begun:
@@ -98,19 +94,19 @@ def accept(records: RolloutRecord, rollout: FleetRollout, accepted: Sequence[str
     for name, cluster in rollout.clusters.items():
         record = records.clusters[name]
         record.accepted = sorted({*record.accepted, *accepted} - {PLAYBOOK_CHANGED})
-        if PLAYBOOK_CHANGED in accepted and record.started:
-            record.change = cluster.change
-            record.proven_by = {}  # its run is no longer compared with what the earlier stages received
+        if PLAYBOOK_CHANGED in accepted and record.start_attempted:
+            record.steps_digest = cluster.steps_digest
+            record.earlier_stages_at_start = {}  # its run is no longer compared with what the earlier stages received
 
 
 def next_attempt(record: ClusterRecord, cluster: RolloutCluster) -> ClusterRecord:
     """Return the record of a cluster that runs the playbook again from its start."""
     return ClusterRecord(
         identity=record.identity,
-        planned=cluster.digest,
+        dry_run_digest=cluster.dry_run_digest,
         attempt=record.attempt + 1,
-        approved_by=record.approved_by if record.change == cluster.change else "",
-        known=record.known,
+        approved_by=record.approved_by if record.steps_digest == cluster.steps_digest else "",
+        preexisting_problems=record.preexisting_problems,
         baseline=record.baseline,
         accepted=record.accepted,
         first_variables=record.first_variables,

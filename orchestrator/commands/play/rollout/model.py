@@ -67,10 +67,12 @@ class RolloutCluster:
     variables: Mapping[str, str]
     window: str  # its own, or else the playbook's
     checks: tuple[HealthCheck, ...]
-    digest: str = ""  # changes if the cluster has to be planned and approved again
-    change: str = ""  # a digest of what its steps do; comments, checks and windows do not count
+    dry_run_digest: str = ""  # changes if the cluster has to be planned and approved again
+    steps_digest: str = ""  # a digest of what its steps do; comments, checks and windows do not count
     environment: Mapping[str, str] = field(default_factory=dict)  # all variables, with their defaults
-    upgrades: Mapping[int, str] = field(default_factory=dict)  # the number of each `upgrade apply` step -> its `to`
+    upgrade_to_by_step: Mapping[int, str] = field(
+        default_factory=dict
+    )  # the number of each `upgrade apply` step -> its `to`
     hooks: tuple[str, ...] = ()
     attempt: int = 0  # how often it was started over
 
@@ -100,8 +102,8 @@ class FleetRollout:
     clusters: Mapping[str, RolloutCluster]
     stages: tuple[FleetStage, ...]
     command: tuple[str, ...]  # the command line that continues it
-    on: str = ""  # the context of the management cluster; "" for this machine
-    request: str = ""  # like the key, but without directories, so it is the same in every checkout
+    management_context: str = ""  # the context of the management cluster; "" for this machine
+    portable_key: str = ""  # like the key, but without directories, so it is the same in every checkout
     is_built_in: bool = False  # its playbook comes with the program
 
 

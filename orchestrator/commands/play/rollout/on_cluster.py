@@ -58,7 +58,7 @@ class JobExecutor:
 
     def states(self) -> Mapping[str, ClusterRun]:
         """Read the Jobs."""
-        listed = self._jobs.objects.listed(self._jobs.path, f"{ROLLOUT_LABEL}={self._rollout_digest}")
+        listed = self._jobs.objects.list_objects(self._jobs.path, f"{ROLLOUT_LABEL}={self._rollout_digest}")
         jobs = {job["metadata"]["name"]: job for job in listed}
         return {
             name.removesuffix(f"-{self._rollout_digest}"): _state_of(name, job_result(job))
@@ -108,7 +108,7 @@ class JobExecutor:
 
     def _remove(self, resource: str, name: str) -> None:
         path = f"{self._jobs.core}/{resource}/{name}"
-        if manifest := self._jobs.objects.found(path):
+        if manifest := self._jobs.objects.get_or_none(path):
             self._jobs.objects.remove(path, manifest["metadata"]["uid"])
 
     def _remove_files(self, name: str) -> None:
@@ -131,18 +131,18 @@ class JobExecutor:
         metadata = {"name": name, "labels": {**cluster_labels, ROLLOUT_LABEL: self._rollout_digest}}
         pvc = {"metadata": {"name": claim, "labels": cluster_labels}, "spec": claim_spec(self._settings.storage_class)}
         # `created` creates an object, unless it exists already.
-        objects.created(f"{core}/persistentvolumeclaims", pvc)
+        objects.create_if_missing(f"{core}/persistentvolumeclaims", pvc)
         settings = self._store_settings(metadata, local)
         files = {"playbook.yaml": read_text(self._rollout.playbook, kind="playbook", remedy="check its path")}
         if not settings.secret:  # without a Secret, the settings files go into the ConfigMap
             files.update(settings.files)
         self._remove("configmaps", name)
-        objects.created(f"{core}/configmaps", {"metadata": metadata, "data": files})
+        objects.create_if_missing(f"{core}/configmaps", {"metadata": metadata, "data": files})
         spec = job_spec(self._pod(name, cluster, identity, settings, "--dry-run" if dry_run else "--yes"))
         if dry_run:
             spec["activeDeadlineSeconds"] = _DRY_RUN_S
         annotations = {CONNECTION_ANNOTATION: _connection_flags(cluster)}
-        objects.created(self._jobs.path, {"metadata": {**metadata, "annotations": annotations}, "spec": spec})
+        objects.create_if_missing(self._jobs.path, {"metadata": {**metadata, "annotations": annotations}, "spec": spec})
 
     def _store_settings(self, metadata: Mapping[str, Any], local: LocalSettings) -> PodSettings:
         """Put the settings into a Secret. Without permission for that, return those that need no Secret."""
@@ -152,7 +152,9 @@ class JobExecutor:
             return settings
         try:
             self._remove("secrets", metadata["name"])
-            self._jobs.objects.created(f"{self._jobs.core}/secrets", {"metadata": metadata, "stringData": data})
+            self._jobs.objects.create_if_missing(
+                f"{self._jobs.core}/secrets", {"metadata": metadata, "stringData": data}
+            )
         except ApiForbidden:
             if local.confidential:  # even with --quiet: the run goes ahead without the user's hooks
                 self._warn_once(

@@ -69,7 +69,7 @@ def plan_text(rollout: FleetRollout, risks: str) -> str:
         )
         for stage in rollout.stages
     )
-    location = f", as Jobs in {rollout.on}" if rollout.on else ""
+    location = f", as Jobs in {rollout.management_context}" if rollout.management_context else ""
     stages = columns(("STAGE", "AT ONCE", "SOAK", "APPROVAL", "CLUSTERS"), rows)
     return "\n".join([f"{rollout.title}{location}{risks}", *stages, "", *_safeguards(rollout)])
 
@@ -93,8 +93,8 @@ def rows_of(rollout: FleetRollout, standing: Standing, records: Mapping[str, Clu
         for name in stage.clusters:
             run = standing.runs[name]
             edit_note = _edit_note(rollout, name, run, records.get(name))
-            if name in standing.unproven:
-                state, why = "unproven", standing.unproven[name]
+            if name in standing.lacking_change:
+                state, why = "unproven", standing.lacking_change[name]
             elif name in standing.unhealthy:
                 state, why = "unhealthy", standing.unhealthy[name]
             elif name in standing.blocked:
@@ -111,11 +111,11 @@ def _edit_note(rollout: FleetRollout, name: str, run: ClusterRun, record: Cluste
     """Say how a failed run gets a fix in the playbook, which `--retry` alone would not use."""
     cluster = rollout.clusters[name]
     can_be_retried = run.state is RunState.FAILED and not run.undone
-    was_edited = record is not None and record.change != cluster.change
+    was_edited = record is not None and record.steps_digest != cluster.steps_digest
     if not (can_be_retried and was_edited):
         return ""
     undo = suggest.orchestrator("undo", run.id, "--abandon", *cluster.entry.flags).plain()
-    remedy = "add --rollout NAME" if rollout.on else f"first run `{undo}`"
+    remedy = "add --rollout NAME" if rollout.management_context else f"first run `{undo}`"
     return f"its run keeps the old playbook; to use your edit, {remedy}"
 
 
@@ -156,12 +156,12 @@ def _retry_hint(clusters: Iterable[str]) -> str:
 
 
 def _unproven(standing: Standing) -> RolloutVerdict | None:
-    if not standing.unproven:
+    if not standing.lacking_change:
         return None
-    hints = [f"to run the playbook there again, {_retry_hint(standing.unproven)}"]
-    if OUTDATED in standing.unproven.values():  # the playbook was edited
+    hints = [f"to run the playbook there again, {_retry_hint(standing.lacking_change)}"]
+    if OUTDATED in standing.lacking_change.values():  # the playbook was edited
         hints.append(f"or revert the edit; if it is harmless, add {accept_flag(PLAYBOOK_CHANGED)}")
-    message = f"no further cluster starts, because the change is not on {names(list(standing.unproven))}"
+    message = f"no further cluster starts, because the change is not on {names(list(standing.lacking_change))}"
     return RolloutVerdict("unproven", Refused.exit_code, message, "\n".join(hints))
 
 
@@ -174,8 +174,8 @@ def _failed(standing: Standing, *, stopped: bool) -> RolloutVerdict | None:
         message = "stopped on request" + (f"; still running: {names(jobs)}" if jobs else "")
         hint = f"the next call continues it; to prevent that: {suggest.orchestrator('hold rollout').plain()}"
         return RolloutVerdict("stopped", Interrupted.exit_code, message, hint)
-    # `blocked` clusters were not allowed to start. By now, `standing.failed` only has refused and killed runs.
-    refused = list(standing.blocked) or [name for name in standing.failed if name not in standing.held]
+    # `blocked` clusters were not allowed to start. By now, `standing.unsuccessful` only has refused and killed runs.
+    refused = list(standing.blocked) or [name for name in standing.unsuccessful if name not in standing.held]
     if refused:
         message = f"the run of {names(refused)} was refused{'' if standing.blocked else ' or killed'}"
         return RolloutVerdict("failed", Refused.exit_code, message, f"fix the cause, then {_AGAIN}")

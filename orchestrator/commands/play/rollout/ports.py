@@ -40,12 +40,12 @@ class MakeExecutor(Protocol):
 
 
 def _executor(rollout: FleetRollout, fleet: Fleet, common: Common, *, quiet: bool) -> RunExecutor:
-    if not rollout.on:  # no management cluster was given with --on
+    if not rollout.management_context:  # no management cluster was given with --on
         flags = inherited_flags(common)
         if common.verbose:
             flags.append("--verbose")
         return LocalExecutor(rollout, flags)
-    settings = ConnectionSettings(str(common.kubeconfig) if common.kubeconfig else None, rollout.on)
+    settings = ConnectionSettings(str(common.kubeconfig) if common.kubeconfig else None, rollout.management_context)
     return JobExecutor(rollout, Connection(settings, NullSink()), fleet.jobs, quiet=quiet)
 
 

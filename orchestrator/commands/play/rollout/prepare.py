@@ -70,10 +70,10 @@ def read_clusters(
             variables=variables,
             window=entry.window or playbook.window,
             checks=checks,
-            digest=digest,
-            change=digest_of(steps, dict(playbook.variables)),
+            dry_run_digest=digest,
+            steps_digest=digest_of(steps, dict(playbook.variables)),
             environment=playbook.variables,
-            upgrades=_upgrades(step_args),
+            upgrade_to_by_step=_upgrades(step_args),
             hooks=_hooks(settings_values(entry.config), step_args.values()),
         )
     if any(arg.startswith("--pause-after") for args in commands for arg in args):

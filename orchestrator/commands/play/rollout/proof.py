@@ -2,8 +2,8 @@
 
 A version or a variable's value is "proven" if a cluster has finished the playbook with it.
 
-In a cluster's record, `target` is the version that its run was to install. `version` and `kubelet` are those of the
-API server and the oldest kubelet after the run. `cluster.upgrades` maps each upgrade step's number to its `to`.
+In a cluster's record, `target_version` is the version that its run was to install. `version` and `kubelet` are those of
+the API server and the oldest kubelet after the run.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ def oldest_kubelet(sample: HealthSample, created_by: float) -> Version | None:
 def why_version_lost(cluster: RolloutCluster, record: ClusterRecord, sample: HealthSample) -> str:
     """Return why a finished cluster no longer runs the version that it was to prove; "" if it does."""
     server = versions.parse(sample.version)
-    proven = versions.parse(record.version or record.target)
+    proven = versions.parse(record.version or record.target_version)
     # After an upgrade, a newer version is also not the one that was tried.
-    must_be_equal = bool(cluster.upgrades and record.version)
+    must_be_equal = bool(cluster.upgrade_to_by_step and record.version)
     is_older = server and proven and server < proven
     is_different = server and proven and server != proven
     if is_older or (must_be_equal and is_different):
-        return f"it runs {server}, not {record.version or record.target}"
+        return f"it runs {server}, not {record.version or record.target_version}"
     kubelet = oldest_kubelet(sample, record.version_at or 0.0)
     proven_kubelet = versions.parse(record.kubelet)
     if kubelet and proven_kubelet and kubelet < proven_kubelet:
@@ -75,7 +75,7 @@ def why_variable_unproven(cluster: RolloutCluster, record: ClusterRecord, finish
 
 def requested_version(cluster: RolloutCluster) -> str:
     """Return the `to` of the last upgrade in the playbook; "" for the next minor version, or without an upgrade."""
-    return cluster.upgrades[max(cluster.upgrades)] if cluster.upgrades else ""
+    return cluster.upgrade_to_by_step[max(cluster.upgrade_to_by_step)] if cluster.upgrade_to_by_step else ""
 
 
 def proven_version(cluster: RolloutCluster, current: str, finished: FinishedClusters) -> Version | None:
@@ -84,7 +84,7 @@ def proven_version(cluster: RolloutCluster, current: str, finished: FinishedClus
     requested = requested_version(cluster)
     wanted = versions.parse(requested)
     running = versions.parse(current)
-    if not cluster.upgrades or running is None:
+    if not cluster.upgrade_to_by_step or running is None:
         return None
     if wanted and not _MINOR_VERSION.fullmatch(requested):  # an exact patch release
         return wanted if wanted in proven else None
@@ -94,7 +94,7 @@ def proven_version(cluster: RolloutCluster, current: str, finished: FinishedClus
         for version in proven:
             if version.minor == minor:
                 # A cluster that already has a later patch release keeps it.
-                is_same_minor = version.line == running.line
+                is_same_minor = version.major_minor == running.major_minor
                 return max(version, running) if is_same_minor else version
     return None
 
@@ -103,7 +103,7 @@ def why_version_unproven(
     cluster: RolloutCluster, record: ClusterRecord, current: str, finished: FinishedClusters
 ) -> str:
     """Return why the cluster would get a version that no earlier stage runs; "" if it would not."""
-    if not cluster.upgrades or not finished or UNPROVEN_VERSION in record.accepted:
+    if not cluster.upgrade_to_by_step or not finished or UNPROVEN_VERSION in record.accepted:
         return ""
     if proven_version(cluster, current, finished):
         return ""
@@ -113,11 +113,15 @@ def why_version_unproven(
 
 def peer_choosing_patch(cluster: RolloutCluster, record: ClusterRecord, peers: Mapping[str, ClusterRecord]) -> str:
     """Return the peer whose unfinished run decides which patch release the cluster gets; "" if it need not wait."""
-    is_exact = bool(record.target) and not _MINOR_VERSION.fullmatch(record.target)
-    if not cluster.upgrades or is_exact or record.started:
+    is_exact = bool(record.target_version) and not _MINOR_VERSION.fullmatch(record.target_version)
+    if not cluster.upgrade_to_by_step or is_exact or record.start_attempted:
         return ""
     for name, peer in peers.items():
-        if peer.started and not peer.finished and peer.target.removeprefix("v") == record.target.removeprefix("v"):
+        if (
+            peer.start_attempted
+            and not peer.finished
+            and peer.target_version.removeprefix("v") == record.target_version.removeprefix("v")
+        ):
             return name
     return ""
 
@@ -126,9 +130,11 @@ def for_run(cluster: RolloutCluster, record: ClusterRecord) -> RolloutCluster:
     """Return the cluster with its attempt, and with its exact version in place of a minor version."""
     requested = requested_version(cluster)
     if requested:
-        steps = [number for number, to in cluster.upgrades.items() if to == requested]
+        steps = [number for number, to in cluster.upgrade_to_by_step.items() if to == requested]
     else:
-        steps = list(cluster.upgrades)[-1:]  # each upgrade goes one minor version further, so pin only the last
-    needs_pin = record.target and record.target != requested
-    pins = {f"step{number}.to": record.target for number in steps} if needs_pin else {}
+        steps = list(cluster.upgrade_to_by_step)[
+            -1:
+        ]  # each upgrade goes one minor version further, so pin only the last
+    needs_pin = record.target_version and record.target_version != requested
+    pins = {f"step{number}.to": record.target_version for number in steps} if needs_pin else {}
     return replace(cluster, variables={**cluster.variables, **pins}, attempt=record.attempt)

@@ -26,14 +26,18 @@ from orchestrator.paths import replace_file
 
 
 class ClusterRecord(msgspec.Struct, kw_only=True):
-    """A cluster that has been planned. Users have these on disk, so never rename a field."""
+    """A cluster that has been planned. Users have these on disk, so never change a stored name."""
 
     identity: str  # the UID of its namespace kube-system
     approved_by: str = ""
-    planned: str = ""  # the digest of what was planned
-    started: bool = False  # a start was attempted, so its run may exist
-    begun: bool = False  # its run is known to exist, which ends the soak of the earlier stages
-    known: list[str] = []  # what was unhealthy before it started, and has not recovered since
+    dry_run_digest: str = msgspec.field(default="", name="planned")  # the digest of what was planned
+    start_attempted: bool = msgspec.field(default=False, name="started")  # a start was attempted, so its run may exist
+    run_exists: bool = msgspec.field(
+        default=False, name="begun"
+    )  # its run is known to exist, which ends the soak of the earlier stages
+    preexisting_problems: list[str] = msgspec.field(
+        default_factory=list, name="known"
+    )  # what was unhealthy before it started, and has not recovered since
     baseline: ClusterHealth | None = None  # from before it started; None if an earlier release started it
     refused: str = ""  # not empty if its last start was refused
     finished: bool = False
@@ -42,22 +46,30 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
     soaked: bool = False  # its soak is over, and its samples no longer count
 
     attempt: int = 0  # how often it was started over
-    home: str = ""  # where the journal of its run is; see `journal_location`
+    journal_location: str = msgspec.field(
+        default="", name="home"
+    )  # where the journal of its run is; see `journal_location`
     started_by: str = ""
     started_at: float = 0.0
     accepted: list[str] = []  # values of `--accept`
-    ignores_known: bool = False  # an earlier release started it, which needed no `--accept` for `known`
+    ignores_preexisting: bool = msgspec.field(
+        default=False, name="ignores_known"
+    )  # an earlier release started it, which needed no `--accept` for `preexisting_problems`
 
     # What it received, and later stages may therefore receive too.
-    change: str = ""  # `RolloutCluster.change` when it started
-    proven_by: dict[str, str] = {}  # each cluster of the earlier stages -> its `proof` at that time
+    steps_digest: str = msgspec.field(default="", name="change")  # `RolloutCluster.steps_digest` when it started
+    earlier_stages_at_start: dict[str, str] = msgspec.field(
+        default_factory=dict, name="proven_by"
+    )  # each cluster of the earlier stages -> its `playbook_and_version` at that time
     first_variables: dict[str, str] = {}  # name -> a digest of its value when the rollout began
-    target: str = ""  # the version that its run was to install, if that was known
+    target_version: str = msgspec.field(
+        default="", name="target"
+    )  # the version that its run was to install, if that was known
     version: str = ""  # of its API server after the run
     kubelet: str = ""  # the oldest one after the run
     version_at: float | None = None
     has_baseline: bool = False  # one was recorded, even if it was too large to store in the cluster
-    lost: str = ""  # why it no longer has the change
+    why_reverted: str = msgspec.field(default="", name="lost")  # why it no longer has the change
 
     # The soak since `healthy_since`.
     samples: int = 0
@@ -75,9 +87,9 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
     notified_refusal: str = msgspec.field(default="", name="told_refusal")
 
     @property
-    def proof(self) -> str:
-        """The playbook and the version that the cluster received, for comparison with `proven_by`."""
-        return f"{self.change} {self.version}"
+    def playbook_and_version(self) -> str:
+        """The playbook and the version that the cluster received, for comparison with `earlier_stages_at_start`."""
+        return f"{self.steps_digest} {self.version}"
 
 
 class RolloutRecord(msgspec.Struct, kw_only=True):
@@ -86,7 +98,9 @@ class RolloutRecord(msgspec.Struct, kw_only=True):
     run: str = ""  # the ID of the rollout's own run
     on: str = ""  # the context of the management cluster; "" if the runs are local
     clusters: dict[str, ClusterRecord] = {}
-    shared: dict[str, ClusterRecord] = {}  # what each cluster had stored when it was last asked
+    last_synced: dict[str, ClusterRecord] = msgspec.field(
+        default_factory=dict, name="shared"
+    )  # what each cluster had stored when it was last asked
     refusal: str = ""  # a digest of the last call's error, if the `on-end` hook knows about it
 
 
@@ -143,7 +157,7 @@ def locked_record(key: str) -> Iterator[RecordFile]:
 
 def journal_location(rollout: FleetRollout) -> str:
     """Return an ID for where the journals are. It is not the host name, because CI caches move between machines."""
-    if rollout.on:
+    if rollout.management_context:
         return "jobs"
     path = rollout_directory(rollout.key) / "home"
     with writable():

@@ -3,8 +3,7 @@
 Each side writes only the fields that it has changed, so an approval on one machine survives a sample on another.
 
 A cluster's `Records` contain operators' holds, and one "mark" for each rollout: a summary plus the compressed
-`ClusterRecord`. A mark only counts if it has the cluster's `identity`, the UID of kube-system. In a record, `home`
-identifies the machine with the run's journal, and `change` is a digest of the playbook's steps.
+`ClusterRecord`. A mark only counts if it has the cluster's `identity`, the UID of kube-system.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from orchestrator.kube.records import Records, RecordStore
 from orchestrator.maintenance.fleet.marks import RolloutMark, marks_in, with_mark
 from orchestrator.maintenance.fleet.model import FleetCluster
 from orchestrator.maintenance.holds.local import local_hold
-from orchestrator.maintenance.holds.model import Hold, hold_of, in_force, latest, with_hold
+from orchestrator.maintenance.holds.model import Hold, blocking_decision, hold_of, latest, with_hold
 from orchestrator.maintenance.verification.facts import ClusterHealth
 
 #: Connects to a cluster, and yields its identity and its records.
@@ -53,12 +52,18 @@ def find_key(rollout: FleetRollout, open_cluster: OpenCluster) -> str:
     def read(name: str) -> list[RolloutMark]:
         cluster = rollout.clusters[name]
         with open_cluster(cluster.entry) as (identity, store):
-            # Unlike the key, `request` is the same in every checkout.
+            # Unlike the key, `portable_key` is the same in every checkout.
             marks = [
-                mark for mark in marks_in(store.read()) if (mark.request, mark.identity) == (rollout.request, identity)
+                mark
+                for mark in marks_in(store.read())
+                if (mark.request, mark.identity) == (rollout.portable_key, identity)
             ]
         # Other steps under the same file name are a new rollout, once the earlier one is finished.
-        return [mark for mark in marks if mark.rollout_state != "finished" or record_in(mark).change == cluster.change]
+        return [
+            mark
+            for mark in marks
+            if mark.rollout_state != "finished" or record_in(mark).steps_digest == cluster.steps_digest
+        ]
 
     for outcome in attempt_all(rollout.clusters, read):
         if outcome.value:
@@ -81,23 +86,25 @@ def merge(base: ClusterRecord | None, ours: ClusterRecord, theirs: ClusterRecord
     `base` is what the cluster had stored at the last exchange.
     """
     base = base or ClusterRecord(identity=ours.identity)
-    marked_as_lost = replace(ours, lost="its record has gone back in time, as after a restore of etcd")
+    marked_as_lost = replace(ours, why_reverted="its record has gone back in time, as after a restore of etcd")
     if theirs is None:
         # A record may only disappear after the rollout has finished, to make room for others.
         must_exist = base.finished and ours.finished and base.rollout_state != "finished"
         return marked_as_lost if must_exist else ours
     if ours.attempt != theirs.attempt:  # one side has started the cluster over
         return max(ours, theirs, key=lambda record: record.attempt)
-    went_back = (base.begun and not theirs.begun) or (base.finished and not theirs.finished)
+    went_back = (base.run_exists and not theirs.run_exists) or (base.finished and not theirs.finished)
     if base.attempt == theirs.attempt and went_back:
         return marked_as_lost if base.finished else ours
     changed = _changes(base, ours)
-    started_elsewhere = theirs.started and theirs.home != ours.home
-    claimed_here = bool(changed.keys() & {"started", "home", "attempt"})
+    started_elsewhere = theirs.start_attempted and theirs.journal_location != ours.journal_location
+    claimed_here = bool(changed.keys() & {"start_attempted", "journal_location", "attempt"})
     if started_elsewhere and claimed_here:
         return theirs  # another machine was faster
     merged = replace(theirs, **changed)
-    if merged.baseline is None and merged.home == ours.home:  # it may have been too large to share
+    if (
+        merged.baseline is None and merged.journal_location == ours.journal_location
+    ):  # it may have been too large to share
         return replace(merged, baseline=ours.baseline)
     return merged
 
@@ -137,12 +144,16 @@ class SharedRecords:
         """Return why a finished cluster no longer has the change, according to its records; "" if it has."""
         record = self._file.record.clusters[name]
         playbook = _playbook_of(self._rollout.key)
-        if hold := in_force(self.seen.get(name, {}), record.run):
+        if hold := blocking_decision(self.seen.get(name, {}), record.run):
             return f"its run was {hold}"
         for mark in self._other_marks(name):
             if _playbook_of(mark.key) == playbook:
                 other = record_in(mark)
-                if other.started and other.started_at > record.started_at and other.change != record.change:
+                if (
+                    other.start_attempted
+                    and other.started_at > record.started_at
+                    and other.steps_digest != record.steps_digest
+                ):
                     return f"rollout {mark.key} has changed it since"
         return ""
 
@@ -167,7 +178,7 @@ class SharedRecords:
         """Write the records that have changed, and pass on a hold that only some clusters know about."""
         record = self._file.record
         hold = self.hold()
-        changed = [name for name in self._rollout.clusters if record.clusters.get(name) != record.shared.get(name)]
+        changed = [name for name in self._rollout.clusters if record.clusters.get(name) != record.last_synced.get(name)]
         unaware = [name for name, records in list(self.seen.items()) if hold_of(records, self._rollout.key) != hold]
         self.exchange({*changed, *unaware} - self.forbidden - self.errors.keys())
 
@@ -175,7 +186,7 @@ class SharedRecords:
         with self._mutex:
             for outcome in attempt_all(names, partial(self._exchange, writes=writes)):
                 self.errors.pop(outcome.item, None)
-                never_shared = outcome.item not in self._file.record.shared
+                never_shared = outcome.item not in self._file.record.last_synced
                 if isinstance(outcome.error, ApiForbidden) and never_shared:
                     self.forbidden.add(outcome.item)
                 elif outcome.error:
@@ -189,7 +200,8 @@ class SharedRecords:
             if ours and ours.identity != identity:
                 why = "its context leads to another cluster than at the start"
                 raise FactUnreadable(
-                    why if ours.started else f"{why}; if it was rebuilt: --retry {name}", remedy="check its context"
+                    why if ours.start_attempted else f"{why}; if it was rebuilt: --retry {name}",
+                    remedy="check its context",
                 )
             if writes:
                 result = self._merge_and_store(name, identity, ours, store)
@@ -206,7 +218,7 @@ class SharedRecords:
                 setattr(live, field, value)
         now_in_cluster = merged if writes else result.theirs
         if now_in_cluster:
-            record.shared[name] = now_in_cluster
+            record.last_synced[name] = now_in_cluster
 
     def _merge_and_store(
         self, name: str, identity: str, ours: ClusterRecord | None, store: RecordStore
@@ -227,7 +239,7 @@ class SharedRecords:
         records = self.seen[name]
         marks = (mark for mark in marks_in(records) if mark.key == self._rollout.key and mark.identity == identity)
         theirs = next(map(record_in, marks), None)
-        base = self._file.record.shared.get(name)
+        base = self._file.record.last_synced.get(name)
         merged = merge(base, ours, theirs) if ours else theirs
         if hold := self.hold():
             records = with_hold(hold, records)
@@ -241,7 +253,7 @@ class SharedRecords:
             packed = zlib.compress(msgspec.json.encode(replace(record, baseline=None)))
         return RolloutMark(
             key=self._rollout.key,
-            request=self._rollout.request,
+            request=self._rollout.portable_key,
             identity=record.identity,
             at=self._wall(),
             rollout_state=record.rollout_state,

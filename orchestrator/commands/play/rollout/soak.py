@@ -83,7 +83,9 @@ class SoakWatch:
     def has_problems(self, stage: FleetStage) -> bool:
         """Return whether a finished cluster was unhealthy in its latest sample, or lacked the current change."""
         standing = self.standing
-        return any(name in standing.unhealthy or name in standing.unproven for name in self._watched(stage.clusters))
+        return any(
+            name in standing.unhealthy or name in standing.lacking_change for name in self._watched(stage.clusters)
+        )
 
     def is_complete(self, stage: FleetStage) -> bool:
         """Return whether all clusters of the stage have finished and soaked, and have no problems."""
@@ -105,13 +107,15 @@ class SoakWatch:
         """Return what is wrong with the nodes and checks, and with the workloads."""
         accepted = accepted_subjects(record.accepted, UNHEALTHY)
         # Whether to excuse the checks that were already failing before the run.
-        ignores_known = record.ignores_known or not self._has_unfinished_clusters()
+        ignores_known = record.ignores_preexisting or not self._has_unfinished_clusters()
         workloads = sample.regressions(record.baseline, accepted)
         # The baseline may have been too large to share with this machine, or this user may not read workloads.
         can_compare = bool(record.baseline and sample.health)
         if record.has_baseline and not can_compare:
             workloads = [f"its workloads cannot be compared here; call the rollout as {record.started_by}"]
-        return sample.failure(record.known, accepted, ignores_known=ignores_known), names(workloads, MAX_PROBLEMS)
+        return sample.failure(record.preexisting_problems, accepted, ignores_known=ignores_known), names(
+            workloads, MAX_PROBLEMS
+        )
 
     def _confirmed_sample(self, name: str) -> HealthSample:
         """Look twice before a workload restarts a soak that has begun: its pod may only be restarting."""
@@ -131,15 +135,15 @@ class SoakWatch:
         cluster = self.rollout.clusters[name]
         standing = self.standing
         standing.unhealthy.pop(name, None)
-        standing.unproven.pop(name, None)
+        standing.lacking_change.pop(name, None)
         if sample.identity and sample.identity != record.identity:
             standing.unhealthy[name] = "its context leads to another cluster than the one that was changed"
             return
-        if why_lost := record.lost or proof.why_version_lost(cluster, record, sample):
-            standing.unproven[name] = why_lost
+        if why_lost := record.why_reverted or proof.why_version_lost(cluster, record, sample):
+            standing.lacking_change[name] = why_lost
             record.soaked = False
-        elif record.change != cluster.change and self._has_unfinished_clusters():
-            standing.unproven[name] = proof.OUTDATED
+        elif record.steps_digest != cluster.steps_digest and self._has_unfinished_clusters():
+            standing.lacking_change[name] = proof.OUTDATED
         if sample.version and not record.version and not why_lost:  # the first sample after the run
             record.version = sample.version
             record.version_at = self.clock.wall()
@@ -149,7 +153,7 @@ class SoakWatch:
         if failure:
             standing.unhealthy[name] = failure
         if not sample.errors:
-            record.known = sample.still_known(record.known)
+            record.preexisting_problems = sample.still_known(record.preexisting_problems)
         if record.soaked:
             return
         if why_lost or failure:

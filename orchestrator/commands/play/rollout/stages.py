@@ -33,7 +33,7 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import OrchestratorError
 from orchestrator.maintenance.fleet.model import FleetStage
-from orchestrator.maintenance.holds.model import CLUSTER, Hold, HoldState, abandoned_playbook, in_force
+from orchestrator.maintenance.holds.model import CLUSTER, Hold, HoldState, abandoned_playbook, blocking_decision
 from orchestrator.maintenance.verification.facts import with_earlier
 
 
@@ -53,7 +53,7 @@ class StageRunner:
     clock: Clock
     stop: Stop
     log: Callable[[str, str], None]  # shows a line about a cluster
-    home: str  # identifies where this process keeps its journals; see `ClusterRecord.home`
+    home: str  # identifies where this process keeps its journals; see `ClusterRecord.journal_location`
     owner: str
     retried: Collection[str] = ()  # the clusters of `--retry`
     _standing: Standing = field(default_factory=lambda: Standing(runs={}))
@@ -112,30 +112,29 @@ class StageRunner:
         reported_runs = self.executor.states()
         for name, cluster in clusters.items():
             # An unfinished run that this round has tried keeps the result that it returned.
-            if name not in standing.tried or self._record(name).finished:
+            if name not in standing.executed_this_round or self._record(name).finished:
                 run_name = proof.for_run(cluster, self._record(name)).run_name
                 standing.runs[name] = self._reconcile_run(name, reported_runs.get(run_name))
         self._save()
 
     def _refresh_hold(self) -> None:
         hold = self.shared.hold()
-        self._standing.hold = hold if hold and hold.stops else None  # a lifted hold stops nothing
+        self._standing.hold = hold if hold and hold.blocks_work else None  # a lifted hold stops nothing
 
     def _reconcile_run(self, name: str, reported: ClusterRun | None) -> ClusterRun:
         """Update the cluster's record with what the executor has `reported`, and return the state of its run."""
         record = self._record(name)
-        self._standing.elsewhere.discard(name)
-        started_elsewhere = record.started and record.home != self.home
+        self._standing.owned_elsewhere.discard(name)
+        started_elsewhere = record.start_attempted and record.journal_location != self.home
         if started_elsewhere and not record.finished:
-            self._standing.elsewhere.add(name)
+            self._standing.owned_elsewhere.add(name)
             self._standing.waiting[name] = f"{record.started_by} has its journal; if that is gone: --retry {name}"
             return ClusterRun(RunState.FAILED if record.state in FAILURES else RunState.RUNNING, record.run, record.why)
         if reported and reported.state is RunState.FINISHED and not record.finished:
             self._record_result(name, reported)
         if record.finished:
             undone = "its run was undone" if reported and reported.undone else ""
-            # `lost` says why the cluster no longer has the change.
-            record.lost = record.lost or self.shared.why_reverted(name) or undone
+            record.why_reverted = record.why_reverted or self.shared.why_reverted(name) or undone
             return ClusterRun(RunState.FINISHED, record.run)
         if abandoned := self._find_abandonment(name, reported):
             return ClusterRun(RunState.FAILED, id=abandoned.subject, why=f"its run was {abandoned}", undone=True)
@@ -152,21 +151,21 @@ class StageRunner:
         """Return the entry in the cluster that says that an operator has given up its run."""
         record = self._record(name)
         in_cluster = self.shared.seen.get(name, {})
-        by_run_id = in_force(in_cluster, reported.id if reported else record.run)
-        is_refused_job = self.rollout.on and reported and reported.state is RunState.REFUSED
+        by_run_id = blocking_decision(in_cluster, reported.id if reported else record.run)
+        is_refused_job = self.rollout.management_context and reported and reported.state is RunState.REFUSED
         # A Job does not report the ID of its run, so search by the time of its start.
         return abandoned_playbook(in_cluster, record.started_at) if is_refused_job else by_run_id
 
     def _record_start(self, name: str, run: ClusterRun) -> None:
         """End the soak of the earlier stages once a cluster really has a run. A refused start does not count."""
         record = self._record(name)
-        if record.begun:
+        if record.run_exists:
             return
         if run.state is RunState.REFUSED:
-            record.started = False
+            record.start_attempted = False
         elif run.id:
-            record.begun = True
-            record.started = True
+            record.run_exists = True
+            record.start_attempted = True
             for stage in self._stages_before(name):
                 for earlier in map(self._record, stage.clusters):
                     earlier.soaked = has_soaked(earlier, stage)
@@ -184,13 +183,13 @@ class StageRunner:
         """Make a cluster pending again, if it lacks the change and has no run that could be resumed."""
         standing = self._standing
         self._soak.take_samples([name])
-        if self._record(name).begun and not self._record(name).finished:
+        if self._record(name).run_exists and not self._record(name).finished:
             self._resample_earlier_stages(name)
-        if name in standing.unproven or name in standing.elsewhere or standing.runs[name].undone:
+        if name in standing.lacking_change or name in standing.owned_elsewhere or standing.runs[name].undone:
             self.file.record.clusters[name] = next_attempt(self._record(name), self.rollout.clusters[name])
-            for reasons in (standing.unproven, standing.unhealthy, standing.waiting):
+            for reasons in (standing.lacking_change, standing.unhealthy, standing.waiting):
                 reasons.pop(name, None)
-            standing.elsewhere.discard(name)
+            standing.owned_elsewhere.discard(name)
             standing.runs[name] = ClusterRun(RunState.PENDING)
 
     # ---- which runs may start -----------------------------------------------------------------------------------
@@ -200,12 +199,12 @@ class StageRunner:
 
         # Again after each round: meanwhile, a window may have opened, or a failure may have been resolved.
         while True:
-            tried_before = len(standing.tried)
-            untried = [name for name in stage.clusters if name not in standing.tried]
+            tried_before = len(standing.executed_this_round)
+            untried = [name for name in stage.clusters if name not in standing.executed_this_round]
             # Existing runs go before pending ones.
             untried.sort(key=lambda name: standing.runs[name].state is RunState.PENDING)
             run_all(untried, lambda name: self._run_if_allowed(stage, name), at_once=stage.parallel)
-            if len(standing.tried) == tried_before:
+            if len(standing.executed_this_round) == tried_before:
                 return
 
     def _run_if_allowed(self, stage: FleetStage, name: str) -> None:
@@ -218,7 +217,7 @@ class StageRunner:
         self._standing.runs[name] = run
         with self._mutex:
             if run.state is RunState.RUNNING:  # it continues in a Job, or in another process
-                self._standing.elsewhere.add(name)
+                self._standing.owned_elsewhere.add(name)
             if self._record(name).attempt == attempt:  # nobody has started the cluster over meanwhile
                 self._record_result(name, run)
             self._refresh()
@@ -227,7 +226,7 @@ class StageRunner:
         """Let an interrupted run continue, or note why not. It skips the queue, as a node may be out of service."""
         run = self._standing.runs[name]
         self._note_cluster_hold(name)
-        if self._is_stopped_by_operator(name) or name in self._standing.elsewhere or run.undone:
+        if self._is_stopped_by_operator(name) or name in self._standing.owned_elsewhere or run.undone:
             return False
         if run.state is RunState.STOPPED or (run.state is RunState.FAILED and name in self.retried):
             return self._resample_earlier_stages(name)
@@ -248,9 +247,9 @@ class StageRunner:
                 if not has_soaked(record, stage) or other in standing.unhealthy:
                     standing.waiting[name] = f"waits for {other}"
                     return False
-                received_at_start = self._record(name).proven_by.get(other, record.proof)
-                if received_at_start != record.proof:
-                    standing.unproven[name] = f"its run has another playbook or version than {other} has now"
+                received_at_start = self._record(name).earlier_stages_at_start.get(other, record.playbook_and_version)
+                if received_at_start != record.playbook_and_version:
+                    standing.lacking_change[name] = f"its run has another playbook or version than {other} has now"
                     return False
         if why := self._why_earlier_records_unreadable(name):
             standing.blocked[name] = why
@@ -284,7 +283,7 @@ class StageRunner:
             standing.to_approve = stage.name
         elif closed := self._why_window_closed(cluster):
             standing.waiting[name] = closed
-        elif not record.begun and (why := self._prepare_start(stage, name)):
+        elif not record.run_exists and (why := self._prepare_start(stage, name)):
             standing.blocked[name] = why
         elif chooser := proof.peer_choosing_patch(cluster, record, peers):
             standing.waiting[name] = f"waits for {chooser}, to get the same patch release"
@@ -293,7 +292,7 @@ class StageRunner:
         return False
 
     def _cluster_hold(self, name: str) -> Hold | None:
-        return in_force(self.shared.seen.get(name, {}), CLUSTER)
+        return blocking_decision(self.shared.seen.get(name, {}), CLUSTER)
 
     def _note_cluster_hold(self, name: str) -> None:
         hold = self._cluster_hold(name)
@@ -312,10 +311,10 @@ class StageRunner:
         # A cluster that starts over must not wait for the later stages, which are waiting for it.
         starts_over = self._record(name).attempt > 0
         others = set(stage.clusters if starts_over else runs)
-        if standing.elsewhere & others or any(runs[other].state is RunState.FAILED for other in others):
+        if standing.owned_elsewhere & others or any(runs[other].state is RunState.FAILED for other in others):
             return True
-        # `standing.failed` includes refused and stopped runs, which only block new runs in their own stage.
-        return runs[name].state is RunState.PENDING and any(other in stage.clusters for other in standing.failed)
+        # `standing.unsuccessful` includes refused and stopped runs, which only block new runs in their own stage.
+        return runs[name].state is RunState.PENDING and any(other in stage.clusters for other in standing.unsuccessful)
 
     def _sample_predecessors(self, stage: FleetStage, name: str) -> bool:
         """Sample the earlier stages, and the finished clusters of this one. Return False at the first obstacle."""
@@ -326,7 +325,7 @@ class StageRunner:
         self._soak.take_samples(stage.clusters)
         if self._soak.has_problems(stage):
             return False
-        if self._record(name).begun:
+        if self._record(name).run_exists:
             return self._resample_earlier_stages(name)
         if why := self._why_earlier_records_unreadable(name):
             self._standing.blocked[name] = why
@@ -360,9 +359,11 @@ class StageRunner:
         exact = proof.proven_version(cluster, sample.version, earlier)
         if exact is None:
             exact = proof.proven_version(cluster, sample.version, peers)
-        record.target = str(exact).removeprefix("v") if exact else proof.requested_version(cluster)
-        record.change = cluster.change
-        record.proven_by = {other.name: other_record.proof for other, other_record in earlier}
+        record.target_version = str(exact).removeprefix("v") if exact else proof.requested_version(cluster)
+        record.steps_digest = cluster.steps_digest
+        record.earlier_stages_at_start = {
+            other.name: other_record.playbook_and_version for other, other_record in earlier
+        }
         record.started_at = self.clock.wall()
         self._record_baseline(name, sample)
         return ""
@@ -371,7 +372,7 @@ class StageRunner:
         """Record the cluster's health before its run, for comparison during the soak."""
         record = self._record(name)
         if record.attempt == 0:  # otherwise, what the first attempt broke still counts
-            record.known = sample.keys_before_run()
+            record.preexisting_problems = sample.keys_before_run()
             record.baseline = self.shared.unrepaired_baseline(name)
         if sample.health:
             health = with_earlier(sample.health, record.baseline) if record.baseline else sample.health
@@ -383,8 +384,8 @@ class StageRunner:
         standing = self._standing
         record = self._record(name)
         attempt = record.attempt
-        record.started = True
-        record.home = self.home
+        record.start_attempted = True
+        record.journal_location = self.home
         record.started_by = self.owner
         record.state = record.rollout_state = RunState.RUNNING.value
         record.why = ""
@@ -397,16 +398,16 @@ class StageRunner:
         is_earlier_reverted = any(
             not self._record(other).finished or self.shared.why_reverted(other) for other in had_finished
         )
-        is_claimed_elsewhere = (record.home, record.attempt) != (self.home, attempt)
+        is_claimed_elsewhere = (record.journal_location, record.attempt) != (self.home, attempt)
         if is_claimed_elsewhere:
             standing.runs[name] = self._reconcile_run(name, reported=None)
             return False
-        if name in self.shared.errors and not record.begun:  # a run that has begun may be what repairs the API
+        if name in self.shared.errors and not record.run_exists:  # a run that has begun may be what repairs the API
             standing.blocked[name] = self.shared.errors[name]
         if is_earlier_reverted or not self._confirm_claim(name):
-            record.started = record.begun  # withdraw the claim, unless a run exists
+            record.start_attempted = record.run_exists  # withdraw the claim, unless a run exists
             return False
-        standing.tried.add(name)
+        standing.executed_this_round.add(name)
         standing.waiting.pop(name, None)
         if standing.runs[name].state is RunState.STOPPED:  # no longer a reason to hold up the others
             standing.runs[name] = ClusterRun(RunState.RUNNING)

@@ -17,17 +17,21 @@ class Standing:
 
     runs: dict[str, ClusterRun]  # by cluster
     unhealthy: dict[str, str] = field(default_factory=dict)  # cluster -> why
-    unproven: dict[str, str] = field(default_factory=dict)  # finished cluster -> why it lacks the current change
+    lacking_change: dict[str, str] = field(default_factory=dict)  # finished cluster -> why it lacks the current change
     blocked: dict[str, str] = field(default_factory=dict)  # cluster -> why it must not start
     hold: Hold | None = None  # if the rollout is held or abandoned
     held: set[str] = field(default_factory=set)  # the clusters whose own maintenance is on hold
     waiting: dict[str, str] = field(default_factory=dict)  # cluster -> for what
     to_approve: str = ""  # the stage that only waits for approval
     finished: bool = False
-    tried: set[str] = field(default_factory=set)  # the clusters whose runs were started, resumed or attached to
-    elsewhere: set[str] = field(default_factory=set)  # the clusters whose runs belong to another process or machine
+    executed_this_round: set[str] = field(
+        default_factory=set
+    )  # the clusters whose runs were started, resumed or attached to
+    owned_elsewhere: set[str] = field(
+        default_factory=set
+    )  # the clusters whose runs belong to another process or machine
 
     @property
-    def failed(self) -> list[str]:
+    def unsuccessful(self) -> list[str]:
         """The clusters that keep others from starting."""
         return [name for name, run in self.runs.items() if run.state in FAILURES]

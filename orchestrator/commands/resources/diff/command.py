@@ -17,7 +17,7 @@ from orchestrator.commands.resources.export.selection import ExportSelection
 from orchestrator.errors import ApiError, BadUsage
 from orchestrator.maintenance.exports.compare import LEFT_OUT as VALUES_LEFT_OUT
 from orchestrator.maintenance.exports.compare import Difference, ObjectKey, compare, implied_namespaces, key_of
-from orchestrator.maintenance.exports.layout import ENCRYPTED, LEFT_OUT, parse_path
+from orchestrator.maintenance.exports.layout import ENCRYPTED_SECRET_SUFFIX, OMITTED_SECRET_SUFFIX, parse_path
 from orchestrator.maintenance.exports.read_export import Export, read_export
 from orchestrator.output.text import count
 
@@ -90,8 +90,8 @@ def _objects(source: Export) -> Iterator[dict[str, Any]]:
             yield exported.manifest
         ref = parse_path(path)
         # These suffixes mark a Secret whose values were omitted or encrypted.
-        if ref and path.endswith((LEFT_OUT, ENCRYPTED)):
-            if path.endswith(LEFT_OUT):
+        if ref and path.endswith((OMITTED_SECRET_SUFFIX, ENCRYPTED_SECRET_SUFFIX)):
+            if path.endswith(OMITTED_SECRET_SUFFIX):
                 outline = yaml.safe_load(content)
             else:
                 outline = {"encrypted": source.index.get("encrypted", {}).get(path)}

@@ -20,7 +20,7 @@ from orchestrator.commands.resources.export.store import export_to
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.backup_store.encryption import encryptor
-from orchestrator.maintenance.backup_store.keys import check_recipients
+from orchestrator.maintenance.backup_store.keys import resolve_recipients
 
 
 @command(
@@ -78,7 +78,7 @@ def export(
     _check_flags(target, selector)
     encrypts_secrets = secrets is exports.SecretValues.ENCRYPTED
     stores_archive = target is None
-    recipients = check_recipients(recipient or ()) if encrypts_secrets or stores_archive else ()
+    recipients = resolve_recipients(recipient or ()) if encrypts_secrets or stores_archive else ()
     if encrypts_secrets and not recipients:
         raise BadUsage(
             "--secrets=encrypted requires --recipient", remedy="add --recipient with an age or SSH public key"

@@ -1,7 +1,6 @@
 """Read all objects of a cluster, and write each to its own file.
 
-The index is the file that describes an export. `writer.former` is the index of the export that the target directory
-already contains; it is empty if there is none.
+The index is the file that describes an export.
 """
 
 from __future__ import annotations
@@ -24,10 +23,10 @@ from orchestrator.commands.resources.export.selection import ExportSelection, ch
 from orchestrator.engine.parallel import TaskFailed, Workers
 from orchestrator.errors import ApiError, ApiForbidden, BadUsage
 from orchestrator.kube.discovery import ResourceType, discover
-from orchestrator.kube.manifests import applicable, created_again
+from orchestrator.kube.manifests import applicable, is_recreated_by_kubernetes
 from orchestrator.kube.objects import ApiObjects, is_refusal
 from orchestrator.maintenance.exports.files import ExportWriter, as_file
-from orchestrator.maintenance.exports.layout import ENCRYPTED, LEFT_OUT, ObjectPath, path_of
+from orchestrator.maintenance.exports.layout import ENCRYPTED_SECRET_SUFFIX, OMITTED_SECRET_SUFFIX, ObjectPath, path_of
 
 #: How many kinds are read in parallel. More would only wait for the interpreter, and hold more pages in memory.
 AT_ONCE = 4
@@ -114,7 +113,7 @@ def export(app: Connection, options: ExportOptions) -> Exported:
         # A kind that cannot be read now keeps its index entry and its files from the previous export.
         retained_kinds = [
             kind
-            for kind in writer.former.get("kinds", ())
+            for kind in writer.previous_index.get("kinds", ())
             if coverage.is_unread(kind["resource"], group=kind["apiVersion"].rpartition("/")[0])
         ]
         index = _index(options, tallies, unread, retained_kinds)
@@ -134,13 +133,13 @@ def export(app: Connection, options: ExportOptions) -> Exported:
 def _check_former_export(writer: ExportWriter, options: ExportOptions) -> None:
     """Refuse a directory in which this export would delete other objects, or the only copy of Secret values."""
     # Kinds can be excluded later, such as those of an API that is down.
-    former = writer.former.get("selection")
+    former = writer.previous_index.get("selection")
     if former is not None and _without_exclusions(former) != _without_exclusions(selection_of(options)):
         raise BadUsage(
             f"{options.target} contains an export with a different selection: {_as_flags(former) or 'all objects'}",
             remedy="use the same selection, or a new directory",
         )
-    secrets = writer.former.get("secrets", SecretValues.OMIT)
+    secrets = writer.previous_index.get("secrets", SecretValues.OMIT)
     if options.secrets is SecretValues.OMIT and secrets != SecretValues.OMIT:
         raise BadUsage(
             f"{options.target} contains Secret values, which this export would delete",
@@ -165,7 +164,7 @@ def _check_namespaces(reader: ApiObjects, namespaces: tuple[str, ...]) -> None:
     """Refuse a namespace that does not exist: its lists would be empty. Not everybody may read namespaces."""
     for name in namespaces:
         with suppress(ApiForbidden):
-            if not reader.found(f"/api/v1/namespaces/{quote(name, safe='')}"):
+            if not reader.get_or_none(f"/api/v1/namespaces/{quote(name, safe='')}"):
                 raise BadUsage(f'namespace "{name}" not found', remedy=suggest.kubectl("get namespaces"))
 
 
@@ -259,7 +258,7 @@ class _Exporter:
             if resource_type.namespaced:
                 yield from self._reader.pages(resource_type.path(name), query)
             # With --namespace, the only cluster-scoped kind that is exported is Namespace itself.
-            elif namespace := self._reader.found(resource_type.path(name=name)):
+            elif namespace := self._reader.get_or_none(resource_type.path(name=name)):
                 yield [namespace]
 
     def _write(self, live_object: dict[str, Any], tally: _Tally) -> None:
@@ -267,7 +266,7 @@ class _Exporter:
         resource_type = tally.resource_type
         metadata = live_object["metadata"]
         options = self._options
-        if not options.raw and created_again(live_object):
+        if not options.raw and is_recreated_by_kubernetes(live_object):
             tally.created_again += 1
             return
         ref = ObjectPath(metadata.get("namespace", ""), resource_type.name, resource_type.group, metadata["name"])
@@ -276,9 +275,9 @@ class _Exporter:
             tally.secrets_left_out += 1
             secret_type = json.dumps(live_object.get("type", ""))
             keys = json.dumps(sorted(live_object.get("data") or ()))
-            self._writer.add(path_of(ref, LEFT_OUT), f"type: {secret_type}\nkeys: {keys}\n".encode())
+            self._writer.add(path_of(ref, OMITTED_SECRET_SUFFIX), f"type: {secret_type}\nkeys: {keys}\n".encode())
         elif resource_type.full_name == "secrets" and options.secrets is SecretValues.ENCRYPTED:
-            self._write_encrypted(live_object, path_of(ref, ENCRYPTED), tally)
+            self._write_encrypted(live_object, path_of(ref, ENCRYPTED_SECRET_SUFFIX), tally)
         else:
             self._writer.add(path_of(ref), self._content(live_object))
 
@@ -288,12 +287,12 @@ class _Exporter:
         inputs = [metadata.get("uid"), metadata.get("resourceVersion"), self._options.recipients, self._options.raw]
         fingerprint = hashlib.sha256(json.dumps(inputs).encode()).hexdigest()[:32]
         tally.encrypted[path] = fingerprint
-        is_unchanged = self._writer.former.get("encrypted", {}).get(path) == fingerprint
-        old_ciphertext = self._writer.former_content(path) if is_unchanged else None
+        is_unchanged = self._writer.previous_index.get("encrypted", {}).get(path) == fingerprint
+        old_ciphertext = self._writer.prepare_path_and_read_previous(path) if is_unchanged else None
         self._writer.add(path, old_ciphertext or self._options.encrypt(self._content(secret)))
 
     def _content(self, live_object: dict[str, Any]) -> bytes:
         if self._options.raw:
             return as_file(live_object, facts={})
         cleaned = applicable(live_object)
-        return as_file(cleaned.manifest, cleaned.facts)
+        return as_file(cleaned.manifest, cleaned.restore_metadata)

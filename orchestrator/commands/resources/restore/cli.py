@@ -76,7 +76,7 @@ def restore(
         options = restores.ResourceRestoreOptions(
             source=path,
             selection=selection,
-            names=new_names,
+            namespace_renames=new_names,
             existing=existing,
             decrypt=decryptor(path, identity) if identity else None,
         )

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from orchestrator.kube.discovery import ResourceType, discover
-from orchestrator.kube.manifests import created_again
+from orchestrator.kube.manifests import is_recreated_by_kubernetes
 from orchestrator.kube.objects import ApiObjects
 
 _METADATA = ("uid", "deletionTimestamp", "finalizers")
@@ -107,7 +107,7 @@ class TargetCluster:
             dependents = {}
             for item in self._all_objects(namespace):
                 for owner in item["metadata"].get("ownerReferences") or ():
-                    if not created_again(item):
+                    if not is_recreated_by_kubernetes(item):
                         dependents[owner["uid"]] = f"{item['kind']} {item['metadata']['name']}"
             self._dependents[namespace] = dependents
         return self._dependents[namespace]

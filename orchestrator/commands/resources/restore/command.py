@@ -50,9 +50,14 @@ from orchestrator.engine.plan import Plan
 from orchestrator.engine.runs import durations, plan_name
 from orchestrator.errors import ApiForbidden, BadUsage, Refused
 from orchestrator.kube.discovery import ResourceType
-from orchestrator.kube.manifests import LAST_APPLIED, applicable, created_again
+from orchestrator.kube.manifests import LAST_APPLIED, applicable, is_recreated_by_kubernetes
 from orchestrator.kube.objects import ApiObjects
-from orchestrator.maintenance.exports.layout import ENCRYPTED, LEFT_OUT, ObjectPath, parse_path
+from orchestrator.maintenance.exports.layout import (
+    ENCRYPTED_SECRET_SUFFIX,
+    OMITTED_SECRET_SUFFIX,
+    ObjectPath,
+    parse_path,
+)
 from orchestrator.maintenance.exports.read_export import Export, ExportedObject, read_export
 from orchestrator.output.text import count
 from orchestrator.text import names
@@ -83,7 +88,7 @@ class ResourceRestoreOptions:
 
     source: Path
     selection: RestoreSelection = field(default_factory=RestoreSelection)
-    names: Mapping[str, str] = field(default_factory=dict)  # --rename: old namespace -> new namespace
+    namespace_renames: Mapping[str, str] = field(default_factory=dict)  # --rename: old namespace -> new namespace
     existing: Existing = Existing.SKIP
     decrypt: Callable[[bytes], bytes] | None = None  # for encrypted Secrets
 
@@ -100,7 +105,7 @@ class Prepared:
 
 def prepare(app: Connection, options: ResourceRestoreOptions) -> Prepared:
     """Check every object, and plan the restore. Nothing is changed in the cluster."""
-    for old, new in options.names.items():
+    for old, new in options.namespace_renames.items():
         if not _NAMESPACE.fullmatch(new):
             raise BadUsage(f"--rename={old}={new}: invalid namespace name", remedy="use only a-z, 0-9 and -")
     api = ApiObjects(app.session, app.clock, app.sink, retry_timeout_s=app.settings.retry_timeout_s)
@@ -253,7 +258,7 @@ class _Preparation:
             yield f"converting {count(number, 'object')}: {versions}"
         if self.unvalidated_count:
             yield f"{count(self.unvalidated_count, 'object')} could not be validated in advance"
-        if self.options.names:
+        if self.options.namespace_renames:
             yield "in renamed namespaces, Services get new IPs and node ports, and PVCs get new volumes"
 
     def _nothing_to_restore_error(self) -> BadUsage:
@@ -283,7 +288,7 @@ class _Preparation:
                     restored = self._is_restored(self.cluster.kind_of(exported.manifest), namespace="")
                     with self._reporting_type_errors(exported):
                         self.cluster.add_kinds(exported.manifest, self.export.index, restored=restored)
-            is_encrypted_or_omitted_secret = path.endswith((ENCRYPTED, LEFT_OUT))
+            is_encrypted_or_omitted_secret = path.endswith((ENCRYPTED_SECRET_SUFFIX, OMITTED_SECRET_SUFFIX))
             if is_encrypted_or_omitted_secret and (ref := parse_path(path)):
                 self._register_secret_file(path, ref)
 
@@ -293,8 +298,8 @@ class _Preparation:
         self.export_kinds[resource.full_name] = resource
         if not self._is_restored(resource, ref.namespace):
             return
-        if path.endswith(LEFT_OUT):
-            namespace = self.options.names.get(ref.namespace, ref.namespace)
+        if path.endswith(OMITTED_SECRET_SUFFIX):
+            namespace = self.options.namespace_renames.get(ref.namespace, ref.namespace)
             self.secrets_without_values.append(f"{ref.namespace}/{ref.name}")
             if ref.name not in self.cluster.existing_metadata(resource, namespace):
                 self.notes.report_missing(f"secrets {namespace}/{ref.name}", "exported without its values")
@@ -312,11 +317,11 @@ class _Preparation:
             with self._reporting_type_errors(exported):
                 is_raw = "uid" in exported.manifest["metadata"]
                 # Unlike a normal export, a raw one includes the objects that Kubernetes recreates.
-                if is_raw and created_again(exported.manifest):
+                if is_raw and is_recreated_by_kubernetes(exported.manifest):
                     continue
                 cleaned = applicable(exported.manifest)
                 origin = self._origin(exported.manifest)
-            facts = {**cleaned.facts, **exported.facts, "origin": origin}
+            facts = {**cleaned.restore_metadata, **exported.facts, "origin": origin}
             resource = self.cluster.kind_of(cleaned.manifest)
             manifest = self._with_default_namespace(resource, cleaned.manifest)
             namespace = _namespace_of(resource, manifest)
@@ -334,7 +339,7 @@ class _Preparation:
                 self.records.report(Result(BEFORE_RUN, _title(resource, manifest), "left out", f"part of {category}"))
                 continue
             with self._reporting_type_errors(exported):
-                manifest = rename(manifest, self.options.names)
+                manifest = rename(manifest, self.options.namespace_renames)
             yield _SelectedObject(resource, manifest, facts, exported.path)
 
     def _with_default_namespace(self, resource: ResourceType, manifest: Mapping[str, Any]) -> dict[str, Any]:
@@ -347,8 +352,8 @@ class _Preparation:
 
     def _remember_namespace(self, name: str, manifest: Mapping[str, Any]) -> None:
         """Keep the manifest of a Namespace. Even if it is not selected, objects in it may be."""
-        new_name = self.options.names.get(name, name)
-        self.namespace_manifests[new_name] = rename(manifest, self.options.names)
+        new_name = self.options.namespace_renames.get(name, name)
+        self.namespace_manifests[new_name] = rename(manifest, self.options.namespace_renames)
 
     def _origin(self, manifest: Mapping[str, Any]) -> str | None:
         """Return `same` or `other` for the cluster that an object comes from; None if it is handwritten."""
@@ -394,7 +399,7 @@ class _Preparation:
         self._report_missing_classes()
         check_names(
             self.options.selection,
-            renamed=self.options.names,
+            renamed=self.options.namespace_renames,
             namespaces=self.export_namespaces,
             kinds=tuple(self.export_kinds.values()),
             served=tuple(self.cluster.kinds.values()),
@@ -438,7 +443,9 @@ class _Preparation:
         namespace = metadata.get("namespace", "")
         title = _title(resource, manifest)
         if title in self.file_by_title:
-            remedy = "choose another name with --rename" if self.options.names else "remove one of its files"
+            remedy = (
+                "choose another name with --rename" if self.options.namespace_renames else "remove one of its files"
+            )
             files = " and ".join(map(self.export.name_of, (self.file_by_title[title], file)))
             raise BadUsage(f"{title} would be restored twice, from {files}", remedy=remedy)
         self.file_by_title[title] = file
@@ -510,7 +517,7 @@ class _Preparation:
             storage = None
         for entry in claims:
             if entry.existed:
-                if why := why_unbound(self.api.found(entry.path) or {}, storage):
+                if why := why_unbound(self.api.get_or_none(entry.path) or {}, storage):
                     self.notes.add("existing PVCs without a volume", f"{entry.title} ({why})")
                     self.notes.report_missing(entry.title, f"the PVC has no volume: {why}")
                 yield entry
@@ -535,7 +542,11 @@ class _Preparation:
             self.notes.add("PVCs that get a new, empty volume", f"{claim.title} ({outcome.why_lost})")
         volume = f"/api/v1/persistentvolumes/{outcome.volume}" if outcome.volume else ""
         return structs.replace(
-            claim, manifest=manifest, volume=volume, released_by=outcome.released_by, pending=outcome.why_pending
+            claim,
+            manifest=manifest,
+            volume_path=volume,
+            deleted_claim_uid=outcome.deleted_claim_uid,
+            why_pending=outcome.why_pending,
         )
 
     def _report_missing_classes(self) -> None:

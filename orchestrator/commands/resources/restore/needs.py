@@ -25,7 +25,7 @@ class ClaimOutcome:
     """What happens to a restored PVC."""
 
     volume: str = ""  # the volume that it had before, with its data
-    released_by: str = ""  # the UID of the deleted claim that the volume still has
+    deleted_claim_uid: str = ""  # the UID of the deleted claim that the volume still has
     why_lost: str = ""  # why it does not get the volume that it had before
     why_pending: str = ""  # why it gets no volume at all
 
@@ -54,7 +54,7 @@ def choose_volume(claim: Mapping[str, Any], storage: Storage | None) -> ClaimOut
         volume = storage.volumes.get(name)
         why_lost = _why_lost(name, volume, claim["metadata"])
         if volume and not why_lost:
-            return ClaimOutcome(volume=name, released_by=(volume["spec"].get("claimRef") or {}).get("uid", ""))
+            return ClaimOutcome(volume=name, deleted_claim_uid=(volume["spec"].get("claimRef") or {}).get("uid", ""))
     return ClaimOutcome(why_lost=why_lost, why_pending=_why_pending(spec, storage))
 
 
@@ -66,7 +66,7 @@ def why_unbound(claim: Mapping[str, Any], storage: Storage | None) -> str:
     if phase != "Pending":
         return ""
     outcome = choose_volume(claim, storage)
-    if outcome.released_by and outcome.released_by != claim["metadata"]["uid"]:
+    if outcome.deleted_claim_uid and outcome.deleted_claim_uid != claim["metadata"]["uid"]:
         return f"volume {outcome.volume} is still bound to a deleted PVC{_RECREATE_HINT}"
     return f"{outcome.why_lost}{_RECREATE_HINT}" if outcome.why_lost else outcome.why_pending
 

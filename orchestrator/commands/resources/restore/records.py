@@ -37,9 +37,11 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     uid: str = ""  # of the object that existed before the run; "" if there was none
     owners: tuple[Owner, ...] = ()
     managers: tuple[dict[str, Any], ...] = ()  # the `managedFields` of tools that use Server-Side Apply
-    volume: str = ""  # for a PVC: the API path of the PV that it gets back
-    released_by: str = ""  # the UID of the deleted PVC in that PV's claimRef
-    pending: str = ""  # why a PVC gets no volume
+    volume_path: str = msgspec.field(default="", name="volume")  # for a PVC: the API path of the PV that it gets back
+    deleted_claim_uid: str = msgspec.field(
+        default="", name="released_by"
+    )  # the UID of the deleted PVC in that PV's claimRef
+    why_pending: str = msgspec.field(default="", name="pending")  # why a PVC gets no volume
 
     @property
     def existed(self) -> bool:

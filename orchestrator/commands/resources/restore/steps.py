@@ -1,7 +1,7 @@
 """Steps of a restore: apply the objects of a wave, then set their owners and delete the copies on this machine.
 
-These steps run on no node: `step.node` is the name of their wave. `run.waiting()` marks a point at which the run can
-safely be interrupted.
+These steps run on no node: `step.node` is the name of their wave. `run.raise_if_stopping()` marks a point at which the
+run can safely be interrupted.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class ApplyObjects(Converge):
     class Params(StepParams, frozen=True):
         """The objects of one wave. Their copies are on this machine, because they may contain Secret values."""
 
-        CONFIRMED = True  # the step can lose data, so the user has to confirm the plan
+        NEEDS_CONFIRMATION = True  # the step can lose data, so the user has to confirm the plan
         ON_NODE = False
 
         objects: int
@@ -117,7 +117,7 @@ class _WaveApplier:
         """Restore the objects in batches, and return those that are rejected."""
         rejections = []
         while batch := list(islice(entries, _BATCH)):
-            self._run.waiting()
+            self._run.raise_if_stopping()
             for outcome in self._throttle.attempt_all(batch, self._restore):
                 if isinstance(outcome.error, ApiError) and is_refusal(outcome.error):
                     rejections.append(_Rejection(outcome.item, outcome.error))
@@ -162,10 +162,10 @@ def restore_object(api: ApiObjects, entry: Entry, existing: str) -> str:
     """
     if entry.existed and existing == "recreate":
         api.remove(entry.path, entry.uid)
-        live = api.found(entry.path)
+        live = api.get_or_none(entry.path)
         if live and live["metadata"]["uid"] == entry.uid:
             raise _retry_later(entry, "it is still being deleted")
-    if entry.released_by:  # the UID of a deleted PVC, to which this PVC's volume is still bound
+    if entry.deleted_claim_uid:  # the UID of a deleted PVC, to which this PVC's volume is still bound
         _free_volume(api, entry)
     is_update = entry.existed and existing == "update"
     # A write takes the fields from their managers, which could neither change nor remove them without a conflict.
@@ -188,17 +188,19 @@ def restore_object(api: ApiObjects, entry: Entry, existing: str) -> str:
 
 def _read_section(api: ApiObjects, entry: Entry, name: str) -> dict[str, Any]:
     """Read a top-level field of the object in the cluster; empty if either does not exist."""
-    live = api.found(entry.path) or {}
+    live = api.get_or_none(entry.path) or {}
     return live.get(name) or {}
 
 
 def _free_volume(api: ApiObjects, entry: Entry) -> None:
     """Make a deleted PVC's volume available to the new PVC."""
     # Source: component-helpers, `storage/volume/pv_helpers.go`, IsVolumeBoundToClaim: without a UID, the name counts.
-    volume = api.found(entry.volume)
-    if volume and (volume["spec"].get("claimRef") or {}).get("uid") == entry.released_by:
+    volume = api.get_or_none(entry.volume_path)
+    if volume and (volume["spec"].get("claimRef") or {}).get("uid") == entry.deleted_claim_uid:
         version = {"resourceVersion": volume["metadata"]["resourceVersion"]}  # refused if somebody else was faster
-        api.merge(entry.volume, {"metadata": version, "spec": {"claimRef": {"uid": None, "resourceVersion": None}}})
+        api.merge(
+            entry.volume_path, {"metadata": version, "spec": {"claimRef": {"uid": None, "resourceVersion": None}}}
+        )
 
 
 def _retry_later(entry: Entry, why: str) -> ApiConflict:
@@ -246,16 +248,16 @@ class FinishRestore(_CopiesStep):
             for entry in records.entries(wave):
                 if entry.title not in new_objects or entry.title in finished:
                     continue
-                run.waiting()
+                run.raise_if_stopping()
                 if entry.owners:
                     why = _set_owners(api, entry)
                     records.report(Result(step.node, entry.title, "failed" if why else "owned", why))
                 # Only PVCs have these: the path of the volume that they get back, or why they get none.
-                if entry.volume or entry.pending:
+                if entry.volume_path or entry.why_pending:
                     claims.append(entry)
         unbound_claims = _wait_for_binding(api, claims, run)
         for entry in unbound_claims:
-            why = entry.pending or f"it was not bound to its volume {entry.volume.rpartition('/')[2]}"
+            why = entry.why_pending or f"it was not bound to its volume {entry.volume_path.rpartition('/')[2]}"
             records.report(Result(step.node, entry.title, "failed", f"the PVC is Pending: {why}"))
         records.delete_copies()
 
@@ -268,7 +270,7 @@ def _wait_for_binding(api: ApiObjects, claims: list[Entry], run: StepContext) ->
         return _read_section(api, entry, "status").get("phase") == "Bound"
 
     while claims := [entry for entry in claims if not is_bound(entry)]:
-        none_can_bind = all(entry.pending for entry in claims)
+        none_can_bind = all(entry.why_pending for entry in claims)
         if run.clock.now() >= deadline or none_can_bind:
             break
         run.emit("gate.waiting", why=f"{count(len(claims), 'PVC')} without a volume, such as {claims[0].title}")
@@ -280,7 +282,7 @@ def _set_owners(api: ApiObjects, entry: Entry) -> str:
     """Add references to the owners. Return why that is impossible, or ""."""
     references = []
     for owner in entry.owners:
-        stored = api.found(owner.path) if owner.path else None
+        stored = api.get_or_none(owner.path) if owner.path else None
         if stored is None:
             return f"its owner {owner.kind} {owner.name} does not exist, so it has no owner reference"
         reference = {"apiVersion": owner.api_version, "kind": owner.kind, "name": owner.name}

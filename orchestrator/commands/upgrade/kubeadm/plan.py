@@ -49,9 +49,9 @@ class UpgradeNode:
     etcd: bool = True  # the node has an etcd member
     etcd_leader: bool = False
     uses_own_api_server: bool = True  # its kubelet uses only the API server of the same host
-    upgrade: bool = True
-    at: Version | None = None  # the version of all components on the node; None if they differ
-    host: HostTask | None = None  # OS updates and a reboot, during the same drain
+    selected: bool = True
+    installed_version: Version | None = None  # the version of all components on the node; None if they differ
+    os_work: HostTask | None = None  # OS updates and a reboot, during the same drain
     packages: bool = True  # its binaries come from packages
     container: bool = False  # its host is a container
     #: Version -> the binaries and images that a host without packages gets from this machine.
@@ -81,9 +81,11 @@ class KubeadmMethod(UpgradeMethod):
         super().__init__(PlanBuilder(plan=options.name), names, options)
         self.setup = setup
         self.nodes = {node.name: node for node in setup.nodes}
-        self.control_planes = [node for node in control_plane_order(setup.nodes) if node.upgrade]
+        self.control_planes = [node for node in control_plane_order(setup.nodes) if node.selected]
         #: Node -> its OS updates and reboot. The node's first drain takes them from here, and `end` plans the rest.
-        self._unplanned_os_work = {n.name: n.host for n in setup.nodes if n.upgrade and n.host and not n.host.idle}
+        self._unplanned_os_work = {
+            n.name: n.os_work for n in setup.nodes if n.selected and n.os_work and not n.os_work.idle
+        }
         # What the plan has done so far for the current version:
         self._has_kubeadm: set[str] = set()
         self._ran_kubeadm: set[str] = set()
@@ -91,14 +93,14 @@ class KubeadmMethod(UpgradeMethod):
 
     def begin(self, path: Sequence[Stage]) -> None:
         """Add the steps that the setup asks for."""
-        if path and not any(node.upgrade for node in self.setup.nodes) and not self.setup.replacements:
+        if path and not any(node.selected for node in self.setup.nodes) and not self.setup.replacements:
             remedy = "pass node names, or none to upgrade all nodes"
             raise BadUsage("no node is selected for the upgrade", remedy=remedy)
         self.setup.add_first_steps(self.build)
 
     def workers_behind(self, to: Version) -> list[str]:
         """Leave out workers that an earlier run upgraded, so that they are not drained again."""
-        return [node.name for node in self.setup.nodes if not node.control_plane and node.upgrade and behind(node, to)]
+        return [node.name for node in self.setup.nodes if not node.control_plane and node.selected and behind(node, to)]
 
     def prepare(self, to: Version, workers: Sequence[str]) -> None:
         """Take an etcd snapshot, and download packages and images."""
@@ -126,7 +128,7 @@ class KubeadmMethod(UpgradeMethod):
         early_workers = self._workers_to_prepare_early(first_workers)
         deferred_nodes = []
         for node in self.control_planes:
-            lane = [*self.check_first(node, to), *self.install_kubeadm(node, to)]
+            lane = [*self.begin_node(node, to), *self.install_kubeadm(node, to)]
             worker_lanes = []
             if early_workers and node is self.control_planes[-1]:
                 # Split the wave: first kubeadm has to install here. While it runs, the first workers install it too.
@@ -142,17 +144,17 @@ class KubeadmMethod(UpgradeMethod):
             else:
                 lane += self._finish_node(node, to)
             self.build.wave(lane, *worker_lanes)
-            self.pause("first-control-plane", node.name)
+            self.pause_if_requested("first-control-plane", node.name)
         for node in deferred_nodes:
             self.build.wave(self._upgrade_deferred_kubelet(node, to))
         if self.control_planes:
-            self.pause("control-planes", self.control_planes[-1].name)
+            self.pause_if_requested("control-planes", self.control_planes[-1].name)
 
     def upgrade_workers(self, to: Version, workers: Sequence[str], next_workers: Sequence[str]) -> None:
         """Upgrade the workers. Meanwhile, the next ones do everything that needs no drain."""
         lanes = []
         for node in (self.nodes[name] for name in workers):
-            lane = self.check_first(node, to)
+            lane = self.begin_node(node, to)
             lane += self.install_kubeadm(node, to)
             lane += self.run_kubeadm(node, to)
             lane.append(self.steps.gate(node.name, "api-ready", "api"))
@@ -173,7 +175,7 @@ class KubeadmMethod(UpgradeMethod):
 
     # ---- the steps of one node ----------------------------------------------------------------------------------
 
-    def check_first(self, node: UpgradeNode, to: Version) -> Steps:
+    def begin_node(self, node: UpgradeNode, to: Version) -> Steps:
         """Record the cluster's health, which later checks compare with, and run the user's hook."""
         steps: Steps = [self.steps.baseline(node.name)]
         if node.control_plane:
@@ -204,7 +206,7 @@ class KubeadmMethod(UpgradeMethod):
         if self._writes_patches(node):
             write = WritePatches.Params(
                 version=str(to),
-                kubeadm=self.build.latest(node.name, InstallPackages.Params),
+                install_step_id=self.build.latest(node.name, InstallPackages.Params),
                 edits=node.edits,
                 directory=self.options.patches,
                 etcd_flags=self.etcd_flags(node),
@@ -237,7 +239,7 @@ class KubeadmMethod(UpgradeMethod):
         if node.container and SYSTEM_VERIFICATION not in accept:
             accept = (*accept, SYSTEM_VERIFICATION)
         is_first = node.control_plane and not self._kubeadm_step_ids and not self._earlier_run_applied(to)
-        flags = [] if self.options.renews else ["--certificate-renewal=false"]
+        flags = [] if self.options.renews_certificates else ["--certificate-renewal=false"]
         directory = patches.DIRECTORY if self._writes_patches(node) else self.options.patches
         if directory:
             flags.append(f"--patches={directory}")
@@ -248,10 +250,10 @@ class KubeadmMethod(UpgradeMethod):
             options=tuple(flags),
             control_planes=self.steps.control_planes,
             after=dict(self._kubeadm_step_ids),
-            kubeadm=self.build.latest(node.name, InstallPackages.Params),
+            install_step_id=self.build.latest(node.name, InstallPackages.Params),
             close_connections=self.options.close_connections,
             limit_s=self.options.kubeadm_timeout_s,
-            takes_out=node.control_plane,
+            takes_node_out_of_service=node.control_plane,
         )
 
     def _snapshot(self, node: UpgradeNode, to: Version) -> Steps:
@@ -314,7 +316,7 @@ class KubeadmMethod(UpgradeMethod):
                 control_planes=steps.control_planes,
                 after=dict(self._kubeadm_step_ids),
                 drain=drain.params,
-                drained=drain.id,
+                drain_step_id=drain.id,
                 close_connections=self.options.close_connections,
             )
             return [
@@ -369,13 +371,13 @@ class KubeadmMethod(UpgradeMethod):
         self.soak_control_plane()
         for batch in self.batches(list(replacements)):
             replace_batch(self.steps, [replacements[name] for name in batch.nodes], self.options.machines, request)
-            self.pause("first-worker", batch.nodes[0])
-            self.soak(batch.soaking)
+            self.pause_if_requested("first-worker", batch.nodes[0])
+            self.soak(batch.canaries_to_soak)
 
 
 def behind(node: UpgradeNode, to: Version) -> bool:
     """Return whether a component of the node is older than `to`."""
-    return node.at is None or node.at < to
+    return node.installed_version is None or node.installed_version < to
 
 
 def control_plane_order(nodes: Sequence[UpgradeNode]) -> tuple[UpgradeNode, ...]:

@@ -1,6 +1,6 @@
 """Preflight checks of what the drains will do to workloads, according to the forecast. Pure.
 
-An application `stops` the upgrade until the user accepts its risk. An impact is what happens to one pod: it is
+An impact is what happens to one pod: it is
 `pending` if its replacement cannot be scheduled, and `lacks` lists what suitable nodes are short of, such as CPU.
 """
 
@@ -30,11 +30,11 @@ _WARNINGS = (
 def applications(situation: Situation) -> Iterator[Finding]:
     """Find workloads that block the upgrade, delay it, or will have downtime."""
     forecast = situation.forecast
-    if blocking := [each for each in forecast.applications if each.stops]:
+    if blocking := [each for each in forecast.applications if each.blocks_command]:
         _, remedy = refusal(forecast)
         yield _finding(AT_RISK, Severity.FORBIDDEN, blocking, _RISK, remedy)
     # PodsRefused reports the pods that a drain refuses. Those that only need a flag still have their downtime.
-    others = [each for each in forecast.applications if not each.stops and each.is_evictable]
+    others = [each for each in forecast.applications if not each.blocks_command and each.is_evictable]
     for check, verdicts, what, remedy in _WARNINGS:
         if affected := [each for each in others if each.impact.verdict in verdicts and not each.impact.is_harmless]:
             yield _finding(check, Severity.WARNING, affected, what, remedy)

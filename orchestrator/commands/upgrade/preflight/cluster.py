@@ -1,7 +1,7 @@
 """Preflight checks of the cluster: API servers, nodes, etcd, version skew, pods. Pure.
 
-A hop is one version on the upgrade path; workers may skip it. `situation.touched` has the hosts to upgrade. The `line`
-of a version is its (major, minor). An ERROR blocks the upgrade unless the user accepts it; FORBIDDEN always does.
+A hop is one version on the upgrade path; workers may skip it.
+An ERROR blocks the upgrade unless the user accepts it; FORBIDDEN always does.
 """
 
 from __future__ import annotations
@@ -179,7 +179,7 @@ def _etcd_sizes(situation: Situation) -> Iterator[Finding]:
 
 def hosts_to_check_for_stale_members(situation: Situation) -> tuple[str, ...]:
     """Return the hosts with an etcd static pod, if kubeadm would install 3.6 over a possibly stale member list."""
-    if situation.target is None or situation.target.line < ETCD_36_SINCE:
+    if situation.target is None or situation.target.major_minor < ETCD_36_SINCE:
         return ()
     if not stale_members.members_to_check(situation.etcd):
         return ()
@@ -214,12 +214,12 @@ def skew(situation: Situation) -> Iterator[Finding]:
 
 def _current_skew(violations_now: Sequence[Violation], running: _Components, final: _Components) -> Iterator[Finding]:
     unresolved = {(violation.part.node, violation.part.component) for violation in _violations(final)}
-    oldest_server = min((version.line for version in _api_server_versions(running).values()), default=(0, 0))
+    oldest_server = min((version.major_minor for version in _api_server_versions(running).values()), default=(0, 0))
     for violation in violations_now:
         part = violation.part
         severity = _severity(violation, default=Severity.ERROR)
         remedy = f"change that version, unless this upgrade resolves the skew; see {POLICY}"
-        proxy_is_ahead = part.component == "kube-proxy" and part.version.line > oldest_server
+        proxy_is_ahead = part.component == "kube-proxy" and part.version.major_minor > oldest_server
         upgrade_resolves = (part.node, part.component) not in unresolved
         if proxy_is_ahead and upgrade_resolves:
             # This is the normal state after a rollback, and must not block the next upgrade.
@@ -262,7 +262,7 @@ def _stages(situation: Situation, components: _Components) -> Iterator[tuple[str
     # Source: kubeadm 1.31 and later upgrades kube-proxy on all nodes with the last control plane node.
     all_control_planes = {host.node for host in situation.control_plane_hosts} <= set(situation.upgrading)
     for hop in situation.hops:
-        for host in (h for h in situation.touched if h.control_plane):
+        for host in (h for h in situation.hosts_to_upgrade if h.control_plane):
             components = _upgraded(components, hop.to, {host.node}, CONTROL_PLANE)
             yield f"with the control plane on {host.node} at {hop.to}", components
             components = _upgraded(components, hop.to, {host.node}, PACKAGED)
@@ -271,7 +271,7 @@ def _stages(situation: Situation, components: _Components) -> Iterator[tuple[str
             components = _upgraded(components, hop.to, set(situation.hosts), ("kube-proxy",))
             yield f"with kube-proxy at {hop.to}", components
         if hop.workers:
-            workers = {h.node for h in situation.touched if not h.control_plane}
+            workers = {h.node for h in situation.hosts_to_upgrade if not h.control_plane}
             components = _upgraded(components, hop.to, workers, PACKAGED)
             yield f"with the workers at {hop.to}", components
 
@@ -294,7 +294,7 @@ def _violations(components: _Components) -> tuple[Violation, ...]:
     def follows_local_server(part: Component) -> bool:
         if part.component == "kube-apiserver" or part.node not in servers:
             return False
-        return min(servers.values()).line < part.version.line <= servers[part.node].line
+        return min(servers.values()).major_minor < part.version.major_minor <= servers[part.node].major_minor
 
     return tuple(each for each in violations(tuple(components.values())) if not follows_local_server(each.part))
 
@@ -308,8 +308,7 @@ def _host_components(host: HostFacts) -> Iterator[Component]:
     manifests = {name: manifest.version for name, manifest in host.manifests.items()}
     versions = {name: host.components.get(name) or manifests.get(name) for name in CONTROL_PLANE}
     kubectl = host.packages.get("kubectl")
-    # `host.running` is the version of the kubelet's process, and `host.kubelet` that of its binary.
-    versions |= {"kubelet": host.running or host.kubelet, "kube-proxy": host.proxy}
+    versions |= {"kubelet": host.running_kubelet_version or host.kubelet, "kube-proxy": host.proxy}
     versions["kubectl"] = kubectl.version if kubectl else None
     return (Component(component, host.node, version) for component, version in versions.items() if version)
 
@@ -318,11 +317,11 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
     """Find kubelets of several minor versions, and those that were installed but not restarted."""
     by_minor: defaultdict[str, list[str]] = defaultdict(list)
     for host in situation.hosts.values():
-        if running := host.running or host.kubelet:
+        if running := host.running_kubelet_version or host.kubelet:
             by_minor[minor(running)].append(host.node)
-        binary_changed_since_start = host.replaced or host.running != host.kubelet
-        if host.running and host.kubelet and binary_changed_since_start:
-            text = f"kubelet {host.kubelet} is installed, but {host.running} is still running"
+        binary_changed_since_start = host.kubelet_binary_replaced or host.running_kubelet_version != host.kubelet
+        if host.running_kubelet_version and host.kubelet and binary_changed_since_start:
+            text = f"kubelet {host.kubelet} is installed, but {host.running_kubelet_version} is still running"
             remedy = f"run `systemctl restart kubelet` on {host.node}; drain it first if the minor versions differ"
             yield Finding("KubeletNotRestarted", Severity.WARNING, host.node, text, remedy)
     if len(by_minor) > 1:
@@ -367,7 +366,7 @@ def _blocking_pdbs(situation: Situation, affected_pods: list[Pod]) -> Iterator[s
     for application in situation.forecast.applications:
         harmless.update(impact.name for impact in application.impacts if impact.is_harmless)
     replaced_first: set[str] = set()
-    for handlings in situation.forecast.handlings.values():
+    for handlings in situation.forecast.eviction_strategies.values():
         replaced_first.update(key for key, strategy in handlings.items() if strategy.moves_first)
     exempt = harmless & replaced_first
     evicted = [pod for pod in affected_pods if pod.key not in exempt]

@@ -106,7 +106,7 @@ def not_compared(situation: Situation) -> Iterator[Finding]:
 
 def data_settings(situation: Situation) -> Iterator[Finding]:
     """Find settings without which the stored data would be unreadable. No `--accept` can drop them."""
-    for host in (host for host in situation.touched if host.node in situation.edits.nodes):
+    for host in (host for host in situation.hosts_to_upgrade if host.node in situation.edits.nodes):
         keep_edits_may_help = not situation.keeps_edits and any(situation.edits.nodes[host.node].keepable)
         for component in (name for name in _DATA_FLAGS if name in host.manifests):
             if lost := list(_lost_data_settings(situation, host, component)):

@@ -98,10 +98,10 @@ class Situation:
     at_once: bool = False  # all workers are out of service together, and drains ignore PDBs
     #: Control plane -> the wrong data directory that kubeadm would start etcd on, and a hint.
     misplaced_data: Mapping[str, tuple[str, str]] = field(default_factory=dict)
-    readiness: tuple[Finding, ...] = ()  # what a reboot would break, and other work on the hosts
+    host_findings: tuple[Finding, ...] = ()  # what a reboot would break, and other work on the hosts
     edits: ClusterEdits = field(default_factory=ClusterEdits)
     keeps_edits: bool = False  # patches carry manual edits over
-    renews: bool = True  # kubeadm renews certificates
+    renews_certificates: bool = True  # kubeadm renews certificates
     skips_etcd: bool = False  # kubeadm leaves etcd alone, as at the start of a trial
     importing: frozenset[str] = frozenset()  # nodes that get images from `--files`
     #: Control plane node, or `CLUSTER` -> the later health checks that are already failing.
@@ -116,7 +116,7 @@ class Situation:
         return self.hops[-1].to if self.hops else None
 
     @property
-    def touched(self) -> tuple[HostFacts, ...]:
+    def hosts_to_upgrade(self) -> tuple[HostFacts, ...]:
         """Hosts to upgrade."""
         return tuple(self.hosts[name] for name in self.upgrading if name in self.hosts)
 

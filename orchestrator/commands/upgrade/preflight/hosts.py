@@ -1,6 +1,6 @@
 """Preflight checks of hosts: packages, disks, kubeadm's own checks, certificates, clocks. Pure.
 
-A hop is one version on the upgrade path; workers may skip it. `situation.touched` has the hosts to upgrade.
+A hop is one version on the upgrade path; workers may skip it.
 An ERROR blocks the upgrade unless the user accepts it; FORBIDDEN always does.
 """
 
@@ -74,7 +74,7 @@ def repositories(situation: Situation) -> Iterator[Finding]:
     """Check that each host's repository is reachable, is signed, and has the version of each hop."""
     for hop in situation.hops:
         lacking = []
-        for host in situation.touched:
+        for host in situation.hosts_to_upgrade:
             if not hop.workers and not host.control_plane:
                 continue  # the worker skips this hop
             available = situation.available.get(host.node, {}).get(minor(hop.to), _NO_REPOSITORY)
@@ -92,9 +92,9 @@ def repositories(situation: Situation) -> Iterator[Finding]:
     # If the next minor version's repository is unreachable, "nothing newer" would be a guess.
     if not situation.missing_minor:
         return
-    for host in situation.touched:
+    for host in situation.hosts_to_upgrade:
         available = situation.available.get(host.node, {}).get(situation.missing_minor, _NO_REPOSITORY)
-        is_unreleased = available.absent
+        is_unreleased = available.not_released
         if available.error and not is_unreleased:
             severity = Severity.WARNING if situation.hops else Severity.ERROR
             yield unusable_repository(
@@ -113,29 +113,30 @@ def _offered(available: AvailablePackages) -> str:
 
 def keys(situation: Situation) -> Iterator[Finding]:
     """Find repository signing keys that expire soon. After that, apt refuses the repository."""
-    for host in situation.touched:
+    for host in situation.hosts_to_upgrade:
         expires: dict[str, float] = {}
         for available in situation.available.get(host.node, {}).values():
-            expires.update(available.keys)
+            expires.update(available.key_expiry_by_file)
         # Without a hop, use the version of the host's API server or kubelet.
-        newest = max((hop.to for hop in situation.hops), default=host.server or host.kubelet)
+        newest = max((hop.to for hop in situation.hops), default=host.api_server_version or host.kubelet)
         yield from expiring_keys(host, expires, minor(newest) if newest else "", situation.now)
 
 
 def installed(situation: Situation) -> Iterator[Finding]:
     """Find packages that are held, half installed or missing."""
-    for host in situation.touched:
+    for host in situation.hosts_to_upgrade:
         broken = [package.name for package in host.packages.values() if not package.fully_installed]
         if host.unfinished or broken:  # `unfinished` is the package manager's own report
             what = host.unfinished.strip().partition("\n")[0] or named(broken)
-            text = f"{'rpm' if host.source == 'dnf' else 'dpkg'} has an unfinished installation: {what}"
-            remedy = f"run on the node: `{_REPAIR_COMMANDS[host.source]}`"
+            text = f"{'rpm' if host.install_method == 'dnf' else 'dpkg'} has an unfinished installation: {what}"
+            remedy = f"run on the node: `{_REPAIR_COMMANDS[host.install_method]}`"
             yield Finding("UnfinishedPackages", Severity.ERROR, host.node, text, remedy, host.unfinished)
         missing = [name for name in ("kubeadm", "kubelet") if name not in host.packages]
-        if missing and host.source != "files":
+        if missing and host.install_method != "files":
             text = f"not installed from a package: {' and '.join(missing)}"
             remedy = (
-                f"run `{'dnf' if host.source == 'dnf' else 'apt-get'} install {' '.join(missing)}` for the running "
+                f"run `{'dnf' if host.install_method == 'dnf' else 'apt-get'} "
+                f"install {' '.join(missing)}` for the running "
                 "version and remove the other binaries, or disable the Kubernetes repository and use --files"
             )
             yield Finding("NotPackaged", Severity.ERROR, host.node, text, remedy)
@@ -154,7 +155,7 @@ def installed(situation: Situation) -> Iterator[Finding]:
 
 def ready(situation: Situation) -> Iterator[Finding]:
     """Report what a reboot would break, and other work on the hosts. `installed` reports half-installed packages."""
-    yield from (finding for finding in situation.readiness if finding.check != "UnfinishedPackages")
+    yield from (finding for finding in situation.host_findings if finding.check != "UnfinishedPackages")
 
 
 def binaries(situation: Situation) -> Iterator[Finding]:
@@ -166,7 +167,9 @@ def binaries(situation: Situation) -> Iterator[Finding]:
         upgrades_static_pods = host.control_plane and host.node in situation.upgrading
         if upgrades_static_pods and "kubectl" in host.missing_binaries:
             text = "kubectl is not installed, and the upgrade needs it to read and change kubeadm's configuration"
-            remedy = f"install kubectl {host.server} on {host.node}: https://kubernetes.io/docs/tasks/tools/"
+            remedy = (
+                f"install kubectl {host.api_server_version} on {host.node}: https://kubernetes.io/docs/tasks/tools/"
+            )
             yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
         # The finding Runtime reports a control plane node without containerd.
         pulls = upgrades_static_pods and runtimes.get(host.node, "").startswith("containerd://")
@@ -187,7 +190,9 @@ def failing_health_checks(situation: Situation) -> Iterator[Finding]:
 
 def kubespray(situation: Situation) -> Iterator[Finding]:
     """Warn that Kubespray's inventory will still have the old version."""
-    if situation.target and any(host.layout.kubelet_config == KUBESPRAY_KUBELET_CONFIG for host in situation.touched):
+    if situation.target and any(
+        host.layout.kubelet_config == KUBESPRAY_KUBELET_CONFIG for host in situation.hosts_to_upgrade
+    ):
         version = str(situation.target).removeprefix("v")
         text = "Kubespray set up this cluster. Its next run installs the version in its inventory, even an older one"
         remedy = (
@@ -225,7 +230,7 @@ class _SpaceNeed:
 
 def disks(situation: Situation) -> Iterator[Finding]:
     """Check the free space for packages, images and kubeadm's copies."""
-    for host in situation.touched:
+    for host in situation.hosts_to_upgrade:
         free_bytes: dict[str, int] = {}
         by_mount: defaultdict[str, list[_SpaceNeed]] = defaultdict(list)
         for need in _space_needs(situation, host):  # directories of one file system share its free space
@@ -238,7 +243,9 @@ def disks(situation: Situation) -> Iterator[Finding]:
             if free_bytes[mount] < total_bytes:
                 listed = ", ".join(f"{size(need.size_bytes)} for {need.purpose}" for need in needs)
                 text = f"{mount} has {size(free_bytes[mount])} free, but needs {size(total_bytes)}: {listed}"
-                clean = f"`{_CLEAN_COMMANDS[host.source]}` and " if host.source in _CLEAN_COMMANDS else ""
+                clean = (
+                    f"`{_CLEAN_COMMANDS[host.install_method]}` and " if host.install_method in _CLEAN_COMMANDS else ""
+                )
                 remedy = (
                     f"free up space with {clean}`journalctl --vacuum-size=200M`, or delete old backups in {BACKUPS}"
                 )
@@ -246,9 +253,9 @@ def disks(situation: Situation) -> Iterator[Finding]:
 
 
 def _space_needs(situation: Situation, host: HostFacts) -> Iterator[_SpaceNeed]:
-    yield _SpaceNeed("/", PACKAGES_BYTES, "binaries" if host.source == "files" else "packages")
-    if host.source in _PACKAGE_CACHES:
-        yield _SpaceNeed(_PACKAGE_CACHES[host.source], PACKAGES_BYTES, "downloaded packages")
+    yield _SpaceNeed("/", PACKAGES_BYTES, "binaries" if host.install_method == "files" else "packages")
+    if host.install_method in _PACKAGE_CACHES:
+        yield _SpaceNeed(_PACKAGE_CACHES[host.install_method], PACKAGES_BYTES, "downloaded packages")
     if not host.control_plane:
         return
     # Source: kubeadm copies the data directory before each upgrade of etcd, and never removes a copy.
@@ -266,7 +273,7 @@ def _space_needs(situation: Situation, host: HostFacts) -> Iterator[_SpaceNeed]:
 
 def kubeadm(situation: Situation) -> Iterator[Finding]:
     """Report kubeadm's own preflight checks, and duplicate static pod manifests."""
-    checked_nodes = [host.node for host in situation.touched] if situation.hops else []
+    checked_nodes = [host.node for host in situation.hosts_to_upgrade] if situation.hops else []
     for name in checked_nodes:
         errors, problem = situation.kubeadm_checks.get(name, ((), "the node was not checked"))
         for error in errors:
@@ -282,7 +289,7 @@ def kubeadm(situation: Situation) -> Iterator[Finding]:
             text = f"kubeadm's preflight checks could not run: {problem}"
             remedy = f"run them on {name}: `kubeadm upgrade node phase preflight`"
             yield Finding("KubeadmPreflight", Severity.ERROR, name, text, remedy)
-    for host in situation.touched:
+    for host in situation.hosts_to_upgrade:
         for path in host.second_manifests:  # kubeadm would wait for a pod that the kubelet may not run
             text = f"{path} duplicates another static pod manifest, and the kubelet may run either one"
             remedy = (
@@ -306,14 +313,14 @@ def certificates(situation: Situation) -> Iterator[Finding]:
         # In a trial, the new version already runs, and emulates the old one. Finishing it changes the manifests.
         on_trial = running_trial(host.manifests.values()) is not None
         is_upgraded = host.node in situation.upgrading
-        manifests_change = is_upgraded and any(on_trial or hop.to != host.server for hop in situation.hops)
+        manifests_change = is_upgraded and any(on_trial or hop.to != host.api_server_version for hop in situation.hops)
         for certificate in host.certificates:
             # A missing certificate cannot expire: only the first control plane node has super-admin.conf.
             if not certificate.missing and certificate.expires is not None:
                 remaining_s = certificate.expires - situation.now
                 # Source: kubeadm 1.34, `renewCertsByComponent`: etcd's are renewed only if etcd is upgraded.
                 skipped = situation.skips_etcd and certificate.name.startswith("etcd-")
-                renewed = situation.renews and manifests_change and not skipped
+                renewed = situation.renews_certificates and manifests_change and not skipped
                 yield from _certificate(host.node, certificate, remaining_s, renewed=renewed)
 
 

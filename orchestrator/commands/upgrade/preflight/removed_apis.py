@@ -1,7 +1,7 @@
 """Flags, feature gates and API versions that each minor version of Kubernetes removed or locked. Pure.
 
 A component does not start with an unknown flag or feature gate, and a removed API version returns 404. Users have to
-change these before the upgrade. In the tables, a key such as 37 means Kubernetes 1.37, whose `Version.line` is (1, 37).
+change these before the upgrade. In the tables, a key such as 37 means Kubernetes 1.37.
 
 Source of all lists: the code of Kubernetes 1.28 to 1.38, compared version by version, and its changelogs
 (https://git.k8s.io/kubernetes/CHANGELOG). Flags: the options of each component. Feature gates: `pkg/features` and those
@@ -300,7 +300,7 @@ def apis(names: Iterable[str], target: Version) -> tuple[RemovedFeature, ...]:
         group_version = "/".join(name.split("/")[:2])
         for since, replacements in sorted(APIS.items()):
             key = name if name in replacements else group_version
-            if key in replacements and (1, since) <= target.line:
+            if key in replacements and (1, since) <= target.major_minor:
                 removed.append(RemovedFeature(name, f"1.{since}", instead=replacements[key]))
                 break
     return tuple(removed)
@@ -318,7 +318,7 @@ def flag_name(argument: str) -> str:
 
 def _between(lists: Mapping[int, Iterable[str]], current: Version, target: Version) -> list[tuple[int, Iterable[str]]]:
     """Return the lists of the minor versions after `current`, up to `target`."""
-    return [(since, lists[since]) for since in sorted(lists) if current.line < (1, since) <= target.line]
+    return [(since, lists[since]) for since in sorted(lists) if current.major_minor < (1, since) <= target.major_minor]
 
 
 def _listed_up_to(
@@ -327,6 +327,6 @@ def _listed_up_to(
     """Return those of `names` that are in the lists up to `target`, in the order of `names`."""
     listed_since: dict[str, str] = {}
     for since, listed in lists.items():
-        if (1, since) <= target.line:
+        if (1, since) <= target.major_minor:
             listed_since.update(dict.fromkeys(listed, f"1.{since}"))
     return tuple(RemovedFeature(name, listed_since[name]) for name in dict.fromkeys(names) if name in listed_since)

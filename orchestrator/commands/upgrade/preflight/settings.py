@@ -1,7 +1,7 @@
 """Preflight checks of settings: what the new version removed, and what its kubelet needs to start. Pure.
 
-A hop is one version on the upgrade path; workers may skip it. `situation.touched` has the hosts to upgrade. The `line`
-of a version is its (major, minor). An ERROR blocks the upgrade unless the user accepts it; FORBIDDEN always does.
+A hop is one version on the upgrade path; workers may skip it.
+An ERROR blocks the upgrade unless the user accepts it; FORBIDDEN always does.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
     target = situation.target
     if target is None:
         return
-    for host in situation.touched:
+    for host in situation.hosts_to_upgrade:
         locations = _kubelet_flags(host)
         for removed in removed_apis.flags(locations, target):
             where = locations[removed.name]
@@ -107,7 +107,7 @@ def _kubeadm_removes_flag(situation: Situation, host: HostFacts, flag: str) -> b
     """Return whether kubeadm removes a flag from `KUBELET_ENV`: one version does, and the plan may skip that."""
     removing_minor = removed_apis.REMOVED_BY_KUBEADM.get(flag)
     hops_of_host = (hop for hop in situation.hops if hop.workers or host.control_plane)
-    return any(hop.to.line == removing_minor for hop in hops_of_host)
+    return any(hop.to.major_minor == removing_minor for hop in hops_of_host)
 
 
 def proxies(situation: Situation) -> Iterator[Finding]:
@@ -142,7 +142,7 @@ def components(situation: Situation) -> Iterator[Finding]:
         for check, kind, removed in _removed_from(component, arguments, target):
             reported.add((component, removed.name))
             yield _removal_finding(check, CLUSTER, kind, removed, _remove_hint(removed))
-    for host in situation.touched:
+    for host in situation.hosts_to_upgrade:
         for component in CONTROL_PLANE:
             for check, kind, removed in _removed_from(component, _arguments(host.manifests.get(component)), target):
                 if (component, removed.name) not in reported:
@@ -326,7 +326,7 @@ def _requested(request: str, target: Version) -> Finding:
     if version is None:
         text = f"clients request {name}, which is deprecated; its removal is not scheduled yet"
         return Finding("DeprecatedApis", Severity.NOTE, CLUSTER, text, remedy)
-    if version.line <= target.line:
+    if version.major_minor <= target.major_minor:
         text = f"clients request {name}, which was removed in {since}"
         return Finding("RemovedApis", Severity.ERROR, CLUSTER, text, remedy)
     text = f"clients request {name}, which will be removed in {since}; {minor(target)} still serves it"
@@ -342,7 +342,7 @@ def kubelet_requirements(situation: Situation) -> Iterator[Finding]:
     if target is None:
         return
     runtimes = {node.name: node.container_runtime for node in situation.nodes}
-    for host in situation.touched:
+    for host in situation.hosts_to_upgrade:
         if host.swap and not _disabled(situation, host, "failSwapOn", "--fail-swap-on"):
             text = "swap is enabled, and the kubelet is configured not to start with swap"
             # Source: systemd-gpt-auto-generator(8): swap partitions need no line in /etc/fstab.
@@ -358,13 +358,13 @@ def kubelet_requirements(situation: Situation) -> Iterator[Finding]:
             yield Finding("Runtime", Severity.FORBIDDEN, host.node, text, remedy)
         if host.cgroup == "v1":
             yield _cgroup_v1(situation, host, target)
-        if runtime.startswith("containerd://1.") and target.line >= CONTAINERD_1_WARNS:
+        if runtime.startswith("containerd://1.") and target.major_minor >= CONTAINERD_1_WARNS:
             text = f"the container runtime is {runtime}, which Kubernetes has deprecated"
             remedy = "upgrade containerd to 2.x, with `apt-get install containerd.io` or from github.com/containerd"
             yield Finding("Containerd", Severity.WARNING, host.node, text, remedy)
         # Source: CRI-O's README, "Compatibility matrix": its minor versions follow those of Kubernetes.
         cri_o = parse(runtime.removeprefix("cri-o://")) if runtime.startswith("cri-o://") else None
-        if cri_o and cri_o.line < target.line:
+        if cri_o and cri_o.major_minor < target.major_minor:
             wanted = minor(target)
             text = f"the container runtime is {runtime}, but CRI-O's minor version should match Kubernetes {wanted}"
             remedy = f"upgrade CRI-O to {wanted} on the node"
@@ -381,9 +381,11 @@ def _disabled(situation: Situation, host: HostFacts, key: str, flag: str) -> boo
 
 def _cgroup_v1(situation: Situation, host: HostFacts, target: Version) -> Finding:
     remedy = "boot with systemd.unified_cgroup_hierarchy=1, on an OS that supports cgroup v2"
-    if host.source == "dnf":  # Source: RHEL 8, "Managing, monitoring, and updating the kernel": it boots with v1
+    if (
+        host.install_method == "dnf"
+    ):  # Source: RHEL 8, "Managing, monitoring, and updating the kernel": it boots with v1
         remedy = "run `grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1`, then reboot"
-    if target.line < CGROUP_V1_FAILS or _disabled(situation, host, "failCgroupV1", "--fail-cgroupv1"):
+    if target.major_minor < CGROUP_V1_FAILS or _disabled(situation, host, "failCgroupV1", "--fail-cgroupv1"):
         text = "the host uses cgroup v1, which Kubernetes has deprecated"
         return Finding("CgroupV1", Severity.WARNING, host.node, text, remedy)
     text = "the host uses cgroup v1, on which kubelet 1.35 and later does not start by default"
@@ -394,11 +396,11 @@ def _cgroup_v1(situation: Situation, host: HostFacts, target: Version) -> Findin
 def selinux(situation: Situation) -> Iterator[Finding]:
     """Warn once before kubelets on SELinux hosts begin to mount volumes with one label, instead of relabeling them."""
     # Source: Kubernetes 1.37's urgent upgrade notes, and KEP-1710: the feature gate SELinuxMount is on by default.
-    if situation.target is None or situation.target.line < _SELINUX_MOUNT_SINCE:
+    if situation.target is None or situation.target.major_minor < _SELINUX_MOUNT_SINCE:
         return
     versions = {node.name: parse(node.kubelet_version) for node in situation.nodes}
-    older = {name for name, version in versions.items() if version and version.line < _SELINUX_MOUNT_SINCE}
-    if hosts := [host.node for host in situation.touched if host.selinux and host.node in older]:
+    older = {name for name, version in versions.items() if version and version.major_minor < _SELINUX_MOUNT_SINCE}
+    if hosts := [host.node for host in situation.hosts_to_upgrade if host.selinux and host.node in older]:
         text = (
             f"SELinux is enabled on {names(hosts, max_names=3)}. From 1.37 on, pods with different SELinux labels "
             "may fail to start if they share a volume"

@@ -55,7 +55,7 @@ def check_kubelets(nodes: Iterable[Node], to: Version, what: str) -> None:
     newer = []
     for node in nodes:
         version = parse(node.kubelet_version)
-        if version and version.line > to.line:
+        if version and version.major_minor > to.major_minor:
             newer.append(f"{node.name} ({node.kubelet_version})")
     if newer:
         raise Refused(
@@ -68,7 +68,7 @@ def check_old_binaries(host: HostFacts, to: Version) -> None:
     """Raise if a host without packages no longer has the binaries of that version."""
     changed = [name for name, binary in host.packages.items() if binary.version != to]
     missing = [name for name in changed if (name, str(to)) not in host.spare_binaries]
-    if host.source == "files" and missing:
+    if host.install_method == "files" and missing:
         raise Refused(
             f"{host.node}: the {to} binaries are missing: {', '.join(missing)}; nothing was changed",
             remedy=f"on {host.node}, put each one into .orchestrator/{to}, in the directory of the current binary",

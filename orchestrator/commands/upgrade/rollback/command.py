@@ -161,11 +161,11 @@ def _prepare_node(
         api_address=options.api_address,
         flags=options.flags,
         drain_timeout_s=options.drain_timeout_s,
-        data=etcd_data_copy,
+        etcd_data_copy=etcd_data_copy,
         takes_snapshot=bool(etcd.statuses),  # only if a member responds
         etcd=str(backup.etcd or "") if backup else "",
         updates_kubeadm_config=others_have_old_version,
-        packages=host.source != "files",
+        packages=host.install_method != "files",
         api_down=api_down,
         hooks=options.hooks,
         address=network_address(by_name[node]),
@@ -226,7 +226,7 @@ def _read_host_and_backup(
             remedy="resume the upgrade, or leave the node as it is: a kubelet may be up to three minor versions behind",
         )
     backup = _choose_backup(host, backups)
-    to = backup.version if backup else host.server
+    to = backup.version if backup else host.api_server_version
     if to is None:
         raise Refused(f"{node}: cannot determine the previous version", remedy=f"check {BACKUPS} on {node}")
     check_kubelets([n for n in nodes if n.name != node and not n.control_plane], to, node)
@@ -269,7 +269,7 @@ def _needs_old_data(host: HostFacts, backup: RollbackTarget, etcd: EtcdFacts) ->
     # Source: etcd refuses data whose storage version is newer than itself; with members of several versions, the
     # storage version is that of the oldest.
     running = host.components.get("etcd") or (host.manifests["etcd"].version if "etcd" in host.manifests else None)
-    if backup.etcd is None or (running and backup.etcd.line == running.line):
+    if backup.etcd is None or (running and backup.etcd.major_minor == running.major_minor):
         return False
     storage = {s.storage_version for s in etcd.statuses if s.storage_version}
     if not storage:

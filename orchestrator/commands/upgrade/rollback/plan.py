@@ -39,7 +39,7 @@ class RollbackRequest:
     control_planes: tuple[str, ...]
     flags: DrainParams  # the parameters of the drain
     drain_timeout_s: float | None
-    data: str  # a copy of the etcd member's data that replaces the current data; "" to keep it
+    etcd_data_copy: str  # a copy of the etcd member's data that replaces the current data; "" to keep it
     takes_snapshot: bool  # take an etcd snapshot first
     etcd: str  # the version of etcd's manifest, if that is restored; else ""
     updates_kubeadm_config: bool  # set the cluster's version in kubeadm's ClusterConfiguration
@@ -88,13 +88,13 @@ def rollback(node: str, to: Version, target: RollbackTarget | None, request: Rol
             manifests = RollBackStaticPods.Params(
                 version=version,
                 manifests=tuple(sorted(target.files.values())),
-                data=request.data,
+                data=request.etcd_data_copy,
                 control_planes=control_planes,
                 etcd=request.etcd,
                 keep_settings=request.keep_settings,
                 address=request.address,
                 provider=request.provider,
-                turns_back=bool(request.data),  # the old data also reverts the run's own Lease
+                reverts_etcd=bool(request.etcd_data_copy),  # the old data also reverts the run's own Lease
             )
             yield step(manifests, KUBEADM_S)
         yield step(DowngradePackages.Params(version=version, packages=("kubeadm",)), PACKAGE_S, ":kubeadm")
@@ -103,7 +103,7 @@ def rollback(node: str, to: Version, target: RollbackTarget | None, request: Rol
             version=version,
             control_planes=control_planes,
             lasts_s=LASTS_S,
-            noted="",  # no baseline to compare with
+            baseline_step_id="",
             rollback=True,
         )
         yield step(gate, GATE_S, ":back")

@@ -31,7 +31,7 @@ UNKNOWN_FLAGS = "unknown-flags"
 class SettingsChoice:
     """What the user asked a rollback to do with settings."""
 
-    keep: bool | None = None  # None: keep them, unless they may be why the API server is down
+    requested_keep: bool | None = None  # None: keep them, unless they may be why the API server is down
     accept: Collection[str] = ()
     node: str = ""  # as typed; "" for a whole trial
 
@@ -43,7 +43,7 @@ class SettingsChoice:
     @property
     def keeps(self) -> bool:
         """Whether the older version keeps the current settings."""
-        return self.keep is not False
+        return self.requested_keep is not False
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class NodeManifests:
 
     node: str
     version: Version  # of Kubernetes, after the rollback
-    returning: tuple[str, ...]  # the components to roll back
+    components_to_roll_back: tuple[str, ...]  # the components to roll back
     current: Mapping[str, str]
     copies: Mapping[str, str]  # kubeadm's, from before the upgrade
     images: frozenset[str]  # on the host; empty if they cannot be listed
@@ -60,7 +60,7 @@ class NodeManifests:
     def with_current_settings(self) -> dict[str, OlderManifest]:
         """Return the manifests that are not simply kubeadm's copies. Raise Refused if one cannot be worked out."""
         older_manifests = {}
-        for name in (name for name in self.returning if name in self.current):
+        for name in (name for name in self.components_to_roll_back if name in self.current):
             try:
                 if name not in self.copies:
                     older_manifests[name] = manifests.without_copy(self.current[name], self.version)
@@ -124,7 +124,7 @@ def check_settings(
         return
     older_manifests = host.with_current_settings()
     changes = _list_changes(older_manifests)
-    user_has_chosen = choice.keep is not None
+    user_has_chosen = choice.requested_keep is not None
     if changes and not user_has_chosen and _api_server_is_down(reader, host.node):
         raise Refused(
             f"{host.node}: the API server is down, and these settings differ from before the upgrade. They may be "
@@ -156,7 +156,7 @@ def _api_server_is_down(reader: ClusterReader, node: str) -> bool:
 
 
 def _announce_old_settings(host: NodeManifests, choice: SettingsChoice, say: Callable[[str], None]) -> None:
-    if uncopied := [name for name in host.returning if name not in host.copies]:
+    if uncopied := [name for name in host.components_to_roll_back if name not in host.copies]:
         raise Refused(
             f"{host.node}: the old settings of {', '.join(uncopied)} are unknown: {BACKUPS} has no backup",
             remedy=choice.command("--keep-settings"),

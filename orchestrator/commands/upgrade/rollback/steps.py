@@ -264,7 +264,7 @@ class RestoreKubeadmSettings(Converge):
 
 def _ends_trial(configuration: str, step: Step[RestoreKubeadmSettings.Params]) -> bool:
     trial = configured_trial(configuration)
-    return trial is not None and trial.emulated.line >= packages.target_version(step).line
+    return trial is not None and trial.emulated.major_minor >= packages.target_version(step).major_minor
 
 
 class DowngradePackages(Converge):
@@ -276,7 +276,7 @@ class DowngradePackages(Converge):
     class Params(packages.PackagesParams, frozen=True):
         """Packages, and the earlier version that they get."""
 
-        CONFIRMED = True  # the user must confirm the plan, even if it changes only one node
+        NEEDS_CONFIRMATION = True  # the user must confirm the plan, even if it changes only one node
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> KubeletFacts:
         return kubelet_state(reader, step)

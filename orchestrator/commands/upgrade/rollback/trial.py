@@ -23,7 +23,7 @@ from orchestrator.commands.upgrade.rollback.decryption import check_decryption
 from orchestrator.commands.upgrade.rollback.settings import SettingsChoice, check_settings, read_manifests
 from orchestrator.commands.upgrade.rollback.trial_plan import TrialRollback, rollback
 from orchestrator.commands.upgrade.trial import facts, record
-from orchestrator.commands.upgrade.trial.facts import ReturningControlPlane
+from orchestrator.commands.upgrade.trial.facts import TrialRollbackNode
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
@@ -76,9 +76,9 @@ def prepare(
     check_kubelets(nodes, to, "the cluster")
     for each in returning:
         check_old_binaries(hosts[each.name], each.version)
-        if each.uncopied:
+        if each.without_backup:
             say(f"{each.name}: kubeadm's backup is missing; using the current manifests with {each.version} images")
-        manifests = read_manifests(reader, each.name, each.version, each.manifests, each.uncopied)
+        manifests = read_manifests(reader, each.name, each.version, each.manifests, each.without_backup)
         check_decryption(app, manifests, choice, say)
         check_settings(reader, manifests, choice, say)
     members = [each.name for each in returning if "etcd" in hosts[each.name].components]
@@ -107,9 +107,9 @@ def _api_server_is_healthy(reader: ClusterReader, node: str) -> bool:
     return not problem
 
 
-def _with_location(returning: ReturningControlPlane, node: Node) -> ReturningControlPlane:
+def _with_location(returning: TrialRollbackNode, node: Node) -> TrialRollbackNode:
     return replace(returning, address=network_address(node), provider=provider_of(node))
 
 
 def _runs_minor_version(host: HostFacts, to: Version) -> bool:
-    return host.server is not None and host.server.line == to.line
+    return host.api_server_version is not None and host.api_server_version.major_minor == to.major_minor

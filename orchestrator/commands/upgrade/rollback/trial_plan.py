@@ -12,7 +12,7 @@ from typing import Any
 from orchestrator.commands.upgrade.rollback.plan import KIND
 from orchestrator.commands.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
 from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_S, PACKAGE_S, SNAPSHOT_S
-from orchestrator.commands.upgrade.trial.facts import ReturningControlPlane
+from orchestrator.commands.upgrade.trial.facts import TrialRollbackNode
 from orchestrator.commands.upgrade.trial.steps import store_options
 from orchestrator.engine.plan import Plan, PlanBuilder, Step
 from orchestrator.kube.versions import minor
@@ -31,7 +31,7 @@ class TrialRollback:
 
     name: str  # the name of the plan
     control_planes: tuple[str, ...]  # all of them, even those that are not rolled back
-    returning: tuple[ReturningControlPlane, ...]  # the nodes to roll back, in order
+    nodes_to_roll_back: tuple[TrialRollbackNode, ...]  # the nodes to roll back, in order
     snapshot_node: str  # the node that takes the etcd snapshot; "" if none can
     ends_trial: bool  # the trial is over afterwards
     detour: bool = False  # redirect new connections while an API server restarts
@@ -42,9 +42,9 @@ class TrialRollback:
 def rollback(request: TrialRollback) -> Plan:
     """Plan the rollback of a trial. etcd and the kubelets never left the old version, so they are not touched."""
     build = PlanBuilder(plan=request.name)
-    returning = request.returning
+    returning = request.nodes_to_roll_back
 
-    def prepare(node: ReturningControlPlane) -> Iterator[Step[Any]]:
+    def prepare(node: TrialRollbackNode) -> Iterator[Step[Any]]:
         if node.name == request.snapshot_node:
             yield build.step(
                 node.name, TakeSnapshot.Params(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S
@@ -53,7 +53,7 @@ def rollback(request: TrialRollback) -> Plan:
             images = PrefetchPackages.Params(version=str(node.version), packages=("kubeadm",), images=True)
             yield build.step(node.name, images, FETCH_S)
 
-    def static_pods(node: ReturningControlPlane, rolled_back: tuple[str, ...]) -> Iterator[Step[Any]]:
+    def static_pods(node: TrialRollbackNode, rolled_back: tuple[str, ...]) -> Iterator[Step[Any]]:
         version = str(node.version)
         manifests = RollBackStaticPods.Params(
             version=version,
@@ -63,7 +63,7 @@ def rollback(request: TrialRollback) -> Plan:
             control_planes=request.control_planes,
             detour=request.detour,
             keep_settings=request.keep_settings,
-            uncopied=node.uncopied,
+            uncopied=node.without_backup,
             address=node.address,
             provider=node.provider,
         )
@@ -75,7 +75,7 @@ def rollback(request: TrialRollback) -> Plan:
             version=version,
             control_planes=rolled_back,
             lasts_s=LASTS_S,
-            noted="",  # no baseline to compare with
+            baseline_step_id="",
             rollback=True,
         )
         yield build.step(node.name, gate, GATE_S, ":back")
@@ -83,7 +83,7 @@ def rollback(request: TrialRollback) -> Plan:
 
     build.wave(*map(prepare, returning))
     for count, node in enumerate(returning, start=1):
-        if node.manifests or node.uncopied:  # it has static pods to roll back, with or without kubeadm's backup
+        if node.manifests or node.without_backup:  # it has static pods to roll back, with or without kubeadm's backup
             build.wave(static_pods(node, tuple(each.name for each in returning[:count])))
     version = min(node.version for node in returning)
     if request.ends_trial:
@@ -93,7 +93,7 @@ def rollback(request: TrialRollback) -> Plan:
     return build.plan(KIND, f"roll back the trial to {version}")
 
 
-def _downgrade_kubeadm(build: PlanBuilder, node: ReturningControlPlane, *, ends_trial: bool) -> Iterator[Step[Any]]:
+def _downgrade_kubeadm(build: PlanBuilder, node: TrialRollbackNode, *, ends_trial: bool) -> Iterator[Step[Any]]:
     if node.packages:
         yield build.step(node.name, SetPackageRepository.Params(minor=minor(node.version)), FILE_S)
     yield build.step(node.name, DowngradePackages.Params(version=str(node.version), packages=("kubeadm",)), PACKAGE_S)

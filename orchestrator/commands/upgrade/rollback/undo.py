@@ -87,7 +87,7 @@ def _reinstate_static_pods(
     before = read_facts(history[step.id], StaticPodVersions)
     params = ReinstateStaticPods.Params(
         plan=_undo_plan_name(step),
-        lock=lock_node,  # the API may be down, so the run's lock is on this node's disk
+        lock_node=lock_node,  # the API may be down, so the run's lock is on this node's disk
         address=step.params.address,
         provider=step.params.provider,
         control_planes=step.params.control_planes,
@@ -98,9 +98,14 @@ def _reinstate_static_pods(
     )
     yield build.step(step.node, params, KUBEADM_S)
     if "kube-apiserver" in before.components:  # else the newer version was broken, and will be again
-        # Accept any version, and compare with no baseline (`noted`).
+        # Accept any version, and compare with no baseline.
         gate = HealthGate.Params(
-            checks=("api",), version="", control_planes=(step.node,), lasts_s=LASTS_S, noted="", rollback=True
+            checks=("api",),
+            version="",
+            control_planes=(step.node,),
+            lasts_s=LASTS_S,
+            baseline_step_id="",
+            rollback=True,
         )
         yield build.step(step.node, gate, GATE_S, ":reinstated")
     yield build.step(step.node, TidyHost.Params(plan=_undo_plan_name(step)), FILE_S)
@@ -110,7 +115,7 @@ def _reinstall_packages(build: PlanBuilder, plan: Plan, history: History, node: 
     """Return to the repository and the versions that the rollback found."""
     for switch in plan.steps_of(SetPackageRepository.Params):
         if switch.node == node and switch.id in history:
-            sources = read_facts(history[switch.id], SetPackageRepository.Facts).sources  # file -> its minor versions
+            sources = read_facts(history[switch.id], SetPackageRepository.Facts).minors_by_file
             versions = [parse(name) for minors in sources.values() for name in minors]
             newest = max(filter(None, versions))
             yield build.step(node, msgspec.structs.replace(switch.params, minor=minor(newest)), FILE_S)

@@ -1,7 +1,7 @@
 """Preflight checks for systemd services: units, binaries, flags, etcd and version skew. Pure.
 
 An `instance` is one service on one host. To switch it is to replace its binary and restart it. The managers are the
-controller manager and the scheduler. The `line` of a version is its (major, minor).
+controller manager and the scheduler.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class ServiceSituation:
         return [(instance, to) for instance, to in self.switches() if instance.component == ETCD]
 
     @property
-    def touched(self) -> list[HostService]:
+    def services_to_upgrade(self) -> list[HostService]:
         """The services that the plan switches."""
         return list({(instance.host, instance.component): instance for instance, _ in self.switches()}.values())
 
@@ -101,14 +101,14 @@ def units(situation: ServiceSituation) -> Iterator[Finding]:
 
 
 def _changed_units(situation: ServiceSituation) -> Iterator[Finding]:
-    for instance in situation.touched:
+    for instance in situation.services_to_upgrade:
         if not instance.service.needs_reload:
             continue
         text = (
             f"{instance.service.unit} changed on disk after systemd loaded it; the changes would not be checked or used"
         )
         yield Finding("UnitChanged", Severity.ERROR, instance.host, text, "systemctl daemon-reload")
-    for instance in situation.touched:
+    for instance in situation.services_to_upgrade:
         running = instance.service.flags.items()
         configured = instance.service.next_flags.items()
         lines = [f"-  --{name}={value}" for name, value in sorted(running - configured)]
@@ -122,7 +122,7 @@ def _changed_units(situation: ServiceSituation) -> Iterator[Finding]:
 def binaries(situation: ServiceSituation) -> Iterator[Finding]:
     """Find binaries that cannot be replaced, or that a package or another unit depends on."""
     by_directory: defaultdict[tuple[str, str], list[HostService]] = defaultdict(list)
-    for instance in situation.touched:
+    for instance in situation.services_to_upgrade:
         host = instance.host
         binary = instance.program
         path = instance.service.binary
@@ -181,7 +181,7 @@ def etcd_members(situation: ServiceSituation) -> Iterator[Finding]:
     """Check health and quorum, and that each member's host is known."""
     facts = situation.etcd
     status = str(ETCD_STATUS)
-    restarts_etcd = any(instance.component == ETCD for instance in situation.touched)
+    restarts_etcd = any(instance.component == ETCD for instance in situation.services_to_upgrade)
     if not facts.members:
         text = "cannot query any etcd member, so this upgrade can neither check nor back up etcd"
         remedy = f"install etcdctl next to etcd, and list its hosts in services.hosts. See: {SETTINGS}\n{status}"
@@ -215,10 +215,10 @@ def etcd_versions(situation: ServiceSituation) -> Iterator[Finding]:
     }
     for instance, to in situation.etcd_switches():
         oldest = min(versions.values())
-        if oldest.line < (to.major, to.minor - 1):
+        if oldest.major_minor < (to.major, to.minor - 1):
             text = f"etcd {to} cannot join members that run {oldest}: they may be at most one minor version apart"
             yield Finding("EtcdSkew", Severity.FORBIDDEN, CLUSTER, text, _ALL_HOSTS)
-        if to.line == (3, 6) and instance.service.flags.get("enable-v2") == "true":
+        if to.major_minor == (3, 6) and instance.service.flags.get("enable-v2") == "true":
             # Source: etcd, "Upgrade etcd from v3.5 to v3.6", "V2 Store".
             text = "etcd serves the v2 API, which 3.6 removed; 3.6 does not start if v2 keys exist"
             remedy = "move its clients to v3, delete the keys, and remove enable-v2. To check: etcdutl check v2store"
@@ -226,7 +226,7 @@ def etcd_versions(situation: ServiceSituation) -> Iterator[Finding]:
         versions[instance.host] = to
     reached = max(versions.values(), default=None)
     newest = max(situation.offered_etcd, default=None)
-    if reached and newest and newest.line > (reached.major, reached.minor + 1):
+    if reached and newest and newest.major_minor > (reached.major, reached.minor + 1):
         text = f"etcd stays at {reached}: upgrading to {newest} would skip a minor version"
         remedy = f"add etcd {reached.major}.{reached.minor + 1} to --files"
         yield Finding("EtcdStays", Severity.WARNING, CLUSTER, text, remedy)
@@ -238,7 +238,7 @@ def hosts_to_check_for_stale_members(situation: ServiceSituation) -> tuple[str, 
     versions = {instance.host: instance.service.version for instance in services if instance.service.version}
     for instance, to in situation.etcd_switches():
         # From REPAIRS_MEMBER_LIST_SINCE on, etcd repairs the list itself.
-        if to.line == (3, 6) and min(versions.values()) < REPAIRS_MEMBER_LIST_SINCE:
+        if to.major_minor == (3, 6) and min(versions.values()) < REPAIRS_MEMBER_LIST_SINCE:
             return tuple(each.host for each in services)
         versions[instance.host] = to
     return ()
@@ -272,7 +272,7 @@ def hosts(situation: ServiceSituation) -> Iterator[Finding]:
             severity = Severity.WARNING
         yield Finding("HostUnknown", severity, name, f"cannot check this host: {why}", remedy)
     for name, host in discovered.hosts.items():
-        is_node = host.node
+        is_node = host.is_node
         both_cas_known = bool(situation.ca_hash and host.ca_sha256)
         if not is_node and both_cas_known and host.ca_sha256 != situation.ca_hash:
             text = "its API server trusts a different CA than your kubeconfig; the host may belong to another cluster"
@@ -309,7 +309,7 @@ def servers(situation: ServiceSituation) -> Iterator[Finding]:
             )
             remedy = f"start it, or disable it if it should stay off: systemctl disable {instance.service.unit}"
             yield Finding("ApiServer", Severity.FORBIDDEN, instance.host, text, remedy)
-    if len(api_servers) == 1 and api_servers[0] in situation.touched:
+    if len(api_servers) == 1 and api_servers[0] in situation.services_to_upgrade:
         text = "this is the only API server, so its restart causes API downtime; workloads keep running"
         yield Finding("SingleControlPlane", Severity.NOTE, api_servers[0].host, text, "notify the users of the API")
 

@@ -1,7 +1,7 @@
 """Prepare an upgrade of systemd services: detect them, check their flags with the new binaries, and build the plan.
 
 An `instance` is one service on one host. To switch it is to replace its binary and restart it. The managers are the
-controller manager and the scheduler. The `line` of a version is its (major, minor).
+controller manager and the scheduler.
 """
 
 from __future__ import annotations
@@ -131,10 +131,10 @@ def read_layout(
     layout = ServiceLayout(
         tuple(sorted(instances, key=upgrade_order)),
         frozenset(selected),
-        nodes=frozenset(name for name, host in discovered.hosts.items() if host.node),
-        members=members,
-        snapshot=responding_host,
-        servers=servers,
+        nodes=frozenset(name for name, host in discovered.hosts.items() if host.is_node),
+        etcd_hosts=members,
+        snapshot_host=responding_host,
+        api_server_hosts=servers,
         recorded=tuple(
             RecordedHost(location.name, network_address(location), location.provider_id) for location in locations
         ),
@@ -313,7 +313,7 @@ def prepare(
         read_situation(app, replace(survey, clocks=clocks), plan, layout.control_planes, current, path),
         upgrading=tuple(name for name in selected if name in layout.nodes),
         etcd=services.members,
-        readiness=host_findings,
+        host_findings=host_findings,
         at_once=options.strategy == "all-at-once",
     )
     service_situation = replace(
@@ -338,7 +338,7 @@ def prepare(
 
 
 def _read_non_node_clocks(app: Connection, discovered: ClusterServices) -> dict[str, float]:
-    non_nodes = [name for name, host in discovered.hosts.items() if not host.node]
+    non_nodes = [name for name, host in discovered.hosts.items() if not host.is_node]
     outcomes = attempt_all(non_nodes, partial(read_clock, app))
     return {outcome.item: outcome.value for outcome in outcomes if outcome.value is not None}
 
@@ -366,7 +366,7 @@ def _check_options(options: UpgradeOptions) -> None:
     os_upgrade = suggest.orchestrator("os-upgrade --all")
     for given, flag, remedy in (
         (options.strategy == "replace", "--strategy replace", "use --strategy rolling: new machines need kubeadm"),
-        (options.hosts, "--os-packages and --reboot", f"remove them, and run afterwards: {os_upgrade}"),
+        (options.host_updates, "--os-packages and --reboot", f"remove them, and run afterwards: {os_upgrade}"),
         (options.patches, "--patches", "edit the units instead"),
     ):
         if given:
@@ -390,9 +390,9 @@ def _upgrade_path(layout: ServiceLayout, current: Version, options: UpgradeOptio
     minors = [f"{current.major}.{number}" for number in range(current.minor, wanted.minor + 1)]
     asked = [*minors, options.to] if options.to else minors
     offered = {current, *files.versions(API_SERVER, asked), *files.versions(KUBELET, asked)}
-    is_offered = any(version.line == wanted.line for version in offered)
+    is_offered = any(version.major_minor == wanted.major_minor for version in offered)
     default_minor = minor(wanted if is_offered else current)
-    is_downgrade = wanted.line < current.line  # `upgrade_path` refuses that
+    is_downgrade = wanted.major_minor < current.major_minor  # `upgrade_path` refuses that
     try:
         to = wanted if is_downgrade else target(options.to or default_minor, offered)
     except Refused as err:
@@ -406,7 +406,7 @@ def _upgrade_path(layout: ServiceLayout, current: Version, options: UpgradeOptio
 
     path = upgrade_path(current, to, offered, workers=options.workers, kubelet=oldest(*NODE_COMPONENTS, *MANAGERS))
     # After an upgrade that stopped halfway, managers would be two minor versions behind the next API server.
-    if path and oldest(*MANAGERS).line < current.line < path[0].to.line:
+    if path and oldest(*MANAGERS).major_minor < current.major_minor < path[0].to.major_minor:
         path = (Stage(current, workers=True), *path)
     has_outdated_services = any(layout.behind(to, API_SERVER, *MANAGERS, *NODE_COMPONENTS))
     return path if has_outdated_services else ()

@@ -1,6 +1,6 @@
 """What an upgrade of services knows about hosts and binaries, and which versions etcd goes through. Pure.
 
-The `line` of a version is its (major, minor). A service's `next_flags` are those of its next start.
+A service's `next_flags` are those of its next start.
 """
 
 from __future__ import annotations
@@ -139,8 +139,8 @@ def leads(etcd: EtcdFacts, service: SystemdService) -> bool:
 def etcd_path(current: Version, offered: Iterable[Version]) -> tuple[Version, ...]:
     """Return the versions that etcd goes through: the newest patch of its minor, and of each next one without a gap."""
     # Source: etcd, "Upgrading etcd clusters and applications": one minor version at a time, from the newest patch.
-    newest = {version.line: version for version in sorted(offered) if version.released and version > current}
-    path = [newest[current.line]] if current.line in newest else []
+    newest = {version.major_minor: version for version in sorted(offered) if version.released and version > current}
+    path = [newest[current.major_minor]] if current.major_minor in newest else []
     next_minor = current.minor + 1
     while (current.major, next_minor) in newest:
         path.append(newest[current.major, next_minor])
@@ -154,7 +154,7 @@ def etcd_skew_problem(etcd: EtcdFacts, to: Version) -> str:
     # last member has a new one; the version of the storage follows. Before 3.6 there is no storage version.
     for status in etcd.statuses:
         for version in filter(None, map(parse, (status.version, status.storage_version))):
-            if version.line < (to.major, to.minor - 1):
+            if version.major_minor < (to.major, to.minor - 1):
                 return f"{status.endpoint} is still at etcd {version}, more than one minor version before {to}"
     return ""
 

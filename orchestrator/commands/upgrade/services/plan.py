@@ -51,10 +51,10 @@ class ServiceLayout:
     services: tuple[HostService, ...]  # of all hosts, in the order of components; the etcd leader after followers
     selected: frozenset[str]  # the hosts to upgrade
     nodes: frozenset[str] = frozenset()  # the hosts that are nodes
-    members: tuple[str, ...] = ()  # the hosts of etcd members, whether services or static pods
-    snapshot: str = ""  # the host that takes snapshots of etcd; "" if none can
+    etcd_hosts: tuple[str, ...] = ()  # the hosts of etcd members, whether services or static pods
+    snapshot_host: str = ""  # the host that takes snapshots of etcd; "" if none can
     elected: frozenset[str] = field(default_factory=frozenset)  # the components that have a leader
-    servers: tuple[str, ...] = ()  # the hosts of API servers, whether services or static pods
+    api_server_hosts: tuple[str, ...] = ()  # the hosts of API servers, whether services or static pods
     recorded: tuple[RecordedHost, ...] = ()  # where these and the members are, for a restore without the API
 
     def of(self, *components: str) -> tuple[HostService, ...]:
@@ -123,7 +123,7 @@ class ServicesMethod(UpgradeMethod):
         nodes = self._control_plane_nodes(to)
         for server in servers:
             self.build.wave(self._server_steps(server, to))
-            self.pause("first-control-plane", server.host)
+            self.pause_if_requested("first-control-plane", server.host)
         for name, services in managers.items():
             self.build.wave(self._with_hooks(name, self._switches(services, to)))
         if servers and (nodes or first_workers):
@@ -132,7 +132,7 @@ class ServicesMethod(UpgradeMethod):
         for name in nodes:
             self.build.wave(self._node_steps(name, to))
         if hosts := [*(server.host for server in servers), *managers, *nodes]:
-            self.pause("control-planes", hosts[-1])
+            self.pause_if_requested("control-planes", hosts[-1])
 
     def upgrade_workers(self, to: Version, workers: Sequence[str], next_workers: Sequence[str]) -> None:
         """Upgrade kubelet and kube-proxy on the workers."""
@@ -145,12 +145,12 @@ class ServicesMethod(UpgradeMethod):
 
     def snapshot(self, before: Version) -> None:
         """Take a snapshot of etcd, if a host can."""
-        if host := self.layout.snapshot:
+        if host := self.layout.snapshot_host:
             self._touched[host] = None
             params = TakeSnapshot.Params(
                 file=f"{self.options.name}-{before}.db",
                 reason="pre-upgrade",
-                control_planes=self.layout.servers,
+                control_planes=self.layout.api_server_hosts,
                 hosts=self.layout.recorded,
             )
             self.build.add(host, params, SNAPSHOT_S)
@@ -224,7 +224,7 @@ class ServicesMethod(UpgradeMethod):
             params = msgspec.structs.replace(
                 _switch_params(self.layout, instance, to, drain),
                 tools=tuple(file.host_path for file in self.files(instance, to)[1:]),  # all but the service's binary
-                servers=None if instance.component == ETCD else servers,  # the skew policy does not cover etcd
+                api_server_units=None if instance.component == ETCD else servers,  # the skew policy does not cover etcd
                 after=dict(self._switched_by),
                 close_connections=self.options.close_connections,
             )
@@ -247,7 +247,9 @@ def _by_host(services: Iterable[HostService]) -> Mapping[str, list[HostService]]
 def _switch_params(
     layout: ServiceLayout, instance: HostService, to: Version, drain: Step[DrainParams] | None
 ) -> SwitchService.Params:
-    has_etcd_pod = instance.host in layout.members and instance.host not in [member.host for member in layout.of(ETCD)]
+    has_etcd_pod = instance.host in layout.etcd_hosts and instance.host not in [
+        member.host for member in layout.of(ETCD)
+    ]
     restarts_member = instance.component == ETCD or (instance.component == KUBELET and has_etcd_pod)
     return SwitchService.Params(
         component=instance.component,
@@ -255,11 +257,11 @@ def _switch_params(
         program=instance.service.binary,
         version=str(to),
         control_planes=layout.control_planes,
-        members=layout.members if restarts_member else (),
-        elected=instance.component in layout.elected,
+        etcd_hosts=layout.etcd_hosts if restarts_member else (),
+        has_leader_election=instance.component in layout.elected,
         drain=drain.params if drain else None,
-        drained=drain.id if drain else "",
-        takes_out=instance.component in (ETCD, API_SERVER),  # the host then counts as out of service
+        drain_step_id=drain.id if drain else "",
+        takes_node_out_of_service=instance.component in (ETCD, API_SERVER),  # the host then counts as out of service
     )
 
 

@@ -51,7 +51,7 @@ def prepare(
     # On a kubeadm control plane node, etcd is only rolled back while its own upgrade is incomplete.
     versions = {instance.service.running for instance in layout.of(ETCD)}
     etcd_is_uniform = len(versions) == 1 and None not in versions
-    is_kubeadm_node = by_kubeadm and bool(discovered.hosts[host].node)
+    is_kubeadm_node = by_kubeadm and bool(discovered.hosts[host].is_node)
     if is_kubeadm_node and etcd_is_uniform:
         return None
     _require_no_running_commands(reader, host)
@@ -104,5 +104,5 @@ def _discover_services(app: Connection, host: str, nodes: Sequence[Node] | None)
         raise Locked(f"{busy} is still running on this cluster", remedy="stop it with Ctrl-C, and try again")
     use_ssh_like(app, run)
     # Act as if the API had responded before, so that an API server that comes back gets its time to start.
-    app.session.answered = True
+    app.session.expects_api = True
     return discover_offline(app, ApiUnreachable("no API server responds", remedy="")).services()

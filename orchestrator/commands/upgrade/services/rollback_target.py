@@ -104,14 +104,14 @@ def _hosts_with_newer_clients(
         if instance.component not in (ETCD, API_SERVER) and instance not in rolled_back
     ]
     clients += [(node.name, parse(node.kubelet_version)) for node in other_nodes]
-    return list(dict.fromkeys(name for name, version in clients if version and version.line > to.line))
+    return list(dict.fromkeys(name for name, version in clients if version and version.major_minor > to.major_minor))
 
 
 def _require_readable_data(member: HostService, to: Version, etcd: EtcdFacts) -> None:
     """Raise if the older etcd cannot read the data. Source: etcd, "Upgrade etcd from 3.5 to 3.6", "Downgrade"."""
     # The cluster keeps to the older minor version until its last member has the new one.
-    minor_versions = {version.line for status in etcd.statuses if (version := parse(status.version))}
-    if minor_versions and min(minor_versions) > to.line:
+    minor_versions = {version.major_minor for status in etcd.statuses if (version := parse(status.version))}
+    if minor_versions and min(minor_versions) > to.major_minor:
         raise Refused(
             f"{member.host}: only etcd is left to roll back, but all members are already upgraded, and "
             f"etcd {to} cannot read their data",

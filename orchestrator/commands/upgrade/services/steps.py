@@ -72,12 +72,16 @@ class SwitchService(Converge):
         program: str  # the path of the binary
         version: str
         tools: tuple[str, ...] = ()  # the paths of clients that get the same version
-        servers: dict[str, str] | None = None  # host -> the unit of its API server, for the version skew policy
+        api_server_units: dict[str, str] | None = msgspec.field(
+            default=None, name="servers"
+        )  # host -> the unit of its API server, for the version skew policy
         after: dict[str, str] | None = None  # host -> the id of the step that upgrades its API server
-        members: tuple[str, ...] = ()  # the hosts of etcd, if the step restarts a member
-        elected: bool = False  # the component has a leader
+        etcd_hosts: tuple[str, ...] = msgspec.field(
+            default=(), name="members"
+        )  # the hosts of etcd, if the step restarts a member
+        has_leader_election: bool = msgspec.field(default=False, name="elected")  # the component has a leader
         drain: DrainParams | None = None  # the parameters of the node's drain, if the step needs one
-        drained: str = ""  # the id of the drain's step
+        drain_step_id: str = msgspec.field(default="", name="drained")  # the id of the drain's step
         close_connections: bool = True  # close the connections of a server that stops
         rollback: bool = False
 
@@ -105,7 +109,7 @@ class SwitchService(Converge):
         )
         if facts.switched:
             return replace(facts, problem=_readiness_problem(reader, step, service))
-        facts = replace(facts, servers=_api_server_versions(reader, params.servers or {}))
+        facts = replace(facts, servers=_api_server_versions(reader, params.api_server_units or {}))
         if not params.drain:
             return facts
         pods = classify_pods(reader, step.node, params.drain, self.clock.wall()).having(PodAction.EVICT)
@@ -125,7 +129,7 @@ class SwitchService(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if not facts.switched:
             is_etcd = step.params.component == ETCD
-            restarts_etcd_pod = not is_etcd and bool(step.params.members)  # as a new kubelet does
+            restarts_etcd_pod = not is_etcd and bool(step.params.etcd_hosts)  # as a new kubelet does
             if restarts_etcd_pod:
                 wait_for_quorum_without(writer, step, facts.job_state, run)
             elif is_etcd and facts.job_state != "running":
@@ -167,8 +171,8 @@ def _check_version_skew(facts: SwitchService.Facts, step: Step[SwitchService.Par
             return Blocked(
                 f"{step.node}: {params.component} {version} is too new for the API server on {name} ({text or '?'})",
                 f"upgrade the API server on {name} first",
-                until=(params.after or {}).get(name, ""),
-                then=work,
+                unblocked_by=(params.after or {}).get(name, ""),
+                preview_reason=work,
             )
     return None
 
@@ -180,14 +184,19 @@ def _check_drained(facts: SwitchService.Facts, step: Step[SwitchService.Params],
         reason = f"{step.node} is not drained; it still runs {names(facts.left)}"
     else:
         return None
-    return Blocked(reason, "resume the run to cordon and drain the node", until=step.params.drained, then=work)
+    return Blocked(
+        reason,
+        "resume the run to cordon and drain the node",
+        unblocked_by=step.params.drain_step_id,
+        preview_reason=work,
+    )
 
 
 def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchService.Params], run: StepContext) -> None:
     """Wait until the other etcd members have a quorum, and a version that is compatible with the new one."""
     service = _read_service(reader, step)
     to = packages.target_version(step)
-    others_first = sorted(step.params.members, key=lambda host: host == step.node)
+    others_first = sorted(step.params.etcd_hosts, key=lambda host: host == step.node)
 
     def find_problem() -> str:
         try:
@@ -270,7 +279,7 @@ def _wait_until_ready(reader: ClusterReader, step: Step[SwitchService.Params], r
             is_crash_looping = service.restarts >= initial.restarts + CRASH_LOOP_RESTARTS
             if is_crash_looping or service.state.startswith(("failed", "inactive")):
                 raise fail(f"{service.unit} is {service.state}, after {service.restarts} restarts")
-            if not params.elected or not service.runs:
+            if not params.has_leader_election or not service.runs:
                 return _readiness_problem(reader, step, service)
             # The lease of a leader that has exited looks fresh for a few seconds: only a renewal proves leadership.
             lease = reader.leader_lease(params.component)

@@ -1,7 +1,7 @@
 """Compare the key that a package repository publishes with each host's copy, and plan the renewal.
 
 A host's `offers` map each minor version of Kubernetes to what apt found in that version's repository. An offer is
-`absent` if the repository does not exist, which no key can fix. Its `keys` map each keyring to its key's expiry time.
+`not_released` if the repository does not exist, which no key can fix.
 """
 
 from __future__ import annotations
@@ -153,7 +153,9 @@ def _find_host_keys(reader: ClusterReader, node: str, offers: Mapping[str, Avail
     for renewal in renewals:
         keyrings[renewal.path] += (renewal.key,)
     expiries = key_expiries(keyrings, published)
-    return _HostKeys(tuple(renewals), {minor: replace(offer, keys=expiries) for minor, offer in updated.items()})
+    return _HostKeys(
+        tuple(renewals), {minor: replace(offer, key_expiry_by_file=expiries) for minor, offer in updated.items()}
+    )
 
 
 def _try_keys(
@@ -164,13 +166,13 @@ def _try_keys(
         key = _encoded(candidate.key)
         offer = parse_available(reader.ask(node, APT.offers, minor, key))
         if not _is_refused(offer):
-            return candidate, replace(offer, with_key=key)
+            return candidate, replace(offer, renewed_key=key)
     return None
 
 
 def _is_refused(offer: AvailablePackages) -> bool:
     """Return whether apt fails to read a repository that exists."""
-    return bool(offer.error) and not offer.absent
+    return bool(offer.error) and not offer.not_released
 
 
 def _keyrings(offers: Mapping[str, AvailablePackages]) -> dict[str, tuple[PgpKey, ...]]:
@@ -239,7 +241,7 @@ def _expiry_notes(
     """Report when the keys that are not renewed expire. The preflight warns about those that expire soon."""
     expiries: dict[str, float] = {}
     for offer in offers.values():
-        expiries.update(offer.keys)
+        expiries.update(offer.key_expiry_by_file)
     for path, expires_at in expiries.items():
         expires_soon = 0 < expires_at - now < CERTIFICATE_EXPIRY_WARNING_S
         if not expires_soon and path not in {renewal.path for renewal in renewals}:

@@ -1,7 +1,6 @@
 """What a trial allows, and what it means for the preflight checks. Pure.
 
 In a trial, the control plane runs the next minor version but emulates the current one, so it can still be rolled back.
-A version's `line` is its major and minor number. `host.server` is the version of a host's API server.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ _ALPHA_API = re.compile(r"([^,]*alpha\d*(?:/\w+)?|api/all)(?:=true)?(?:,|$)")
 
 
 @dataclass(frozen=True, slots=True)
-class ReturningControlPlane:
+class TrialRollbackNode:
     """A control plane node whose trial is rolled back."""
 
     name: str
@@ -39,7 +38,7 @@ class ReturningControlPlane:
     manifests: tuple[str, ...]  # the paths of kubeadm's copies; () if its static pods have the old version
     lacks_images: bool = False  # the kubelet has deleted images of the old version
     packages: bool = True  # its binaries come from packages
-    uncopied: tuple[str, ...] = ()  # components whose old manifest is missing from kubeadm's backup
+    without_backup: tuple[str, ...] = ()  # components whose old manifest is missing from kubeadm's backup
     address: str = ""  # its address and provider ID, to undo the run while the API server is down
     provider: str = ""
 
@@ -61,12 +60,12 @@ def unemulated(host: HostFacts, emulated: Version) -> list[str]:
 
 
 def _is_newer_minor(version: Version | None, emulated: Version) -> bool:
-    return version is not None and version.line > emulated.line
+    return version is not None and version.major_minor > emulated.major_minor
 
 
 def target(phase: TrialPhase, trial: Trial | None, control_planes: Sequence[HostFacts], to: str) -> str:
     """Return the `--to` of a command that starts or finishes a trial. Raise if the cluster does not allow that."""
-    servers = sorted(host.server for host in control_planes if host.server)
+    servers = sorted(host.api_server_version for host in control_planes if host.api_server_version)
     oldest_server, newest_server = servers[0], servers[-1]
     old = trial.emulated if trial else oldest_server
     new = Version(old.major, old.minor + 1, 0)
@@ -80,12 +79,12 @@ def target(phase: TrialPhase, trial: Trial | None, control_planes: Sequence[Host
             f"to roll it back: {suggest.orchestrator('upgrade rollback')}",
         )
     wanted = parse(to)
-    if wanted and wanted.line != new.line:
+    if wanted and wanted.major_minor != new.major_minor:
         raise Refused(
             f'invalid --to "{to}": a trial can only go from {minor(old)} to {minor(new)}',
             remedy=f"use --to {minor(new)}",
         )
-    if new.line < FIRST_WITH_EMULATION:
+    if new.major_minor < FIRST_WITH_EMULATION:
         raise Refused(f"Kubernetes {minor(new)} cannot emulate {minor(old)}", remedy="upgrade without --trial")
     if phase is TrialPhase.BEGIN and (upgraded := [host.node for host in control_planes if unemulated(host, old)]):
         raise Refused(
@@ -138,7 +137,7 @@ def _alpha_apis(control_planes: Sequence[HostFacts]) -> Iterator[Finding]:
 # ---- rollback -------------------------------------------------------------------------------------------------------
 
 
-def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated: Version) -> ReturningControlPlane:
+def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated: Version) -> TrialRollbackNode:
     """Choose the manifest backups from before the trial. `backups` is ordered newest first."""
     if unemulated(host, emulated):
         raise Refused(
@@ -146,14 +145,16 @@ def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated:
             remedy=suggest.orchestrator("upgrade finish"),
         )
     current = {name: host.manifests[name].version if name in host.manifests else None for name in CONTROL_PLANE}
-    still_old = {name: version for name, version in current.items() if version and version.line == emulated.line}
+    still_old = {
+        name: version for name, version in current.items() if version and version.major_minor == emulated.major_minor
+    }
     to_roll_back = [name for name in CONTROL_PLANE if name not in still_old]
     backup_versions = _latest_backups(backups, emulated, to_roll_back)  # by path
     backup_names = {basename(path) for path in backup_versions}
     without_backup = tuple(name for name in to_roll_back if f"{name}.yaml" not in backup_names)
 
     old_versions = {*still_old.values(), *backup_versions.values()}
-    if not old_versions and host.kubelet and host.kubelet.line == emulated.line:
+    if not old_versions and host.kubelet and host.kubelet.major_minor == emulated.major_minor:
         old_versions = {host.kubelet}  # a trial does not upgrade the kubelet
     # Without a backup, the current manifest gets the older image.
     has_manifests_to_edit = all(current[name] for name in without_backup)
@@ -163,13 +164,13 @@ def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated:
             remedy=f"restore kubeadm's backups, or keep the new version: {suggest.orchestrator('upgrade finish')}",
         )
     version = replace(old_versions.pop(), vendor="")
-    return ReturningControlPlane(
+    return TrialRollbackNode(
         name=host.node,
         version=version,
         manifests=tuple(backup_versions),
         lacks_images=bool(to_roll_back) and not _has_images(host, version),
-        packages=host.source != "files",
-        uncopied=without_backup,
+        packages=host.install_method != "files",
+        without_backup=without_backup,
     )
 
 
@@ -192,7 +193,7 @@ def _latest_backups(
     for name in components:
         for backup in backups:
             version = backup.versions.get(name)
-            if version and version.line == emulated.line:
+            if version and version.major_minor == emulated.major_minor:
                 copies[f"{backup.directory}/{name}.yaml"] = version
                 break
     return copies

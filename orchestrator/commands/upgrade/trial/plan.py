@@ -56,7 +56,7 @@ class TrialMethod(KubeadmMethod):
         self.build.add(self.control_planes[0].name, emulation, FILE_S)
         checks = ("components", "api", "etcd", "leaders")
         for node in self.control_planes:
-            lane = self.check_first(node, to)
+            lane = self.begin_node(node, to)
             lane += self.install_kubeadm(node, to)
             lane += self.run_kubeadm(node, to)
             lane.append(self.steps.gate(node.name, "static-pods", *checks, version=str(to), lasting=True))
@@ -64,7 +64,7 @@ class TrialMethod(KubeadmMethod):
             lane += self.steps.end_node(node.name)
             lane.append(self.build.step(node.name, TidyHost.Params(), FILE_S))
             self.build.wave(lane)
-            self.pause("first-control-plane", node.name)  # at most once, and only if the user asked for it
+            self.pause_if_requested("first-control-plane", node.name)  # at most once, and only if the user asked for it
 
     def etcd_flags(self, node: UpgradeNode) -> tuple[str, ...]:
         """Leave etcd's manifest alone."""

@@ -26,7 +26,7 @@ class TrialOptions(msgspec.Struct, frozen=True, rename="camel"):
     emulated: str  # the trial's minor version, such as `1.36`
     patches: str = ""
     keep_edits: bool = False
-    renews: bool = True
+    renews_certificates: bool = msgspec.field(default=True, name="renews")
     close_connections: bool = True
     detour: bool = True
     kubeadm_timeout_s: float = KUBEADM_S
@@ -45,7 +45,7 @@ class TrialOptions(msgspec.Struct, frozen=True, rename="camel"):
 _FLAGS = {
     "patches": "--patches",
     "keep_edits": "--keep-edits",
-    "renews": "--certificate-renewal",
+    "renews_certificates": "--certificate-renewal",
     "close_connections": "--close-connections",
     "detour": "--detour",
     "kubeadm_timeout_s": "--kubeadm-timeout",

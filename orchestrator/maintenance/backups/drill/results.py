@@ -29,7 +29,7 @@ _SERVER_MANAGED = frozenset({"APIService", "Event", "FlowSchema", "IPAddress", "
 #: Kinds that an API server does not serve.
 _NOT_SERVED = frozenset({OTHER, "MasterLease", "PeerServerLease", "RangeAllocation"})
 #: The hint for objects that are encrypted at rest.
-KEYS = "pass the keys with --encryption-config FILE; a KMS plugin must be running on that host"
+ENCRYPTION_HINT = "pass the keys with --encryption-config FILE; a KMS plugin must be running on that host"
 _WEBHOOK = "conversion webhook"
 #: Source: k8s.io/apiserver 1.36, `storage/etcd3/store.go`: the error if a value cannot be decrypted.
 _CANNOT_DECRYPT = "unable to transform key"
@@ -124,7 +124,7 @@ def _differences(revision: int, counts: Mapping[str, int], expected: Snapshot, v
             problems.append(f"{prefix}: {count} keys, but {wanted[prefix]} in the snapshot")
     storage = parse(expected.storage or "3.5.0")  # snapshots have no storage version before etcd 3.6
     binary = parse(version)
-    if storage and binary and binary.line < storage.line:  # compares MAJOR.MINOR
+    if storage and binary and binary.major_minor < storage.major_minor:  # compares MAJOR.MINOR
         problems.append(f"etcd {version} is older than the data format, {expected.storage}")
     if "all" not in counts:
         problems.append("the keys could not be counted")
@@ -146,7 +146,7 @@ def require_binaries(parts: Mapping[str, list[Section]], where: str) -> None:
 def check_decryption(parts: Mapping[str, list[Section]], where: str) -> None:
     """Raise BackupError if the encryption keys could not be read. This is not an error of the snapshot."""
     if "failed" in parts and parts["failed"][0].fields[0] == _ENCRYPTION_STAGE:
-        raise BackupError(f"on {where}: {describe_failure(parts['failed'][0])}", remedy=KEYS)
+        raise BackupError(f"on {where}: {describe_failure(parts['failed'][0])}", remedy=ENCRYPTION_HINT)
 
 
 def describe_failure(section: Section) -> str:

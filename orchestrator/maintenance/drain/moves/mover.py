@@ -2,7 +2,7 @@
 
 A move removes a pod's pod-template-hash label, so that its ReplicaSet starts a replacement while the pod still serves.
 `pod.move` is the record of that on the pod. The pod is then `Released` for eviction, or `Kept` on the node if the
-replacement fails. With `--move-first always`, the move is `required`: the pod is never evicted without it.
+replacement fails. With `--move-first always`, `move_required` is set: the pod is never evicted without it.
 
 Requests run in workers, which return a callback that the loop runs in its own thread.
 """
@@ -159,7 +159,7 @@ class Mover:
             try:
                 stored = self._drain.writer.relabel(pod, {HASH_LABEL: None}, record)
             except ApiError as err:
-                if not is_refusal(err) or self._drain.strategy(pod).required:
+                if not is_refusal(err) or self._drain.strategy(pod).move_required:
                     raise
                 why = describe_error(err)
                 return lambda: self._on_move_refused(pod, why)
@@ -283,7 +283,7 @@ class Mover:
         pod = overdue.pods[0]
         if overdue.delay is not Delay.CRASHES:
             return []
-        cannot_finish = self._drain.strategy(pod).required or self._drain.shared.has_failed_move
+        cannot_finish = self._drain.strategy(pod).move_required or self._drain.shared.has_failed_move
         if cannot_finish:
             return []
         stranded = stranded_workloads(self._drain.writer, self._drain.run.history())
@@ -327,7 +327,7 @@ class Mover:
             self._moves.finish(pod, now)
         elif isinstance(answer, Denied):  # it keeps its share of `maxSurge`, so the others cannot move
             for other in self._moves.abandon(pod):
-                if self._drain.strategy(other).required:
+                if self._drain.strategy(other).move_required:
                     self._notify(Kept(other))
                 else:
                     self._notify(Released(other))

@@ -5,8 +5,8 @@ Services also leaves its ReplicaSet, so it takes its turn here too. A Deployment
 allows.
 
 To *move* a pod is to detach it from its ReplicaSet, wait for the replacement, and only then evict it. `pod.move` is
-the record on a detached pod. In a pod's strategy, `required` stands for `--move-first always`: the pod is never evicted
-before its replacement serves. `FAILURES` are the delays that an eviction would not fix, such as a crash loop.
+the record on a detached pod. In a pod's strategy, `move_required` stands for `--move-first always`: the pod is never
+evicted before its replacement serves. `FAILURES` are the delays that an eviction would not fix, such as a crash loop.
 """
 
 from __future__ import annotations
@@ -193,7 +193,7 @@ class MoveQueue:
         free_slots = self._max_starting - sum(workload.awaiting_replacement for workload in self._workloads.values())
         for workload in self._workloads.values():
             waiting = [move for move in workload.moves_in(MoveState.WAITING) if move.strategy.moves_first]
-            in_time = [move for move in waiting if now < self._waits_end_at or move.strategy.required]
+            in_time = [move for move in waiting if now < self._waits_end_at or move.strategy.move_required]
             for move in self._reserve_surge(workload, in_time[: max(0, free_slots)]):
                 free_slots -= 1
                 move.state = MoveState.DETACHING
@@ -235,7 +235,7 @@ class MoveQueue:
         for workload in self._workloads.values():
             if now >= self._gives_up_at(workload):
                 strategy = workload.moves_in(MoveState.REPLACING)[0].strategy
-                keep = strategy.required or _is_unaccepted_failure(workload.delay, strategy)
+                keep = strategy.move_required or _is_unaccepted_failure(workload.delay, strategy)
                 pods = self._end_moves(workload, MoveState.WAITING, MoveState.REPLACING)
                 yield Overdue(workload.deployment, pods, workload.delay, workload.starting, workload.refusal, keep)
 
@@ -245,7 +245,7 @@ class MoveQueue:
             return
         for workload in self._workloads.values():
             for move in workload.moves_in(MoveState.WAITING):
-                if not move.strategy.required:
+                if not move.strategy.move_required:
                     move.state = MoveState.DONE
                     yield move.pod
 
@@ -270,7 +270,7 @@ class MoveQueue:
         # If a rollout may stop all old pods first, the new pod may be waiting for the old one's leader lease.
         may_stop_first = workload.deployment.max_unavailable >= workload.serving_before
         delay_deadline = workload.delayed_since + wait_limit_s(workload.delay, strategy, may_stop_first=may_stop_first)
-        if strategy.required:
+        if strategy.move_required:
             return delay_deadline if workload.delay in FAILURES else math.inf
         progress_deadline = workload.progress_at + (self._wait_limit_s or math.inf)
         keeps_old_pods = _is_unaccepted_failure(workload.delay, strategy)
@@ -391,7 +391,7 @@ class MoveQueue:
 
 def _is_unaccepted_failure(delay: Delay, strategy: EvictionStrategy) -> bool:
     """Return whether the replacement fails, and the user has not accepted an eviction despite that."""
-    return delay in FAILURES and not strategy.despite
+    return delay in FAILURES and not strategy.accepts_outage
 
 
 def _startup_s(move: tuple[Pod, EvictionStrategy]) -> float:

@@ -56,7 +56,7 @@ class EndMoves(Converge):
 
     def apply(self, writer: KubeWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         try:
-            strategies = survey_node(writer, step.node, _FLAGS, run.clock.wall()).handlings_on(step.node)
+            strategies = survey_node(writer, step.node, _FLAGS, run.clock.wall()).strategies_on(step.node)
         except (ApiError, FactUnreadable):  # all pods go back to their ReplicaSets
             strategies = {}
         give_back(writer, step.node, strategies, run)

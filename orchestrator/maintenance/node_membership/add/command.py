@@ -225,7 +225,7 @@ def read_version(reader: ClusterReader, control_planes: Sequence[str]) -> str:
     refuse_rancher(nodes)
     refuse_unfinished(reader, "node add", control_planes, nodes)
     hosts = run_all(control_planes, lambda name: host_facts(reader, name))
-    versions = {name: host.server for name, host in hosts.items()}
+    versions = {name: host.api_server_version for name, host in hosts.items()}
     distinct = {str(version) for version in versions.values()}
     if len(distinct) > 1 or None in versions.values():
         listed = ", ".join(f"{name} {version or 'unknown'}" for name, version in versions.items())
@@ -405,14 +405,14 @@ def _check_package_source(
     def offers_version(name: str) -> bool:
         if states[name].family == DNF.name:  # a new machine has no package lists yet
             return version in parse_available(reader.ask(name, DNF.offers, minor_version)).versions
-        apt_versions = states[name].kubeadm
+        apt_versions = states[name].offered_kubeadm_versions
         return bool(fnmatch.filter(apt_versions, pattern(version)))
 
     without_repository = [name for name, is_offered in run_all(list(states), offers_version).items() if not is_offered]
     if not without_repository:
         return ()
     host = host_facts(reader, control_plane)
-    package_manager = host.source
+    package_manager = host.install_method
     if incompatible := [name for name in without_repository if states[name].family != package_manager]:
         installation = "was installed without packages" if package_manager == FILES.name else f"uses {package_manager}"
         raise Refused(
@@ -432,7 +432,7 @@ def _check_package_source(
             remedy=f"add a repository with {version} to these hosts, or upgrade first: "
             f"{suggest.orchestrator('upgrade plan')}",
         )
-    expiring = expiring_keys(host, available.keys, minor_version, now)
+    expiring = expiring_keys(host, available.key_expiry_by_file, minor_version, now)
     return tuple(f"{control_plane}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in expiring)
 
 

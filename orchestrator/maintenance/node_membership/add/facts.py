@@ -83,7 +83,7 @@ class HostState:
     cgroup: str  # `v1` or `v2`; "" if unknown
     containerd: str  # the installed version; "" for none
     offered_containerd: str  # the version that its own apt sources offer
-    kubeadm: tuple[str, ...]  # the versions of the package that its own apt sources offer
+    offered_kubeadm_versions: tuple[str, ...]  # the versions of the package that its own apt sources offer
     bridge: bool  # it has the network bridge of a former node
     ca_pem: str  # the CA certificate that its kubelet trusts, in PEM; "" if it is not a node
     occupied: tuple[str, ...]  # files and ports that show that the host is in use
@@ -114,7 +114,7 @@ class ClusterToJoin:
     token: bool  # the token exists
     node: bool  # the Node object exists
     runtime: str = ""  # the package of the control plane's containerd; "" if it came without one
-    cgroup_v1: bool = False  # the kubelet configuration allows cgroup v1
+    allows_cgroup_v1: bool = False
     resolver: str = ""  # `resolvConf` in the kubelet configuration
     cgroupfs: bool = False  # the control plane's kubelet does not use systemd's cgroup driver
     swap: bool = False  # the control plane's kubelet allows swap
@@ -145,7 +145,7 @@ def parse_machine(host: str, output: str) -> HostState:
         cgroup=cgroup_version(text("cgroup")),
         containerd=text("containerd"),
         offered_containerd=text("offered"),
-        kubeadm=tuple(text("kubeadm").split()),
+        offered_kubeadm_versions=tuple(text("kubeadm").split()),
         bridge="bridge" in parts,
         ca_pem=text("authority"),
         occupied=tuple(" ".join(section.fields) for section in parts.get("occupied", ())),
@@ -227,8 +227,8 @@ def _outdated_software(machine: HostState, cluster: ClusterToJoin, role: RoleNee
     """Yield what is too old on the host for the new kubelet."""
     # Source: system-validators 1.12, `cgroup_validator_linux.go`: kubeadm rejects cgroup v1 regardless of the kubelet's
     # settings, and those have to allow it as well.
-    if machine.cgroup == "v1" and role.version.line >= CGROUP_V1_FAILS:
-        kubelets_allow_v1 = cluster.cgroup_v1
+    if machine.cgroup == "v1" and role.version.major_minor >= CGROUP_V1_FAILS:
+        kubelets_allow_v1 = cluster.allows_cgroup_v1
         if not kubelets_allow_v1:
             if machine.family == "dnf":
                 remedy = "on that host: grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1 && reboot"
@@ -303,7 +303,7 @@ def parse_cluster(node: str, output: str) -> ClusterToJoin:
         token=bool(parts.text("token")),
         node=bool(parts.text("node")),
         runtime=parts.text("runtime"),
-        cgroup_v1=settings.get("failCgroupV1") is False,
+        allows_cgroup_v1=settings.get("failCgroupV1") is False,
         resolver=str(settings.get("resolvConf") or ""),
         cgroupfs=node_settings.get("cgroupDriver") == "cgroupfs",
         swap=node_settings.get("failSwapOn") is False,

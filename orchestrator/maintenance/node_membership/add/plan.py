@@ -111,7 +111,7 @@ def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> 
         version=request.version,
         control_planes=(*request.control_planes, machine.name) if control_plane else request.control_planes,
         lasts_s=LASTS_S if control_plane else 0.0,
-        noted="",  # no earlier step has recorded a baseline to compare with
+        baseline_step_id="",  # no earlier step has recorded a baseline to compare with
         **connection_params(machine),
     )
     yield build.step(machine.name, gate, GATE_S)

@@ -45,7 +45,7 @@ from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import minor
 from orchestrator.maintenance.api_port import api_port
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
-from orchestrator.maintenance.etcd.membership import members_of_node, unhealthy_members
+from orchestrator.maintenance.etcd.membership import members_of_node, obstacles_to_new_member
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.node_membership.add import inheritance
 from orchestrator.maintenance.node_membership.add.facts import (
@@ -382,7 +382,7 @@ def join_configuration(
     """Return kubeadm's JoinConfiguration, with flags for the kubelet, and the port for a new API server."""
     # Source: kubeadm, `v1beta4`, which is there since 1.31 and takes flags as a list, and `v1beta3`.
     params = step.params
-    is_v1beta4 = target_version(step).line >= (1, 31)
+    is_v1beta4 = target_version(step).major_minor >= (1, 31)
     taints = list(params.taints)
     if params.control_plane:
         taints.insert(0, "node-role.kubernetes.io/control-plane:NoSchedule")
@@ -533,7 +533,7 @@ def _read_membership(reader: ClusterReader, step: Step[Any]) -> _Membership:
     peer = f"https://{join_host_port(step.params.address, 2380)}"
     member_ids = tuple(member.id for member in members_of_node(facts.members, step.node, [peer]))
     ignored_ids = [f"{member_id:x}" for member_id in member_ids]
-    return _Membership(member_ids, unhealthy_members(facts, ignored_ids))
+    return _Membership(member_ids, obstacles_to_new_member(facts, ignored_ids))
 
 
 def _remove_members(writer: ClusterWriter, step: Step[Any]) -> None:

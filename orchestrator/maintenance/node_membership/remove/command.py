@@ -130,7 +130,7 @@ def summary(plan: Plan, cluster: str) -> str:
         steps.append("Delete the Node object and its pods; the host is not reset")
     accepted = [] if is_reachable else [UNREACHABLE]
     if drain := next(plan.steps_of(DrainParams), None):  # all drains have the same flags
-        accepted += [f"{AT_RISK}={subject}" for subject in drain.params.despite]
+        accepted += [f"{AT_RISK}={subject}" for subject in drain.params.accepted_risks]
     lines = [f"Cluster {cluster}: permanently remove {', '.join(nodes)}"]
     if len(nodes) > 1:
         lines.append(f"For each of the {len(nodes)} nodes, one at a time:")
@@ -180,7 +180,7 @@ def _check_control_planes(
             )
         peers = tuple(url for member in members for url in member.peer_urls)
         control_plane_targets[node.name] = RemoveTarget(
-            node.name, member=node.name, peers=peers, ids=tuple(f"{member.id:x}" for member in members)
+            node.name, member=node.name, peers=peers, member_ids=tuple(f"{member.id:x}" for member in members)
         )
     warnings = _fault_tolerance_warnings(facts, removed_ids) if removed_ids else []
     return control_plane_targets, warnings
@@ -309,7 +309,7 @@ def _refuse_unschedulable_pods(
     also_removed = tuple(other.name for other in read_nodes(reader) if other.name not in (*others, node.name))
     # Simulate this node's drain, with the other nodes that are being removed already cordoned.
     forecast = survey(reader, (NodeStage(cordoned=also_removed), *stages), request.flags, now).forecast
-    accepted = {*request.flags.despite}
+    accepted = {*request.flags.accepted_risks}
     accepts_all_blocked = Verdict.NEVER in accepted  # `--accept ApplicationsAtRisk=blocked`
     unschedulable = []
     for workload in forecast.applications:

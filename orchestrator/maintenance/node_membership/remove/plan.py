@@ -1,6 +1,6 @@
 """Plans that permanently remove nodes, and undo what can still be undone.
 
-`takes_out` marks a step from which the node is out of service. Journals call an undo `release`.
+Journals call an undo `release`.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class RemoveTarget:
     name: str
     member: str = ""  # the name of its etcd member; "" without one
     peers: tuple[str, ...] = ()  # the member's peer URLs
-    ids: tuple[str, ...] = ()  # the member's id in hex, as the others list it
+    member_ids: tuple[str, ...] = ()  # the member's id in hex, as the others list it
     reachable: bool = True  # its host is reachable; otherwise only the member and the Node object are removed
     files: tuple[str, ...] = ()  # files of administrators, such as encryption keys, that are deleted from the host
     failing_checks: tuple[str, ...] = ()  # the health checks that cannot pass once it is gone
@@ -86,7 +86,7 @@ def remove_steps(
     if target.reachable:
         if not cordoned:
             yield _cordon(build, name, request)
-        yield from steps.empty(name)  # the drain
+        yield from steps.drain_steps(name)
         drain_id = build.latest(name, DrainParams)
         yield build.step(name, WaitForVolumes.Params(), GRACE_S + PATCH_TIMEOUT_S)
         yield from await_interrupted(build, name, request.flags, cordoned=True)
@@ -115,18 +115,22 @@ def _leave_etcd_and_reset(
     build: PlanBuilder, target: RemoveTarget, request: RemoveRequest, drain_id: str
 ) -> Iterator[Step[Any]]:
     name = target.name
-    has_etcd_member = bool(target.ids)
+    has_etcd_member = bool(target.member_ids)
     # keepalived is disabled right after the first step that cannot be undone: leaving etcd, or else the reset.
     has_keepalived = request.api_address is not None and name in request.api_address.configured
     if has_etcd_member:
         leave = LeaveEtcd.Params(
-            member=target.member, peers=target.peers, old=target.ids, unreachable=not target.reachable, takes_out=True
+            member=target.member,
+            peers=target.peers,
+            old_ids=target.member_ids,
+            unreachable=not target.reachable,
+            takes_node_out_of_service=True,
         )
         yield build.step(name, leave, MEMBER_S)
         if has_keepalived:
             yield build.step(name, DisableKeepalived.Params(), FILE_S)
     if target.reachable:
-        yield build.step(name, ResetHost.Params(drained=drain_id, takes_out=True), RESET_S)
+        yield build.step(name, ResetHost.Params(drain_step_id=drain_id, takes_node_out_of_service=True), RESET_S)
         if has_keepalived and not has_etcd_member:
             yield build.step(name, DisableKeepalived.Params(), FILE_S)
         if target.files:
@@ -173,14 +177,14 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     for node in plan.nodes():
         if node not in started:
             continue
-        member_ids = etcd_removals[node].old if node in etcd_removals else ()
+        member_ids = etcd_removals[node].old_ids if node in etcd_removals else ()
         params = ReturnNode.Params(
             found_unschedulable=was_cordoned.get(node, False),
-            old=member_ids,
-            reset=reset_step_ids.get(node, ""),
+            member_ids=member_ids,
+            reset_step_id=reset_step_ids.get(node, ""),
             # Before a reachable node leaves etcd, its kubelet is stopped.
-            halted=node in etcd_removals and not etcd_removals[node].unreachable,
-            keepalived=node in handover.paused_nodes(plan, history),
+            may_have_stopped_kubelet=node in etcd_removals and not etcd_removals[node].unreachable,
+            may_have_stopped_keepalived=node in handover.paused_nodes(plan, history),
         )
         lanes.append([build.step(node, params, PATCH_TIMEOUT_S)])
     if lanes:

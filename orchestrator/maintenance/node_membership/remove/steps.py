@@ -1,7 +1,7 @@
 """Steps that permanently remove a node: its etcd member, Kubernetes on its host, and its Node object.
 
-Fields named `old` hold the hex IDs of the node's etcd members: in `Params` as planned, and in `Facts` those that are
-still listed. The site's files are those that administrators added to kubeadm's.
+Fields named `old_ids` or `old` hold the hex IDs of the node's etcd members: in `Params` as planned, and in `Facts`
+those that are still listed. The site's files are those that administrators added to kubeadm's.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ class LeaveEtcd(MemberListStep):
     label = "remove the etcd member"
 
     class Params(MemberParams, frozen=True):
-        """The node's member. `old` has its ids when the plan was made; `others` is filled in at run time."""
+        """The node's member. `old_ids` has its ids when the plan was made; `others` is filled in at run time."""
 
         unreachable: bool = False  # the host is down
 
@@ -128,7 +128,7 @@ class LeaveEtcd(MemberListStep):
         _, facts = ask_members(reader, current_step.params.others)
         leaders = {f"{status.leader:x}" for status in facts.statuses}
         remaining_voters = {
-            member.id for member in facts.members if not member.learner and f"{member.id:x}" not in step.params.old
+            member.id for member in facts.members if not member.learner and f"{member.id:x}" not in step.params.old_ids
         }
         most_current_first = sorted(
             (status for status in facts.statuses if status.id in remaining_voters),
@@ -136,9 +136,9 @@ class LeaveEtcd(MemberListStep):
         )
         return self.Facts(
             **msgspec.structs.asdict(read_member_list(reader, current_step)),
-            quorum_problem=quorum_problem_after(facts, step.params.old) if facts.members else "",
+            quorum_problem=quorum_problem_after(facts, step.params.old_ids) if facts.members else "",
             api_problem=check_api_servers(reader, current_step.params.others).problem,
-            is_leader=bool(leaders & set(step.params.old)),
+            is_leader=bool(leaders & set(step.params.old_ids)),
             next_leader=f"{most_current_first[0].id:x}" if most_current_first else "",
         )
 
@@ -146,7 +146,7 @@ class LeaveEtcd(MemberListStep):
         """Blocked if the remaining members would have no healthy majority, or no API server would work."""
         if blocked := without_quorum(facts):
             return blocked
-        if not facts.old:
+        if not facts.old_ids:
             return Done("the node has no etcd member")
         if facts.quorum_problem:
             return Blocked(
@@ -156,7 +156,7 @@ class LeaveEtcd(MemberListStep):
         if facts.api_problem:
             return Blocked(facts.api_problem, repair_api_hint())
         lead = "transfer leadership, then " if facts.is_leader else ""
-        return Needed(f"{lead}remove member {', '.join(facts.old)}", again=True)
+        return Needed(f"{lead}remove member {', '.join(facts.old_ids)}", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         current_step = _with_current_peers(writer, step)
@@ -173,7 +173,7 @@ class LeaveEtcd(MemberListStep):
             if not step.params.unreachable:
                 run.guard()
                 writer.host(step.node).run(invocation(STOP_API_SERVER), timeout_s=60.0, repeatable=True)
-            for member in facts.old:
+            for member in facts.old_ids:
                 change_members(writer, current_step, facts, run, "remove", member)
 
 
@@ -194,9 +194,7 @@ class ResetHost(Converge):
     label = "kubeadm reset"
 
     class Params(StepParams, frozen=True):
-        """`drained`: the id of the step that drains the node."""
-
-        drained: str
+        drain_step_id: str = msgspec.field(name="drained")
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         left: list[str]  # the files and processes of Kubernetes on the host
@@ -232,9 +230,12 @@ class ResetHost(Converge):
             return Done("the host is clean")
         why = "also removes network rules, CNI configuration and kubeconfigs"
         if not facts.unschedulable:
-            # A preview shows the step as needed, with the text `then`, if the drain is still to come.
+            # A preview shows the step as needed, with the text `preview_reason`, if the drain is still to come.
             return Blocked(
-                f"{step.node} is not cordoned", "resume the run, which drains it", until=step.params.drained, then=why
+                f"{step.node} is not cordoned",
+                "resume the run, which drains it",
+                unblocked_by=step.params.drain_step_id,
+                preview_reason=why,
             )
         if facts.api_problem:
             return Blocked(facts.api_problem, repair_api_hint())
@@ -297,7 +298,7 @@ class DeleteNode(Converge):
     class Params(StepParams, frozen=True):
         """No parameters: the step's node is deleted."""
 
-        CONFIRMED = True  # the user must confirm the plan, even for a single node
+        NEEDS_CONFIRMATION = True  # the user must confirm the plan, even for a single node
         RESULT = "removed"  # what the run reports for this node
 
     class Facts(StepFacts, frozen=True, kw_only=True):
@@ -330,15 +331,17 @@ class ReturnNode(Converge):
 
         EXPLAINS = True  # the reason of Done, such as "cannot be undone", becomes the node's result
 
-        old: tuple[str, ...] = ()
-        reset: str = ""  # the ID of the reset step; "" if it has not started
-        halted: bool = False  # the run may have stopped the kubelet
-        keepalived: bool = False  # the run may have stopped keepalived
+        member_ids: tuple[str, ...] = msgspec.field(name="old", default=())
+        reset_step_id: str = msgspec.field(
+            name="reset", default=""
+        )  # the ID of the reset step; "" if it has not started
+        may_have_stopped_kubelet: bool = msgspec.field(name="halted", default=False)
+        may_have_stopped_keepalived: bool = msgspec.field(name="keepalived", default=False)
 
     class Facts(CordonFacts, frozen=True, kw_only=True):
         removed_part: str = msgspec.field(default="", name="lost")  # what the run has irreversibly removed
-        halted: bool = False  # the run has stopped the kubelet
-        paused: bool = False  # the run has stopped keepalived
+        kubelet_stopped: bool = msgspec.field(name="halted", default=False)
+        keepalived_stopped: bool = msgspec.field(name="paused", default=False)
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
@@ -347,27 +350,31 @@ class ReturnNode(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         if removed_part := _removed_part(reader, step):
             return self.Facts(removed_part=removed_part)
-        halted = step.params.halted and "halted" in sections(reader.ask(step.node, LEFT))
-        paused = step.params.keepalived and read_addresses(reader, step.node).paused
-        return self.Facts(**msgspec.structs.asdict(self._cordon.probe(reader, step)), halted=halted, paused=paused)
+        halted = step.params.may_have_stopped_kubelet and "halted" in sections(reader.ask(step.node, LEFT))
+        paused = step.params.may_have_stopped_keepalived and read_addresses(reader, step.node).paused
+        return self.Facts(
+            **msgspec.structs.asdict(self._cordon.probe(reader, step)),
+            kubelet_stopped=halted,
+            keepalived_stopped=paused,
+        )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Leave a partly removed node alone."""
         if facts.removed_part:
             return Done(f"cannot be undone: {facts.removed_part}")
-        if facts.halted:
+        if facts.kubelet_stopped:
             return Needed("start the kubelet, which that run stopped")
-        if facts.paused:
+        if facts.keepalived_stopped:
             return Needed("start keepalived, which that run stopped")
         return self._cordon.decide(facts, step.read(RestoreScheduling.Params), history)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        if facts.halted:
+        if facts.kubelet_stopped:
             run.guard()
             remedy = f"check `journalctl -u kubelet` on {step.node}"
             run_command(writer, step.node, START_KUBELET, timeout_s=60.0, remedy=remedy)
             facts = self.probe(writer, step)
-        if facts.paused:
+        if facts.keepalived_stopped:
             run.guard()
             start_keepalived(writer, step.node)
             facts = self.probe(writer, step)
@@ -382,13 +389,13 @@ def _removed_part(reader: ClusterReader, step: Step[ReturnNode.Params]) -> str:
     if not find_node(reader, node):
         return f"it has left the cluster; to join it again: {suggest.orchestrator('node add HOST --role ROLE')}"
     remedy = f"; to complete the removal: {suggest.orchestrator('node remove', node)}"
-    if params.reset:
+    if params.reset_step_id:
         left = sections(reader.ask(node, LEFT)).get("left", ())
-        started = reader.job_status(node, JobId(params.plan, params.reset)).state != "absent"
+        started = reader.job_status(node, JobId(params.plan, params.reset_step_id)).state != "absent"
         if started or KUBELET_KUBECONFIG not in {section.fields[0] for section in left}:
             return f"its host was reset{remedy}"
-    if params.old:
+    if params.member_ids:
         _, facts = ask_members(reader, _other_control_planes(reader, node))
-        if not set(params.old) <= {f"{member.id:x}" for member in facts.members}:
+        if not set(params.member_ids) <= {f"{member.id:x}" for member in facts.members}:
             return f"its etcd member was removed{remedy}"
     return ""

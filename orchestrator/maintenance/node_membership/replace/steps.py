@@ -107,9 +107,11 @@ class DestroyMachine(RunOnce):
         command_text = " ".join(step.params.argv)[:120]
         if facts.node:
             text = f"{step.node} is still a node, so its machine is not destroyed"
-            # A preview shows the step as needed, with the text `then`, if the node's deletion is still to come.
             return Blocked(
-                text, str(suggest.orchestrator("node remove", step.node)), until=step.params.removed, then=command_text
+                text,
+                str(suggest.orchestrator("node remove", step.node)),
+                unblocked_by=step.params.removed,
+                preview_reason=command_text,
             )
         return Needed(command_text)
 

@@ -123,7 +123,7 @@ def test_control_plane_nodes_are_renewed_in_turn_with_a_detour_and_healthy_worke
     assert [days_left(cluster, "cp-2", path) for path in (SERVER, ADMIN_CONF, CLIENT)] == [365, 365, 200]
     assert (new.parsed.subject, list(new.parsed.extensions)) == (old.parsed.subject, list(old.parsed.extensions))
     assert new.parsed.extensions.get_extension_for_class(x509.SubjectAlternativeName)
-    assert not new.is_among([old])
+    assert not new.shares_key_with_any([old])
 
 
 @pytest.mark.parametrize(("days", "left"), [((-100, 500), 600), ((-100, 3000), 650)])

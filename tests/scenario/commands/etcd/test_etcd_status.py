@@ -443,4 +443,4 @@ def test_a_directory_that_cannot_be_read_is_reported(three, tmp_path, monkeypatc
     with chdir(runs.snapshots()):
         Path("f" * 255).touch()
 
-    assert re.fullmatch(f"{runs.snapshots()}: .*File name too long", surveys.last_backup(three.app).unread)
+    assert re.fullmatch(f"{runs.snapshots()}: .*File name too long", surveys.last_backup(three.app).why_unreadable)

@@ -239,7 +239,7 @@ def test_plan_waits_for_workloads_and_lists_pods_that_are_not_recreated(dead):
 
     prepared = prepare(app(dead), "node-1", fenced=True, timeout_s=60.0)
 
-    assert [each.pod.key for each in prepared.gone] == ["default/debug"]
+    assert [each.pod.key for each in prepared.unmanaged_pods] == ["default/debug"]
     assert [step.params.applications for step in prepared.plan.steps_of(Follow.Params)] == [APPLICATIONS]
 
 

@@ -8,7 +8,7 @@ import pytest
 from orchestrator.cli.command_line import find_command
 from orchestrator.cli.drain_flags import DrainFlags
 from orchestrator.cli.drain_settings import DRAIN_VARIABLES
-from orchestrator.cli.main import _command
+from orchestrator.cli.main import _command_tree
 from orchestrator.cli.playbooks import built_in_playbooks, given_variables
 from orchestrator.cli.step_hints import as_play_flags
 from orchestrator.cli.step_options import with_options
@@ -20,12 +20,12 @@ from tests.fakes.server import ok
 
 
 def command(name):
-    return find_command(_command(), name.split())[0]
+    return find_command(_command_tree(), name.split())[0]
 
 
 def lines(text, *given):
-    tasks = with_options(parse(text, {})[0].tasks, given_variables(given), _command())
-    return [" ".join(command_line_of(task, _command())[0]) for task in tasks]
+    tasks = with_options(parse(text, {})[0].tasks, given_variables(given), _command_tree())
+    return [" ".join(command_line_of(task, _command_tree())[0]) for task in tasks]
 
 
 @pytest.fixture

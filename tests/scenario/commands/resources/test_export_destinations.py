@@ -293,7 +293,11 @@ def test_a_damaged_archive_is_listed_as_such_and_is_not_the_last(run, store):
 def test_a_record_that_is_wrong_or_from_a_later_version_is_reported(run, store):
     name = stored_name(run("export", "--to", store))
     record = json.loads((store / "exports" / f"{name}.json").read_text())
-    for file, changed in (("other", {}), ("later", {"shape": snapshots.SHAPE + 1, "tool": "9"}), ("none", {"at": "x"})):
+    for file, changed in (
+        ("other", {}),
+        ("later", {"shape": snapshots.FORMAT_VERSION + 1, "tool": "9"}),
+        ("none", {"at": "x"}),
+    ):
         (store / "exports" / f"{file}.json").write_text(json.dumps(record | changed))
 
     result = run("list", "--from", store)

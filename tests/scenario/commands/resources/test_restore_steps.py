@@ -129,7 +129,7 @@ def test_an_object_without_its_owner_stays_and_is_reported(api, writer, records,
 
 def test_a_pvc_that_does_not_get_its_volume_in_time_is_reported(api, writer, records, clock):
     """Somebody else's claim was faster."""
-    records.add("settings", entry("data", volume="/api/v1/persistentvolumes/disk"))
+    records.add("settings", entry("data", volume_path="/api/v1/persistentvolumes/disk"))
     carry_out(ApplyObjects(), wave(1), writer, clock)
 
     carry_out(FinishRestore(), step("resources.finish", "owners", plan="p"), writer, clock)

@@ -121,8 +121,8 @@ def test_the_cluster_has_the_same_name_in_the_pod(objects, tmp_path):
     choice = kubeconfig.choose(str(tmp_path / "in-pod"), None)
 
     assert (choice.context, choice.cluster) == ("prod", "c")
-    assert choice.server.server == "https://kubernetes.default.svc"
-    assert choice.login.token_file == str(kubeconfig.SERVICE_ACCOUNT / "token")
+    assert choice.cluster_entry.server == "https://kubernetes.default.svc"
+    assert choice.user_entry.token_file == str(kubeconfig.SERVICE_ACCOUNT / "token")
 
 
 def test_the_pod_reads_the_settings_file_that_was_named(objects):

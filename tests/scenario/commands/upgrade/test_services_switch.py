@@ -17,7 +17,7 @@ from tests.fakes.time import FakeClock
 
 HOSTS = ("a", "b", "c")
 PARAMS = SwitchService.Params(
-    component="etcd", unit="etcd.service", program="/bin/etcd", version="v3.6.5", members=HOSTS
+    component="etcd", unit="etcd.service", program="/bin/etcd", version="v3.6.5", etcd_hosts=HOSTS
 )
 STEP = Step("2/a/service.switch:etcd", "service.switch", "a", PARAMS, 900.0)
 

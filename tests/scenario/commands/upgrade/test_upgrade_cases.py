@@ -122,7 +122,7 @@ def test_plan_covers_all_nodes_control_plane_first(site, said):
 
     assert (str(found.current), [str(h.to) for h in found.hops]) == ("v1.36.3", ["v1.37.2"])
     assert nodes_of(found.plan, "kubeadm.upgrade") == ["cp-1", "node-1", "node-2"]
-    assert found.unaccepted == ()
+    assert found.blocking_findings == ()
     assert any("3 hosts" in line for line in said)
 
 
@@ -139,16 +139,16 @@ def test_nothing_to_do_without_a_newer_version(site):
         machine.offers = {"1.36": ("1.36.3",)}
 
     found = prepared(site, to="")
-    assert (found.hops, list(found.plan.steps()), found.unaccepted) == ((), [], ())
+    assert (found.hops, list(found.plan.steps()), found.blocking_findings) == ((), [], ())
 
 
 def test_host_clocks_are_compared_with_this_machines(site):
     site.machines["node-2"].ahead_s = 60.0
 
-    assert [f.where for f in prepared(site).unaccepted if f.check == "ClockSkew"] == ["node-2"]
+    assert [f.where for f in prepared(site).blocking_findings if f.check == "ClockSkew"] == ["node-2"]
     for machine in site.machines.values():
         machine.ahead_s = 60.0
-    assert [f.where for f in prepared(site).unaccepted if f.check == "ClockSkew"] == ["cluster"]
+    assert [f.where for f in prepared(site).blocking_findings if f.check == "ClockSkew"] == ["cluster"]
 
 
 UNREAD = ("@@update 0\n", "@@update 0\n W: Failed to fetch http://x  Could not connect\n")
@@ -163,7 +163,7 @@ def test_unreachable_repository_is_not_mistaken_for_no_newer_version(site):
 
     found = prepared(site, app=asking(site, unread), to="")
     assert found.hops == ()
-    assert {(f.check, f.where) for f in found.unaccepted} == {("Repository", name) for name in site.machines}
+    assert {(f.check, f.where) for f in found.blocking_findings} == {("Repository", name) for name in site.machines}
     with pytest.raises(Refused, match=r"1\.37") as caught:
         prepared(site, app=asking(site, unread), to="1.37")
     assert any("Could not connect" in note for note in caught.value.__notes__)
@@ -190,7 +190,7 @@ def test_older_unselected_nodes_are_reported(site):
 
     found = prepared(site, nodes=("cp-1", "node-1"))
 
-    assert (found.hops, found.unaccepted, found.behind) == ((), (), ("node-2 (v1.36.3)",))
+    assert (found.hops, found.blocking_findings, found.behind) == ((), (), ("node-2 (v1.36.3)",))
 
 
 def test_single_node_with_an_old_kubelet_is_upgraded(tmp_path):
@@ -244,7 +244,7 @@ def test_reboot_readiness_blocks_only_an_upgrade_that_reboots(site):
     site.machines["node-1"].readiness = ("@@services\n Id=kubelet.service\n UnitFileState=disabled\n", float("inf"))
     hosts = HostOptions(policy=RebootPolicy.ALWAYS, is_local=lambda _: False)
 
-    found = [prepared(site).findings, prepared(site, hosts=hosts).findings]
+    found = [prepared(site).findings, prepared(site, host_updates=hosts).findings]
 
     severities = [[(f.where, f.severity.value) for f in each if f.check == "NotEnabled"] for each in found]
     assert severities == [[("node-1", "warning")], [("node-1", "error")]]
@@ -268,10 +268,10 @@ def test_unreachable_worker_is_a_finding_and_the_others_are_checked(site):
 
     found = prepared(site)
 
-    [unknown] = [f for f in found.unaccepted if f.check == "HostUnknown"]
+    [unknown] = [f for f in found.blocking_findings if f.check == "HostUnknown"]
     assert unknown.where == "node-2"
     assert "--skip-node node-2" in unknown.remedy
-    [lacking] = [f for f in found.unaccepted if f.check == "PackageVersion"]
+    [lacking] = [f for f in found.blocking_findings if f.check == "PackageVersion"]
     assert "node-1" in lacking.text
 
 
@@ -280,7 +280,7 @@ def test_unreachable_worker_does_not_block_other_nodes(site):
 
     found = prepared(site, nodes=("cp-1", "node-1"))
 
-    assert found.unaccepted == ()
+    assert found.blocking_findings == ()
     assert [f.where for f in found.findings if f.check == "HostUnknown"] == ["node-2"]
     assert set(found.plan.nodes()) == {"cp-1", "node-1"}
 
@@ -291,7 +291,7 @@ def test_a_control_plane_that_cannot_be_reached_is_a_finding(tmp_path):
 
     found = prepared(site, nodes=("cp-1",))
 
-    assert [f.where for f in found.unaccepted if f.check == "HostUnknown"] == ["cp-3"]
+    assert [f.where for f in found.blocking_findings if f.check == "HostUnknown"] == ["cp-3"]
     assert {
         step.params.control_planes[-1] for step in found.plan.steps() if getattr(step.params, "control_planes", None)
     } == {"cp-3"}
@@ -317,7 +317,7 @@ def test_host_lost_during_the_checks_is_a_finding(site):
 
     found = prepared(site, app=asking(site, lambda *asked: LOST if asked in later else None))
 
-    checks = {f.check: f for f in found.unaccepted}
+    checks = {f.check: f for f in found.blocking_findings}
     assert {"Repository", "ApiServer"} <= set(checks)
     assert "the connection broke" in checks["Repository"].text
 
@@ -325,14 +325,14 @@ def test_host_lost_during_the_checks_is_a_finding(site):
 def test_a_host_that_is_lost_during_kubeadms_checks_is_a_finding(site):
     found = prepared(site, app=asking(site, lambda _, query: LOST if query == apt_scripts.PREFLIGHT else None))
 
-    assert {f.where for f in found.unaccepted if f.check == "KubeadmPreflight"} == {"cp-1", "node-1", "node-2"}
+    assert {f.where for f in found.blocking_findings if f.check == "KubeadmPreflight"} == {"cp-1", "node-1", "node-2"}
 
 
 def test_manually_moved_etcd_data_blocks_the_upgrade(site):
     site.machines["cp-1"].data_dir = "/var/lib/etcd-from-backup"
     site.machines["cp-1"].written["/var/lib/etcd"] = "2026-12-01 08:00 UTC"
 
-    refused = prepared(site, accept=("EtcdData",)).unaccepted
+    refused = prepared(site, accept=("EtcdData",)).blocking_findings
 
     assert [f.check for f in refused if "2026-12-01 08:00 UTC" in f.text] == ["EtcdData"]
 
@@ -341,7 +341,7 @@ def test_manually_moved_etcd_data_blocks_the_upgrade(site):
 def test_manifests_that_cannot_be_compared_are_a_finding(site, other):
     found = prepared(site, app=asking(site, lambda _, query: other if query is RENDER else None))
 
-    assert [(f.check, f.where) for f in found.unaccepted] == [("ManifestsNotCompared", "cp-1")]
+    assert [(f.check, f.where) for f in found.blocking_findings] == [("ManifestsNotCompared", "cp-1")]
 
 
 def test_each_api_server_is_asked_for_the_deprecated_apis_that_clients_use(tmp_path):
@@ -358,7 +358,7 @@ def test_a_host_without_packages_needs_files_or_is_left_out(site):
     def plain(node, _):
         return ("@@boot", "@@programs files\n@@boot") if node == "node-2" else None
 
-    assert prepared(site, app=asking(site, plain), nodes=("cp-1", "node-1")).unaccepted == ()
+    assert prepared(site, app=asking(site, plain), nodes=("cp-1", "node-1")).blocking_findings == ()
     with pytest.raises(Refused, match="node-2") as refused:
         prepared(site, app=asking(site, plain))
     assert "--files" in refused.value.remedy
@@ -369,7 +369,7 @@ def test_version_missing_on_one_node_is_a_finding(site):
     site.machines["node-2"].offers = {"1.36": ("1.36.3",)}
 
     found = prepared(site)
-    [lacking] = [f for f in found.unaccepted if f.check == "PackageVersion"]
+    [lacking] = [f for f in found.blocking_findings if f.check == "PackageVersion"]
     assert "node-2" in lacking.text
     assert "node-1" not in lacking.text
 
@@ -394,16 +394,16 @@ def test_pods_that_block_a_drain_cannot_be_accepted(site):
 
     found = prepared(site, accept=("PodsRefused",))
 
-    [refused] = found.unaccepted
+    [refused] = found.blocking_findings
     assert (refused.check, refused.where, refused.remedy) == ("PodsRefused", "node-1", Mentions("--force"))
 
 
 def test_pods_are_checked_with_the_plans_drain_options(site):
     site.add_budget("default", "web-too", max_unavailable=1, app="web")
 
-    assert {f.check for f in prepared(site).unaccepted} == {"PodsRefused"}
+    assert {f.check for f in prepared(site).blocking_findings} == {"PodsRefused"}
     found = prepared(site, strategy="all-at-once")
-    assert found.unaccepted == ()
+    assert found.blocking_findings == ()
     assert "ReplicaSet default/web" in next(f.text for f in found.findings if f.check == "AllAtOnce")
 
 
@@ -424,7 +424,7 @@ def test_system_verification_is_ignored_only_on_nodes_that_are_containers(site):
 
     found = prepared(site)
 
-    assert [(f.check, f.where) for f in found.unaccepted] == [("SystemVerification", "node-2")]
+    assert [(f.check, f.where) for f in found.blocking_findings] == [("SystemVerification", "node-2")]
     assert {s.node: s.params.accept for s in found.plan.steps() if s.action == "kubeadm.upgrade"} == {
         "cp-1": ("SystemVerification",),
         "node-1": ("SystemVerification",),
@@ -436,13 +436,13 @@ def test_system_verification_is_ignored_only_on_nodes_that_are_containers(site):
 def test_later_health_checks_run_before_anything_changes(site, down_s, failing):
     site.machines["cp-1"].gone(["kube-scheduler"], -12, 12 + down_s)
 
-    assert [f.where for f in prepared(site).unaccepted if f.check == "HealthCheck"] == failing
+    assert [f.where for f in prepared(site).blocking_findings if f.check == "HealthCheck"] == failing
 
 
 def test_endpoint_that_a_control_plane_node_cannot_reach_is_found_in_the_plan(site):
     site.breaks["endpoint"] = 1000
 
-    assert [(f.check, f.where) for f in prepared(site).unaccepted] == [("HealthCheck", "cp-1")]
+    assert [(f.check, f.where) for f in prepared(site).blocking_findings] == [("HealthCheck", "cp-1")]
 
 
 def test_etcd_leader_comes_last(tmp_path):
@@ -503,7 +503,7 @@ def test_stray_manifest_blocks_upgrade_and_rollback(site):
     with pytest.raises(Refused) as refused:
         back(site)
 
-    assert [finding.check for finding in forward.unaccepted] == ["StrayManifest"]
+    assert [finding.check for finding in forward.blocking_findings] == ["StrayManifest"]
     assert copy in str(refused.value)
     assert f"mv {copy} /etc/kubernetes/" in refused.value.remedy
 

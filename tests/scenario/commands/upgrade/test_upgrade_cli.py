@@ -209,12 +209,12 @@ def test_flags_reach_the_plan(blocked, apps):
     [app] = apps
     assert (wish.to, wish.nodes, wish.accept, wish.workers) == ("1.37", ("cp-1", "node-1"), ("A", "B"), "last")
     assert (wish.max_unavailable, wish.pause_after, wish.drain_timeout_s) == (3, "first-worker", 120.0)
-    assert (wish.renews, wish.patches) == (False, "/etc/p")
+    assert (wish.renews_certificates, wish.patches) == (False, "/etc/p")
     assert wish.kubeadm_timeout_s == 420.0
     assert (wish.flags.force, wish.flags.delete_emptydir_data, wish.flags.grace_period_s) == (True, True, 5)
     assert wish.flags.ignore_daemonsets
     assert wish.flags.replacement_timeout_s == 60.0
-    assert not wish.renews
+    assert not wish.renews_certificates
     assert not wish.close_connections
     assert (wish.hooks.before.argv, wish.hooks.before.timeout_s, wish.hooks.before.on_node) == (
         ("notify", "a b"),
@@ -318,7 +318,7 @@ def test_unknown_node_or_empty_selection_upgrades_nothing(run, four_nodes, words
 def test_accept_normalizes_our_names_and_keeps_kubeadms():
     options = options_of("--accept", "disk-space,Port-6443", "--accept", "ApplicationsAtRisk=shop/db")
 
-    assert (options.accept, options.flags.despite) == (("DiskSpace", "Port-6443"), ("shop/db",))
+    assert (options.accept, options.flags.accepted_risks) == (("DiskSpace", "Port-6443"), ("shop/db",))
 
 
 def test_plan_suggests_apply_with_the_same_options_and_the_planned_version(run, four_nodes):

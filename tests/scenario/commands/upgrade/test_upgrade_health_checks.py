@@ -380,7 +380,7 @@ def noted(world, node, *checks):
     stage, note = gate(world, node, *checks, more="settled"), Stage(world, "cluster.note", node)
     assert isinstance(note.decide(), Needed)
     assert isinstance(note.apply(), Done)
-    assert note.step.id == stage.step.params.noted
+    assert note.step.id == stage.step.params.baseline_step_id
     stage.history |= note.history
     return stage
 
@@ -392,13 +392,13 @@ def test_baseline_does_not_look_up_why_pods_are_unready(world):
 
     facts = stage.doing.probe(reader, stage.step)
 
-    assert facts.owners["ReplicaSet default/web"] == 2
+    assert facts.ready_by_owner["ReplicaSet default/web"] == 2
     assert not {"warning", "pods_of"} & {what for what, _ in reader.requests}
 
 
 def test_workloads_must_have_as_many_ready_pods_as_before(world):
     stage = noted(world, "node-1", "owners")
-    assert stage.history[stage.step.params.noted]["owners"] == {
+    assert stage.history[stage.step.params.baseline_step_id]["owners"] == {
         "ReplicaSet default/web": 4,
         "StatefulSet default/db": 2,
     }
@@ -542,7 +542,7 @@ def test_lasting_health_check_ignores_a_daemon_set_that_was_already_unready(worl
 def test_baseline_from_an_earlier_release_excuses_nothing(world):
     """A run that is resumed: its journal knows of owners and watches only."""
     stage = noted(world, "cp-1", "budgets", "daemons")
-    stage.history[stage.step.params.noted] = {"owners": {}, "watches": None}
+    stage.history[stage.step.params.baseline_step_id] = {"owners": {}, "watches": None}
     daemon_unready(world)
     unready(world)
 

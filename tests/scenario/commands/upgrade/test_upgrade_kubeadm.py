@@ -59,7 +59,7 @@ def test_progress_names_each_component_and_expected_api_downtime(tmp_path, plane
 def test_accepted_checks_and_extra_flags_reach_kubeadm(world):
     upgraded(world, "cp-1")
     installed(world, "node-1", TO, "kubeadm")
-    request = {"accept": ("Swap", "SystemVerification"), "renews": False}
+    request = {"accept": ("Swap", "SystemVerification"), "renews_certificates": False}
     stage = Stage(world, "kubeadm.upgrade", "node-1", request=request)
 
     assert stage.apply() == Done(Mentions("kubelet", "v1.37.2"))
@@ -96,7 +96,7 @@ def test_wrong_kubeadm_version_blocks_the_step(world, node):
 
     assert isinstance(found, Blocked)
     assert found.why == Mentions(node, "kubeadm", "v1.36.3")
-    assert found.until == stage.step.params.kubeadm
+    assert found.unblocked_by == stage.step.params.install_step_id
 
 
 def test_a_worker_follows_all_api_servers(world):
@@ -107,7 +107,7 @@ def test_a_worker_follows_all_api_servers(world):
 
     assert isinstance(found, Blocked)
     assert found.why == Mentions("node-1", "cp-1", "v1.36.3")
-    assert found.until == "2/cp-1/kubeadm.upgrade"
+    assert found.unblocked_by == "2/cp-1/kubeadm.upgrade"
 
 
 def test_worker_waits_until_the_new_api_server_is_running(world):
@@ -277,7 +277,7 @@ def test_a_kubelet_is_never_newer_than_an_api_server(world, part):
 
     assert isinstance(found, Blocked)
     assert found.why == Mentions("node-1", "cp-1", "v1.36.3")
-    assert found.until == "2/cp-1/kubeadm.upgrade"
+    assert found.unblocked_by == "2/cp-1/kubeadm.upgrade"
 
 
 def test_a_kubelet_waits_for_the_api_servers_that_it_may_ask(tmp_path):
@@ -315,7 +315,7 @@ def test_kubelet_is_not_upgraded_on_a_schedulable_node(world):
 
     assert isinstance(found, Blocked)
     assert found.why == Mentions("node-1", "cordoned")
-    assert found.until == stage.step.params.drained
+    assert found.unblocked_by == stage.step.params.drain_step_id
 
 
 def test_a_kubelet_is_not_touched_while_pods_are_left(world):
@@ -327,7 +327,7 @@ def test_a_kubelet_is_not_touched_while_pods_are_left(world):
 
     assert isinstance(found, Blocked)
     assert found.why == Mentions("default/late-1", "default/late-2")
-    assert found.until == stage.step.params.drained
+    assert found.unblocked_by == stage.step.params.drain_step_id
 
 
 def test_a_kubelet_that_runs_needs_no_drained_node(world):

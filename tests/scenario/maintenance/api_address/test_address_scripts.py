@@ -46,7 +46,7 @@ def test_keepalived_is_recognized_without_printing_its_password(host):
     found = read_addresses(host, "cp-1")
 
     assert (found.endpoints, found.assigned, found.managers) == ({VIP: 8443}, {VIP: "eth0"}, {VIP: KEEPALIVED})
-    assert found.takes_blindly
+    assert found.preempts_without_health_check
     assert "12.34" not in host.ask("cp-1", ADDRESS)
 
 
@@ -107,4 +107,4 @@ def test_health_check_with_too_little_weight_does_not_count(host, weight, blind)
         host.write("/etc/keepalived/keepalived.conf", check + instance)
         hosts[node] = read_addresses(host, node)
 
-    assert find_api_address(hosts).blind == blind
+    assert find_api_address(hosts).nodes_ignoring_api_health == blind

@@ -336,7 +336,7 @@ def test_configuration_comes_from_the_api_if_the_host_has_no_kubectl(world, reci
 def test_configuration_comes_from_the_snapshot_if_the_api_is_down(world, recipients, key, tmp_path):
     world.machine("cp-1").faults["collect"] = CONFIGMAPS
     world.machine("cp-1").components.pop("kube-apiserver")
-    stage = stage_of(world, "etcd.recovery", recipients=recipients, lock="cp-1")
+    stage = stage_of(world, "etcd.recovery", recipients=recipients, lock_node="cp-1")
     stage.writer.machines.add_nodes([Node.at("cp-1", "198.18.0.11")])
     reported = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n"
     kept = boltfiles.Keys().put(
@@ -469,7 +469,7 @@ def test_failure_at_all_destinations_mentions_the_local_copy(world):
 
 def test_vanished_directory_is_not_recreated(world):
     taken(world)
-    stage = stage_of(world, "etcd.store", "a", "b", used=(str(world.destination("a")),))
+    stage = stage_of(world, "etcd.store", "a", "b", vanished_directories=(str(world.destination("a")),))
 
     with pytest.raises(StoreError, match="no longer exists") as caught:
         stage.apply()

@@ -297,7 +297,7 @@ def test_while_the_api_takes_no_writes_the_lock_is_on_a_host(three, alarms, on_a
     )
 
     assert any(step.params.without_api for step in steps) is on_a_host
-    assert {step.params.lock for step in steps if getattr(step.params, "lock", None)} == (
+    assert {step.params.lock_node for step in steps if getattr(step.params, "lock_node", None)} == (
         {"cp-1"} if on_a_host else set()
     )
 
@@ -354,13 +354,15 @@ def test_hosts_come_from_the_last_snapshot_while_the_api_is_down(away):
     assert (held.record.cluster, held.record.node, held.problem) == ("prod", "cp-2", "")
     assert any("API server" in line and "cp-1, cp-2, cp-3" in line for line in away.said)
     steps = tuple(away.world.read(run).plan.read(KINDS).steps())
-    assert {step.params.lock for step in steps if step.params.without_api} == {"cp-1"}
+    assert {step.params.lock_node for step in steps if step.params.without_api} == {"cp-1"}
 
 
 def test_the_lock_is_on_the_first_control_plane_that_is_reached(away):
     away.site.machines["cp-1"].power_off()
 
-    assert {step.params.lock for step in away.prepare().steps() if getattr(step.params, "lock", None)} == {"cp-2"}
+    assert {step.params.lock_node for step in away.prepare().steps() if getattr(step.params, "lock_node", None)} == {
+        "cp-2"
+    }
 
 
 def test_unknown_cluster_needs_via(away, tmp_path, monkeypatch):
@@ -475,9 +477,9 @@ def test_a_worker_that_a_run_knew_has_no_lock(away, monkeypatch, tmp_path):
     meta = {"server": SERVER, runs.HOSTS: where}
     Journal.create(runs.directory("drain-1"), "drain-1", Plan("drain", "", ()), meta=meta).close()
 
-    assert {step.params.lock for step in away.prepare("empty").steps() if getattr(step.params, "lock", None)} == {
-        "cp-1"
-    }
+    assert {
+        step.params.lock_node for step in away.prepare("empty").steps() if getattr(step.params, "lock_node", None)
+    } == {"cp-1"}
 
 
 def test_no_fallback_if_the_api_says_forbidden(away):
@@ -969,7 +971,7 @@ def test_a_record_that_cannot_be_written_does_not_spoil_a_verification_and_is_re
     found = library.verify(Kept(desk.app, [desk.url("a")]), "last")
 
     assert found.copies == (Copy(desk.url("a")),)
-    assert [(url, str(err)) for url, err in found.unrecorded] == [(desk.url("a"), f"{record.name}.json: read-only")]
+    assert [(url, str(err)) for url, err in found.failed_updates] == [(desk.url("a"), f"{record.name}.json: read-only")]
     assert found.failures == ()
 
 
@@ -1152,7 +1154,7 @@ def test_result_of_a_run_ignores_other_tools_files(desk):
 
     [found] = backups.result_of_run(desk.app, [desk.url("a")], run).catalogues
 
-    assert (len(found.snapshots), found.unrecorded) == (1, ())
+    assert (len(found.snapshots), found.foreign_snapshots) == (1, ())
 
 
 def test_run_without_a_stored_snapshot_is_an_error(desk):

@@ -111,8 +111,8 @@ class Backups:
             whole = good(self.world.destination(name))
             if [record.name in whole and record.recovery is not None for record in new] != [True]:
                 found.append(f"{name}: new ones {new}")
-            if there.strays or there.unread or len(there.snapshots) != 3:
-                found.append(f"{name}: {there.strays} {there.unread} {len(there.snapshots)}")
+            if there.files_without_record or there.invalid_records or len(there.snapshots) != 3:
+                found.append(f"{name}: {there.files_without_record} {there.invalid_records} {len(there.snapshots)}")
         if good(self.world.destination("c")) != [new[0].name] or len(self.files("c")) != 2:
             found.append(f"c: {self.files('c')}")
         left = sorted(path.name for path in self.world.site.kept.rglob("*") if path.is_file())
@@ -434,7 +434,7 @@ class Month:
             self.desk.clock.step_wall(every * HOUR_S)
             self.desk.site.revision += 7
             self._one(self._overlap() if overlapping else None)
-            runs.retain(3)
+            runs.prune(3)
 
     def _overlap(self):
         """A process during which another one starts."""

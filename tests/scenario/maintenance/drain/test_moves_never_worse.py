@@ -54,7 +54,7 @@ def test_the_working_pod_is_kept_if_its_replacement_fails_and_the_others_go(worl
 def test_accept_evicts_the_pod_and_the_last_lines_say_that_it_is_down(world, cluster, despite):
     web(cluster, ready_after_s=NEVER_S, waiting_reason="ImagePullBackOff")
 
-    world.start(drain("node-1", despite=(despite,)))
+    world.start(drain("node-1", accepted_risks=(despite,)))
 
     assert on(cluster, "node-1") == []
     assert "shop/web is down" in world.sink.named("drain.stopped")[0].fields["why"]

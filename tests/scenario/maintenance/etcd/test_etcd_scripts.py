@@ -146,7 +146,7 @@ def test_flags_variables_and_config_files_give_the_same_facts(host, start):
 
     assert {name: value for name, value in found.flags.items() if value} == SERVICE
     assert found.tools["etcdctl"] == f"/proc/{host.process}/root/usr/bin/etcdctl"
-    assert (found.name, found.peer_urls) == ("etcd1", ("https://198.18.0.11:2380",))
+    assert (found.member_name, found.peer_urls) == ("etcd1", ("https://198.18.0.11:2380",))
     assert found.status
     assert not found.problem
 
@@ -155,14 +155,14 @@ def test_only_etcds_own_variables_are_passed_on(host):
     host.start_etcd(ETCD_NAME="etcd1", HTTPS_PROXY="http://me:secret@proxy", SERVICE_LINKS="x" * 200_000)
     host.program("etcdctl", "env > /environment")
 
-    assert parse_host("cp-1", host.answer(ETCD_HOST)).name == "etcd1"
+    assert parse_host("cp-1", host.answer(ETCD_HOST)).member_name == "etcd1"
     assert "secret" not in host.read("/environment")
 
 
 def test_config_file_overrides_everything(host):
     by_file(host, ETCD_LISTEN_CLIENT_URLS="http://127.0.0.1:1", ETCD_NAME="other")
 
-    assert parse_host("cp-1", host.answer(ETCD_HOST)).name == "etcd1"
+    assert parse_host("cp-1", host.answer(ETCD_HOST)).member_name == "etcd1"
     assert host.told() == [THERE] * 2
 
 
@@ -267,7 +267,7 @@ def test_the_static_pod_s_member_is_queried_and_not_an_application_s(host):
     host.start("etcd", "--name=app", cgroup="0::/kubepods/besteffort/pod3f2504e0-4f89-11d3-9a0c-0305e82c3301/1")
     host.start_etcd(["--name=batch", "--listen-client-urls=http://127.0.0.1:12379"])
 
-    assert parse_host("cp-1", host.answer(ETCD_HOST)).name == "etcd1"
+    assert parse_host("cp-1", host.answer(ETCD_HOST)).member_name == "etcd1"
     host.process = own
     assert {of["--endpoints"] for of in host.told()} == {"https://127.0.0.1:2379"}
 
@@ -296,7 +296,7 @@ def test_service_that_the_api_server_uses_is_chosen(host, servers, own):
     by_flags(host, own)
     host.start("etcd", *app)
 
-    assert parse_host("cp-1", host.answer(ETCD_HOST)).name == "etcd1"
+    assert parse_host("cp-1", host.answer(ETCD_HOST)).member_name == "etcd1"
 
 
 def test_an_api_server_that_is_a_service_itself_reports_which_etcd_it_uses(host):
@@ -429,7 +429,7 @@ def test_the_file_of_a_stopped_service_is_found_before_another_command_of_its_sh
     (host.root / "etcd.yaml").write_text(YAML)
     unit(host, "etcd.service", "/bin/sh -c /usr/bin/etcd --config-file /etcd.yaml; exit $$?")
 
-    assert parse_host("cp-1", host.answer(ETCD_HOST)).name == "etcd1"
+    assert parse_host("cp-1", host.answer(ETCD_HOST)).member_name == "etcd1"
 
 
 def test_neither_the_etcd_for_events_nor_a_backup_job_is_the_member(host):
@@ -440,7 +440,7 @@ def test_neither_the_etcd_for_events_nor_a_backup_job_is_the_member(host):
 
     found = parse_host("cp-1", host.answer(ETCD_HOST))
 
-    assert (found.start_method, found.name, found.units) == ("stopped", "etcd1", {"etcd": "etcd-main.service"})
+    assert (found.start_method, found.member_name, found.units) == ("stopped", "etcd1", {"etcd": "etcd-main.service"})
 
 
 def test_unconfigured_package_unit_is_not_a_member(host):
@@ -459,7 +459,9 @@ def test_data_directory_of_a_service_is_resolved(host, given, data):
     assert parse_host("cp-1", host.answer(ETCD_HOST)).data == f"/srv/{data}"
 
 
-@pytest.mark.parametrize(("flag", "fact"), [("--force-new-cluster", "forced"), ("--initial-cluster=a=b", "wrapped")])
+@pytest.mark.parametrize(
+    ("flag", "fact"), [("--force-new-cluster", "forces_new_cluster"), ("--initial-cluster=a=b", "wrapped")]
+)
 def test_flags_behind_a_shell_that_block_a_new_member_are_found(host, flag, fact):
     unit(host, "etcd.service", f"/bin/sh -c /usr/bin/etcd {flag} --log-level=warn", variables(host, SERVICE))
 

@@ -121,7 +121,7 @@ def test_host_is_described_with_its_moved_manifests(host):
 
     described = host.describe("moved")
 
-    assert (described.stacked, described.name) == (True, "cp-1")
+    assert (described.stacked, described.member_name) == (True, "cp-1")
     assert [moved.component for moved in manifests_to_put_back(described)] == ["kube-apiserver", "etcd"]
     assert not host.describe().stacked
 
@@ -131,7 +131,7 @@ def test_kubeadms_backups_and_files_that_others_can_write_are_not_candidates(hos
     host.write("/etc/kubernetes/tmp/kube-apiserver.yaml", SERVER)
     host.write("/root/kube-apiserver.yaml", SERVER, 0o666)
 
-    assert host.describe("moved").absent["kube-apiserver"] == ()
+    assert host.describe("moved").moved_manifests["kube-apiserver"] == ()
 
 
 @pytest.mark.slow
@@ -139,7 +139,7 @@ def test_identical_copies_count_once(host):
     host.write("/root/kube-apiserver.yaml", SERVER)
     host.write("/root/kube-apiserver.yaml.bak", SERVER)
 
-    assert len(host.describe("moved").absent["kube-apiserver"]) == 1
+    assert len(host.describe("moved").moved_manifests["kube-apiserver"]) == 1
 
 
 @pytest.mark.slow
@@ -148,7 +148,7 @@ def test_identical_copy_does_not_hide_an_unfinished_run(host):
     of_the_run = "/etc/kubernetes/orchestrator-restore-1/kube-apiserver.yaml"
     host.write(of_the_run, SERVER)
 
-    assert [moved.path for moved in host.describe("moved").absent["kube-apiserver"]] == [of_the_run]
+    assert [moved.path for moved in host.describe("moved").moved_manifests["kube-apiserver"]] == [of_the_run]
 
 
 def test_scheduler_is_found_in_the_directory_of_a_run_that_failed_after_starting_the_api_server(host):

@@ -31,7 +31,7 @@ def gate(world, node="node-1", *checks, serving=()):
 def without_baseline(world, node="node-1", *checks):
     """A gate of a new node."""
     stage = gate(world, node, *checks)
-    stage.change(noted="")
+    stage.change(baseline_step_id="")
     return stage
 
 

@@ -96,7 +96,9 @@ def test_skip_node_leaves_a_node_out(site, command):
 
 @pytest.mark.parametrize("flag", ["--accept=ApplicationsAtRisk=shop/db", "--despite=shop/db"])
 def test_workload_at_risk_is_accepted_by_the_new_and_the_old_flag(site, flag):
-    assert [drain.despite for drain in started(site, "reboot", "node-1", flag).params("node.drain")] == [("shop/db",)]
+    assert [drain.accepted_risks for drain in started(site, "reboot", "node-1", flag).params("node.drain")] == [
+        ("shop/db",)
+    ]
 
 
 @pytest.mark.parametrize(("name", "starts"), [("NotEnabled", True), ("not-enabled", True), ("Swap", False)])

@@ -101,7 +101,11 @@ def test_one_query_finds_all_obstacles(host):
     found = parse_machine("h", host.do(MACHINE.script, "add-1"))
 
     assert (found.booting, found.name, found.next_name, found.bridge) == (True, "node-4", "debian", True)
-    assert (found.containerd, found.offered_containerd, found.kubeadm) == ("1.4.13~ds1", "1.6.20", ("1.36.3-1.1",))
+    assert (found.containerd, found.offered_containerd, found.offered_kubeadm_versions) == (
+        "1.4.13~ds1",
+        "1.6.20",
+        ("1.36.3-1.1",),
+    )
     assert found.cgroup == "v2"
 
 

@@ -222,7 +222,7 @@ def test_a_node_whose_pods_fit_nowhere_stays(world):
 def test_pods_that_fit_nowhere_can_be_accepted(world, despite):
     for name in ("cp-1", "cp-2", "cp-3"):
         world.site.change_node(name, unschedulable=True)
-    request = RemoveRequest("ann@laptop", msgspec.structs.replace(FLAGS, despite=despite), 600.0)
+    request = RemoveRequest("ann@laptop", msgspec.structs.replace(FLAGS, accepted_risks=despite), 600.0)
 
     prepared = prepare(world, "node-1", "node-2", "node-3", request=request)
 
@@ -287,7 +287,7 @@ def test_unreachable_node_is_removed_under_both_names(world, kubeconfig, flags):
 def test_accepted_workload_reaches_the_drain_under_both_names(world, kubeconfig, flags):
     _, plan = remove(world, "node-1", *flags)
 
-    assert [step.params.despite for step in plan.steps() if step.action == "node.drain"] == [("default/db",)]
+    assert [step.params.accepted_risks for step in plan.steps() if step.action == "node.drain"] == [("default/db",)]
 
 
 # ---- unreachable hosts ----------------------------------------------------------------------------------------------

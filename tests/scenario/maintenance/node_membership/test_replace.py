@@ -117,7 +117,7 @@ def test_a_machine_is_destroyed_only_after_its_node_is_gone(tmp_path):
     )  # fmt: skip
     blocked = action.decide(action.probe(writer, step), step, History())
     assert isinstance(blocked, Blocked)
-    assert blocked.until == "3/a/remove.node"
+    assert blocked.unblocked_by == "3/a/remove.node"
 
     writer.nodes.remove("a")
 
@@ -147,7 +147,7 @@ def prepared(site, **wish):
 def test_with_new_machines_auto_replaces_the_workers_and_upgrades_the_control_plane_in_place(site):
     found = prepared(site)
 
-    assert (found.strategy, bool(found.why)) == ("replace", True)
+    assert (found.strategy, bool(found.strategy_reason)) == ("replace", True)
     assert {s.node for s in found.plan.steps() if s.action == "kubelet.upgrade"} == {"cp-1"}
     assert [s.node for s in found.plan.steps() if s.action == "replace.create"] == ["node-1-v1-37-2", "node-2-v1-37-2"]
     assert [s.node for s in found.plan.steps() if s.action == "remove.node"] == ["node-1", "node-2"]

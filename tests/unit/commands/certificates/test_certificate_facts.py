@@ -173,7 +173,7 @@ def test_the_first_phase_changes_trust_only_and_gives_the_controller_manager_its
     replacement = staged(cluster, CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS)
 
     assert edits(replacement_changes(read(cluster), replacement, Phase.TRUST)) == [
-        ("ca-signer.crt", FileEdit.PUT), (CONTROLLER_MANAGER, FileEdit.POINT),
+        ("ca-signer.crt", FileEdit.PUT), (CONTROLLER_MANAGER, FileEdit.SET_SIGNER_FLAG),
         ("ca.crt", FileEdit.PUT), (ADMIN_CONF, FileEdit.EMBED),
         ("/etc/kubernetes/kubelet.conf", FileEdit.EMBED), ("sa.pub", FileEdit.PUT),
     ]  # fmt: skip
@@ -202,7 +202,7 @@ def test_the_last_phase_takes_the_link_to_the_old_ca_out_and_restores_the_manife
 
     assert {SERVER, SIGNER, CONTROLLER_MANAGER}.isdisjoint(change.path for change in switch)
     assert {("apiserver.crt", FileEdit.ISSUE), ("ca.key", FileEdit.COPY)} <= set(edits(drop))
-    assert drop[-1] == FileChange(CONTROLLER_MANAGER, FileEdit.POINT, CA)
+    assert drop[-1] == FileChange(CONTROLLER_MANAGER, FileEdit.SET_SIGNER_FLAG, CA)
 
 
 PODS = """\
@@ -233,7 +233,7 @@ def test_pods_with_tokens_that_started_before_are_rolled_out_with_the_network_fi
     stale = find_stale_pods(answer, "05", parse_tokens(sections(section("tokens", text="shop/ci filled"))))
 
     assert stale.controllers == ("net/DaemonSet/cni", "kube-system/Deployment/dns", "shop/Deployment/web")
-    assert stale.others == ("shop/legacy", "shop/db-0", "shop/from-the-future")
+    assert stale.without_rollout == ("shop/legacy", "shop/db-0", "shop/from-the-future")
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 from orchestrator.commands.certificates.cluster_steps import AwaitHeartbeats, RestartPods
 from orchestrator.commands.certificates.facts import CaKind, Phase
 from orchestrator.commands.certificates.plan import Rollout, phases_left, renew, replace_cas
-from orchestrator.commands.certificates.steps import FinishReplacement, Renewal, RestartReaders, UpdateKubeconfig
+from orchestrator.commands.certificates.steps import FinishReplacement, Renewal, RestartComponents, UpdateKubeconfig
 
 SERVERS = {"cp-2": "b:6443", "cp-1": "a:6443"}
 OWN = UpdateKubeconfig.Params(files=("config",), context="prod", fingerprint="f")
@@ -30,29 +30,29 @@ def test_control_plane_nodes_restart_one_after_another_and_then_the_workers_in_t
 
     assert restarts(plan)[:3] == [["cp-2"], ["cp-1"], ["n0", "n10", "n20"]]
     assert len(restarts(plan)) == 12
-    assert next(plan.steps_of(RestartReaders.Params)).params.peers == (("cp-1", "a:6443"),)
+    assert next(plan.steps_of(RestartComponents.Params)).params.peers == (("cp-1", "a:6443"),)
 
 
 def test_a_renewal_leaves_the_leader_of_etcd_running():
     plan = renew(replace(ROLLOUT, leader="cp-1"), ALL)
 
-    assert [step.node for step in plan.steps_of(RestartReaders.Params) if step.params.spare_etcd] == ["cp-1"]
+    assert [step.node for step in plan.steps_of(RestartComponents.Params) if step.params.spare_etcd] == ["cp-1"]
 
 
 def test_the_leader_of_etcd_changes_twice_in_a_replacement():
-    rollout = replace(ROLLOUT, servers={"a": "a:1", "b": "b:1", "c": "c:1"}, workers=(), leader="c")
+    rollout = replace(ROLLOUT, control_planes={"a": "a:1", "b": "b:1", "c": "c:1"}, workers=(), leader="c")
 
     plan = replace_cas(rollout, tuple(CaKind), tuple(Phase), PODS, create=True)
 
-    stopped = [step.node for step in plan.steps_of(RestartReaders.Params) if not step.params.spare_etcd]
+    stopped = [step.node for step in plan.steps_of(RestartComponents.Params) if not step.params.spare_etcd]
     assert stopped == ["a", "b", "c", "b", "c", "a"]
 
 
 def test_without_an_api_nobody_waits_for_a_peer():
-    plan = renew(replace(ROLLOUT, at_once=True), ALL)
+    plan = renew(replace(ROLLOUT, api_is_down=True), ALL)
 
     assert restarts(plan) == [list(SERVERS), list(ROLLOUT.workers)]
-    assert not any(step.params.peers for step in plan.steps_of(RestartReaders.Params))
+    assert not any(step.params.peers for step in plan.steps_of(RestartComponents.Params))
 
 
 def test_a_renewal_of_workers_leaves_the_kubeconfig_alone_and_waits_for_those_that_can_be_ready():
@@ -94,7 +94,7 @@ def test_the_stage_stays_while_nodes_may_be_unknown():
 
 
 def test_a_new_etcd_ca_affects_neither_workers_nor_pods():
-    rollout = replace(ROLLOUT, servers={"cp-1": "a:6443"})
+    rollout = replace(ROLLOUT, control_planes={"cp-1": "a:6443"})
 
     plan = replace_cas(rollout, [CaKind.ETCD], [Phase.SWITCH, Phase.PODS], PODS, create=False)
 

@@ -131,8 +131,8 @@ def application(kind="ReplicaSet", ready_on=("node-1", "node-2"), **more):
 
 
 def test_a_second_stop_keeps_what_the_first_one_found():
-    assert order.with_earlier_ready_pods([application(ready_on=())], [application(bound=True)]) == (
-        application(bound=True),
+    assert order.with_earlier_ready_pods([application(ready_on=())], [application(node_bound=True)]) == (
+        application(node_bound=True),
     )
     assert order.with_earlier_ready_pods([application()], []) == (application(),)
 
@@ -156,7 +156,7 @@ def test_ordinals_end_from_the_highest_and_start_from_the_lowest():
         (application(), workload(wanted=2), {"node-1"}, "1/2"),
         (application(), workload(wanted=1), {"node-1"}, "1/1"),
         (application(stay_reason="emptyDir data"), workload(wanted=2), {"node-1"}, "1/1"),
-        (application(bound=True), workload(wanted=2), {"node-1"}, "1/1"),
+        (application(node_bound=True), workload(wanted=2), {"node-1"}, "1/1"),
         (application(), workload(wanted=2), {"node-2"}, "0/2"),
         (application(), workload(name="another"), {"node-1"}, "0/0"),
         (application("DaemonSet", stay_reason="needed"), workload("DaemonSet", wanted=0), {"node-1", "node-2"}, "1/2"),

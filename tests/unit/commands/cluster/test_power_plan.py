@@ -21,7 +21,7 @@ from orchestrator.maintenance.forecast.facts import ClusterFacts
 KUBELET = ("kubelet", "kubelet.service")
 HOSTS = (
     ClusterHost("cp", static_pods=("kube-apiserver", "kube-scheduler"), units=(KUBELET,)),
-    ClusterHost("etcd", node=False, units=(("etcd", "etcd.service"),)),
+    ClusterHost("etcd", is_node=False, units=(("etcd", "etcd.service"),)),
     ClusterHost("worker", units=(KUBELET,)),
 )
 
@@ -49,7 +49,7 @@ def waves(of):
 def test_a_stop_begins_with_the_snapshot_and_ends_with_etcd_and_the_host_that_it_runs_on():
     backup = backups.backup(backups.BackupRequest(name="backup-1", node="etcd"))
 
-    stop = plan.stop(request(backup=backup, here="worker"))
+    stop = plan.stop(request(backup=backup, local_host="worker"))
 
     assert stop.waves[0] == backup.waves[0]
     assert waves(stop)[1:] == [
@@ -111,7 +111,7 @@ def test_a_start_without_a_record_has_no_stages_and_one_with_expired_certificate
     start = plan.StartRequest("start-1", HOSTS, None, api_answers=True)
 
     assert waves(plan.start(start))[-3:] == ["cluster/nodes", "cluster/untaint", "cluster/applications"]
-    assert {step.action for step in plan.start(replace(start, obstacle=Blocked("expired", "renew"))).steps()} == {
+    assert {step.action for step in plan.start(replace(start, api_blocker=Blocked("expired", "renew"))).steps()} == {
         "power.wake"
     }
 

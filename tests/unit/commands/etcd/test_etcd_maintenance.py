@@ -82,7 +82,7 @@ def test_an_alarm_is_cleared_only_where_it_would_not_come_back_at_once(alarms, s
 
     assert isinstance(decision, kind)
     if kind is Blocked:
-        assert decision.until == "1/cp-2/x"  # what makes room may clear it
+        assert decision.unblocked_by == "1/cp-2/x"  # what makes room may clear it
         assert "--quota-backend-bytes" in decision.remedy
 
 

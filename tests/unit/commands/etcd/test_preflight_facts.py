@@ -12,7 +12,7 @@ from tests.fakes.certificates import DAY_S, Certificates
 from tests.fakes.prerequisites import prerequisites
 from tests.fakes.services import section
 
-STATIC = EtcdHost("cp-1", "stopped", manifest=Manifest("etcd", ""), etcd_servers="https://127.0.0.1:2379")
+STATIC = EtcdHost("cp-1", "stopped", manifest=Manifest("etcd", ""), api_server_etcd_urls="https://127.0.0.1:2379")
 REFUSED = "readyz: The connection to the server 198.18.0.11:6443 was refused"
 
 

@@ -13,12 +13,12 @@ from tests.fakes.steps import decision_of
 
 MEMBER = MemberParams(
     plan="replace-1", member="cp-3", peers=("https://198.18.0.3:2380",), data="/var/lib/etcd",
-    others=("cp-1", "cp-2"), old=("cc",),
+    others=("cp-1", "cp-2"), old_ids=("cc",),
 )  # fmt: skip
 
 
 def replaced(*, joined=False, **changes):
-    return planner.replace("cp-3", replace(MEMBER, **changes), "cp-2", joined=joined)
+    return planner.replace("cp-3", replace(MEMBER, **changes), "cp-2", only_needs_promotion=joined)
 
 
 @pytest.fixture
@@ -67,14 +67,14 @@ def test_alarm_is_cleared_right_after_its_member_is_removed():
 
 
 def test_learner_in_sync_is_only_promoted():
-    assert steps(replaced(joined=True, old=())) == ["cp-2 etcd.snapshot", *UP]
+    assert steps(replaced(joined=True, old_ids=())) == ["cp-2 etcd.snapshot", *UP]
 
 
 def test_every_member_step_knows_the_other_members_and_the_old_one(plan):
     reported = [s.params for s in plan.steps() if s.action.startswith("member.") and s.action != "member.quorum"]
 
     assert {p.others for p in reported} == {("cp-1", "cp-2")}
-    assert {p.old for p in reported} == {("cc",)}
+    assert {p.old_ids for p in reported} == {("cc",)}
     assert {(p.plan, p.data, p.member, *p.peers) for p in reported} == {
         ("replace-1", "/var/lib/etcd", "cp-3", "https://198.18.0.3:2380")
     }
@@ -116,7 +116,7 @@ def test_undo_is_refused_once_the_old_member_was_removed(plan, number):
 
 def test_cleanup_deletes_the_old_data_only_on_that_node(plan):
     assert steps(planner.confirm("run-1", plan)) == ["cp-3 member.forget"]
-    assert steps(planner.confirm("run-1", replaced(joined=True, old=()))) == []
+    assert steps(planner.confirm("run-1", replaced(joined=True, old_ids=()))) == []
 
 
 # ---- what steps decide by -------------------------------------------------------------------------------------------
@@ -187,7 +187,7 @@ def test_data_is_aside_once_an_empty_directory_is_in_its_place(plan, now, kind):
 
     assert isinstance(decision, kind)
     if kind is Blocked:
-        assert decision.until == aside.params.stopped
+        assert decision.unblocked_by == aside.params.stopped
 
 
 def test_preview_shows_that_the_data_will_be_moved_aside(plan):
@@ -212,7 +212,7 @@ def test_member_is_removed_only_while_it_is_stopped_and_the_others_are_healthy(p
 
 
 def test_member_that_was_already_removed_needs_no_removal(plan):
-    made = replaced(old=())
+    made = replaced(old_ids=())
 
     decision = decision_of(actions.RemoveMember(), listed(old=[], runs=True), step(made, "member.remove"), BEGUN)
 

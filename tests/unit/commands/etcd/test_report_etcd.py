@@ -24,7 +24,7 @@ from orchestrator.maintenance.etcd.hosts import Etcd, parse_host
 from orchestrator.maintenance.etcd.members import EtcdFacts, parse_etcd
 from orchestrator.maintenance.snapshot_format.snapshot import Peer, Snapshot
 from orchestrator.output.bodies import build
-from orchestrator.output.console import line_of, verb
+from orchestrator.output.console import line_of, step_label
 from tests.fakes.terminal import terminal
 
 FACTS = CHECKOUT / "tests/facts/hosts"
@@ -291,7 +291,7 @@ def test_a_damaged_copy_says_so_in_its_line_and_under_attention():
 
 
 def test_unreadable_and_stray_files_need_attention():
-    catalogues = (at("/srv", unread=(("notes.json", "not a record"),), strays=("left.db",)),)
+    catalogues = (at("/srv", invalid_records=(("notes.json", "not a record"),), files_without_record=("left.db",)),)
 
     text = backups.format_list(catalogues, (("s3://b", "no answer"),), NOW)
 
@@ -322,7 +322,12 @@ def test_list_shows_pins_encryption_and_the_last_drill(changes, said):
 def test_json_lists_every_copy_with_its_problem():
     one = record(drill=Drill(at=NOW, ok=True, where="cp-1", text="312 keys"), pin="kept")
     catalogues = (
-        at("/srv", held(one, "/srv", "it is missing"), unread=(("n.json", "bad"),), strays=("left.db",)),
+        at(
+            "/srv",
+            held(one, "/srv", "it is missing"),
+            invalid_records=(("n.json", "bad"),),
+            files_without_record=("left.db",),
+        ),
         at("s3://b", held(one, "s3://b")),
     )
 
@@ -540,7 +545,7 @@ def test_each_etcd_event_is_one_line(name, fields, parts):
 def test_every_action_has_a_label():
     known = Actions(Tools(SystemClock()))
 
-    assert [name for name in known if verb(name) == name] == []
+    assert [name for name in known if step_label(name) == name] == []
 
 
 def test_documents_have_the_right_kind():

@@ -170,11 +170,11 @@ def test_plan_of_an_older_version_without_a_target_can_be_undone_and_cleaned_up(
 
 
 def test_plan_contains_what_a_resume_needs_for_the_report():
-    made = restore_plan(PLANES, source="cp-2", dead=("cp-9",), shown=("prod-1", "--from", "s3://b"))
+    made = restore_plan(PLANES, source="cp-2", dead=("cp-9",), diff_args=("prod-1", "--from", "s3://b"))
 
     params = step(made, "restore.compare").params
     assert (params.before, params.file) == ("restore-1-before.db", "staging/x.db")
-    assert (params.snapshot, params.shown) == ("prod-1", ("prod-1", "--from", "s3://b"))
+    assert (params.snapshot, params.diff_args) == ("prod-1", ("prod-1", "--from", "s3://b"))
     assert params.dead == ("cp-9",)
     assert step(restore_plan(PLANES), "restore.compare").params.before == ""
 
@@ -191,14 +191,14 @@ def test_undo_is_empty_before_anything_changed(plan):
 def test_undo_before_etcd_started_puts_the_old_data_back_and_starts_everything(plan, wave):
     previous = past_until(plan, wave)
 
-    assert not restore.begun(plan, previous)
+    assert not restore.has_started_etcd(plan, previous)
     assert waves(restore.undo("run-1", plan, previous)) == [(["restore.back"], ALL), *UP, *CLEAR]
 
 
 def test_undo_after_etcd_started_stops_everything_first(plan):
     previous = past_until(plan, 6)
 
-    assert restore.begun(plan, previous)
+    assert restore.has_started_etcd(plan, previous)
     assert waves(restore.undo("run-1", plan, previous)) == [
         (["restore.kept"], ALL),
         (["restore.fetch"], ["cp-2"]),
@@ -224,10 +224,10 @@ def test_undo_uses_one_database_for_all_members_with_a_raised_revision(plan):
 
 def test_undo_doubles_the_bump_if_the_last_revision_was_unknown():
     """One member did not respond before the restore, so the restored data started far above the snapshot."""
-    made = restore_plan(PLANES, source="cp-2", bump=restore.RAISED)
+    made = restore_plan(PLANES, source="cp-2", bump=restore.LARGE_REVISION_BUMP)
     back = restore.undo("run-1", made, past_until(made, 6))
 
-    assert {s.params.bump for s in back.steps() if s.action == "restore.raise"} == {2 * restore.RAISED}
+    assert {s.params.bump for s in back.steps() if s.action == "restore.raise"} == {2 * restore.LARGE_REVISION_BUMP}
 
 
 def test_old_data_that_was_unresponsive_is_put_back_unchanged():
@@ -338,7 +338,7 @@ def test_data_is_swapped_only_while_etcd_and_the_api_server_are_stopped(plan):
     for running in (["etcd"], ["kube-apiserver"]):
         decision = decision_of(SwapData(), facts(staged=True, processes=running), swap, BEGUN)
         assert isinstance(decision, Blocked)
-        assert decision.until == swap.params.stopped
+        assert decision.unblocked_by == swap.params.stopped
 
     assert isinstance(decision_of(SwapData(), facts(staged=True, processes=[]), swap, BEGUN), Needed)
     assert isinstance(decision_of(SwapData(), facts(before=True, staged=True, processes=[]), swap, BEGUN), Needed)

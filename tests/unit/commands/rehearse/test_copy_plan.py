@@ -29,9 +29,9 @@ def test_a_copy_has_one_worker_of_each_type_first():
 def test_every_node_maps_to_a_copy_of_its_type():
     known = Production("prod", [*planes(1), *workers(3, disk="ssd"), *workers(3, disk="hdd"), *workers(1, disk="tape")])
     copy = plan(known, "copy", 3)
-    assert copy.names["ssd2"] == copy.names["ssd0"] == "copy-worker"
-    assert copy.names["hdd2"] == "copy-worker2"
-    assert copy.names["tape0"] in ("copy-worker", "copy-worker2")
+    assert copy.copy_by_node["ssd2"] == copy.copy_by_node["ssd0"] == "copy-worker"
+    assert copy.copy_by_node["hdd2"] == "copy-worker2"
+    assert copy.copy_by_node["tape0"] in ("copy-worker", "copy-worker2")
     terms = {"affinity": [{"values": ["ssd1", "other"]}], "number": 1}
     assert copy.renamed(terms) == {"affinity": [{"values": ["copy-worker", "other"]}], "number": 1}
 
@@ -62,4 +62,4 @@ def test_workloads_with_pdbs_come_first_if_there_is_no_room_for_all():
     )  # fmt: skip
     copy = plan(known, "copy", 5)
     assert copy.applications == [guarded, everywhere]
-    assert copy.left_out == 1
+    assert copy.omitted_workload_count == 1

@@ -34,8 +34,8 @@ def placed(stored, **spec):
     ("stored", "outcome"),
     [
         (volume(), ClaimOutcome(volume="disk")),
-        (volume(OWN), ClaimOutcome(volume="disk", released_by="old")),
-        (volume({**OWN, "uid": None}, "Delete"), ClaimOutcome(volume="disk", released_by=None)),
+        (volume(OWN), ClaimOutcome(volume="disk", deleted_claim_uid="old")),
+        (volume({**OWN, "uid": None}, "Delete"), ClaimOutcome(volume="disk", deleted_claim_uid=None)),
         (None, ClaimOutcome(why_lost="volume disk no longer exists")),
         (volume(OWN, "Delete"), ClaimOutcome(why_lost="volume disk is being deleted")),
         (volume(OWN, deletionTimestamp="now"), ClaimOutcome(why_lost="volume disk is being deleted")),

@@ -216,8 +216,8 @@ def test_a_record_on_a_schedulable_node_is_not_a_cordon():
 def test_an_empty_node_says_why(fields, pods, words):
     (state,) = look([node(**fields)], pods).nodes
 
-    assert bool(state.empty) is bool(words)
-    assert all(word in state.empty for word in words)
+    assert bool(state.why_empty) is bool(words)
+    assert all(word in state.why_empty for word in words)
 
 
 def test_pods_and_applications_are_counted_per_node():
@@ -361,5 +361,5 @@ def test_etcd_is_healthy_only_with_evidence(members, answers, health):
 def test_a_control_plane_without_a_member_is_listed_where_others_have_one():
     nodes = [node(n, roles=("control-plane",)) for n in ("cp1", "cp2")]
 
-    assert look(nodes, [etcd("cp1")]).etcd.without == ("cp2",)
-    assert look(nodes, [static("etcd-cp1", labels={})]).etcd.without == ()
+    assert look(nodes, [etcd("cp1")]).etcd.nodes_without_member == ("cp2",)
+    assert look(nodes, [static("etcd-cp1", labels={})]).etcd.nodes_without_member == ()

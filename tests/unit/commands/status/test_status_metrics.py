@@ -105,7 +105,7 @@ def busy(state=HoldState.HELD):
     records = with_mark(RolloutMark(key="night", at=NOW, rollout_state="held", record=b"", **unused), {})
     for subject in (CLUSTER, "night"):
         records = with_hold(Hold(subject, state, "bob", NOW - DAY), records)
-    return status([node()], run=run, records=records, **KNOWN)
+    return status([node()], lock_holder=run, records=records, **KNOWN)
 
 
 def test_progress_and_holds_are_in_the_file():

@@ -166,7 +166,7 @@ def test_an_empty_cluster_has_no_empty_sections():
     [
         (NewestBackup(), "none"),
         (NewestBackup("prod-20270115T090000Z-r7", NOW - 7200), "2h ago, prod-20270115T090000Z-r7"),
-        (NewestBackup(unread="/x cannot be read"), "/x cannot be read"),
+        (NewestBackup(why_unreadable="/x cannot be read"), "/x cannot be read"),
     ],
 )
 def test_the_last_backup_has_its_age_and_name(backup, text):

@@ -35,7 +35,7 @@ def test_files_come_first_and_nodes_that_wait_get_the_images_of_addons():
     plain = {"packages": False, "files": {V137.to: SENT}}
     nodes = [UpgradeNode("cp", control_plane=True, **plain), UpgradeNode("a", control_plane=False, **plain)]
 
-    made = plan([*nodes, UpgradeNode("b", control_plane=False, upgrade=False, **plain)], V137)
+    made = plan([*nodes, UpgradeNode("b", control_plane=False, selected=False, **plain)], V137)
 
     assert [[step.action for step in lane.steps] for lane in made.waves[0].lanes] == [
         ["etcd.snapshot", "files.stage", "packages.prefetch"], ["files.stage"], ["files.stage"],
@@ -65,11 +65,11 @@ def test_a_rollback_without_packages_changes_no_repository():
 def test_a_host_reports_its_source_and_architecture():
     host = parse_host("w1", "@@architecture\n aarch64\n@@programs files\n@@readonly /usr/bin/kubelet\n")
 
-    assert (host.source, host.architecture, host.read_only) == ("files", "arm64", ("/usr/bin/kubelet",))
+    assert (host.install_method, host.architecture, host.read_only) == ("files", "arm64", ("/usr/bin/kubelet",))
 
 
 def test_binaries_on_a_read_only_file_system_block_the_upgrade():
-    made = situation(plane(), worker(source="files", packages={}, read_only=("/usr/bin/kubelet",)))
+    made = situation(plane(), worker(install_method="files", packages={}, read_only=("/usr/bin/kubelet",)))
 
     assert [(f.severity, f.where) for f in findings(made, "ProgramsReadOnly")] == [(Severity.FORBIDDEN, "w1")]
     assert findings(made, "NotPackaged") == []
@@ -83,14 +83,15 @@ def test_images_that_the_files_have_are_not_pulled():
 
 @pytest.mark.parametrize(("source", "managers"), [("dnf", ["dnf"]), ("files", [])])
 def test_hint_for_a_full_disk_uses_the_hosts_package_manager(source, managers):
-    made = situation(plane(), worker(source=source, disks={"/": Disk("/", 100, 1)}))
+    made = situation(plane(), worker(install_method=source, disks={"/": Disk("/", 100, 1)}))
 
     assert [name for name in ("apt", "dnf") if name in findings(made, "DiskSpace")[0].remedy] == managers
 
 
 def test_hints_for_dnf_hosts_use_dnf():
     host = worker(
-        source="dnf", packages={"kubelet": Package("kubelet", "1.36.3-150500.1.1", held=False, fully_installed=False)}
+        install_method="dnf",
+        packages={"kubelet": Package("kubelet", "1.36.3-150500.1.1", held=False, fully_installed=False)},
     )
     made = situation(plane(), host)
 
@@ -100,7 +101,7 @@ def test_hints_for_dnf_hosts_use_dnf():
 
 
 def test_a_host_with_dnf_and_cgroup_v1_gets_the_command_for_its_boot_loader():
-    made = situation(plane(), worker(source="dnf", cgroup="v1"))
+    made = situation(plane(), worker(install_method="dnf", cgroup="v1"))
 
     assert "grubby --update-kernel=ALL" in findings(made, "CgroupV1")[0].remedy
 
@@ -108,4 +109,4 @@ def test_a_host_with_dnf_and_cgroup_v1_gets_the_command_for_its_boot_loader():
 def test_missing_dnf_repository_is_recognized():
     said = "@@update 1\n   - Status code: 404 for http://a/repomd.xml\n Error: Failed to download metadata\n@@madison\n"
 
-    assert parse_available(said).absent
+    assert parse_available(said).not_released

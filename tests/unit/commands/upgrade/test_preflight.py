@@ -377,7 +377,7 @@ def test_a_static_pod_that_does_not_run_counts_as_its_manifest_says():
     bare = plane("cp2", components={}, manifests={})
 
     assert found(situation(host, at(worker(), V136, kubelet=V137)), "Skew") != []
-    assert found(situation(bare, worker(running=None, kubelet=None), etcd=EtcdFacts()), "Skew") == []
+    assert found(situation(bare, worker(running_kubelet_version=None, kubelet=None), etcd=EtcdFacts()), "Skew") == []
 
 
 def test_mixed_kubelet_versions_are_a_note():
@@ -392,9 +392,9 @@ def test_mixed_kubelet_versions_are_a_note():
 @pytest.mark.parametrize(
     ("changes", "told"),
     [
-        ({"replaced": True}, True),
+        ({"kubelet_binary_replaced": True}, True),
         ({"kubelet": parse("v1.36.9")}, True),
-        ({"kubelet": parse("v1.36.9"), "running": None}, False),
+        ({"kubelet": parse("v1.36.9"), "running_kubelet_version": None}, False),
         ({}, False),
     ],
 )

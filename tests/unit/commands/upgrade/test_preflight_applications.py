@@ -38,7 +38,7 @@ def findings(*objects, to=ONE, strategy="rolling", unread=(), **flags):
         max_unavailable=max(1, len(workers) * at_once),
     )  # fmt: skip
     replacements = tuple(Replacement(name, NewMachine(f"{name}b", "", WORKER, f"{name}b")) for name in old)
-    nodes = [UpgradeNode(each.name, each.name == "cp", upgrade=each.name not in old) for each in facts.nodes]
+    nodes = [UpgradeNode(each.name, each.name == "cp", selected=each.name not in old) for each in facts.nodes]
     plan = upgrade(nodes, [Stage(parse(version), workers=True) for version in to], options, replacements=replacements)
     stages = [stage.among({each.name for each in facts.nodes}) for stage in stages_of(plan)]
     made = replace(
@@ -88,7 +88,7 @@ def test_local_data_on_a_replaced_worker_blocks_the_upgrade():
 def test_unsatisfiable_pdb_blocks_the_upgrade_until_accepted():
     cluster = (THREE, stateful_set("db", "w1"), budget("db", 1, of=1))
 
-    one, accepted = findings(*cluster)["ApplicationsAtRisk"], findings(*cluster, despite=("shop/db",))
+    one, accepted = findings(*cluster)["ApplicationsAtRisk"], findings(*cluster, accepted_risks=("shop/db",))
 
     assert (one.severity, one.where) == (Severity.FORBIDDEN, "cluster")
     assert one.workloads == ("shop/db",)

@@ -106,11 +106,13 @@ MIRROR = "http://198.18.0.1:8089/core:/stable:/v1.37/deb/Release.key"
     ],
 )
 def test_expiring_key_is_reported_with_the_command_to_renew_it(sources, path, line):
-    host = worker() if sources is None else worker(sources=sources)
+    host = worker() if sources is None else worker(repository_files=sources)
     made = situation(plane(), host)
 
     def ending(days, error=""):
-        available = {"1.37": AvailablePackages({V137: "1.37.2-1.1"}, error, keys={path: NOW + days * DAY})}
+        available = {
+            "1.37": AvailablePackages({V137: "1.37.2-1.1"}, error, key_expiry_by_file={path: NOW + days * DAY})
+        }
         return replace(made, available={**made.available, "w1": available})
 
     told = only(ending(5), "RepositoryKey")
@@ -127,7 +129,7 @@ def test_expiring_key_is_reported_with_the_command_to_renew_it(sources, path, li
 )
 def test_a_repository_that_offers_nothing_has_a_remedy_of_its_own(why, absent, remedy):
     made = situation()
-    available = {**made.available, "w1": {"1.37": AvailablePackages({}, f"/etc/apt/a.list {why}", absent=absent)}}
+    available = {**made.available, "w1": {"1.37": AvailablePackages({}, f"/etc/apt/a.list {why}", not_released=absent)}}
 
     one = only(replace(made, available=available), "Repository")
 
@@ -148,7 +150,7 @@ def test_a_version_without_one_of_its_packages_is_not_offered():
     ("available", "told"),
     [
         (AvailablePackages({}, "W: Failed to fetch"), True),
-        (AvailablePackages({}, "E: … does not have a Release file.", absent=True), False),
+        (AvailablePackages({}, "E: … does not have a Release file.", not_released=True), False),
         (AvailablePackages({}, ""), False),
         (None, True),
     ],
@@ -156,7 +158,10 @@ def test_a_version_without_one_of_its_packages_is_not_offered():
 @pytest.mark.parametrize(("to", "severity"), [((), Severity.ERROR), ((V137,), Severity.WARNING)])
 def test_unreachable_repository_of_the_next_version_is_reported(available, told, to, severity):
     made = situation(plane(), worker(), to=to, missing_minor="1.38")
-    mine = {"cp1": {"1.38": AvailablePackages({}, "", absent=True)}, "w1": {"1.38": available} if available else {}}
+    mine = {
+        "cp1": {"1.38": AvailablePackages({}, "", not_released=True)},
+        "w1": {"1.38": available} if available else {},
+    }
     both = {name: {**minors, **mine[name]} for name, minors in made.available.items()}
 
     reported = found(replace(made, available=both), "Repository")
@@ -205,7 +210,7 @@ def test_packages_that_cannot_be_installed_now_are_an_error(changes, check, text
 
 def test_readiness_findings_are_included_without_duplicates():
     ready = tuple(Finding(check, Severity.ERROR, "w1", "why", "do") for check in ("SwapReturns", "UnfinishedPackages"))
-    made = replace(situation(plane(), worker(unfinished="x")), readiness=ready)
+    made = replace(situation(plane(), worker(unfinished="x")), host_findings=ready)
 
     assert only(made, "SwapReturns") == ready[0]
     assert "dpkg" in only(made, "UnfinishedPackages").text
@@ -304,7 +309,7 @@ def test_unreadable_certificates_are_an_error():
 
 def test_expiring_certificates_are_reported_without_renewal():
     certificate = Certificate("apiserver", NOW + 5 * DAY, is_ca=False, external=False, missing=False)
-    made = situation(plane(certificates=(certificate,)), worker(), renews=False)
+    made = situation(plane(certificates=(certificate,)), worker(), renews_certificates=False)
 
     assert "apiserver" in only(made, "CertificateEnds").text
 

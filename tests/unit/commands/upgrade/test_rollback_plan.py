@@ -29,7 +29,7 @@ def plan(kept=KEPT, **changes):
         "control_planes": ("cp-1", "cp-2"),
         "flags": FLAGS,
         "drain_timeout_s": 60.0,
-        "data": "",
+        "etcd_data_copy": "",
         "takes_snapshot": True,
         "etcd": "v3.6.8",
         "updates_kubeadm_config": True,
@@ -70,7 +70,7 @@ def test_manifests_that_kubeadm_restored_are_left_alone():
 def test_the_copy_of_the_data_is_named_in_the_plan():
     [step] = [
         s
-        for s in plan(data="/etc/kubernetes/tmp/kubeadm-backup-etcd-1/etcd").steps()
+        for s in plan(etcd_data_copy="/etc/kubernetes/tmp/kubeadm-backup-etcd-1/etcd").steps()
         if getattr(s.params, "data", None)
     ]
 
@@ -184,7 +184,9 @@ def test_undo_before_any_host_change_only_uncordons():
     assert actions(release(plan(), "node.drain")) == ["node.restore_scheduling"]
 
 
-@pytest.mark.parametrize(("changes", "last"), [({"data": "/copy"}, "kubeadm.rollback"), ({}, "kubeadm.settings")])
+@pytest.mark.parametrize(
+    ("changes", "last"), [({"etcd_data_copy": "/copy"}, "kubeadm.rollback"), ({}, "kubeadm.settings")]
+)
 def test_undo_is_refused_after_an_irreversible_step(changes, last):
     with pytest.raises(Refused) as refused:
         release(plan(**changes), last)

@@ -11,7 +11,7 @@ from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.rollback.trial_plan import TrialRollback, rollback
 from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm, kubeadm_command
 from orchestrator.commands.upgrade.trial import facts
-from orchestrator.commands.upgrade.trial.facts import ReturningControlPlane
+from orchestrator.commands.upgrade.trial.facts import TrialRollbackNode
 from orchestrator.commands.upgrade.trial.plan import FinishTrialMethod, TrialMethod
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import Stage, parse
@@ -130,8 +130,8 @@ def test_components_without_a_backup_get_the_version_of_the_others_or_the_kubele
     some = facts.rollback_target(on_trial(), [copies(1, "1.36.1", CONTROL_PLANE[:2])], ON.emulated)
     none = facts.rollback_target(on_trial(), [], ON.emulated)
 
-    assert (some.version, some.uncopied) == (parse("1.36.1"), CONTROL_PLANE[2:])
-    assert (none.version, none.uncopied) == (V136, CONTROL_PLANE)
+    assert (some.version, some.without_backup) == (parse("1.36.1"), CONTROL_PLANE[2:])
+    assert (none.version, none.without_backup) == (V136, CONTROL_PLANE)
 
 
 def test_kubeadm_keeps_etcd_kubelets_and_addons_back_in_a_trial():
@@ -153,7 +153,7 @@ def test_finish_leaves_the_addons_to_the_last_control_plane_that_has_work():
     nodes = (
         UpgradeNode("a", control_plane=True),
         UpgradeNode("b", control_plane=True),
-        UpgradeNode("c", control_plane=True, at=V137),
+        UpgradeNode("c", control_plane=True, installed_version=V137),
         UpgradeNode("w", control_plane=False),
     )
 
@@ -166,8 +166,8 @@ def test_finish_leaves_the_addons_to_the_last_control_plane_that_has_work():
 
 def test_a_rollback_needs_a_repository_only_at_its_end_or_for_missing_images():
     returning = (
-        ReturningControlPlane("a", V136, ("/tmp/1/kube-apiserver.yaml",), lacks_images=True),
-        ReturningControlPlane("b", V136, (), packages=False),
+        TrialRollbackNode("a", V136, ("/tmp/1/kube-apiserver.yaml",), lacks_images=True),
+        TrialRollbackNode("b", V136, (), packages=False),
     )
     request = TrialRollback("back", ("a", "b"), returning, snapshot_node="b", ends_trial=True)
 

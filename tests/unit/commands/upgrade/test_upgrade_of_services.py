@@ -36,7 +36,9 @@ def layout(*changed, planes=("a", "b", "c"), workers=("w",), without=(), **more)
     usual = [placed(h, c) for c in PLANE for h in planes] + [placed(h, c) for c in NODE for h in (planes[0], *workers)]
     services = {(p.host, p.component): p for p in (*usual, *changed) if p.component not in without}
     known = {"selected": frozenset(h for h, _ in services), "nodes": frozenset({planes[0], *workers})}
-    return ServiceLayout(tuple(services.values()), **{**known, "members": planes, "snapshot": planes[0], **more})
+    return ServiceLayout(
+        tuple(services.values()), **{**known, "etcd_hosts": planes, "snapshot_host": planes[0], **more}
+    )
 
 
 def files(service, to):
@@ -81,7 +83,7 @@ def test_etcd_without_api_servers_waits_for_none():
 def test_what_has_the_version_already_or_is_not_selected_is_left_alone():
     done = [placed("w", "kubelet", "1.34.3"), placed("x", "kube-proxy", tools={"kubectl": "/bin/kubectl"})]
 
-    upgrade = made(layout(*done, selected=frozenset({"w", "x"}), snapshot=""), max_unavailable=2)
+    upgrade = made(layout(*done, selected=frozenset({"w", "x"}), snapshot_host=""), max_unavailable=2)
 
     assert [(s.node, s.params.tools, bool(s.params.drain)) for s in upgrade.steps_of(SwitchService.Params)] == [
         ("w", (), True), ("x", ("/bin/kubectl",), False),
@@ -215,8 +217,8 @@ def findings(cluster=None, *, versions=(ETCD,), hosts=None, unreached=None, **mo
     cluster = cluster or layout()
     names = dict.fromkeys(p.host for p in cluster.services)
     own = {n: tuple(p.service for p in cluster.services if p.host == n) for n in names}
-    known = {n: HostServices(n, own[n], node=n in cluster.nodes, **(hosts or {}).get(n, {})) for n in names}
-    more.setdefault("etcd", members(*cluster.members))
+    known = {n: HostServices(n, own[n], is_node=n in cluster.nodes, **(hosts or {}).get(n, {})) for n in names}
+    more.setdefault("etcd", members(*cluster.etcd_hosts))
     found = ClusterServices(known, unreached or {})
     situation = checks.ServiceSituation(found, cluster, made(cluster, versions), **more)
     return sorted({f"{f.severity} {f.check} {f.where}" for check in checks.CHECKS for f in check(situation)})
@@ -307,14 +309,14 @@ def decision(component, **now):
 def test_nothing_gets_newer_than_an_api_server_which_may_be_one_minor_version_ahead_of_others():
     old = {"servers": {"a": "v1.34.3", "b": "v1.33.4"}}
 
-    assert decision("kube-scheduler", **old).until.endswith("/b/service.switch:kube-apiserver")
+    assert decision("kube-scheduler", **old).unblocked_by.endswith("/b/service.switch:kube-apiserver")
     assert isinstance(decision("kube-apiserver", **old), Needed)
     assert isinstance(decision("kube-apiserver", servers={"b": "v1.32.3"}), Blocked)
     assert isinstance(decision("kubelet", servers={"b": ""}), Blocked)
 
 
 def test_a_kubelet_waits_for_its_drain_unless_its_switch_has_begun():
-    assert decision("kubelet", unschedulable=False, left=[]).until.endswith("node.drain")
+    assert decision("kubelet", unschedulable=False, left=[]).unblocked_by.endswith("node.drain")
     assert "shop/web" in decision("kubelet", unschedulable=True, left=["shop/web"]).why
     assert isinstance(decision("kubelet", unschedulable=False, trace="running"), Needed)
 

@@ -88,7 +88,7 @@ MIXED = [
 PLANS = {
     "small": plan([*planes("cp"), *workers("a")]),
     "without workers": plan(planes("cp")),
-    "only a worker": plan([UpgradeNode("cp", control_plane=True, upgrade=False), *workers("a")]),
+    "only a worker": plan([UpgradeNode("cp", control_plane=True, selected=False), *workers("a")]),
     "three": plan([*planes("p1", "p2", "p3", leader="p1"), *workers("a", "b", "c")], max_unavailable=2),
     "three that ask anyone": plan([*planes("p1", "p2", "p3", uses_own_api_server=False), *workers("a")]),
     "mixed": plan(MIXED),
@@ -122,10 +122,14 @@ def test_no_two_steps_share_an_id_and_each_begins_with_its_wave_and_node(name):
 def test_steps_refer_only_to_earlier_steps(name):
     seen = set()
     for step in PLANS[name].steps():
-        named = [getattr(step.params, key) for key in ("cordon", "drained", "kubeadm") if hasattr(step.params, key)]
+        named = [
+            getattr(step.params, key)
+            for key in ("cordon", "drained", "drain_step_id", "install_step_id", "kubeadm")
+            if hasattr(step.params, key)
+        ]
         named += getattr(step.params, "after", {}).values()
         if step.action == "cluster.gate" and {"owners", "watches"} & set(step.params.checks):
-            named.append(step.params.noted)
+            named.append(step.params.baseline_step_id)
         assert set(named) <= seen, step.id
         seen.add(step.id)
 
@@ -179,7 +183,7 @@ def test_one_control_plane_leads_the_upgrade_and_the_others_follow():
 def test_kubeadm_apply_is_not_repeated():
     begun = CONFIGURATION.replace("1.36.3", "1.37.2")
 
-    done = UpgradeNode("p0", control_plane=True, at=parse("1.37.2"))
+    done = UpgradeNode("p0", control_plane=True, installed_version=parse("1.37.2"))
 
     assert params(plan([done, *planes("p1", "p2")], configuration=begun), "kubeadm.upgrade", "mode") == [
         ("p0", "node"),
@@ -238,7 +242,10 @@ def test_unselected_node_has_no_steps():
 
 
 def test_upgraded_worker_is_not_drained():
-    there = [UpgradeNode("a", control_plane=False, at=parse("1.37.2")), UpgradeNode("b", control_plane=False)]
+    there = [
+        UpgradeNode("a", control_plane=False, installed_version=parse("1.37.2")),
+        UpgradeNode("b", control_plane=False),
+    ]
 
     assert waves(plan([*planes("cp"), *there]))[1:] == [["cp"], ["cp", "b"], ["b"]]
     assert waves(plan([*planes("cp"), *there], V138))[1:] == [["cp"], ["cp", "a"], ["a", "b"], ["b"]]
@@ -251,7 +258,7 @@ def test_images_are_fetched_for_control_plane_nodes_only():
 
 def test_updates_of_the_hosts_are_downloaded_with_the_packages_of_kubernetes():
     (cp,), (a,) = planes("cp"), workers("a")
-    made = plan([cp, replace(a, host=HostTask("a", reboot=None, updates=("openssl=3.0.1",)))])
+    made = plan([cp, replace(a, os_work=HostTask("a", reboot=None, updates=("openssl=3.0.1",)))])
 
     assert [step.node for lane in made.waves[0].lanes for step in lane.steps if step.action == "system.fetch"] == ["a"]
 
@@ -289,7 +296,7 @@ def test_no_gate_comes_before_the_baseline_that_it_compares_with(made):
         if step.action == "cluster.note":
             recorded.add(step.id)
         if step.action == "cluster.gate":
-            assert step.params.noted in recorded, step.id
+            assert step.params.baseline_step_id in recorded, step.id
 
 
 def test_workers_are_prepared_during_the_previous_node():
@@ -302,7 +309,7 @@ def test_workers_are_prepared_during_the_previous_node():
     assert own.startswith("6 c: cluster.note, cluster.gate:api-ready, node.cordon, node.drain, kubelet.upgrade, ")
     last = made.waves[4].lanes[0]
     assert (last.node, last.steps[0].action) == ("p1", "kubeadm.patches")
-    assert {s.params.noted for s in last.steps if s.action == "cluster.gate"} == {"3/p1/cluster.note"}
+    assert {s.params.baseline_step_id for s in last.steps if s.action == "cluster.gate"} == {"3/p1/cluster.note"}
     assert {s.node for wave in made.waves[1:4] for lane in wave.lanes for s in lane.steps} == {"p1", "p2", "p3"}
 
 
@@ -319,7 +326,7 @@ def test_workers_are_not_touched_ahead_of_a_pause_or_of_their_hook(request_):
 
 
 def test_node_that_gets_only_static_pods_is_checked_and_cleaned_up():
-    made = plan([*planes("cp", at=V137.to), *workers("a")])
+    made = plan([*planes("cp", installed_version=V137.to), *workers("a")])
 
     assert waves(made)[1:] == [["cp"], ["cp", "a"], ["a"]]
     assert [s.action for s in made.waves[2].lanes[0].steps] == ["kubeadm.upgrade", "cluster.gate", "host.tidy"]
@@ -350,7 +357,7 @@ def test_options_reach_the_steps():
     made = plan(
         [*planes("cp"), *workers("a")],
         accept=("Swap",),
-        renews=False,
+        renews_certificates=False,
         close_connections=False,
         lasts_s=40.0,
         gate_s=300.0,
@@ -379,7 +386,7 @@ def test_a_kubelet_knows_how_its_node_is_drained():
     for kubelet, drain in zip(steps(made, "kubelet.upgrade"), steps(made, "node.drain"), strict=True):
         (cordon,) = steps(made, "node.cordon", drain.node)
         expected = msgspec.structs.replace(FLAGS, cordon=cordon.id, plan="upgrade-7")
-        assert kubelet.params.drained == drain.id
+        assert kubelet.params.drain_step_id == drain.id
         assert kubelet.params.drain == drain.params == expected
 
 
@@ -388,7 +395,7 @@ def test_a_kubelet_knows_how_its_node_is_drained():
 
 def test_an_upgrade_of_no_node_is_refused():
     with pytest.raises(BadUsage, match="no node"):
-        plan([UpgradeNode("cp", control_plane=True, upgrade=False)])
+        plan([UpgradeNode("cp", control_plane=True, selected=False)])
 
 
 @pytest.mark.parametrize(
@@ -450,7 +457,7 @@ def test_invalid_workers_value_is_refused():
 @pytest.mark.parametrize("asks_itself", [True, False])
 def test_control_plane_node_with_a_new_kubelet_is_not_drained_again(asks_itself):
     """kubeadm runs once more, because it may have failed late. That is harmless."""
-    done = planes("p1", at=V137.to, uses_own_api_server=asks_itself)
+    done = planes("p1", installed_version=V137.to, uses_own_api_server=asks_itself)
     found = plan([*done, *planes("p2", uses_own_api_server=asks_itself)])
 
     mine = [step.action for step in found.steps() if step.node == "p1"]

@@ -100,7 +100,7 @@ def test_removal_disables_keepalived_only_after_the_first_irreversible_step(ids,
     address = ApiAddress(VIP, 6443, ("cp-1",), BOTH, configured=tuple(BOTH))
     request = removal.RemoveRequest("ann", FLAGS, None, api_address=address)
 
-    actions = [s.action for s in removal.remove("r", [removal.RemoveTarget("cp-1", ids=ids)], request).steps()]
+    actions = [s.action for s in removal.remove("r", [removal.RemoveTarget("cp-1", member_ids=ids)], request).steps()]
 
     at = actions.index(irreversible)
     assert DrainParams.ACTION in actions[:at]
@@ -116,7 +116,7 @@ def test_node_whose_failed_check_still_leaves_it_the_highest_priority_takes_the_
         text = f"vrrp_script {words} priority={priority} track_script }} virtual_ipaddress {VIP} }}"
         return host(section("keepalived-words", text=text), section("unit", text="active"))
 
-    assert find_api_address({"cp-1": keepalived(110), "cp-2": keepalived(100)}).blind == blind
+    assert find_api_address({"cp-1": keepalived(110), "cp-2": keepalived(100)}).nodes_ignoring_api_health == blind
 
 
 @pytest.mark.parametrize(("image", "interface"), [("ghcr.io/kube-vip/kube-vip:v1", "bond0"), ("haproxy", "")])

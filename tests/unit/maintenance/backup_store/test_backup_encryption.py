@@ -16,7 +16,7 @@ from pyrage import x25519
 from orchestrator.errors import BadUsage, SnapshotInvalid, StoreError
 from orchestrator.maintenance.backup_store import encryption as module
 from orchestrator.maintenance.backup_store.encryption import pack, unpack
-from orchestrator.maintenance.backup_store.keys import check_recipients, is_mounted_secret
+from orchestrator.maintenance.backup_store.keys import is_mounted_secret, resolve_recipients
 from orchestrator.maintenance.backup_store.records import Part
 from tests.fakes.matrix import examples
 
@@ -90,7 +90,7 @@ def test_compression_and_encryption_round_trip(plain, key, tmp_path, level, encr
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=examples(30), deadline=None)
 @given(content=st.binary(max_size=3000), level=st.sampled_from([None, 1, 19]), encrypted=st.booleans())
 def test_any_content_round_trips(tmp_path_factory, content, level, encrypted):
-    assume(not content.startswith(module.ENCRYPTED))  # it would be mistaken for an encrypted file
+    assume(not content.startswith(module.AGE_HEADERS))  # it would be mistaken for an encrypted file
     directory = tmp_path_factory.mktemp("any")
     key = Key(directory)
     (directory / "plain").write_bytes(content)
@@ -138,7 +138,7 @@ def test_identities_of_several_files_are_tried(sealed, key, tmp_path):
 def test_ssh_key_works(plain, tmp_path, kind):
     private, public = ssh_key(tmp_path, kind)
 
-    pack(plain, tmp_path / "s", level=3, recipients=check_recipients([public]))
+    pack(plain, tmp_path / "s", level=3, recipients=resolve_recipients([public]))
     unpack(tmp_path / "s", tmp_path / "back", compressed=True, identities=[private])
 
     assert (tmp_path / "back").read_bytes() == PLAIN
@@ -149,7 +149,7 @@ def test_openssl_rsa_key_works(plain, tmp_path):
     subprocess.run(["ssh-keygen", "-q", "-p", "-N", "", "-m", "PKCS8", "-f", private], check=True)
     assert private.read_text().startswith("-----BEGIN PRIVATE KEY-----")
 
-    pack(plain, tmp_path / "s", level=3, recipients=check_recipients([public]))
+    pack(plain, tmp_path / "s", level=3, recipients=resolve_recipients([public]))
     unpack(tmp_path / "s", tmp_path / "back", compressed=True, identities=[private])
 
     assert (tmp_path / "back").read_bytes() == PLAIN
@@ -161,12 +161,12 @@ def test_keys_are_read_as_other_systems_save_them(sealed, key, tmp_path, encodin
     key.path.write_bytes(key.path.read_text().replace("\n", end).encode(encoding))
     (tmp_path / "list").write_bytes(f"\t# who may open backups{end}{end} {key.public}\t{end}".encode(encoding))
 
-    assert check_recipients([f"@{tmp_path}/list"]) == (key.public,)
+    assert resolve_recipients([f"@{tmp_path}/list"]) == (key.public,)
     assert opened(sealed, tmp_path / "back", key).size_bytes == len(PLAIN)
 
 
 def test_a_key_in_capital_letters_is_the_same_key(key):
-    assert check_recipients([key.public.upper()]) == (key.public,)
+    assert resolve_recipients([key.public.upper()]) == (key.public,)
 
 
 def test_unencrypted_file_needs_no_identity(plain, tmp_path):
@@ -374,7 +374,7 @@ def test_invalid_identity_file_is_reported(sealed, key, tmp_path, content, said)
 
 def test_an_ssh_key_with_a_passphrase_is_refused(plain, tmp_path):
     private, public = ssh_key(tmp_path, "ed25519", phrase="secret phrase")
-    pack(plain, tmp_path / "s", level=3, recipients=check_recipients([public]))
+    pack(plain, tmp_path / "s", level=3, recipients=resolve_recipients([public]))
 
     with pytest.raises(BadUsage, match="must be decrypted first") as caught:
         unpack(tmp_path / "s", tmp_path / "back", compressed=True, identities=[private])
@@ -500,7 +500,7 @@ def test_recipients_are_deduplicated(key, tmp_path):
     _, public = ssh_key(tmp_path, "ed25519")
     (tmp_path / "list").write_text(f"# who may open backups\n\n{key.public}\n{public}{other.public}\n")
 
-    assert check_recipients([key.public, f"@{tmp_path}/list"]) == (
+    assert resolve_recipients([key.public, f"@{tmp_path}/list"]) == (
         key.public,
         " ".join(public.split()[:2]),
         other.public,
@@ -508,7 +508,7 @@ def test_recipients_are_deduplicated(key, tmp_path):
 
 
 def test_empty_recipient_list():
-    assert check_recipients([]) == ()
+    assert resolve_recipients([]) == ()
 
 
 @pytest.mark.parametrize(
@@ -524,7 +524,7 @@ def test_empty_recipient_list():
 )
 def test_invalid_recipient_is_refused(text):
     with pytest.raises(BadUsage, match="--recipient") as caught:
-        check_recipients([text])
+        resolve_recipients([text])
 
     assert "age1" in caught.value.remedy
 
@@ -533,18 +533,18 @@ def test_unsupported_ssh_key_type_is_refused(tmp_path):
     _, public = ssh_key(tmp_path, "ecdsa")
 
     with pytest.raises(BadUsage, match="--recipient"):
-        check_recipients([public])
+        resolve_recipients([public])
 
 
 def test_a_secret_that_is_given_as_a_recipient_is_not_repeated(key, tmp_path):
     secret = key.path.read_text().splitlines()[-1]
 
     with pytest.raises(BadUsage, match="private key") as caught:
-        check_recipients([f" {secret}"])
+        resolve_recipients([f" {secret}"])
 
     assert secret[-20:] not in f"{caught.value} {caught.value.remedy}"
     with pytest.raises(BadUsage, match=r"line 4: .*private key"):
-        check_recipients([f"@{key.path}"])
+        resolve_recipients([f"@{key.path}"])
 
 
 @pytest.mark.parametrize(("content", "said"), [(None, "No such file"), ("# none\n", "no keys")])
@@ -553,11 +553,11 @@ def test_a_file_without_recipients_is_refused(tmp_path, content, said):
         (tmp_path / "list").write_text(content)
 
     with pytest.raises(BadUsage, match=said):
-        check_recipients([f"@{tmp_path}/list"])
+        resolve_recipients([f"@{tmp_path}/list"])
 
 
 def test_a_bad_line_of_a_file_is_named_by_its_number(tmp_path, key):
     (tmp_path / "list").write_text(f"{key.public}\nnobody\n")
 
     with pytest.raises(BadUsage, match=r"list, line 2: .*`nobody`"):
-        check_recipients([f"@{tmp_path}/list"])
+        resolve_recipients([f"@{tmp_path}/list"])

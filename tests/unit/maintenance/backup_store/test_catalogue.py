@@ -64,7 +64,12 @@ class Shelf:
 def test_unused_destination_is_empty():
     found = catalogue.read(Shelf())
 
-    assert (found.url, found.snapshots, found.unread, found.strays) == ("mem://backups", (), (), ())
+    assert (found.url, found.snapshots, found.invalid_records, found.files_without_record) == (
+        "mem://backups",
+        (),
+        (),
+        (),
+    )
 
 
 def test_snapshot_with_all_files_has_no_problem():
@@ -129,8 +134,8 @@ def test_a_record_that_cannot_be_read_is_reported_and_hides_none_of_the_others()
     found = catalogue.read(shelf)
 
     assert [held.record for held in found.snapshots] == [one]
-    assert [name for name, _ in found.unread] == ["broken.json", "later.json"]
-    assert all("mem://backups" in why and name in why for name, why in found.unread)
+    assert [name for name, _ in found.invalid_records] == ["broken.json", "later.json"]
+    assert all("mem://backups" in why and name in why for name, why in found.invalid_records)
 
 
 def test_record_under_another_name_is_invalid():
@@ -141,7 +146,7 @@ def test_record_under_another_name_is_invalid():
     found = catalogue.read(shelf)
 
     assert [held.file for held in found.snapshots] == [f"{one.name}.json"]
-    assert [name for name, _ in found.unread] == ["other-20261124T120000Z-r9.json"]
+    assert [name for name, _ in found.invalid_records] == ["other-20261124T120000Z-r9.json"]
 
 
 def test_snapshot_without_kubernetes_keys_is_not_good():
@@ -176,12 +181,12 @@ def test_snapshots_from_other_tools_are_listed_without_their_other_files():
 
     found = catalogue.read(shelf)
 
-    assert [each.name for each in found.unrecorded] == [
+    assert [each.name for each in found.foreign_snapshots] == [
         "etcd-2027-01-14.db",
         "etcd-snapshot-cp-1-1799",
         "snapshot.db.gz",
     ]
-    assert (len(found.snapshots), found.unread) == (1, ())
+    assert (len(found.snapshots), found.invalid_records) == (1, ())
 
 
 def test_files_without_a_record_are_strays():
@@ -189,7 +194,7 @@ def test_files_without_a_record_are_strays():
 
     found = catalogue.read(Shelf(record(), **left))
 
-    assert found.strays == ("a-20261124T120000Z-r9.recovery.tar.zst.age", "b-20261124T120000Z-r9.db.zst")
+    assert found.files_without_record == ("a-20261124T120000Z-r9.recovery.tar.zst.age", "b-20261124T120000Z-r9.db.zst")
 
 
 def test_files_of_an_unreadable_record_are_strays():
@@ -198,7 +203,7 @@ def test_files_of_an_unreadable_record_are_strays():
 
     found = catalogue.read(shelf)
 
-    assert (found.snapshots, found.strays) == ((), (one.data.file,))
+    assert (found.snapshots, found.files_without_record) == ((), (one.data.file,))
 
 
 def test_plain_file_keeps_the_name_that_the_user_chose():
@@ -208,7 +213,7 @@ def test_plain_file_keeps_the_name_that_the_user_chose():
     found = catalogue.read(shelf)
 
     assert [(held.record, held.file, held.problem) for held in found.snapshots] == [(one, "mine.json", "")]
-    assert found.strays == ()
+    assert found.files_without_record == ()
 
 
 def test_many_records_are_all_read_each_once():
@@ -249,9 +254,9 @@ def test_read_only_view_limits_the_size_of_records():
 
 
 def test_record_from_a_newer_version_is_reported():
-    one = record(shape=records.SHAPE + 1, tool="9.0.0")
+    one = record(shape=records.FORMAT_VERSION + 1, tool="9.0.0")
 
-    [(_, why)] = catalogue.read(Shelf(one)).unread
+    [(_, why)] = catalogue.read(Shelf(one)).invalid_records
 
     assert "9.0.0" in why
     with pytest.raises(SnapshotInvalid):

@@ -66,7 +66,13 @@ def test_optional_fields_have_defaults():
     read = records.decode(records.encode(record()), FILE, "there")
 
     assert read == record()
-    assert (read.shape, read.pin, read.drill, read.recovery, read.alarms) == (records.SHAPE, "", None, None, ())
+    assert (read.shape, read.pin, read.drill, read.recovery, read.alarms) == (
+        records.FORMAT_VERSION,
+        "",
+        None,
+        None,
+        (),
+    )
 
 
 def test_record_has_one_line_per_field():
@@ -221,7 +227,7 @@ def test_record_without_a_hash_is_read():
 
 
 def test_newer_format_is_refused_with_its_version():
-    content = records.encode(record(shape=records.SHAPE + 1, tool="9.0.0"))
+    content = records.encode(record(shape=records.FORMAT_VERSION + 1, tool="9.0.0"))
 
     with pytest.raises(SnapshotInvalid, match=rf"there/{FILE} .* \(9\.0\.0\)") as err:
         records.decode(content, FILE, "there")
@@ -230,7 +236,7 @@ def test_newer_format_is_refused_with_its_version():
 
 
 def test_newer_format_is_recognized_despite_unknown_fields():
-    content = msgspec.json.encode({"shape": records.SHAPE + 1, "tool": "9.0.0", "name": ["a list, now"]})
+    content = msgspec.json.encode({"shape": records.FORMAT_VERSION + 1, "tool": "9.0.0", "name": ["a list, now"]})
 
     with pytest.raises(SnapshotInvalid, match="newer"):
         records.decode(content, FILE, "there")

@@ -46,7 +46,7 @@ def taken(when, revision=None, size_bytes=1000, **changes):
 
 def judged(records, policy, now=NOW, good=None, unfinished=()):
     good = {record.name for record in records} if good is None else good
-    return retention.evaluate(records, policy, now, good=good, unfinished=unfinished)
+    return retention.evaluate(records, policy, now, complete_names=good, unfinished=unfinished)
 
 
 def kept(records, policy, **how):
@@ -55,7 +55,7 @@ def kept(records, policy, **how):
 
 def rules(records, policy, **how):
     """Return the rules for each record, in the given order."""
-    said = {each.record.name: each.rules for each in judged(records, policy, **how)}
+    said = {each.record.name: each.reasons for each in judged(records, policy, **how)}
     return [said[r.name] for r in records]
 
 
@@ -74,7 +74,7 @@ def test_last_keeps_the_newest_and_deletes_the_rest():
 
     assert [each.record for each in verdicts] == records
     assert [each.keep for each in verdicts] == [True, True, False, False]
-    assert [each.rules[-1] for each in verdicts] == ["last 1 of 2", "last 2 of 2"] + ["no rule keeps it"] * 2
+    assert [each.reasons[-1] for each in verdicts] == ["last 1 of 2", "last 2 of 2"] + ["no rule keeps it"] * 2
 
 
 def test_newest_snapshot_of_each_period_is_kept():

@@ -84,7 +84,7 @@ UNFINISHED = {"r1"}
 
 
 def verdicts(subjects, policy, good, now=NOW):
-    return evaluate(subjects, policy, now, unfinished=UNFINISHED, good=good)
+    return evaluate(subjects, policy, now, unfinished=UNFINISHED, complete_names=good)
 
 
 def kept(subjects, policy, good, now=NOW):
@@ -113,8 +113,8 @@ def test_every_record_has_one_verdict_with_a_reason_and_newest_come_first(subjec
 
     assert sorted(each.record.name for each in judged) == sorted(r.name for r in subjects)
     assert [each.record.at for each in judged] == sorted((r.at for r in subjects), reverse=True)
-    assert all(each.rules and all(each.rules) for each in judged)
-    assert all(len(each.rules) == 1 for each in judged if not each.keep)
+    assert all(each.reasons and all(each.reasons) for each in judged)
+    assert all(len(each.reasons) == 1 for each in judged if not each.keep)
 
 
 @settings(max_examples=examples(60), deadline=None)
@@ -210,7 +210,7 @@ def test_limits_hold_except_for_protected_snapshots_and_the_minimum(subjects, po
 def spoken_for(each: RetentionResult, policy):
     return protected(each.record) or any(
         words.startswith(("last good snapshot", "its cluster has no good")) or words == f"minimum {policy.minimum}"
-        for words in each.rules
+        for words in each.reasons
     )
 
 
@@ -259,7 +259,7 @@ class Month:
     def prune(self):
         good = {r.name for r in self.there} - self.bad
         before = self.there
-        self.there = [e.record for e in evaluate(before, self.policy, self.clock, good=good) if e.keep]
+        self.there = [e.record for e in evaluate(before, self.policy, self.clock, complete_names=good) if e.keep]
         return before
 
 

@@ -73,7 +73,7 @@ def test_snapshot_step_has_the_plan_name_and_the_reason():
 
 def test_without_a_writable_api_the_lock_is_on_a_host():
     for action in ("etcd.snapshot", "etcd.recovery"):
-        found = params(action, lock="cp-1")
+        found = params(action, lock_node="cp-1")
         assert (found["without_api"], found["lock"]) == (True, "cp-1")
 
 
@@ -116,7 +116,7 @@ def test_every_step_has_a_timeout():
 
 
 def test_plan_round_trips_through_the_journal():
-    plan = backup(BackupRequest(NAME, "cp-2", ("/srv",), keep="daily=7", lock="cp-1"))
+    plan = backup(BackupRequest(NAME, "cp-2", ("/srv",), keep="daily=7", lock_node="cp-1"))
 
     assert Plan.from_json(plan.to_json()).read(KINDS) == plan
 
@@ -136,11 +136,11 @@ def test_undo_cleans_up_locally_and_on_the_host():
 
 
 def test_undo_uses_the_same_lock_as_the_run():
-    plan = backup(BackupRequest("backup-1", "cp-2", ("/backups",), lock="cp-1"))
+    plan = backup(BackupRequest("backup-1", "cp-2", ("/backups",), lock_node="cp-1"))
 
     released = undo("run-1", plan, History({next(iter(plan.steps())).id: {}}))
 
-    assert [(s.params.without_api, s.params.lock) for s in released.steps()] == [(True, "cp-1")] * 2
+    assert [(s.params.without_api, s.params.lock_node) for s in released.steps()] == [(True, "cp-1")] * 2
 
 
 def test_drill_runs_before_storing_and_is_checked_at_the_end():
@@ -149,6 +149,6 @@ def test_drill_runs_before_storing_and_is_checked_at_the_end():
 
 
 def test_files_of_a_killed_backup_are_removed_from_its_node_first():
-    first, *_ = steps(abandoned=(("cp-1", "backup-0"),))
+    first, *_ = steps(leftovers_on_hosts=(("cp-1", "backup-0"),))
 
     assert (first.node, first.action, first.params.plan) == ("cp-1", "host.tidy", "backup-0")

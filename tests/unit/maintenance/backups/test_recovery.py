@@ -13,13 +13,13 @@ from orchestrator.commands.etcd.rebuild.facts import KubeletHeartbeat, machine_p
 from orchestrator.errors import BackupError, FactUnreadable, Refused, SnapshotInvalid
 from orchestrator.maintenance.backups import recovery_archive as sets
 from orchestrator.maintenance.backups.recovery_set import (
-    CLIENT,
     CONFIGMAPS,
+    ETCDCTL_PATH,
+    ETCDUTL_PATH,
     MANIFESTS,
+    PER_NODE_CERTIFICATES,
     PKI,
     SHARED,
-    SIGNED,
-    TOOL,
     NewMember,
     encryption_config_path,
     file_for_node,
@@ -231,21 +231,21 @@ def test_etcd_service_needs_a_manual_rebuild():
 
 
 def test_etcd_service_needs_no_binaries_in_the_set():
-    [said] = gathered([*ETCDS, TOOL])
+    [said] = gathered([*ETCDS, ETCDUTL_PATH])
 
-    assert TOOL not in said
+    assert ETCDUTL_PATH not in said
 
 
 def test_set_without_a_restore_tool_is_a_warning():
-    [warning] = gathered([TOOL])
+    [warning] = gathered([ETCDUTL_PATH])
 
     assert "etcdutl" in warning
 
 
-@pytest.mark.parametrize(("tag", "tool"), [("3.5.21-0", CLIENT), ("3.6.4-0", ""), ("latest", "")])
+@pytest.mark.parametrize(("tag", "tool"), [("3.5.21-0", ETCDCTL_PATH), ("3.6.4-0", ""), ("latest", "")])
 def test_set_with_only_etcdctl_can_restore_up_to_etcd_3_5(tag, tool):
-    files = texts(etcd=ETCD.format(**NODE).replace("3.6.8-0", tag)) | {CLIENT: "etcdctl"}
-    del files[TOOL]
+    files = texts(etcd=ETCD.format(**NODE).replace("3.6.8-0", tag)) | {ETCDCTL_PATH: "etcdctl"}
+    del files[ETCDUTL_PATH]
     recovery = sets.read(io.BytesIO(archive(files)), "set")
     member = NewMember("cp-1", "https://198.18.0.11:2380", "198.18.0.11")
 
@@ -253,7 +253,7 @@ def test_set_with_only_etcdctl_can_restore_up_to_etcd_3_5(tag, tool):
 
     assert recovery.info.restore_tool == tool
     with tarfile.open(fileobj=io.BytesIO(packed)) as tar:
-        assert (TOOL in tar.getnames()) is bool(tool)
+        assert (ETCDUTL_PATH in tar.getnames()) is bool(tool)
 
 
 def test_static_pod_etcd_needs_its_certificates():
@@ -388,10 +388,10 @@ def test_each_node_gets_shared_files_but_no_per_node_files():
         "host/etc/kubernetes/enc/config.yaml",
         "host/var/lib/kubelet/config.yaml",
         "host/var/lib/kubelet/kubeadm-flags.env",
-        TOOL,
+        ETCDUTL_PATH,
         sets.CONFIGURATION,
     }
-    assert not {f"host{path}" for path in SIGNED} & set(found)
+    assert not {f"host{path}" for path in PER_NODE_CERTIFICATES} & set(found)
     assert found[f"host{PKI}/sa.key"] == (f"{PKI}/sa.key\n", 0o640, 3, 4, 1000)
     assert found["host/aside/kube-apiserver.yaml"] == (
         SERVER.format(name="cp-2", address="198.18.0.12"),
@@ -401,7 +401,7 @@ def test_each_node_gets_shared_files_but_no_per_node_files():
         1000,
     )
     assert found["host/var/lib/kubelet/config.yaml"][0] == RUNTIME
-    assert found[TOOL][1:4] == (0o700, 0, 0)
+    assert found[ETCDUTL_PATH][1:4] == (0o700, 0, 0)
     assert found[sets.CONFIGURATION][1:4] == (0o600, 0, 0)
 
 

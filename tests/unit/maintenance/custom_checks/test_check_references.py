@@ -123,6 +123,6 @@ def test_builtin_passing_and_stored_checks_need_no_schema():
     source = Source()
 
     first_results(source, [check(TYPO, source=BUILT_IN), check("jsonpath=.status.ready=2"), check("condition=Synced")])
-    [stored] = ask_all(source, [check(TYPO, known=("db",))])
+    [stored] = ask_all(source, [check(TYPO, preexisting_subjects=("db",))])
 
     assert (source.schema_reads, stored.failure) == (0, "")

@@ -42,7 +42,7 @@ def test_each_warning_of_ceph_is_a_problem_of_its_own():
     result = objects.evaluate(CEPH, [named("a", ceph=ceph), named("new")])
 
     assert list(result.problems) == ["s/a RECENT_CRASH", "s/a PG_DEGRADED", "s/new"]
-    assert result.versions == {"s/a": "noon"}
+    assert result.status_times == {"s/a": "noon"}
 
 
 @pytest.mark.parametrize(
@@ -154,7 +154,7 @@ def test_alert_is_identified_by_its_subject(labels, change, is_new):
 def test_fingerprint_in_an_older_journal_stays_known():
     old = {"job_name": "a", "instance": "a"}
 
-    assert not judged(HealthCheck("c", alertmanager="http://a", known=(str(old),)), old).failure
+    assert not judged(HealthCheck("c", alertmanager="http://a", preexisting_subjects=(str(old),)), old).failure
 
 
 def test_watchdog_is_only_required_if_it_fired_before():

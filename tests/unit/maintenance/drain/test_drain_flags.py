@@ -19,7 +19,7 @@ PLANNERS = {
     "rollback": lambda flags: rollback(
         "n1", parse("1.36.3"), None,
         RollbackRequest("back-1", "ann", ("n1",), flags, 60.0,
-                        data="", takes_snapshot=False, etcd="", updates_kubeadm_config=False),
+                        etcd_data_copy="", takes_snapshot=False, etcd="", updates_kubeadm_config=False),
     ),
 }  # fmt: skip
 
@@ -53,7 +53,7 @@ def test_flags_that_are_not_given_leave_no_trace_in_a_plan():
     ],
 )
 def test_accept_and_despite_store_the_released_values(accept, despite, stored):
-    assert drain_params(DrainFlags(accept=accept, despite=despite)).despite == stored
+    assert drain_params(DrainFlags(accept=accept, despite=despite)).accepted_risks == stored
 
 
 @pytest.mark.parametrize("subject", ["db", "downtime", "shop/db/0"])

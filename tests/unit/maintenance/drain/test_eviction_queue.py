@@ -8,7 +8,7 @@ import pytest
 from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, Gone, TryLater
 from orchestrator.kube.selectors import Selector
-from orchestrator.maintenance.drain.eviction_queue import PROBE_S, RETRY_MAX_S, EvictionQueue, State
+from orchestrator.maintenance.drain.eviction_queue import RETRY_MAX_S, TRY_ANYWAY_S, EvictionQueue, State
 from orchestrator.maintenance.drain.waits import RESPONSE, TURN
 from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S, explained
 from orchestrator.maintenance.drain_rules.filters import KEPT_S
@@ -107,9 +107,9 @@ def test_a_closed_pdb_is_tried_with_one_pod_when_its_watch_says_nothing_for_long
     queue = start(pods(10), budget(0))
 
     assert due(queue, 0.0) == []
-    assert queue.next_at(0.0) == PROBE_S
-    assert due(queue, PROBE_S) == ["web-0"]
-    assert due(queue, PROBE_S) == []
+    assert queue.next_at(0.0) == TRY_ANYWAY_S
+    assert due(queue, TRY_ANYWAY_S) == ["web-0"]
+    assert due(queue, TRY_ANYWAY_S) == []
 
 
 def test_one_pdbs_pods_do_not_hold_up_the_others():
@@ -202,7 +202,7 @@ def test_pods_that_are_leaving_already_are_waited_for_and_not_asked():
     queue = start(pods(1, deleting_since=0.0, deletion_grace_s=30.0))
 
     assert due(queue) == []
-    assert queue.progress().leaving_until == 30.0
+    assert queue.progress().grace_ends_at == 30.0
     gone(queue, "web-0")
     assert queue.finished
 
@@ -221,7 +221,7 @@ def test_a_pod_that_somebody_else_deletes_while_it_waits_is_only_waited_for():
     queue.answered("web-0", Evicted(), 1.0)
 
     assert due(queue, 1.0) == []
-    assert queue.progress().leaving == ("default/web-0", "default/web-1")
+    assert queue.progress().terminating == ("default/web-0", "default/web-1")
 
 
 def test_a_deletion_seen_before_its_answer_counts_once():
@@ -333,11 +333,11 @@ def test_a_pdb_whose_controller_asks_for_time_is_given_it():
 def test_a_pdb_that_had_room_in_the_meantime_is_not_tried_early_when_it_runs_out_again():
     queue = start(pods(3), budget(1))
     assert due(queue, 0.0) == ["web-0"]
-    queue.answered("web-0", Gone(), PROBE_S - 1)
-    assert due(queue, PROBE_S - 1) == ["web-1"]
+    queue.answered("web-0", Gone(), TRY_ANYWAY_S - 1)
+    assert due(queue, TRY_ANYWAY_S - 1) == ["web-1"]
 
-    assert due(queue, PROBE_S) == []
-    assert queue.next_at(PROBE_S) == PROBE_S - 1 + PROBE_S
+    assert due(queue, TRY_ANYWAY_S) == []
+    assert queue.next_at(TRY_ANYWAY_S) == TRY_ANYWAY_S - 1 + TRY_ANYWAY_S
 
 
 def test_two_closed_pdbs_over_one_pod_are_tried_when_both_have_been_silent_long_enough():
@@ -346,9 +346,9 @@ def test_two_closed_pdbs_over_one_pod_are_tried_when_both_have_been_silent_long_
     queue.budget_changed(budget(0, name="other"))
     assert due(queue, 2.0) == []
 
-    assert due(queue, PROBE_S) == []
-    assert queue.next_at(PROBE_S) == 2.0 + PROBE_S
-    assert due(queue, 2.0 + PROBE_S) == ["web-0"]
+    assert due(queue, TRY_ANYWAY_S) == []
+    assert queue.next_at(TRY_ANYWAY_S) == 2.0 + TRY_ANYWAY_S
+    assert due(queue, 2.0 + TRY_ANYWAY_S) == ["web-0"]
 
 
 def test_time_alone_makes_nothing_due_while_as_many_are_asked_as_may_be():
@@ -427,7 +427,7 @@ def test_an_end_of_grace_is_reported_only_where_one_is_known():
 
     found = queue.progress()
 
-    assert (found.leaving, found.leaving_until) == (("default/web-0", "default/web-1"), 35.0)
+    assert (found.terminating, found.grace_ends_at) == (("default/web-0", "default/web-1"), 35.0)
 
 
 def test_a_pod_that_cannot_go_and_goes_anyway_is_gone():
@@ -458,7 +458,7 @@ def test_a_pod_that_is_seen_leaving_before_the_answer_counts_as_asked_until_the_
     assert due(queue, 1.0) == []
     queue.answered("web-0", Evicted(), 1.0)
     assert due(queue, 1.0) == ["web-1"]
-    assert queue.progress().leaving_until == 31.0
+    assert queue.progress().grace_ends_at == 31.0
 
 
 def test_each_throttled_response_halves_the_concurrency():
@@ -501,7 +501,7 @@ def test_a_request_that_had_no_answer_is_made_again():
     queue.request_failed("default/web-0")
     queue.request_failed("default/web-1")
 
-    assert (queue.is_evicting, queue.progress().leaving) == (False, ("default/web-0",))
+    assert (queue.is_evicting, queue.progress().terminating) == (False, ("default/web-0",))
 
 
 def test_a_pod_that_only_finalizers_keep_counts_as_gone_after_a_while():
@@ -562,7 +562,7 @@ def test_a_pod_out_of_its_services_takes_no_place_of_other_evictions():
 
     queue.answered("web-0", Evicted(), 2.0)
     queue.left_services("web-0")  # it is on its way out already
-    assert queue.progress().leaving == ("default/web-0",)
+    assert queue.progress().terminating == ("default/web-0",)
 
 
 def test_what_moving_pods_wait_for_is_said():
@@ -607,7 +607,7 @@ def test_a_moving_pod_that_somebody_deletes_is_only_waited_for():
     queue.pod_changed(PodChange(pod(0, deleting_since=1.0), gone=False), 1.0)
     queue.release("web-0", 2.0)
 
-    assert (due(queue, 2.0), queue.progress().leaving) == ([], ("default/web-0",))
+    assert (due(queue, 2.0), queue.progress().terminating) == ([], ("default/web-0",))
 
 
 def test_a_kept_pod_is_not_evicted_and_does_not_hold_the_drain_up():

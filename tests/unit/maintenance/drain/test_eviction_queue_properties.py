@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, TryLater
 from orchestrator.kube.selectors import Selector
-from orchestrator.maintenance.drain.eviction_queue import PROBE_S, EvictionQueue
+from orchestrator.maintenance.drain.eviction_queue import TRY_ANYWAY_S, EvictionQueue
 from tests.fakes.matrix import examples
 
 APPS = ("web", "db", "free")
@@ -40,7 +40,7 @@ class Server:
     def ask(self, uid, now):
         for budget in self.over(self.pods[uid]):
             silent_s = now - self.asked_at.get(budget.key, 0.0)
-            assert self.left(budget) > 0 or silent_s >= PROBE_S, f"{uid}: no room in {budget}"
+            assert self.left(budget) > 0 or silent_s >= TRY_ANYWAY_S, f"{uid}: no room in {budget}"
             self.asked_at[budget.key] = now
         self.asked.append(uid)
         self.asks[uid] += 1

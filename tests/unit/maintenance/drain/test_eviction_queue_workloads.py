@@ -7,8 +7,8 @@ import pytest
 from orchestrator.kube.model import Budget, OwnerRef, Pod, PodChange
 from orchestrator.kube.protocols import Evicted, Gone, TryLater
 from orchestrator.kube.selectors import Selector
-from orchestrator.kube.workloads import ApplicationKey, replicated
-from orchestrator.maintenance.drain.accounts import Replacing
+from orchestrator.kube.workloads import ApplicationKey, replicated_application
+from orchestrator.maintenance.drain.accounts import ReplacementWaits
 from orchestrator.maintenance.drain.eviction_queue import RETRY_MAX_S, EvictionQueue, State
 
 WEB = OwnerRef("ReplicaSet", "web-5d4f", "apps/v1", "u")
@@ -26,7 +26,7 @@ def pods(*numbers, **fields):
 
 
 def start(subjects, *budgets, **how):
-    replacing = Replacing({p.uid for p in subjects}, **{"wait_limit_s": RETRY_TIMEOUT_S, **how})
+    replacing = ReplacementWaits({p.uid for p in subjects}, **{"wait_limit_s": RETRY_TIMEOUT_S, **how})
     return EvictionQueue(subjects, budgets=budgets, parallel=16, replacing=replacing, now=0.0)
 
 
@@ -129,7 +129,8 @@ def test_each_namespace_is_listed_by_itself():
 
 def test_a_pod_whose_replacement_serves_already_waits_for_no_other():
     queue = EvictionQueue(
-        pods(1, 2), budgets=(), parallel=16, replacing=Replacing({"web-1", "web-2"}, wait_limit_s=RETRY_TIMEOUT_S),
+        pods(1, 2), budgets=(), parallel=16,
+        replacing=ReplacementWaits({"web-1", "web-2"}, wait_limit_s=RETRY_TIMEOUT_S),
         held={"web-1": State.MOVING}, now=0.0,
     )  # fmt: skip
 
@@ -260,7 +261,7 @@ def test_a_pdb_that_comes_up_in_the_meantime_counts_too():
     ],
 )
 def test_a_workload_is_known_by_its_pods_alone(owner, labels, identity):
-    assert replicated(replace(pod(1, owner=owner), labels=labels)) == identity
+    assert replicated_application(replace(pod(1, owner=owner), labels=labels)) == identity
 
 
 def test_all_remaining_pods_are_evicted_when_the_wait_has_expired():

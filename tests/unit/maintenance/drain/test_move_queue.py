@@ -147,7 +147,7 @@ def test_a_new_pod_without_a_node_is_given_up_soon_and_one_that_starts_is_not():
 
 
 def test_nobody_waits_longer_than_the_drain_has_time_unless_always():
-    short, always = moves([pod("a")], ends_at=5.0), moves([pod("a")], ends_at=5.0, required=True)
+    short, always = moves([pod("a")], ends_at=5.0), moves([pod("a")], ends_at=5.0, move_required=True)
     begin(short)
     begin(always)
 
@@ -244,8 +244,8 @@ def test_the_pods_that_stay_and_those_that_start_are_known():
     ("new", "how", "until", "keep"),
     [
         ({"waiting_reason": "ImagePullBackOff"}, {}, 30.0, True),
-        ({"waiting_reason": "ImagePullBackOff"}, {"despite": True}, 30.0, False),
-        ({"waiting_reason": "ImagePullBackOff"}, {"despite": True, "required": True}, 30.0, True),
+        ({"waiting_reason": "ImagePullBackOff"}, {"accepts_outage": True}, 30.0, False),
+        ({"waiting_reason": "ImagePullBackOff"}, {"accepts_outage": True, "move_required": True}, 30.0, True),
         ({"waiting_reason": "CreateContainerConfigError"}, {}, 30.0, True),
         ({"waiting_reason": "CrashLoopBackOff"}, {}, 60.0, True),
         ({"restarts": 2}, {"unavailable": 1}, 60.0, True),
@@ -326,7 +326,7 @@ def test_pods_that_only_leave_their_services_take_turns_by_max_surge():
 
 
 def test_time_is_never_up_for_a_pod_that_must_move():
-    queue = moves([pod("a")], ends_at=1.0, required=True)
+    queue = moves([pod("a")], ends_at=1.0, move_required=True)
 
     assert (list(queue.pop_unstarted_after_deadline(2.0)), begin(queue, 2.0)) == ([], ["a"])
 

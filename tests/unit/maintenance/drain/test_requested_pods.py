@@ -36,7 +36,7 @@ def test_a_requested_pod_waits_no_more_once_it_terminates(queue):
 
     queue.pod_changed(ENDING, 1.0)
 
-    assert (tuple(queue.pods_in(State.REQUESTED)), queue.progress().leaving) == ((), ("shop/a",))
+    assert (tuple(queue.pods_in(State.REQUESTED)), queue.progress().terminating) == ((), ("shop/a",))
 
 
 @pytest.mark.parametrize("gone", [False, True])

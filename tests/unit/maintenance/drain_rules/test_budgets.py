@@ -32,7 +32,7 @@ def test_a_pdb_with_room_that_somebody_waits_for_is_reported_with_its_numbers():
 def test_a_pod_whose_pdb_cannot_be_computed_is_never_evicted():
     found = permanent_blocker(POD, [budget(failed=FAILED, observed=False)], 0.0)
 
-    assert found.never
+    assert found.is_permanent
     assert FAILED in found.why
     assert "shop/web" in found.remedy
     assert "selector" in found.remedy
@@ -68,5 +68,5 @@ def test_a_pod_that_is_not_ready_goes_where_its_pdb_always_lets_it():
 def test_more_replicas_are_advised_only_where_they_help(rule, helps):
     blocking = why_closed(budget(rule=rule))
 
-    assert blocking.never
+    assert blocking.is_permanent
     assert ("replica" in blocking.remedy) is helps

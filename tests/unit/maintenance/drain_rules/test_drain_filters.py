@@ -126,9 +126,9 @@ def test_a_flag_of_the_drain_that_decides_about_pods_reaches_the_rules(name):
 def test_only_what_somebody_can_solve_is_waited_for():
     shut = replace(budget("shut", app="web"), failed="found no controller")
 
-    assert verdict(pod(labels={"app": "web"}), budgets=[shut]).waits
-    assert not verdict(pod(empty_dir=True)).waits
-    assert not verdict(pod()).waits
+    assert verdict(pod(labels={"app": "web"}), budgets=[shut]).is_fixable_blocker
+    assert not verdict(pod(empty_dir=True)).is_fixable_blocker
+    assert not verdict(pod()).is_fixable_blocker
 
 
 def test_a_finished_pod_that_finalizers_keep_is_left():

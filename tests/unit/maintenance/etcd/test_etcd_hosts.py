@@ -95,7 +95,7 @@ def captured(node):
 def test_a_control_plane_of_kubeadm_reports_how_its_member_runs_and_where_its_files_are(node):
     found = captured(node)
 
-    assert (found.node, found.start_method, found.version, found.name) == (node, "static pod", "3.6.8", node)
+    assert (found.node, found.start_method, found.version, found.member_name) == (node, "static pod", "3.6.8", node)
     assert found.flags["cert-file"] == f"{PKI}/server.crt"
     assert found.flags["peer-trusted-ca-file"] == f"{PKI}/ca.crt"
     assert sorted(found.tools) == ["etcdctl", "etcdutl"]
@@ -192,7 +192,7 @@ def test_a_manifest_without_a_process_is_a_member_that_is_stopped():
     found = parse_host("cp-1", MANIFEST + PLACE)
 
     assert (found.start_method, found.runs, found.external) == ("stopped", False, False)
-    assert (found.name, found.peer_urls) == ("cp-1", ("https://10.0.0.1:2380",))
+    assert (found.member_name, found.peer_urls) == ("cp-1", ("https://10.0.0.1:2380",))
     assert found.flags["cert-file"] == f"{PKI}/server.crt"
     assert (found.problem, found.data_directory.path) == ("not running", "/var/lib/etcd")
 
@@ -332,9 +332,9 @@ def test_no_members_means_no_member_problems():
 def test_a_manifest_names_the_members_that_there_were_when_it_was_written():
     first, second = captured("dev-control-plane"), captured("dev-control-plane2")
 
-    assert first.listed == ((first.name, first.peer_urls[0]),)
-    assert second.listed == (*first.listed, (second.name, second.peer_urls[0]))
-    assert captured("dev-worker").listed == ()
+    assert first.initial_cluster == ((first.member_name, first.peer_urls[0]),)
+    assert second.initial_cluster == (*first.initial_cluster, (second.member_name, second.peer_urls[0]))
+    assert captured("dev-worker").initial_cluster == ()
 
 
 def test_version_comes_from_the_manifest_if_etcd_is_stopped():
@@ -345,8 +345,8 @@ def test_version_comes_from_the_manifest_if_etcd_is_stopped():
 def test_the_version_of_the_api_server_is_that_of_its_manifest():
     answer = "@@manifest /etc/kubernetes/manifests/kube-apiserver.yaml\n spec: {containers: [image: server:v1.36.3]}\n"
 
-    assert str(parse_host("cp-1", answer).kubernetes) == "v1.36.3"
-    assert parse_host("cp-1", "@@end\n").kubernetes is None
+    assert str(parse_host("cp-1", answer).api_server_version) == "v1.36.3"
+    assert parse_host("cp-1", "@@end\n").api_server_version is None
 
 
 MOVED = """\

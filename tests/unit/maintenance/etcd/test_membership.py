@@ -19,10 +19,10 @@ from orchestrator.maintenance.etcd.membership import (
     joins,
     manifest_for_join,
     members_of_node,
+    obstacles_to_new_member,
     quorum_problem_after,
     quorum_problem_without,
     tolerates_new_member,
-    unhealthy_members,
 )
 
 NAMES = {1: "cp-1", 2: "cp-2", 3: "cp-3"}
@@ -76,7 +76,7 @@ def test_an_alarm_is_reported_by_every_member_whoever_raised_it(why, does):
 
 
 def test_third_member_may_be_removed_if_two_are_healthy():
-    assert unhealthy_members(EtcdFacts(THREE, [status(1), status(2)], WELL), ["3"]) == ()
+    assert obstacles_to_new_member(EtcdFacts(THREE, [status(1), status(2)], WELL), ["3"]) == ()
 
 
 @pytest.mark.parametrize(
@@ -99,13 +99,13 @@ def test_third_member_may_be_removed_if_two_are_healthy():
     ],
 )  # fmt: skip
 def test_problems_of_the_other_members_are_reported(members, statuses, health, said):
-    assert unhealthy_members(EtcdFacts(members, statuses, health), ["3"]) == (said,)
+    assert obstacles_to_new_member(EtcdFacts(members, statuses, health), ["3"]) == (said,)
 
 
 def test_lost_members_status_is_ignored():
     strange = status(3, leader=3)  # wiped, and a cluster of its own
 
-    assert unhealthy_members(EtcdFacts(THREE, [status(1), status(2), strange], WELL), ["3"]) == ()
+    assert obstacles_to_new_member(EtcdFacts(THREE, [status(1), status(2), strange], WELL), ["3"]) == ()
 
 
 FIVE = tuple(member(n, name=f"cp-{n}") for n in range(1, 6))
@@ -122,9 +122,9 @@ def test_of_five_with_two_dead_either_is_replaced_where_etcd_adds_members_with_a
     reported = [status(n, version=version) for n in (1, 2, 3)]
     health = {client(n): "" for n in (1, 2, 3)}
 
-    assert (unhealthy_members(EtcdFacts(FIVE, reported, health), ["4"]) == ()) is by_quorum
-    assert (unhealthy_members(EtcdFacts(FIVE, reported, health), ["5"]) == ()) is by_quorum
-    assert unhealthy_members(EtcdFacts(FIVE, reported[:2], health), ["4"])
+    assert (obstacles_to_new_member(EtcdFacts(FIVE, reported, health), ["4"]) == ()) is by_quorum
+    assert (obstacles_to_new_member(EtcdFacts(FIVE, reported, health), ["5"]) == ()) is by_quorum
+    assert obstacles_to_new_member(EtcdFacts(FIVE, reported[:2], health), ["4"])
 
 
 @pytest.mark.parametrize(("voters", "enough"), [(1, False), (2, True), (3, True), (4, True)])

@@ -12,7 +12,7 @@ from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import Refused
 from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups import plan as backups
-from orchestrator.maintenance.components.static_pod_steps import SERVERS, ControlPlane, parse_static_pods
+from orchestrator.maintenance.components.static_pod_steps import KUBE_COMPONENTS, ControlPlane, parse_static_pods
 from orchestrator.maintenance.etcd.hosts import Etcd, parse_host, refuse_services
 from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.maintenance.etcd.members import EtcdFacts
@@ -32,15 +32,15 @@ def stopped(more="", *, flags="", holds=""):
 def test_a_stopped_service_is_known_by_its_unit():
     host = stopped("@@unit kube-apiserver api.service\n@@release\n Kubernetes v1.34.3\n@@servers\n https://a:2379\n")
 
-    assert (host.start_method, host.name, host.data, host.settings) == (
+    assert (host.start_method, host.member_name, host.data, host.settings) == (
         "stopped",
         "etcd1",
         "/data/etcd",
         "etcd.service",
     )
     assert (host.managed, host.stacked, host.external) == (True, False, False)
-    assert (str(host.binary_version), str(host.kubernetes)) == ("v3.6.5", "v1.34.3")
-    assert host.listed == (("etcd1", "https://a:2380"), ("etcd2", "https://b:2380"))
+    assert (str(host.binary_version), str(host.api_server_version)) == ("v3.6.5", "v1.34.3")
+    assert host.initial_cluster == (("etcd1", "https://a:2380"), ("etcd2", "https://b:2380"))
     assert host.unit_args == ("etcd=etcd.service", "kube-apiserver=api.service")
     refuse_services(host)
 
@@ -95,8 +95,10 @@ def test_the_status_names_units_holds_and_a_missing_client():
 
 UNITS = ("etcd=etcd.service",)
 APART = [
-    ControlPlane("cp", "", "", "", "198.18.0.9", components=SERVERS),
-    ControlPlane("api", "", "", "", "198.18.0.8", components=SERVERS[:1], units=("kube-apiserver=api.service",)),
+    ControlPlane("cp", "", "", "", "198.18.0.9", components=KUBE_COMPONENTS),
+    ControlPlane(
+        "api", "", "", "", "198.18.0.8", components=KUBE_COMPONENTS[:1], units=("kube-apiserver=api.service",)
+    ),
     *(ControlPlane(n, f"m{n}", f"https://{n}:2380", "/data", n, components=("etcd",), units=UNITS) for n in "ab"),
 ]
 START = [
@@ -139,7 +141,9 @@ def test_undo_also_stops_api_servers_on_hosts_without_old_data():
     undo = restores.undo("run-1", plan, {step.id: {} for step in plan.steps()})
 
     assert waves(undo)[:-2] == ["a b: restore.kept", *STOP, "a b: restore.back", *START]
-    stops = [(s.node, s.params.back, s.params.units) for s in undo.steps() if s.action == "restore.stop"]
+    stops = [
+        (s.node, s.params.only_if_old_data_saved, s.params.units) for s in undo.steps() if s.action == "restore.stop"
+    ]
     assert stops == [("cp", False, ()), ("api", False, APART[1].units), ("a", True, UNITS), ("b", True, UNITS)]
     assert waves(restores.confirm("run-1", plan)) == ["a b: restore.forget"]
 
@@ -154,7 +158,7 @@ def test_undo_does_not_mistake_held_units_for_held_packages():
 
 def test_a_backup_on_a_host_of_etcd_takes_the_recovery_set_of_a_control_plane():
     hosts = (RecordedHost("a", "", "ssh://198.18.0.1"),)
-    request = backups.BackupRequest(name="b", node="a", recovery_node="cp", servers=("cp",), hosts=hosts)
+    request = backups.BackupRequest(name="b", node="a", recovery_node="cp", api_server_hosts=("cp",), hosts=hosts)
 
     snapshot, recovery, *_ = backups.backup(request).steps()
 
@@ -168,7 +172,7 @@ MEMBER = MemberParams(
 
 
 def replacement():
-    return replacements.replace("c", MEMBER, "a", stops=(), servers=("cp",))
+    return replacements.replace("c", MEMBER, "a", components_to_stop=(), servers=("cp",))
 
 
 def step_of(action):
@@ -207,7 +211,9 @@ def test_a_service_that_does_not_respond_is_reported_with_its_journal():
 
 
 def test_promoting_a_learner_removes_an_earlier_runs_drop_in():
-    plan = replacements.replace("c", replace(MEMBER, old=()), "a", joined=True, stops=(), servers=("cp",))
+    plan = replacements.replace(
+        "c", replace(MEMBER, old_ids=()), "a", only_needs_promotion=True, components_to_stop=(), servers=("cp",)
+    )
 
     assert waves(plan)[1:3] == ["c: member.promote", "c: member.joined"]
 

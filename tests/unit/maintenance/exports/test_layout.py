@@ -4,7 +4,14 @@ import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as some
 
-from orchestrator.maintenance.exports.layout import ENCRYPTED, LEFT_OUT, MANIFEST, ObjectPath, parse_path, path_of
+from orchestrator.maintenance.exports.layout import (
+    ENCRYPTED_SECRET_SUFFIX,
+    MANIFEST,
+    OMITTED_SECRET_SUFFIX,
+    ObjectPath,
+    parse_path,
+    path_of,
+)
 from tests.fakes.matrix import examples
 
 LABELS = some.from_regex(r"[a-z]([a-z0-9-]{0,61}[a-z0-9])?", fullmatch=True) | some.sampled_from(["con", "nul", "com1"])
@@ -21,7 +28,7 @@ REFS = some.builds(
 
 @seed(18)
 @settings(max_examples=examples(200), deadline=None, database=None)
-@given(REFS, some.sampled_from([MANIFEST, ENCRYPTED, LEFT_OUT]))
+@given(REFS, some.sampled_from([MANIFEST, ENCRYPTED_SECRET_SUFFIX, OMITTED_SECRET_SUFFIX]))
 def test_path_round_trips(ref, ending):
     path = path_of(ref, ending)
 

@@ -2,7 +2,7 @@
 
 from orchestrator.kube.records import CAPACITY_BYTES
 from orchestrator.maintenance.fleet.marks import RolloutMark, marks_in, with_mark
-from orchestrator.maintenance.holds.model import CLUSTER, in_force
+from orchestrator.maintenance.holds.model import CLUSTER, blocking_decision
 
 
 def test_finished_rollouts_make_room_before_open_ones_and_holds_stay():
@@ -16,4 +16,4 @@ def test_finished_rollouts_make_room_before_open_ones_and_holds_stay():
         records = with_mark(mark, records)
 
     assert [mark.key for mark in marks_in(records)] == ["r2", "r0"]
-    assert in_force(records, CLUSTER)
+    assert blocking_decision(records, CLUSTER)

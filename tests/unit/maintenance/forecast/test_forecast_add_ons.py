@@ -125,14 +125,14 @@ def test_last_healthy_longhorn_replica_is_refused(policy, failed_at, stops):
 
     [found] = drains.forecast(replace(cluster, last_replicas=last), plan.drained([["n1"]]), DEFAULTS).applications
 
-    assert (found.stops, "pvc-1" in found.why) == (stops, stops)
+    assert (found.blocks_command, "pvc-1" in found.why) == (stops, stops)
 
 
 def test_only_backend_of_a_webhook_moves_by_itself():
     cluster = facts(NODES, m.deployment("web", "n1"), m.deployment("hook", "n1"), m.service("hook", app="hook"))
     cluster = replace(cluster, webhooks=(Webhook("inject", "shop", "hook", required=False),))
 
-    handlings = drains.forecast(cluster, plan.drained([["n1"]]), DEFAULTS).handlings["n1"]
+    handlings = drains.forecast(cluster, plan.drained([["n1"]]), DEFAULTS).eviction_strategies["n1"]
 
     assert [[pod.name for pod in phase] for phase in webhooks_first(cluster.pods, handlings)] == [["hook-0"], ["web-0"]]
 

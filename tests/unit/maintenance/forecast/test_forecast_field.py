@@ -34,7 +34,7 @@ def test_the_disks_of_a_node_wait_for_their_operator_who_widens_the_pdb_when_the
 
     found = command(NODES, *disks, budget("osd", 3, of=4, owner=ceph, **selecting(**{"is": "osd"})))
 
-    assert not any(each.stops for each in found.values())
+    assert not any(each.blocks_command for each in found.values())
     assert {each.impact.verdict for each in found.values()} <= {Verdict.DOWN, Verdict.WAITS}
 
 
@@ -46,7 +46,7 @@ def test_the_pdb_of_a_role_waits_for_another_pod_to_take_the_role():
     found = drain(NODES, controller, primary, replica, budget("db", 1, of=1, **selecting(role="master")))["db"]
 
     assert_impact(found, Verdict.WAITS, "PDB db", "role", "db-1")
-    assert not found.stops
+    assert not found.blocks_command
 
 
 @pytest.mark.parametrize(("replicas", "verdict"), [([], Verdict.NEVER), (["n2"], Verdict.WAITS)])
@@ -58,7 +58,7 @@ def test_the_only_instance_of_an_operators_database_blocks_the_drain(replicas, v
 
     found = drain(NODES, primary, others, m.volume("main-1"), budget("primary", 1, of=1, owner=cluster))["main"]
 
-    assert (found.impact.verdict, found.stops) == (verdict, not replicas)
+    assert (found.impact.verdict, found.blocks_command) == (verdict, not replicas)
     assert (f"--interrupt {found.name}" in found.impact.remedy) == (not replicas)
 
 
@@ -69,7 +69,7 @@ def test_a_single_kafka_broker_only_delays_the_drain():
 
     found = drain(NODES, broker, m.volume("main-0"), budget("kafka", 1, of=1, owner=owner))["main"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.WAITS, False)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.WAITS, False)
 
 
 @pytest.mark.parametrize(
@@ -111,21 +111,21 @@ ONE_ON_EACH = [
 def test_a_workload_with_one_pod_on_each_node_serves_without_one_until_the_node_is_back(objects):
     found = drain(NODES, objects, budget("db", 2, of=3))["db"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.DOWN, False)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.DOWN, False)
     assert_impact(found, Verdict.DOWN, "until n1", "other pods")
 
 
 @pytest.mark.parametrize("objects", ONE_ON_EACH)
 def test_one_pod_per_node_blocks_a_removal_a_full_drain_and_an_exhausted_pdb(objects):
-    assert remove(NODES, objects)["db"].stops
-    assert drain(NODES, objects, nodes=ALL)["db"].stops
-    assert drain(NODES, objects, budget("db", 2, of=3), nodes=("n1", "n2"))["db"].stops
+    assert remove(NODES, objects)["db"].blocks_command
+    assert drain(NODES, objects, nodes=ALL)["db"].blocks_command
+    assert drain(NODES, objects, budget("db", 2, of=3), nodes=("n1", "n2"))["db"].blocks_command
 
 
 def test_the_only_worker_is_not_said_to_come_back_from_its_removal():
     found = remove(node("n1"), m.control_plane("cp"), deployment("web", "n1"))["web"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.NEVER, True)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.NEVER, True)
 
 
 @pytest.mark.parametrize("command", [drain, reboot])
@@ -134,7 +134,7 @@ def test_a_pod_that_is_down_already_does_not_stop_the_repair_of_its_node(command
 
     found = command(node("n1", ready=False), NODES[1:], broken)["web"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.DOWN, False)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.DOWN, False)
     assert found.impact.pending
     assert "already not Ready" in found.impact.why
 
@@ -152,7 +152,7 @@ def test_a_pod_that_its_operator_puts_on_the_node_takes_no_room_elsewhere():
 def test_pods_whose_template_sets_node_name_come_back_so_their_pdb_opens_again():
     found = drain(NODES, deployment("agent", "n1", "n1", template={"nodeName": "n1"}), budget("agent", 1, of=2))
 
-    assert (found["agent"].impact.verdict, found["agent"].stops) == (Verdict.STAYS, False)
+    assert (found["agent"].impact.verdict, found["agent"].blocks_command) == (Verdict.STAYS, False)
 
 
 def test_pods_do_not_move_first_for_a_user_who_may_not_patch_them():
@@ -196,7 +196,7 @@ def test_a_pod_that_does_not_terminate_is_waited_for(ago_s, flags, waits):
 def test_an_autoscaler_is_known_by_its_deployment_in_any_namespace(name):
     found = drain(NODES, deployment(name, "n2", namespace="scaling"), stateful_set("db", "n1", cpu="5"))["db"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.DOWN, False)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.DOWN, False)
     assert "autoscaler" in found.impact.why
 
 
@@ -229,7 +229,7 @@ def test_a_policy_engine_that_loses_all_its_nodes_and_admits_its_own_pods_is_blo
 
     found = drain(NODES[:2], autoscaler, engine, nodes=("n1", "n2"))["kyverno"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.NEVER, True)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.NEVER, True)
     assert "webhook kyverno.example.com" in found.impact.why
 
 
@@ -241,7 +241,7 @@ def test_a_cordoned_node_counts_as_an_empty_place_for_topology_spread():
     # Source: kubernetes/kubernetes#106127
     found = drain(NODES[:3], SPREAD, SPREAD_BUDGET, move_first="never")["web"]
 
-    assert found.stops
+    assert found.blocks_command
     assert "nodeTaintsPolicy: Honor" in found.impact.remedy
 
 
@@ -253,7 +253,7 @@ def test_spread_blocks_moves_if_max_surge_is_too_small():
     [controller, *pods] = deployment("web", *ALL * 4, topologySpreadConstraints=m.spread("web"))
     controller["spec"]["strategy"]["rollingUpdate"] = {"maxSurge": 1}
 
-    assert drain(NODES[:3], controller, pods, budget("web", 11, of=12))["web"].stops
+    assert drain(NODES[:3], controller, pods, budget("web", 11, of=12))["web"].blocks_command
 
 
 def test_a_pdb_over_the_pods_of_a_workflow_waits_for_the_workflow():

@@ -18,8 +18,8 @@ def calls_for_each_eviction(case, nodes):
     facts = facts_of(nodes)
     removals = {pod.key: Removal.EVICTED for pod in facts.pods if pod.controller.kind != "DaemonSet"}
     with cProfile.Profile() as profile:
-        departures = next(simulate(Lookup(facts), stages_of(case(facts)), removals, budgets=True))
-    assert all(each.left for each in departures)
+        departures = next(simulate(Lookup(facts), stages_of(case(facts)), removals, respects_pdbs=True))
+    assert all(each.has_left_node for each in departures)
     return sum(entry.callcount for entry in profile.getstats()) / len(departures)
 
 

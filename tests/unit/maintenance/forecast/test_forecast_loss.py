@@ -15,7 +15,7 @@ STATIC = m.pod("app", "n1", annotations={"kubernetes.io/config.mirror": "1"})
 
 
 @pytest.mark.parametrize(
-    ("objects", "verdict", "given_up_s", "why"),
+    ("objects", "verdict", "deleted_after_s", "why"),
     [
         (deployment("app", "n1", "n2"), Verdict.MOVES, 350, "6m"),
         (deployment("app", "n1"), Verdict.DOWN, 350, "no Ready pod"),
@@ -52,17 +52,21 @@ STATIC = m.pod("app", "n1", annotations={"kubernetes.io/config.mirror": "1"})
         ([STATIC], Verdict.STAYS, None, "static pod"),
     ],
 )
-def test_each_kind_of_pod_has_its_impact_and_its_time(objects, verdict, given_up_s, why):
+def test_each_kind_of_pod_has_its_impact_and_its_time(objects, verdict, deleted_after_s, why):
     found = lose(NODES, objects)["app"]
 
-    assert (found.impact.verdict, found.impact.given_up_s, found.stops) == (verdict, given_up_s, False)
+    assert (found.impact.verdict, found.impact.deleted_after_s, found.blocks_command) == (
+        verdict,
+        deleted_after_s,
+        False,
+    )
     assert why in found.impact.why
 
 
 def test_after_node_lost_nothing_hangs_and_nothing_waits_for_a_time():
     found = lose(NODES, stateful_set("db", "n1", "n2", claims=True), fenced=True)["db"]
 
-    assert (found.impact.verdict, found.impact.given_up_s) == (Verdict.MOVES, 0)
+    assert (found.impact.verdict, found.impact.deleted_after_s) == (Verdict.MOVES, 0)
 
 
 @pytest.mark.parametrize(("planes", "told"), [(1, True), (2, True), (3, False)])

@@ -36,7 +36,7 @@ def judge(*objects, nodes=("n1",), flags=None, unread=(), **facts):
     known = replace(m.facts(NODES, *objects, unread=unread), **facts)
     stages = plan.drained([each] for each in nodes)
     forecast = drains.forecast(known, stages, msgspec.structs.replace(DEFAULTS, **flags or {}))
-    return forecast.handlings["n1"]["shop/web-0"], by_name(forecast)["web"].impact
+    return forecast.eviction_strategies["n1"]["shop/web-0"], by_name(forecast)["web"].impact
 
 
 def with_strategy(objects, *, pods=1, **rolling):
@@ -138,14 +138,14 @@ def test_a_pod_is_evicted_immediately_if_only_its_own_place_takes_the_replacemen
 
     handling, impact = judge(deployment("web", "n1", **rules), autoscaled)
 
-    assert (handling.moves_first, handling.has_room, impact.verdict) == (False, True, Verdict.DOWN)
+    assert (handling.moves_first, handling.fits_elsewhere, impact.verdict) == (False, True, Verdict.DOWN)
 
 
 @pytest.mark.parametrize(("autoscaled", "verdict"), [(True, Verdict.WAITS), (False, Verdict.NEVER)])
 def test_a_pod_without_room_moves_only_with_an_autoscaler(autoscaled, verdict):
     handling, impact = judge(deployment("web", "n1", cpu="5"), autoscaled=autoscaled)
 
-    assert (handling.moves_first, handling.has_room, impact.verdict) == (autoscaled, autoscaled, verdict)
+    assert (handling.moves_first, handling.fits_elsewhere, impact.verdict) == (autoscaled, autoscaled, verdict)
 
 
 def test_a_pdb_that_needs_all_pods_opens_for_a_move_once_they_are_ready():
@@ -160,12 +160,12 @@ def test_a_pdb_that_needs_all_pods_opens_for_a_move_once_they_are_ready():
 def test_without_the_list_of_nodes_pods_still_move():
     known = replace(m.facts(NODES, deployment("web", "n1", cpu="5")), unread=frozenset({"nodes"}))
 
-    assert drains.forecast(known, plan.drained([["n1"]]), DEFAULTS).handlings["n1"]["shop/web-0"].moves_first
+    assert drains.forecast(known, plan.drained([["n1"]]), DEFAULTS).eviction_strategies["n1"]["shop/web-0"].moves_first
 
 
 @pytest.mark.parametrize("unread", ["workloads", "services"])
 def test_a_pod_does_not_move_if_other_selectors_are_unknown(unread):
-    assert judge(deployment("web", "n1"), unread=(unread,))[0].obstacle.refused
+    assert judge(deployment("web", "n1"), unread=(unread,))[0].obstacle.access_denied
 
 
 # ---- dry runs -------------------------------------------------------------------------------------------------------
@@ -185,7 +185,7 @@ def test_the_dry_run_of_a_new_pod_counts_as_far_as_it_holds_for_the_replica_set(
     handling, impact = judge(deployment("web", "n1"), refused_pods={WEB: read_refusal(message)})
 
     assert (read_refusal(message).by, impact.verdict, handling.moves_first) == (by, verdict, moves)
-    assert bool(impact.stops) == (verdict is Verdict.NEVER)
+    assert bool(impact.verdict_to_accept) == (verdict is Verdict.NEVER)
 
 
 def test_a_webhook_that_is_down_refuses_a_label_change_but_an_api_server_that_is_down_does_not():
@@ -197,7 +197,9 @@ def test_a_webhook_that_is_down_refuses_a_label_change_but_an_api_server_that_is
 def test_accept_evicts_a_pod_immediately_whose_replacement_is_known_to_be_refused():
     refused = {WEB: read_refusal("violates PodSecurity")}
 
-    assert not judge(deployment("web", "n1"), refused_pods=refused, flags={"despite": ("shop/web",)})[0].moves_first
+    assert not judge(deployment("web", "n1"), refused_pods=refused, flags={"accepted_risks": ("shop/web",)})[
+        0
+    ].moves_first
 
 
 def test_a_pod_whose_labels_a_policy_protects_is_evicted():
@@ -350,7 +352,7 @@ def test_an_ephemeral_volume_goes_with_its_pod_and_does_not_block_a_removal():
     found = remove(NODES, mounting({"ephemeral": {}}), m.local_volume("web-0-data", "n1"))
 
     assert [*found] == ["web"]
-    assert not found["web"].stops
+    assert not found["web"].blocks_command
     assert "ephemeral volume data is deleted" in found["web"].impact.why
 
 
@@ -363,4 +365,4 @@ def test_a_pod_that_runs_to_completion_is_work_under_any_owner(kind, wait_s, ver
 
     found = drain(NODES, runner, wait_for_jobs_s=wait_s)["runner"]
 
-    assert (found.impact.verdict, found.stops) == (verdict, False)
+    assert (found.impact.verdict, found.blocks_command) == (verdict, False)

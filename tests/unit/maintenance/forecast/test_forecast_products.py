@@ -16,7 +16,7 @@ def test_sealed_vault_gets_a_warning_instead_of_an_estimate(on):
     objects = NODES, m.stateful_set("vault", *on, containers=[VAULT])
 
     for found in (drain(*objects)["vault"], lose(*objects, fenced=True)["vault"]):
-        assert (found.impact.gap_s, found.has_side_effects, found.stops) == (None, True, False)
+        assert (found.impact.gap_s, found.has_side_effects, found.blocks_command) == (None, True, False)
         assert not found.drops_requests
         assert "unless auto-unseal" in found.why
 

@@ -155,7 +155,7 @@ def test_drain_warns_of_a_lowered_quota_and_continues():
 
     found = by_name(drains.forecast(facts, plan.drained([["n1"]]), DEFAULTS))["db"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.UNKNOWN, False)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.UNKNOWN, False)
 
 
 def test_csi_volume_has_the_name_under_which_a_node_reports_it():

@@ -50,7 +50,7 @@ def db(**of):
 def test_a_pod_that_no_node_can_run_is_blocked_with_the_reason(objects, reason):
     found = drain(N1, *objects)["db"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.NEVER, True)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.NEVER, True)
     assert f": {reason} (" in found.impact.why
     assert found.impact.remedy
 
@@ -95,7 +95,7 @@ def test_a_pod_that_a_node_can_run_stops_nothing(objects):
     found = drain(N1, *objects)["db"]
 
     assert not found.impact.pending
-    assert not found.stops
+    assert not found.blocks_command
 
 
 @pytest.mark.parametrize(
@@ -165,7 +165,7 @@ def test_in_a_large_cluster_the_one_node_with_room_is_found():
 def test_what_only_the_scheduler_knows_is_unknown_and_stops_nothing(objects, unread, why):
     found = drain(N1, N2, *objects, unread=unread)["db"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.UNKNOWN, False)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.UNKNOWN, False)
     assert why in found.impact.why
 
 
@@ -182,7 +182,7 @@ def test_a_pod_whose_room_another_may_take_is_unknown():
 
     found = drain(*nodes, picky, stateful_set("any", "n1", cpu="2"))
 
-    assert (found["db"].impact.verdict, found["db"].stops) == (Verdict.UNKNOWN, False)
+    assert (found["db"].impact.verdict, found["db"].blocks_command) == (Verdict.UNKNOWN, False)
     assert "order" in found["db"].impact.why
     assert not found["any"].impact.pending
 
@@ -190,7 +190,7 @@ def test_a_pod_whose_room_another_may_take_is_unknown():
 def test_room_for_one_of_two_workloads_stops_a_drain_though_nobody_knows_which():
     found = drain(N1, node("n2", room={"cpu": "3"}), db(cpu="2"), stateful_set("cache", "n1", cpu="1500m"))
 
-    assert {(each.impact.verdict, each.stops) for each in found.values()} == {(Verdict.UNKNOWN, True)}
+    assert {(each.impact.verdict, each.blocks_command) for each in found.values()} == {(Verdict.UNKNOWN, True)}
     assert "Pending" in found["db"].impact.why
 
 
@@ -205,5 +205,5 @@ def test_room_for_one_of_two_workloads_stops_a_drain_though_nobody_knows_which()
 def test_with_an_autoscaler_pods_that_fit_nowhere_wait_for_a_node(autoscaler, budgets):
     found = drain(N1, node("n2", room={"cpu": "1"}), autoscaler, stateful_set("db", "n1", "n1", cpu="2"), budgets)["db"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.WAITS, False)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.WAITS, False)
     assert "autoscaler" in found.impact.why

@@ -22,7 +22,7 @@ def test_the_only_pod_of_a_deployment_moves_unnoticed_even_with_a_pdb_that_allow
     found = drain(NODES, deployment("web", "n1"), budget("web", 1, of=1))["web"]
 
     assert_impact(found, Verdict.MOVES, "no downtime")
-    assert (found.impact.gap_s, found.stops) == (0, False)
+    assert (found.impact.gap_s, found.blocks_command) == (0, False)
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,7 @@ def test_an_only_pod_that_cannot_move_first_is_down_for_as_long_as_it_took_to_st
     found = drain(NODES, objects, **flags)["web"]
 
     assert_impact(found, Verdict.DOWN, "only pod", "4s")
-    assert (found.impact.gap_s, found.stops) == (4, False)
+    assert (found.impact.gap_s, found.blocks_command) == (4, False)
 
 
 def test_a_volume_that_several_nodes_mount_lets_a_pod_move_first():
@@ -103,7 +103,7 @@ def test_a_database_with_a_local_volume_has_downtime_and_stops_nothing():
     found = drain(NODES, stateful_set("db", "n1", "n2", claims=True), volumes, budget("db", 1, of=2))["db"]
 
     assert_impact(found, Verdict.DOWN, "volume", "n1", "other pods")
-    assert not found.stops
+    assert not found.blocks_command
 
 
 def test_a_pod_that_an_operator_keeps_on_its_node_has_downtime():
@@ -118,7 +118,7 @@ def test_a_pod_that_an_operator_keeps_on_its_node_has_downtime():
 def test_the_drain_of_the_only_worker_is_not_stopped():
     found = drain(node("n1"), m.control_plane("cp"), deployment("web", "n1", "n1"))["web"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.DOWN, False)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.DOWN, False)
     assert found.impact.pending
     assert "until n1" in found.impact.why
 
@@ -170,9 +170,9 @@ def test_a_pdb_that_requires_all_pods_blocks_with_a_hint():
     ("despite", "stops"), [(("never",), False), (("shop/db",), False), (("lost", "shop/web"), True), ((), True)]
 )
 def test_a_verdict_or_a_workload_can_be_accepted(despite, stops):
-    found = drain(NODES, stateful_set("db", "n1"), budget("db", 1, of=1), despite=despite)["db"]
+    found = drain(NODES, stateful_set("db", "n1"), budget("db", 1, of=1), accepted_risks=despite)["db"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.NEVER, stops)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.NEVER, stops)
 
 
 def test_a_pdb_that_waits_for_a_pod_that_fits_nowhere_is_blocked_even_in_a_reboot():
@@ -206,7 +206,7 @@ def test_a_pdb_waits_for_the_pods_that_are_not_ready():
 
     found = drain(NODES, controller, here, there, budget("db", 1, of=2, healthy=1))["db"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.WAITS, False)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.WAITS, False)
     assert "db-1 (CrashLoopBackOff)" in found.impact.why
 
 
@@ -267,13 +267,13 @@ def test_a_pdb_over_pods_without_a_controller_lets_only_some_go():
 
     found = drain(NODES, pods, budget("p", 1, of=2), force=True)
 
-    assert all(each.stops for each in found.values())
+    assert all(each.blocks_command for each in found.values())
 
 
 def test_two_pdbs_block_whatever_the_flags():
     budgets = [budget("db", 1, of=2), budget("more", 1, of=2, app="db", selector=among("app", "db"))]
 
-    found = drain(NODES, stateful_set("db", "n1", "n2"), budgets, despite=("never",))["db"]
+    found = drain(NODES, stateful_set("db", "n1", "n2"), budgets, accepted_risks=("never",))["db"]
 
     assert (found.impact.verdict, found.flags) == (Verdict.NEVER, ())
     assert found.refusals
@@ -313,7 +313,7 @@ NOT_OWN = {"namespaceSelector": among("kubernetes.io/metadata.name", "shop", ope
 def test_the_only_pod_of_a_webhook_that_admits_its_own_pods_is_blocked():
     found = reboot(NODES, HOOK, m.webhook("hook"))["hook"]
 
-    assert (found.impact.verdict, found.stops) == (Verdict.NEVER, True)
+    assert (found.impact.verdict, found.blocks_command) == (Verdict.NEVER, True)
     assert "hook.example.com" in found.impact.why
 
 
@@ -391,7 +391,7 @@ def test_a_job_that_may_not_fail_is_lost_and_force_does_not_accept_that(objects,
     found = drain(NODES, objects, force=True, **flags)["import"]
 
     assert_impact(found, Verdict.LOST, "3h", rule)
-    assert found.stops
+    assert found.blocks_command
     assert "--wait-for-jobs" in found.impact.remedy
 
 
@@ -445,7 +445,7 @@ def test_data_on_the_disk_of_a_node_that_is_removed_are_lost(volume):
     found = remove(NODES, stateful_set("db", "n1", claims=True), volume)["db"]
 
     assert_impact(found, Verdict.LOST, "PVC db-0", "n1")
-    assert (len(found.impacts), found.stops) == (1, True)
+    assert (len(found.impacts), found.blocks_command) == (1, True)
 
 
 def test_unused_local_volumes_are_lost_with_a_removed_node():

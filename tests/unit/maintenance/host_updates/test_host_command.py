@@ -52,7 +52,7 @@ def test_embedded_etcd_must_be_patched_before_3_6(current, wanted, members, chec
 
 def test_all_hosts_are_prepared_before_the_canary_is_drained():
     command = HostCommand(("go",), 60.0, prepare=("get",))
-    hosts = [HostTask(name, reboot=False, restarts=True, command=command) for name in ("n1", "n2")]
+    hosts = [HostTask(name, reboot=False, restarts_node_services=True, command=command) for name in ("n1", "n2")]
 
     plan = system(hosts, (), SystemOptions("plan", "ann", FLAGS, None, canary=1))
 

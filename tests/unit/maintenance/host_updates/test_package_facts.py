@@ -85,9 +85,9 @@ def test_the_updates_of_apt_are_parsed_with_their_archives_and_sizes():
             Update("agent", "1.2", "1.2", 0, security=False),
         ),
         kept=("containerd", "kubelet", "runc"),
-        reboot=False,
-        reboots=("linux-image-6.1.0-38-amd64",),
-        restarts=("agent",),
+        reboot_pending=False,
+        packages_requiring_reboot=("linux-image-6.1.0-38-amd64",),
+        disruptive_packages=("agent",),
     )
 
 
@@ -121,7 +121,7 @@ def test_the_updates_of_dnf_are_read_from_its_table_even_if_a_name_has_its_own_l
         Update("a-package-whose-name-is-longer-than-its-column", "", "1:2-1", 1_500_000, security=False),
         Update("tiny", "", "1-1", 303, security=False),
     )
-    assert (found.kept, found.reboot) == (("runc",), None)
+    assert (found.kept, found.reboot_pending) == (("runc",), None)
 
 
 @pytest.mark.parametrize(
@@ -161,7 +161,9 @@ def test_ubuntus_phased_updates_are_kept_back():
 def test_updates_that_may_interrupt_the_pod_network_wait_for_the_drain():
     inst = " Inst iptables [1] (2 Debian:12.15/stable [amd64])\n Inst curl [1] (2 Debian:12.15/stable [amd64])\n"
 
-    assert parse_updates("n", f"@@system apt\n Debian\n@@simulated 0\n{inst}{DISK}").restarts == ("iptables",)
+    assert parse_updates("n", f"@@system apt\n Debian\n@@simulated 0\n{inst}{DISK}").disruptive_packages == (
+        "iptables",
+    )
 
 
 def test_named_package_that_is_not_installed_is_skipped():
@@ -206,7 +208,7 @@ def test_what_is_half_installed_or_older_is_missing():
         missing=["half", "old", "new"],
         held=["lib"],
         auto=["lib", "new"],
-        services=["ssh.service"],
+        outdated_services=["ssh.service"],
         versions=["lib=2", "half=2", "old=1"],
     )
     assert parse_installed_updates(answer.replace("@@auto", "@@x"), updates).auto == []

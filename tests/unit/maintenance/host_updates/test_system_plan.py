@@ -53,11 +53,11 @@ def work(subject):
     ("host", "policy", "reboots"),
     [
         (HostUpdates("", (CURL,)), RebootPolicy.IF_REQUIRED, None),
-        (HostUpdates("", (CURL,), reboots=("curl",)), RebootPolicy.IF_REQUIRED, True),
-        (HostUpdates("", reboot=True), RebootPolicy.IF_REQUIRED, True),
-        (HostUpdates("", reboot=None), RebootPolicy.IF_REQUIRED, False),
+        (HostUpdates("", (CURL,), packages_requiring_reboot=("curl",)), RebootPolicy.IF_REQUIRED, True),
+        (HostUpdates("", reboot_pending=True), RebootPolicy.IF_REQUIRED, True),
+        (HostUpdates("", reboot_pending=None), RebootPolicy.IF_REQUIRED, False),
         (HostUpdates(""), RebootPolicy.ALWAYS, True),
-        (HostUpdates("", (CURL,), reboot=True), RebootPolicy.NEVER, False),
+        (HostUpdates("", (CURL,), reboot_pending=True), RebootPolicy.NEVER, False),
     ],
 )
 def test_reboot_depends_on_policy_updates_and_pending_reboot(host, policy, reboots):
@@ -88,7 +88,7 @@ def test_updates_that_disrupt_no_pod_are_installed_without_a_drain():
 
 
 def test_a_node_is_drained_while_its_container_runtime_restarts():
-    assert steps(plan(worker(restarts=True))) == [
+    assert steps(plan(worker(restarts_node_services=True))) == [
         "system.fetch",
         "cluster.note",
         "node.cordon",
@@ -126,7 +126,7 @@ def test_a_node_that_reboots_runs_its_health_checks_once():
 
 
 def test_a_drained_node_needs_no_second_drain_for_such_a_reboot():
-    found = steps(plan(worker(reboot=None, restarts=True)))
+    found = steps(plan(worker(reboot=None, restarts_node_services=True)))
 
     assert found.count("node.drain") == 1
     assert [step for step in found if step.endswith("?")] == ["system.reboot?"]
@@ -156,7 +156,7 @@ def test_next_nodes_install_early_once_the_first_has_passed():
 
 
 def test_updates_that_disrupt_pods_wait_for_the_drain_of_their_own_node():
-    subject = plan(worker(reboot=True), worker("node-2", restarts=True))
+    subject = plan(worker(reboot=True), worker("node-2", restarts_node_services=True))
 
     assert work(subject)[1:] == [["node-1"], ["node-2"]]
     found = steps(subject, "node-2")
@@ -243,4 +243,4 @@ def test_the_other_workers_are_replaced_after_the_canary_has_soaked():
 
     assert waves(subject) == [["new-node-1"], ["node-1"], ["new-node-1"], ["new-node-2"], ["node-2"]]
     [soak] = subject.waves[2].lanes[0].steps
-    assert soak.params.noted in {step.id for step in subject.steps() if step.node == "node-1"}
+    assert soak.params.baseline_step_id in {step.id for step in subject.steps() if step.node == "node-1"}

@@ -93,7 +93,7 @@ def test_old_containerd_on_offer_matters_only_if_the_cluster_has_no_other_source
 
 
 def test_cgroup_v1_needs_kubelet_support_and_an_accept():
-    allowed = replace(CLUSTER, cgroup_v1=True)
+    allowed = replace(CLUSTER, allows_cgroup_v1=True)
 
     assert problem(version="v1.34.3", **V1) == ""
     assert "1.35" in problem(**V1, accept=("SystemVerification",))
@@ -159,7 +159,7 @@ def test_cluster_endpoint_and_settings_are_parsed():
     known = parse_cluster("cp-1", f"{settings}@@endpoint\n {endpoint}\n@@authority\n PEM\n@@token\n secret/x\n@@end\n")
 
     assert (known.endpoint, known.ca_pem, known.token, known.node) == ("api.example:6443", "PEM", True, False)
-    assert (known.runtime, known.cgroup_v1, known.resolver) == ("containerd", True, "/run/x.conf")
+    assert (known.runtime, known.allows_cgroup_v1, known.resolver) == ("containerd", True, "/run/x.conf")
     assert (known.cgroupfs, known.swap) == (True, True)
 
 

@@ -16,7 +16,7 @@ FLAGS = DrainParams(
 )
 REQUEST = RemoveRequest("ann@pc", FLAGS, 600.0)
 WORKER = RemoveTarget("worker-1")
-PLANE = RemoveTarget("cp-3", member="cp-3", peers=("https://198.18.0.13:2380",), ids=("3",))
+PLANE = RemoveTarget("cp-3", member="cp-3", peers=("https://198.18.0.13:2380",), member_ids=("3",))
 
 
 def order(steps):
@@ -40,8 +40,8 @@ def test_a_control_plane_is_drained_before_its_member_leaves_and_its_host_is_res
         "cp-3 remove.node",
     ]
     assert steps[1].params.cordon == steps[0].id
-    assert steps[3].params.old == ("3",)
-    assert steps[4].params.drained == steps[1].id
+    assert steps[3].params.old_ids == ("3",)
+    assert steps[4].params.drain_step_id == steps[1].id
 
 
 def test_several_nodes_are_cordoned_together_and_then_removed_one_after_another():
@@ -63,7 +63,7 @@ def test_several_nodes_are_cordoned_together_and_then_removed_one_after_another(
 
 
 def test_unreachable_host_only_has_its_member_and_node_removed():
-    plan = remove("p", [RemoveTarget("cp-3", "cp-3", PLANE.peers, PLANE.ids, reachable=False)], REQUEST)
+    plan = remove("p", [RemoveTarget("cp-3", "cp-3", PLANE.peers, PLANE.member_ids, reachable=False)], REQUEST)
 
     assert order(plan.steps()) == ["cp-3 remove.member", "cp-3 remove.node"]
     assert plan.title == "remove cp-3"
@@ -81,8 +81,8 @@ def test_undo_covers_each_touched_node_and_knows_what_cannot_be_undone():
     back = {step.node: step.params for step in undo("run-7", plan, previous).steps()}
 
     assert set(back) == {"worker-1", "cp-3"}
-    assert (back["worker-1"].found_unschedulable, back["worker-1"].reset) == (False, "1/worker-1/remove.reset")
-    assert (back["cp-3"].found_unschedulable, back["cp-3"].old, back["cp-3"].reset) == (True, ("3",), "")
+    assert (back["worker-1"].found_unschedulable, back["worker-1"].reset_step_id) == (False, "1/worker-1/remove.reset")
+    assert (back["cp-3"].found_unschedulable, back["cp-3"].member_ids, back["cp-3"].reset_step_id) == (True, ("3",), "")
     assert {(params.of_run, params.plan) for params in back.values()} == {("run-7", "p")}
 
 

@@ -36,7 +36,7 @@ TOGETHER = f"""\
 def plan(machines=HOSTS, **request):
     targets = [
         UpgradeNode("cp", control_plane=True),
-        *(UpgradeNode(name, control_plane=False, upgrade=False) for name in "ab"),
+        *(UpgradeNode(name, control_plane=False, selected=False) for name in "ab"),
     ]
     pairs = tuple(
         Replacement(old, NewMachine(new, "", WORKER, new), ("disk=ssd",), ("gpu:NoSchedule",), "10.0.0.5", "cloud://1")

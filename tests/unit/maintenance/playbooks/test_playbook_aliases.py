@@ -8,7 +8,7 @@ import yaml
 
 from lab.installation import CHECKOUT
 from orchestrator.cli.command_line import find_command
-from orchestrator.cli.main import _command
+from orchestrator.cli.main import _command_tree
 from orchestrator.cli.playbooks import built_in_playbooks
 from orchestrator.commands.play.schema import schema
 from orchestrator.features import features, permissions
@@ -22,7 +22,7 @@ RELEASED_FLAGS = json.loads((CHECKOUT / "tests/released/0dfe122/commands.json").
 
 @pytest.fixture(scope="module")
 def steps():
-    return schema(_command())["properties"]["steps"]["items"]["anyOf"][0]["properties"]
+    return schema(_command_tree())["properties"]["steps"]["items"]["anyOf"][0]["properties"]
 
 
 def keys_of(step):
@@ -30,7 +30,7 @@ def keys_of(step):
 
 
 def command_of(path):
-    return find_command(_command(), path.split())[0]
+    return find_command(_command_tree(), path.split())[0]
 
 
 def test_every_released_key_is_still_in_the_schema(steps):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.cli.main import _command
+from orchestrator.cli.main import _command_tree
 from orchestrator.cli.playbooks import given_variables
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.playbooks.commands import command_line_of
@@ -32,7 +32,7 @@ def lines(text, **given):
     playbook, mistakes = parse(text, given)
     words, wrong = [], []
     for task in playbook.tasks:
-        found, more = command_line_of(task, _command()) if task.command else ((task.shell,), [])
+        found, more = command_line_of(task, _command_tree()) if task.command else ((task.shell,), [])
         words.append(found)
         wrong += more
     return words, [f"{line + 1}: {what}" for line, what in sorted({*mistakes, *wrong})]

@@ -13,7 +13,7 @@ from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import Interrupted, Paused, Refused
 from orchestrator.maintenance.reports import html, markdown, report
 from orchestrator.maintenance.reports.schema import RunReport
-from orchestrator.output.console import verb
+from orchestrator.output.console import step_label
 from tests.fakes import steps, wire
 from tests.fakes.api import Api
 from tests.fakes.terminal import on_terminal
@@ -326,7 +326,7 @@ def test_a_ticket_gets_packages_commands_and_interruptions(begin, clock):
     assert "  interrupted 10:00 to 10:01, its process was killed; 10:01 to 10:02, stopped as asked\n" in shown
     assert "  2 packages\n    curl 1 → 2\n    linux new → 6.2\n" in shown
     assert "run: orchestrator drain n1\n" in shown
-    assert f"{verb('system.check')}: done\n" in shown
+    assert f"{step_label('system.check')}: done\n" in shown
     assert "curl 1 → 2" in html.render(found)
     assert "| n1 | curl 1 → 2 |" in markdown.render(found)
 

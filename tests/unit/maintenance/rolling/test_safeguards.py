@@ -31,7 +31,9 @@ RESULTS = (
     CheckResult(HealthCheck("fine")),
 )
 SAFEGUARDS = Safeguards((CEPH,), 60.0, 30.0, detach=True, findings=tuple(preflight.findings(RESULTS)))
-COMMAND = HostTask("n1", reboot=False, restarts=True, command=HostCommand(("go",), 60.0, (), parse("1.37.2")))
+COMMAND = HostTask(
+    "n1", reboot=False, restarts_node_services=True, command=HostCommand(("go",), 60.0, (), parse("1.37.2"))
+)
 
 
 def roll(task):
@@ -102,7 +104,10 @@ def test_node_returns_to_the_balancers_under_the_run_that_removed_it():
 def test_interrupted_workload_passes_its_closed_pdb():
     cluster = [m.node("n1"), m.node("n2")], m.stateful_set("db", "n1"), m.budget("db", 1, of=1)
 
-    assert (drain(*cluster)["db"].stops, drain(*cluster, interrupt=("shop/db",))["db"].stops) == (True, False)
+    assert (drain(*cluster)["db"].blocks_command, drain(*cluster, interrupt=("shop/db",))["db"].blocks_command) == (
+        True,
+        False,
+    )
 
 
 def test_pdb_is_shared_even_if_the_other_workload_is_down():

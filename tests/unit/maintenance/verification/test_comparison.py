@@ -62,7 +62,7 @@ REDEPLOYED = health(workloads=[replace(WEB, wanted=0), replace(WEB, uid="rs2")])
         (HEALTHY, CRASHED, {"displaced": ["shop/web"]}, "stops"),
         (HEALTHY, health(pod(node="", ready=False), workloads=[WEB]), {"displaced": ["shop/web"]}, "as forecast"),
         (HEALTHY, REDEPLOYED, {}, "its spec has changed"),
-        (HEALTHY, REDEPLOYED, {"excuses_deployments": False}, "stops"),
+        (HEALTHY, REDEPLOYED, {"excuses_spec_changes": False}, "stops"),
     ],
 )
 def test_workload(before, now, expected, verdict):
@@ -123,7 +123,7 @@ def test_pod_that_crashed_twice_has_to_stay_up():
     watch, baseline = RestartWatch(), health(pod(restarts=5))
     looks = [(6, 0), (7, 1), (7, 1 + STABLE_S), (8, 2 + STABLE_S)]
 
-    seen = [bool(watch.restarting([pod(restarts=count, crashed=True)], baseline, now)) for count, now in looks]
+    seen = [bool(watch.observe([pod(restarts=count, crashed=True)], baseline, now)) for count, now in looks]
 
     assert seen == [False, True, False, True]
 

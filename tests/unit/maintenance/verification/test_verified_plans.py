@@ -41,7 +41,7 @@ def test_each_node_is_probed_before_its_uncordon_and_verified_before_the_next(pl
 def test_repair_is_only_verified_at_the_end(plan):
     first, *middle, last = verified(plan, Verification.AFTER_A_REPAIR).steps()
 
-    assert (first.params.probed, middle, last.params.probes_sample) == (None, list(plan.steps()), True)
+    assert (first.params.nodes_to_probe, middle, last.params.probes_sample) == (None, list(plan.steps()), True)
 
 
 @pytest.mark.parametrize(("changed", "is_checked_first"), [("node-1", True), ("cp-2", False)])
@@ -58,4 +58,4 @@ def test_empty_plan_stays_empty():
 def test_run_that_stops_the_cluster_only_records_a_baseline(plan):
     first, *rest = verified(plan, Verification.BY_A_LATER_RUN).steps()
 
-    assert (first.action, first.params.probed, rest) == ("cluster.baseline", None, list(plan.steps()))
+    assert (first.action, first.params.nodes_to_probe, rest) == ("cluster.baseline", None, list(plan.steps()))

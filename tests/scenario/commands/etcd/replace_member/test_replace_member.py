@@ -31,7 +31,7 @@ pytestmark = pytest.mark.slow
 
 MEMBER = MemberParams(
     plan="replace-1", member=LOST, peers=("https://198.18.0.13:2380",), data="/var/lib/etcd",
-    others=("cp-1", "cp-2"), old=("3",),
+    others=("cp-1", "cp-2"), old_ids=("3",),
 )  # fmt: skip
 
 
@@ -283,7 +283,7 @@ def test_a_lost_member_is_replaced_with_the_snapshot_of_a_follower(world, desk):
 
     assert next(found.plan.steps()).node == "cp-2"
     first = next(step for step in found.plan.steps() if step.action == "member.remove")
-    assert (first.params.old, first.params.others) == (("3",), ("cp-1", "cp-2"))
+    assert (first.params.old_ids, first.params.others) == (("3",), ("cp-1", "cp-2"))
     assert any("cp-1, cp-2" in text for text in found.warnings)
     world.start(found.plan)
     assert world.site.joined

@@ -11,7 +11,7 @@ from orchestrator.cluster.inventory import node_at, save_nodes
 from orchestrator.commands.etcd.restore import command as restores
 from orchestrator.commands.etcd.restore import plan as planner
 from orchestrator.commands.etcd.restore.options import RestoreOptions
-from orchestrator.commands.etcd.restore.plan import RAISED
+from orchestrator.commands.etcd.restore.plan import LARGE_REVISION_BUMP
 from orchestrator.commands.etcd.restore.revision import MARGIN
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
@@ -168,13 +168,16 @@ def test_revision_is_raised_by_a_constant_if_a_member_does_not_respond(desk):
     desk.site.revision = 5000
     desk.stop("cp-3")
 
-    assert staged(desk.prepare(accept=("one-member-lost",))).bump == 5000 - examine(desk.file).revision + RAISED
+    assert (
+        staged(desk.prepare(accept=("one-member-lost",))).bump
+        == 5000 - examine(desk.file).revision + LARGE_REVISION_BUMP
+    )
 
 
 def test_revision_of_an_etcd_that_lost_its_data_is_not_trusted(desk):
     desk.site.revision = 2
 
-    assert staged(desk.prepare()).bump == RAISED
+    assert staged(desk.prepare()).bump == LARGE_REVISION_BUMP
 
 
 def test_second_restore_without_etcd_ends_above_the_first(desk):
@@ -184,7 +187,7 @@ def test_second_restore_without_etcd_ends_above_the_first(desk):
     meta = {"server": desk.app.session.server, runs.HOSTS: {"cp-1": ("198.18.0.11", "")}}
     Journal.create(runs.directory(first.name), first.name, first.plan, meta=meta, wall=desk.site.clock.wall).close()
 
-    assert staged(desk.prepare()).bump == 2 * RAISED
+    assert staged(desk.prepare()).bump == 2 * LARGE_REVISION_BUMP
 
 
 @pytest.mark.parametrize("alarm", [1, 2])  # NOSPACE, CORRUPT

@@ -77,7 +77,7 @@ def check_keys(desk, host):
     configure(desk, provider("aescbc", k1=NEW))
     desk.app.host = lambda _: host
     snapshot = VerifiedSnapshot(desk.file, "", examine(desk.file), None)
-    hosts = {node: EtcdHost(node, etcd_servers="https://127.0.0.1:2379") for node in OURS}
+    hosts = {node: EtcdHost(node, api_server_etcd_urls="https://127.0.0.1:2379") for node in OURS}
     return KeyCheck(desk.app, snapshot, hosts).require_decryption(desk.said.append, drill=True)
 
 

@@ -172,7 +172,7 @@ def test_undo_raises_the_old_revision_while_the_restored_cluster_is_up(restored)
 
     assert restored.live().read_text() == "new"
     raised = next(s for s in restored.steps("", back=True, previous=everything) if s.action == "restore.raise")
-    assert raised.params.bump == restore.RAISED
+    assert raised.params.bump == restore.LARGE_REVISION_BUMP
     assert restored.host.writer.local_file(raised.params.file).read_text() == "old"
 
 

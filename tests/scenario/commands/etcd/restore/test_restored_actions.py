@@ -226,7 +226,7 @@ class Cluster(Site):
     def renewal(self, since):
         """A lease that is renewed from then on."""
         now = self.clock.now()
-        return LeaseRenewal(100.0 + now if now >= since else 90.0, asked=100.0 + now)
+        return LeaseRenewal(100.0 + now if now >= since else 90.0, server_now=100.0 + now)
 
     def leader_lease(self, component):
         assert component in verify.LEADERS
@@ -263,7 +263,7 @@ PLANES = [ControlPlane(f"cp-{n}", f"m{n}", f"https://198.18.0.{n}:2380", "/var/l
 
 
 def plan_of(**changes):
-    known = {"shown": ("prod-7", "--from", "s3://a b"), "source": "cp-1", "file": "x.db", "snapshot": "prod-7"}
+    known = {"diff_args": ("prod-7", "--from", "s3://a b"), "source": "cp-1", "file": "x.db", "snapshot": "prod-7"}
     return restore_plan(PLANES, **{**known, **changes})
 
 
