@@ -17,7 +17,7 @@ from typing import Any
 
 from orchestrator.cluster import created
 from orchestrator.cluster.facts.layout import HostLayout
-from orchestrator.cluster.facts.sections import DEFINED, Query
+from orchestrator.cluster.facts.sections import DEFINED, Query, remembered_arguments
 from orchestrator.cluster.inventory import NodeListSaver
 from orchestrator.cluster.layouts import Layouts
 from orchestrator.cluster.protocols import JobId, JobStatus
@@ -81,6 +81,7 @@ class NodeHosts:
     def __post_init__(self) -> None:
         self._nodes: dict[str, tuple[Node, Machine]] = {}
         self._answers: dict[tuple[str, ...], tuple[float, str]] = {}  # (node, query, …) -> (time, answer)
+        self._remembered: dict[tuple[str, ...], tuple[str, ...]] = {}  # see `Query`; outlasts the answers
         self._query_locks: dict[tuple[str, ...], threading.Lock] = {}
         self._invalidations: Counter[str] = Counter()
         self._mutex = threading.Lock()
@@ -131,9 +132,11 @@ class NodeHosts:
                 if cached_answer and self.clock.now() - answered_at < FRESH_S:
                     return cached_answer
                 invalidations_before = self._invalidations[node]
-            argv = command_line(query.script, args)
+            argv = command_line(query.script, (*args, *self._remembered.get(key, ())))
             done = check_result(host, host.run(argv, timeout_s=query.timeout_s, stdin=stdin or b"", repeatable=True))
             answer = done.stdout.decode(errors="replace")
+            if query.remembers:
+                self._remembered[key] = remembered_arguments(answer)
             with self._mutex:
                 if self._invalidations[node] == invalidations_before:  # otherwise, the answer may be stale already
                     self._answers[key] = (self.clock.now(), answer)

@@ -60,17 +60,14 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     plan: str = ""  # the name of the plan; files and jobs on hosts carry it
     of_run: str = ""  # the run that this plan undoes
-    takes_node_out_of_service: bool = msgspec.field(
-        default=False, name="takes_out"
-    )  # from this step to the end of its lane, the node is out of service
+    #: From this step to the end of its lane, the node is out of service.
+    takes_node_out_of_service: bool = msgspec.field(default=False, name="takes_out")
     precondition: bool = False  # a resumed run repeats the step, unless the work on its node has begun
-    reverts_etcd: bool = msgspec.field(
-        default=False, name="turns_back"
-    )  # the step reverts etcd to an earlier state, including the run's Lease
+    #: The step reverts etcd to an earlier state, including the run's Lease.
+    reverts_etcd: bool = msgspec.field(default=False, name="turns_back")
     without_api: bool = False  # the API server is down before the run starts
-    lock_node: str = msgspec.field(
-        default="", name="lock"
-    )  # the node whose disk has the run's lock, if several runs have to use the same one
+    #: The node whose disk has the run's lock, if several runs have to use the same one.
+    lock_node: str = msgspec.field(default="", name="lock")
     cluster_name: str = ""  # the cluster's name, which the operator types to confirm
     address: str = ""  # the node's address and provider id, for a resume while the API server is down
     provider: str = ""

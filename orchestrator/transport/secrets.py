@@ -23,7 +23,7 @@ class Secrets:
         self._tries: Counter[str] = Counter()
         self._accepted: set[str] = set()
         self._mutex = threading.Lock()
-        self._first_check = threading.Lock()
+        self._one_host_at_a_time = threading.Lock()
 
     def __repr__(self) -> str:
         return f"Secrets({len(self._answers)})"
@@ -65,7 +65,7 @@ class Secrets:
     @contextmanager
     def checking(self, prompt: str) -> Iterator[None]:
         """Let one host at a time check an answer until one accepts it, to tell a typo from another password."""
-        with self._first_check if not self.accepted(prompt) else nullcontext():
+        with nullcontext() if self.accepted(prompt) else self._one_host_at_a_time:
             yield
 
     def reject(self, prompt: str, answer: str) -> bool:

@@ -1,5 +1,6 @@
 # `describe_node` reports versions, manifests and processes. It sets `exe` to the binary of the running kubelet.
-# `ask NAME COMMAND…` prints a section with a command's output. `left` lists what runs have left on this host.
+# `ask NAME COMMAND…` prints a section with a command's output.
+. ./cluster/facts/binary_version.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/processes.sh
 . ./cluster/facts/kubeconfig.sh
@@ -10,11 +11,11 @@ describe_node() {
   ask os sh -c '. /etc/os-release; echo "$PRETTY_NAME"'
   ask architecture uname -m
   ask server kubeconfig_value /etc/kubernetes/kubelet.conf server
-  ask kubeadm kubeadm version -o short
-  ask kubelet kubelet --version
+  heading kubeadm; report_version kubeadm version -o short
+  heading kubelet; report_version kubelet --version
   pid=$(systemctl show kubelet --property=MainPID --value 2>/dev/null)
   if [ "${pid:-0}" != 0 ] && exe=$(readlink "/proc/$pid/exe"); then
-    heading running "$exe"; "/proc/$pid/exe" --version 2>/dev/null | body
+    heading running "$exe"; report_version "/proc/$pid/exe" --version
     ask arguments tr '\0' '\n' < "/proc/$pid/cmdline"
   fi
   for file in /etc/kubernetes/manifests/*.yaml; do
@@ -26,7 +27,7 @@ describe_node() {
     manifest_values "$name" duplicate | while read -r file; do heading stray "$file"; done
     for pid in $(pids_of "$name"); do
       program=$(readlink "/proc/$pid/exe")
-      heading component "$name" "$pid"; "/proc/$pid/root$program" --version 2>/dev/null | body
+      heading component "$name" "$pid"; report_version "/proc/$pid/root$program" --version
     done
   done
 }

@@ -12,7 +12,7 @@ from orchestrator.shell import script
 #: A component runs if it has a process; a record in the API or the container runtime does not count. A static Go
 #: program prints its version when it is started through /proc.
 #: Source: proc(5): the path of an executable that was replaced ends with ` (deleted)`.
-HOST_VERSIONS = define("look", script(__file__, "look.sh"), 30.0)
+HOST_VERSIONS = define("look", script(__file__, "look.sh"), 30.0, remembers=True)
 #: Like HOST_VERSIONS, plus disks, certificates, images and configuration, for the preflight checks.
 EXAMINE = define("examine", script(__file__, "examine.sh"), 60.0)
 #: The time on the host.

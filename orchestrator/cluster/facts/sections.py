@@ -10,20 +10,25 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """A script that reads facts from a host. `define` makes queries."""
+    """A script that reads facts from a host. `define` makes queries.
+
+    A query stores nothing on its host. To avoid repeating expensive work, it can print headings `@@remember TEXT`. With
+    `remembers`, its next run on that host gets each TEXT as a further argument.
+    """
 
     name: str  # for records and errors
     script: str  # for sh; its arguments are `$1`, `$2`, …
     timeout_s: float
+    remembers: bool = False
 
 
 #: The queries that hosts may be asked.
 DEFINED: set[Query] = set()
 
 
-def define(name: str, script: str, timeout_s: float) -> Query:
+def define(name: str, script: str, timeout_s: float, *, remembers: bool = False) -> Query:
     """Define a query. Its script must change nothing: dry runs may run every script that is defined here."""
-    query = Query(name, script, timeout_s)
+    query = Query(name, script, timeout_s, remembers)
     DEFINED.add(query)
     return query
 
@@ -53,3 +58,8 @@ def sections(answer: str) -> Sections:
             text = "\n".join(line[1:] for line in lines if line.startswith(" "))
             parts.setdefault(fields[0], []).append(Section(tuple(fields[1:]), text))
     return parts
+
+
+def remembered_arguments(answer: str) -> tuple[str, ...]:
+    """Return what a query wants to get back in its next run."""
+    return tuple(" ".join(section.fields) for section in sections(answer).get("remember", ()))

@@ -200,9 +200,8 @@ class StoreSnapshot(Converge):
         recipients: tuple[str, ...]  # age public keys; none for no encryption
         level: int | None  # the compression level of zstd; None for no compression
         pin: str  # why the snapshot is pinned; "" if it is not
-        vanished_directories: tuple[str, ...] = msgspec.field(
-            default=(), name="used"
-        )  # directories that received an earlier backup, but no longer exist
+        #: Directories that received an earlier backup, but no longer exist.
+        vanished_directories: tuple[str, ...] = msgspec.field(default=(), name="used")
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         stored: dict[str, bool | str]  # destination -> whether it has the snapshot, or why it cannot be read

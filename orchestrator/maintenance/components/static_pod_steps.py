@@ -71,9 +71,8 @@ class StaticPodFacts(StepFacts, frozen=True, kw_only=True):
     """The control plane components of a host, and etcd's data directories there."""
 
     manifests: list[str] = []  # the components that may run: a manifest is in place, or a unit is not kept down
-    stopped_by_run: list[str] = msgspec.field(
-        default_factory=list, name="aside"
-    )  # those that the run has stopped, and can start again
+    #: Those that the run has stopped, and can start again.
+    stopped_by_run: list[str] = msgspec.field(default_factory=list, name="aside")
     kept_down: list[str] = []  # the services among them. Not named `held`: every undo reads that as packages
     processes: list[str] = []  # those that are running
     kubelet_stopped: bool = msgspec.field(name="halted", default=False)  # the run has stopped the kubelet
@@ -208,9 +207,8 @@ class StopStaticPods(HostStep):
 
         names: tuple[str, ...]
         by_kubelet: bool = False  # the kubelet stops them itself, because its API server is up
-        only_if_old_data_saved: bool = msgspec.field(
-            default=False, name="back"
-        )  # for an undo: they stop only if there is old data to put back
+        #: For an undo: they stop only if there is old data to put back.
+        only_if_old_data_saved: bool = msgspec.field(default=False, name="back")
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         """Done when there is neither a manifest nor a process."""

@@ -44,9 +44,8 @@ class HealthCheck(msgspec.Struct, frozen=True, omit_defaults=True):
     command: str = ""
     directory: str = ""  # where the command runs
 
-    preexisting_subjects: tuple[str, ...] = msgspec.field(
-        default=(), name="known"
-    )  # the subjects that were failing before the run, and are not required
+    #: The subjects that were failing before the run, and are not required.
+    preexisting_subjects: tuple[str, ...] = msgspec.field(default=(), name="known")
     known_numbers: tuple[tuple[str, float], ...] = ()  # `CheckResult.numbers` before the run
 
 
@@ -60,9 +59,8 @@ class CheckResult:
     is_misconfigured: bool = False  # the error is a mistake in the check
     status_times: Mapping[str, str] = field(default_factory=dict)  # object -> its value of `updated`
     incomplete: str = ""  # why problems may still be missing
-    transient_problems: Mapping[str, str] = field(
-        default_factory=dict
-    )  # like `problems`, for objects in a normal transition
+    #: Like `problems`, for objects in a normal transition.
+    transient_problems: Mapping[str, str] = field(default_factory=dict)
     numbers: Mapping[str, float] = field(default_factory=dict)  # how bad the problems are, such as the OSDs down
     fingerprints: Mapping[str, str] = field(default_factory=dict)  # an alert's fingerprint -> its subject
     has_watchdog: bool = False  # Alertmanager lists Watchdog, the alert that always fires

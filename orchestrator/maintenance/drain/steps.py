@@ -95,22 +95,19 @@ class Drain(Converge):
         unschedulable: bool = False
         evict: list[str] = []  # the pods that have to go
         refused: dict[str, list[str]] = {}  # pod -> why it blocks the drain
-        fixable_blockers: dict[str, list[str]] = msgspec.field(
-            default_factory=dict, name="waits"
-        )  # the same, for reasons that somebody can remove while the drain waits
+        #: The same, for reasons that somebody can remove while the drain waits.
+        fixable_blockers: dict[str, list[str]] = msgspec.field(default_factory=dict, name="waits")
         flags: list[str] = []  # the flags that would allow the refused pods to go
         remedies: list[str] = []
-        ignoring_cordon: dict[str, str] = msgspec.field(
-            default_factory=dict, name="returning"
-        )  # UID -> key of the pods that ignore the cordon
+        #: UID -> key of the pods that ignore the cordon.
+        ignoring_cordon: dict[str, str] = msgspec.field(default_factory=dict, name="returning")
         pinned: list[str] = []  # the pods with `spec.nodeName`
         conditions_missing: bool = False  # the node's conditions do not report the drain yet
         requests: int | None = None  # the number of the node's EvictionRequests; None if the drain makes none
         responders: list[str] = []  # who responds to these requests
         jobs: list[str] = []  # the pods that finish before the drain, by `--wait-for-jobs`
-        evict_last_sizes: list[int] = msgspec.field(
-            default_factory=list, name="last"
-        )  # the size of each group of `--evict-last`
+        #: The size of each group of `--evict-last`.
+        evict_last_sizes: list[int] = msgspec.field(default_factory=list, name="last")
         interrupted: dict[str, int] = {}  # workload of `--interrupt` with a pod on the node -> its Ready pods
         stranded: list[str] = []  # those of them that no other node can run
         has_storage_pods: bool = False  # some pods serve the volumes of others, and go last

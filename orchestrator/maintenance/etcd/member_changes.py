@@ -31,9 +31,8 @@ class MemberListFacts(StepFacts, frozen=True, kw_only=True):
     """What the other members say about the member of a node. IDs are in hex."""
 
     responding_node: str = msgspec.field(default="", name="speaker")  # the node whose member responded; "" if none did
-    old_ids: list[str] = msgspec.field(
-        default_factory=list, name="old"
-    )  # the IDs of the node's old members that are still listed
+    #: The IDs of the node's old members that are still listed.
+    old_ids: list[str] = msgspec.field(default_factory=list, name="old")
     new_id: str = msgspec.field(default="", name="new")  # the ID of its new member
     votes: bool = False  # the new member is not a learner
     behind: int | None = None  # by how many entries it lags; None if it does not respond
@@ -75,9 +74,8 @@ class MemberParams(static_pods.HostParams, frozen=True, kw_only=True):
     member: str = ""  # its name
     peers: tuple[str, ...] = ()  # its peer URLs
     others: tuple[str, ...] = ()  # the nodes of all other members that respond
-    old_ids: tuple[str, ...] = msgspec.field(
-        default=(), name="old"
-    )  # the hex IDs of the members that are listed for this node
+    #: The hex IDs of the members that are listed for this node.
+    old_ids: tuple[str, ...] = msgspec.field(default=(), name="old")
 
 
 def without_quorum(facts: MemberListFacts) -> Blocked | None:

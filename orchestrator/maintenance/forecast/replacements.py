@@ -54,9 +54,8 @@ class ReplacementForecast:
 
     risks: tuple[Risk, ...] = ()
     notes: tuple[str, ...] = ()  # what could not be checked
-    node_bound_pods: frozenset[str] = (
-        frozenset()
-    )  # the keys of the pods whose replacements can only start on the same node
+    #: The keys of the pods whose replacements can only start on the same node.
+    node_bound_pods: frozenset[str] = frozenset()
 
     def accepting(self, *kinds: RiskKind) -> ReplacementForecast:
         """Return the forecast without the risks that the user has accepted."""

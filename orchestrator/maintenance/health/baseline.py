@@ -28,28 +28,22 @@ MAX_EXPLAINED = 5
 class Baseline(StepFacts, frozen=True, kw_only=True):
     """How healthy the cluster was before a node was changed."""
 
-    ready_by_owner: dict[str, int] = msgspec.field(
-        name="owners", default_factory=dict
-    )  # workload with pods on the node -> its Ready pods
-    ignored_daemon_sets: list[str] = msgspec.field(
-        name="unready", default_factory=list
-    )  # the DaemonSets whose pods on the node were not Ready
-    ready_by_pdb: dict[str, int] | None = msgspec.field(
-        name="budgets", default=None
-    )  # PDB -> its Ready pods; None in a journal of an older version
+    #: Workload with pods on the node -> its Ready pods.
+    ready_by_owner: dict[str, int] = msgspec.field(name="owners", default_factory=dict)
+    #: The DaemonSets whose pods on the node were not Ready.
+    ignored_daemon_sets: list[str] = msgspec.field(name="unready", default_factory=list)
+    #: PDB -> its Ready pods; None in a journal of an older version.
+    ready_by_pdb: dict[str, int] | None = msgspec.field(name="budgets", default=None)
     watches: int | None = None  # the watches on pods and Services; None if an API server did not respond
-    absent_etcd_members: list[str] = msgspec.field(
-        name="members", default_factory=list
-    )  # etcd members on other nodes that were not running, such as the learner of a failed join
+    #: etcd members on other nodes that were not running, such as the learner of a failed join.
+    absent_etcd_members: list[str] = msgspec.field(name="members", default_factory=list)
     kubelet: KubeletReach | None = None
     pods: PodReach | None = None
     reports_no_access: bool = False  # this is the first node whose kubelet could not be checked
-    workload_by_owner: dict[str, str] = msgspec.field(
-        name="workloads", default_factory=dict
-    )  # controller of a pod on the node -> the key of its workload
-    workloads_by_pdb: dict[str, list[str]] = msgspec.field(
-        name="covered", default_factory=dict
-    )  # PDB -> those of these workloads that it covers
+    #: Controller of a pod on the node -> the key of its workload.
+    workload_by_owner: dict[str, str] = msgspec.field(name="workloads", default_factory=dict)
+    #: PDB -> those of these workloads that it covers.
+    workloads_by_pdb: dict[str, list[str]] = msgspec.field(name="covered", default_factory=dict)
 
     def without_excused(self, accepted: Collection[str], changed: Collection[str]) -> Baseline:
         """Return the baseline without the workloads that were accepted, or that their owners have changed since."""

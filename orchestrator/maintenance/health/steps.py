@@ -67,9 +67,8 @@ class HealthGate(Wait):
         checks: tuple[str, ...]
         version: str  # the version that components must run; "" for any
         lasts_s: float  # how long API servers must respond without interruption
-        baseline_step_id: str = msgspec.field(
-            name="noted"
-        )  # the id of the step that recorded the baseline; "" without one
+        #: The id of the step that recorded the baseline; "" without one.
+        baseline_step_id: str = msgspec.field(name="noted")
         #: The parameters of a drain: if it has no pods to evict, only `api` is checked.
         drain: dict[str, Any] | None = None
         rollback: bool = False  # the check belongs to a rollback
@@ -79,9 +78,8 @@ class HealthGate(Wait):
         mirrors_may_lag: bool = False  # static pods have to be current, but not their mirror pods
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        problems: list[str] = msgspec.field(
-            name="wrong", default_factory=list
-        )  # what is wrong, whatever the baseline was
+        #: What is wrong, whatever the baseline was.
+        problems: list[str] = msgspec.field(name="wrong", default_factory=list)
         observed: dict[str, Any] = {}  # condition -> what its comparison with the baseline has read
         revisions: dict[str, str] = {}  # of all workloads; only read once the check has had to wait
         healthy_s: float = msgspec.field(name="well_s", default=0.0)
@@ -179,10 +177,11 @@ class HealthGate(Wait):
             return  # the runner repeats `probe` and `decide`
         while run.deadline is None or self.clock.now() < run.deadline:
             run.guard()
-            problems = facts.problems or self._monitor_api(reader, step)
+            monitored_since = self.clock.now()
+            problems = facts.problems or self._monitor_api(reader, step)  # takes `lasts_s`
             if not problems:
                 with self._mutex:
-                    self._healthy_since[step.id] = self.clock.now() - lasts_s
+                    self._healthy_since[step.id] = monitored_since
                 return
             run.emit("gate.waiting", why="; ".join(problems[:MAX_PROBLEMS]))
             self.clock.sleep(PAUSE_S)

@@ -235,9 +235,8 @@ class UpdateFacts(StepFacts, frozen=True, kw_only=True):
     missing: list[str] = []  # the packages that do not have their version yet, or are half installed
     held: list[str] = []
     auto: list[str] = []  # marked as automatically installed
-    outdated_services: list[str] = msgspec.field(
-        name="services", default_factory=list
-    )  # the services that use old files
+    #: The services that use old files.
+    outdated_services: list[str] = msgspec.field(name="services", default_factory=list)
     versions: list[str] = []  # `NAME=VERSION` of the installed packages
     job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the step's command
     fetched: bool = False  # that command succeeded

@@ -179,9 +179,8 @@ class VerifyCluster(RunOnce):
 
     class Params(VerifyingParams, frozen=True, kw_only=True):
         changed: tuple[str, ...] = ()  # nodes that the run has changed, and that must pass a probe
-        probe_step_ids: tuple[str, ...] = msgspec.field(
-            name="probes", default=()
-        )  # the IDs of the steps that may just have probed them
+        #: The IDs of the steps that may just have probed them.
+        probe_step_ids: tuple[str, ...] = msgspec.field(name="probes", default=())
         probes_sample: bool = False  # probe the whole cluster instead, because the control plane has changed
         may_lack_access: bool = False  # skip the comparison if this machine has no access to the API
 

@@ -60,9 +60,8 @@ class MemberHostFacts(StaticPodFacts, frozen=True, kw_only=True):
     missing_files: list[str] = msgspec.field(name="lacks", default_factory=list)
     #: The `--initial-cluster` in the drop-in of etcd's unit.
     drop_in_members: str = msgspec.field(name="joins", default="")
-    member_list: MemberListFacts = msgspec.field(
-        default_factory=MemberListFacts, name="listed"
-    )  # only read by the steps that need it
+    #: Only read by the steps that need it.
+    member_list: MemberListFacts = msgspec.field(default_factory=MemberListFacts, name="listed")
 
 
 def read_member_host(reader: ClusterReader, step: Step[Any]) -> MemberHostFacts:

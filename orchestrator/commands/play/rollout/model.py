@@ -70,9 +70,8 @@ class RolloutCluster:
     dry_run_digest: str = ""  # changes if the cluster has to be planned and approved again
     steps_digest: str = ""  # a digest of what its steps do; comments, checks and windows do not count
     environment: Mapping[str, str] = field(default_factory=dict)  # all variables, with their defaults
-    upgrade_to_by_step: Mapping[int, str] = field(
-        default_factory=dict
-    )  # the number of each `upgrade apply` step -> its `to`
+    #: The number of each `upgrade apply` step -> its `to`.
+    upgrade_to_by_step: Mapping[int, str] = field(default_factory=dict)
     hooks: tuple[str, ...] = ()
     attempt: int = 0  # how often it was started over
 

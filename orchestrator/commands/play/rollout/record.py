@@ -32,12 +32,10 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
     approved_by: str = ""
     dry_run_digest: str = msgspec.field(default="", name="planned")  # the digest of what was planned
     start_attempted: bool = msgspec.field(default=False, name="started")  # a start was attempted, so its run may exist
-    run_exists: bool = msgspec.field(
-        default=False, name="begun"
-    )  # its run is known to exist, which ends the soak of the earlier stages
-    preexisting_problems: list[str] = msgspec.field(
-        default_factory=list, name="known"
-    )  # what was unhealthy before it started, and has not recovered since
+    #: Its run is known to exist, which ends the soak of the earlier stages.
+    run_exists: bool = msgspec.field(default=False, name="begun")
+    #: What was unhealthy before it started, and has not recovered since.
+    preexisting_problems: list[str] = msgspec.field(default_factory=list, name="known")
     baseline: ClusterHealth | None = None  # from before it started; None if an earlier release started it
     refused: str = ""  # not empty if its last start was refused
     finished: bool = False
@@ -46,25 +44,21 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
     soaked: bool = False  # its soak is over, and its samples no longer count
 
     attempt: int = 0  # how often it was started over
-    journal_location: str = msgspec.field(
-        default="", name="home"
-    )  # where the journal of its run is; see `journal_location`
+    #: Where the journal of its run is; see `journal_location`.
+    journal_location: str = msgspec.field(default="", name="home")
     started_by: str = ""
     started_at: float = 0.0
     accepted: list[str] = []  # values of `--accept`
-    ignores_preexisting: bool = msgspec.field(
-        default=False, name="ignores_known"
-    )  # an earlier release started it, which needed no `--accept` for `preexisting_problems`
+    #: An earlier release started it, which needed no `--accept` for `preexisting_problems`.
+    ignores_preexisting: bool = msgspec.field(default=False, name="ignores_known")
 
     # What it received, and later stages may therefore receive too.
     steps_digest: str = msgspec.field(default="", name="change")  # `RolloutCluster.steps_digest` when it started
-    earlier_stages_at_start: dict[str, str] = msgspec.field(
-        default_factory=dict, name="proven_by"
-    )  # each cluster of the earlier stages -> its `playbook_and_version` at that time
+    #: Each cluster of the earlier stages -> its `playbook_and_version` at that time.
+    earlier_stages_at_start: dict[str, str] = msgspec.field(default_factory=dict, name="proven_by")
     first_variables: dict[str, str] = {}  # name -> a digest of its value when the rollout began
-    target_version: str = msgspec.field(
-        default="", name="target"
-    )  # the version that its run was to install, if that was known
+    #: The version that its run was to install, if that was known.
+    target_version: str = msgspec.field(default="", name="target")
     version: str = ""  # of its API server after the run
     kubelet: str = ""  # the oldest one after the run
     version_at: float | None = None
@@ -98,9 +92,8 @@ class RolloutRecord(msgspec.Struct, kw_only=True):
     run: str = ""  # the ID of the rollout's own run
     on: str = ""  # the context of the management cluster; "" if the runs are local
     clusters: dict[str, ClusterRecord] = {}
-    last_synced: dict[str, ClusterRecord] = msgspec.field(
-        default_factory=dict, name="shared"
-    )  # what each cluster had stored when it was last asked
+    #: What each cluster had stored when it was last asked.
+    last_synced: dict[str, ClusterRecord] = msgspec.field(default_factory=dict, name="shared")
     refusal: str = ""  # a digest of the last call's error, if the `on-end` hook knows about it
 
 

@@ -24,12 +24,10 @@ class Standing:
     waiting: dict[str, str] = field(default_factory=dict)  # cluster -> for what
     to_approve: str = ""  # the stage that only waits for approval
     finished: bool = False
-    executed_this_round: set[str] = field(
-        default_factory=set
-    )  # the clusters whose runs were started, resumed or attached to
-    owned_elsewhere: set[str] = field(
-        default_factory=set
-    )  # the clusters whose runs belong to another process or machine
+    #: The clusters whose runs were started, resumed or attached to.
+    executed_this_round: set[str] = field(default_factory=set)
+    #: The clusters whose runs belong to another process or machine.
+    owned_elsewhere: set[str] = field(default_factory=set)
 
     @property
     def unsuccessful(self) -> list[str]:

@@ -38,9 +38,8 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     owners: tuple[Owner, ...] = ()
     managers: tuple[dict[str, Any], ...] = ()  # the `managedFields` of tools that use Server-Side Apply
     volume_path: str = msgspec.field(default="", name="volume")  # for a PVC: the API path of the PV that it gets back
-    deleted_claim_uid: str = msgspec.field(
-        default="", name="released_by"
-    )  # the UID of the deleted PVC in that PV's claimRef
+    #: The UID of the deleted PVC in that PV's claimRef.
+    deleted_claim_uid: str = msgspec.field(default="", name="released_by")
     why_pending: str = msgspec.field(default="", name="pending")  # why a PVC gets no volume
 
     @property

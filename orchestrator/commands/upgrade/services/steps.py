@@ -72,13 +72,11 @@ class SwitchService(Converge):
         program: str  # the path of the binary
         version: str
         tools: tuple[str, ...] = ()  # the paths of clients that get the same version
-        api_server_units: dict[str, str] | None = msgspec.field(
-            default=None, name="servers"
-        )  # host -> the unit of its API server, for the version skew policy
+        #: Host -> the unit of its API server, for the version skew policy.
+        api_server_units: dict[str, str] | None = msgspec.field(default=None, name="servers")
         after: dict[str, str] | None = None  # host -> the id of the step that upgrades its API server
-        etcd_hosts: tuple[str, ...] = msgspec.field(
-            default=(), name="members"
-        )  # the hosts of etcd, if the step restarts a member
+        #: The hosts of etcd, if the step restarts a member.
+        etcd_hosts: tuple[str, ...] = msgspec.field(default=(), name="members")
         has_leader_election: bool = msgspec.field(default=False, name="elected")  # the component has a leader
         drain: DrainParams | None = None  # the parameters of the node's drain, if the step needs one
         drain_step_id: str = msgspec.field(default="", name="drained")  # the id of the drain's step

@@ -332,9 +332,8 @@ class ReturnNode(Converge):
         EXPLAINS = True  # the reason of Done, such as "cannot be undone", becomes the node's result
 
         member_ids: tuple[str, ...] = msgspec.field(name="old", default=())
-        reset_step_id: str = msgspec.field(
-            name="reset", default=""
-        )  # the ID of the reset step; "" if it has not started
+        #: The ID of the reset step; "" if it has not started.
+        reset_step_id: str = msgspec.field(name="reset", default="")
         may_have_stopped_kubelet: bool = msgspec.field(name="halted", default=False)
         may_have_stopped_keepalived: bool = msgspec.field(name="keepalived", default=False)
 

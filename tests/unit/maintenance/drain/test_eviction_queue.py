@@ -167,10 +167,10 @@ def test_pauses_grow_while_a_failure_lasts():
     queue = start(pods(1))
     pauses = []
     now = 0.0
-    for _ in range(6):
+    for _ in range(1100):  # more doublings than a float can take
         assert due(queue, now) == ["web-0"]
         queue.answered("web-0", TryLater("500"), now)
-        pauses.append(queue.next_at(now) - now)
+        pauses.append(round(queue.next_at(now) - now, 3))
         now = queue.next_at(now)
 
     assert pauses == sorted(pauses)
