@@ -33,6 +33,7 @@ from orchestrator.kube import (
     wirescheduling,
 )
 from orchestrator.kube.admission import Refusal, RefusedBy, read_refusal
+from orchestrator.kube.indexes import by_namespace
 from orchestrator.kube.model import (
     AUTOSCALER_STATUS,
     CORDON_ANNOTATION,
@@ -63,7 +64,6 @@ from orchestrator.kube.protocols import Denied, EvictionAnswer, TryLater
 from orchestrator.kube.recent import NODES, RecentReads
 from orchestrator.kube.resources import Resource
 from orchestrator.kube.selectors import Selector
-from orchestrator.kube.snapshot import by_namespace
 from orchestrator.kube.startup import STARTING, StartupDetector
 from orchestrator.kube.view import ClusterView, ViewLimits
 from orchestrator.kube.wirepods import PodObject

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from orchestrator.engine.parallel import run_all
 from orchestrator.kube.change_feed import ChangeFeed
+from orchestrator.kube.indexes import IndexedObjects
 from orchestrator.kube.resources import Resource
-from orchestrator.kube.snapshot import Snapshot
 
 if TYPE_CHECKING:
     from orchestrator.engine.clock import Clock
@@ -80,7 +80,7 @@ class _SyncState:
 class _CachedSnapshot:
     """The latest snapshot of some resources. Take its lock before that of a `_SyncState`."""
 
-    snapshot: Snapshot[Any] = field(default_factory=lambda: Snapshot.of({}))
+    snapshot: IndexedObjects[Any] = field(default_factory=lambda: IndexedObjects.of({}))
     lock: threading.Lock = field(default_factory=threading.Lock)
 
 
@@ -119,7 +119,7 @@ class ClusterView:
         """Return objects that may be stale, to estimate what a list would cost."""
         return self._snapshots[resources].snapshot if resources in self._snapshots else ()
 
-    def read(self, resources: Resources[T], tick: int | None = None) -> tuple[Snapshot[T], str]:
+    def read(self, resources: Resources[T], tick: int | None = None) -> tuple[IndexedObjects[T], str]:
         """Return the objects with every change from before `tick` or this call, and the last resource's version."""
         tick = tick or next(self._ticks)
         self._sync_feeds(resources, tick)
@@ -164,7 +164,9 @@ class ClusterView:
             raise
         state.names.difference_update(name for name, item in changes.items() if item is None)
 
-    def _take_changes_or_relist(self, resource: Resource[T], known: Snapshot[T], tick: int) -> dict[str, T | None]:
+    def _take_changes_or_relist(
+        self, resource: Resource[T], known: IndexedObjects[T], tick: int
+    ) -> dict[str, T | None]:
         """Return the objects that have changed since `known`, by name. None stands for a deleted object."""
         state = self._sync_states[resource]
         is_synced = state.synced_at > tick
@@ -176,7 +178,7 @@ class ClusterView:
             return changes
         return self._relist_and_watch(resource, known)
 
-    def _relist_and_watch(self, resource: Resource[T], known: Snapshot[T]) -> dict[str, T | None]:
+    def _relist_and_watch(self, resource: Resource[T], known: IndexedObjects[T]) -> dict[str, T | None]:
         """List a resource, and watch it from there if that pays off. Return how it differs from `known`."""
         state = self._sync_states[resource]
         state.invalidate()

@@ -35,7 +35,7 @@ _FILE_FLAGS = frozenset({
 })  # fmt: skip
 
 
-class _Row(NamedTuple):
+class _ManifestValue(NamedTuple):
     """A value for scripts, such as `etcd data-dir /var/lib/etcd`."""
 
     subject: str  # a component, with or without MOVED_PREFIX, or the path of a manifest
@@ -63,47 +63,47 @@ class HostManifests:
 
     def script_values(self) -> str:
         """Return the lines `SUBJECT KEY VALUE` for `manifest_values.sh`."""
-        rows: list[_Row] = []
+        rows: list[_ManifestValue] = []
         for component in STATIC:
             rows += self._component_rows(component)
             rows += self._moved_by_hand_rows(component)
         lines = [" ".join(row) for row in rows if row.value]
         return "\n".join(line for line in lines if line.isprintable())
 
-    def _component_rows(self, component: str) -> Iterator[_Row]:
+    def _component_rows(self, component: str) -> Iterator[_ManifestValue]:
         """Describe a component. `uid` and `similar-pod` let scripts tell its pod from others."""
         if manifest := self.of(component):
             yield from _manifest_rows(component, manifest)
         for each in (*self.pods, *self.aside):
             if each.path.endswith(f"/{component}.yaml"):
-                yield _Row(component, "uid", str(each.metadata.get("uid") or ""))
+                yield _ManifestValue(component, "uid", str(each.metadata.get("uid") or ""))
                 if component == "etcd":  # by path, because the active manifest and one that is aside may differ
-                    yield _Row(each.path, "data-dir", each.data_dir)
+                    yield _ManifestValue(each.path, "data-dir", each.data_dir)
             elif each.pod_name.startswith(f"{component}-"):
-                yield _Row(component, "similar-pod", each.pod_name)
+                yield _ManifestValue(component, "similar-pod", each.pod_name)
         for each in self.duplicates(component):
-            yield _Row(component, "duplicate", each.path)
+            yield _ManifestValue(component, "duplicate", each.path)
 
-    def _moved_by_hand_rows(self, component: str) -> Iterator[_Row]:
+    def _moved_by_hand_rows(self, component: str) -> Iterator[_ManifestValue]:
         """List the files that may be the component's manifest. Their values are only reliable if they all agree."""
         subject = MOVED_PREFIX + component
         candidates = self.moved.get(component, ())
         for each in candidates:
-            yield _Row(subject, "candidate", each.path)
+            yield _ManifestValue(subject, "candidate", each.path)
         are_identical = len({each.text for each in candidates}) == 1
         if are_identical:
             yield from _manifest_rows(subject, candidates[0])
 
 
-def _manifest_rows(subject: str, manifest: Manifest) -> Iterator[_Row]:
-    yield _Row(subject, "path", manifest.path)
-    yield _Row(subject, "image", manifest.image)
-    yield _Row(subject, "data-dir", manifest.data_dir)
+def _manifest_rows(subject: str, manifest: Manifest) -> Iterator[_ManifestValue]:
+    yield _ManifestValue(subject, "path", manifest.path)
+    yield _ManifestValue(subject, "image", manifest.image)
+    yield _ManifestValue(subject, "data-dir", manifest.data_dir)
     for name, value in manifest.flags:
         if name in _FLAGS:
-            yield _Row(subject, f"--{name}", value)
+            yield _ManifestValue(subject, f"--{name}", value)
         elif name in _FILE_FLAGS:
-            yield _Row(subject, f"--{name}", manifest.host_path(value) or value)
+            yield _ManifestValue(subject, f"--{name}", manifest.host_path(value) or value)
 
 
 def parse_host_manifests(answer: str) -> HostManifests:

@@ -342,7 +342,7 @@ def _pace(row: _Row) -> str:
     return "one at a time" if row.parallel == 1 else f"{row.parallel} at a time"
 
 
-class _Group(NamedTuple):
+class _RowKey(NamedTuple):
     """What the nodes of a row have in common."""
 
     activities: str
@@ -353,10 +353,10 @@ class _Group(NamedTuple):
 def _rows(plan: Plan) -> list[_Row]:
     """Group nodes with the same activities, version and role. A cluster-wide activity ends all groups."""
     rows: list[_Row] = []
-    open_rows: dict[_Group, _Row] = {}  # the rows that further nodes can join
+    open_rows: dict[_RowKey, _Row] = {}  # the rows that further nodes can join
     control_planes = plan.control_planes
     for wave in plan.waves:
-        nodes_in_wave: Counter[_Group] = Counter()
+        nodes_in_wave: Counter[_RowKey] = Counter()
         for lane in wave.lanes:
             for step in lane.steps:
                 if step.action in _CLUSTER_ACTIVITIES:
@@ -365,7 +365,7 @@ def _rows(plan: Plan) -> list[_Row]:
             activities = ", ".join(dict.fromkeys(_activities(lane, plan)))
             if not activities:
                 continue
-            group = _Group(activities, _target_version(lane), is_control_plane=lane.node in control_planes)
+            group = _RowKey(activities, _target_version(lane), is_control_plane=lane.node in control_planes)
             row = open_rows.get(group)
             if row is None or lane.node in row.nodes:  # a node's second turn gets a new row
                 row = _Row(activities, group.version)

@@ -67,7 +67,7 @@ class RetentionPolicy:
 
 @dataclass(frozen=True, slots=True)
 class RetentionResult:
-    """Whether a snapshot is kept. `rules` lists what keeps it, the strongest first, or the reason to delete it."""
+    """Whether a snapshot is kept. `reasons` lists what keeps it, the strongest first, or the reason to delete it."""
 
     record: Record
     keep: bool

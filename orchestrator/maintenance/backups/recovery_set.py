@@ -115,7 +115,7 @@ class RecoverySetInfo:
 
 
 @dataclass(frozen=True, slots=True)
-class _ClusterConfiguration:
+class _KubeadmConfiguration:
     text: str  # YAML
     api_version: str
     certificates_dir: str
@@ -274,7 +274,7 @@ def _manifests(text_by_path: Mapping[str, str]) -> dict[str, Manifest]:
     return {name: Manifest(path, text_by_path[path]) for name, path in paths.items() if path in text_by_path}
 
 
-def _cluster_configuration(text: str) -> _ClusterConfiguration:
+def _cluster_configuration(text: str) -> _KubeadmConfiguration:
     """Find kubeadm's ClusterConfiguration in a YAML list of ConfigMaps."""
     try:
         items = yaml.safe_load(text)["items"]
@@ -286,7 +286,7 @@ def _cluster_configuration(text: str) -> _ClusterConfiguration:
         raise FactUnreadable(
             f"the recovery set has no kubeadm ClusterConfiguration ({type(err).__name__})", remedy="use another set"
         ) from err
-    return _ClusterConfiguration(str(configuration), version, str(directory).rstrip("/"))
+    return _KubeadmConfiguration(str(configuration), version, str(directory).rstrip("/"))
 
 
 def _data_directory(etcd: Manifest) -> str:

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 from orchestrator.errors import ApiError
 from orchestrator.kube.causes import find_causes
+from orchestrator.kube.indexes import in_namespaces
 from orchestrator.kube.model import Pod
 from orchestrator.kube.scheduling import ZONE
-from orchestrator.kube.snapshot import in_namespaces
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain.moves.delays import FAILURES, delay_of_pod
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from orchestrator.kube.indexes import having
 from orchestrator.kube.model import Deployment, Node
-from orchestrator.kube.snapshot import having
 from orchestrator.maintenance.forecast import scheduler
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 

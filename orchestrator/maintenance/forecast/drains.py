@@ -10,9 +10,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from orchestrator import suggest
+from orchestrator.kube.indexes import grouped, on_nodes
 from orchestrator.kube.model import Pod
 from orchestrator.kube.selectors import parse_selector
-from orchestrator.kube.snapshot import grouped, on_nodes
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain_rules.classification import runs_job
 from orchestrator.maintenance.drain_rules.filters import PodAction, PodVerdict, classify_pod

@@ -12,6 +12,7 @@ from functools import cache, cached_property
 from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
+from orchestrator.kube.indexes import by_namespace, by_node, grouped, having
 from orchestrator.kube.model import (
     Budget,
     Deployment,
@@ -26,7 +27,6 @@ from orchestrator.kube.model import (
 )
 from orchestrator.kube.scheduling import NODE_NAME, PodTerm
 from orchestrator.kube.selectors import Selector
-from orchestrator.kube.snapshot import by_namespace, by_node, grouped, having
 from orchestrator.kube.workloads import LISTED, ApplicationKey
 from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, original_labels, workload_key_of
 from orchestrator.maintenance.forecast.facts import ClusterFacts

@@ -17,6 +17,7 @@ from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiForbidden
 from orchestrator.kube.admission import Refusal
+from orchestrator.kube.indexes import on_nodes
 from orchestrator.kube.model import (
     Budget,
     Deployment,
@@ -31,7 +32,6 @@ from orchestrator.kube.model import (
     Workload,
 )
 from orchestrator.kube.recent import NODES, RecentReads
-from orchestrator.kube.snapshot import on_nodes
 from orchestrator.kube.workloads import ApplicationKey, of_daemon_set, replicated_application
 from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes

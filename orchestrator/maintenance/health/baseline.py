@@ -14,8 +14,8 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.plan import StepFacts
 from orchestrator.errors import FactUnreadable, HostError, OrchestratorError
 from orchestrator.kube.causes import why_short_of_pods
+from orchestrator.kube.indexes import having
 from orchestrator.kube.model import Budget, Workload
-from orchestrator.kube.snapshot import having
 from orchestrator.maintenance.health.excuses import subject_of
 from orchestrator.maintenance.health.reachability import KubeletReach, PodReach
 

@@ -9,8 +9,8 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import RunOnce, StepContext, Tools
 from orchestrator.engine.plan import Decision, History, Needed, Plan, Step, StepParams
 from orchestrator.errors import OrchestratorError
+from orchestrator.kube.indexes import by_namespace
 from orchestrator.kube.model import Budget, Workload
-from orchestrator.kube.snapshot import by_namespace
 from orchestrator.maintenance.health import baseline as compare
 from orchestrator.maintenance.health.baseline import Baseline, raise_unless_temporary
 from orchestrator.maintenance.health.etcd import find_absent_members

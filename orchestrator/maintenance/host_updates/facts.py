@@ -115,7 +115,7 @@ class HostUpdates:
     disruptive_packages: tuple[str, ...] = ()
 
 
-class _Simulation(NamedTuple):
+class _SimulatedUpgrade(NamedTuple):
     """The result of a simulated upgrade."""
 
     updates: tuple[Update, ...]
@@ -306,7 +306,7 @@ _APT_KEPT_BACK = re.compile(
 _SECURITY_ARCHIVE = re.compile(r"(^|, )Debian-Security:|-security(,|$)")
 
 
-def _parse_apt(node: str, parts: Sections) -> _Simulation:
+def _parse_apt(node: str, parts: Sections) -> _SimulatedUpgrade:
     _refuse_unknown_packages(node, parts.text("absent").split())
     simulated = parts["simulated"][0]
     exited_with_0 = simulated.fields == ("0",)
@@ -334,7 +334,7 @@ def _parse_apt(node: str, parts: Sections) -> _Simulation:
         if not any(name == update.name for update in updates)
     )
     kept_back = " ".join(_APT_KEPT_BACK.findall(simulated.text)).split()
-    return _Simulation(updates + unconfigured, tuple(kept_back))
+    return _SimulatedUpgrade(updates + unconfigured, tuple(kept_back))
 
 
 # ---- dnf ------------------------------------------------------------------------------------------------------------
@@ -352,7 +352,7 @@ _DNF_ERROR = re.compile(
 )
 
 
-def _parse_dnf(node: str, parts: Sections) -> _Simulation:
+def _parse_dnf(node: str, parts: Sections) -> _SimulatedUpgrade:
     output = parts["simulated"][0].text + "\n"
     unmatched = _DNF_NO_MATCH.findall(output)
     unknown = [name for name in unmatched if f"Package {name} available, but not installed" not in output]
@@ -376,7 +376,7 @@ def _parse_dnf(node: str, parts: Sections) -> _Simulation:
         for row, size_bytes in zip(rows, _download_sizes(rows, output), strict=True)
     )
     kept_back = set(parts.text("newer").split()) - {update.name for update in updates}
-    return _Simulation(updates, tuple(sorted(kept_back)))
+    return _SimulatedUpgrade(updates, tuple(sorted(kept_back)))
 
 
 class _DnfRow(NamedTuple):

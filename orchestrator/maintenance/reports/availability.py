@@ -44,7 +44,7 @@ class _Shortage:
 
 
 @dataclass(slots=True)
-class _Workload:
+class _DegradedWorkload:
     """A workload or PDB that had fewer Ready pods than desired."""
 
     budget: str = ""  # the name of the PDB that covers the workload
@@ -101,7 +101,7 @@ class _Timeline:
     """The state after the events so far."""
 
     def __init__(self) -> None:
-        self.workloads: dict[tuple[str, str], _Workload] = {}
+        self.workloads: dict[tuple[str, str], _DegradedWorkload] = {}
         self.was_watched = False  # something was watched
         self.unwatched_s = 0.0
         self.last_event_at = 0.0
@@ -156,8 +156,8 @@ class _Timeline:
         self._kinds_never_listed.discard(kind)
         self._kinds_unwatched.discard(kind)
 
-    def _find_or_add(self, kind: str, name: str) -> _Workload:
-        return self.workloads.setdefault((kind, name), _Workload())
+    def _find_or_add(self, kind: str, name: str) -> _DegradedWorkload:
+        return self.workloads.setdefault((kind, name), _DegradedWorkload())
 
 
 class _MovingPods:

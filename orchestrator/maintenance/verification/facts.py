@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 import msgspec
 
+from orchestrator.kube.indexes import by_namespace, having
 from orchestrator.kube.model import CRASH_LOOP_S, Node, Pod, Workload
-from orchestrator.kube.snapshot import by_namespace, having
 from orchestrator.maintenance.health.excuses import revisions, subject_of, workload_key
 
 #: A reboot or an outage of the API may restart a container once. More often than that is a crash loop.

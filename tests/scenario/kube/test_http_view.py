@@ -7,7 +7,7 @@ from orchestrator.errors import ApiForbidden
 from orchestrator.kube.causes import pods_in
 from orchestrator.kube.change_feed import BOOKMARK_S
 from orchestrator.kube.cluster import ApiReader
-from orchestrator.kube.snapshot import grouped
+from orchestrator.kube.indexes import grouped
 from orchestrator.kube.view import MAX_FAILURES, ViewLimits
 from tests.fakes import wire
 from tests.fakes.server import ApiServer, HangUp, Stream, ok, said

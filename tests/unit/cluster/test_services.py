@@ -99,7 +99,7 @@ def flags_of_unit(directory, component, shown, variables=""):
     """The flags that the host's script reads of what `systemctl show` prints, and of a file of variables."""
     (directory / "env").write_bytes(variables.encode())
     (directory / "shown").write_text(f"{shown}\nEnvironmentFiles={directory}/env (ignore_errors=yes)\n")
-    code = f"systemctl() {{ cat {directory}/shown; }}\nunit_words u | flags_of {component} | without_secrets"
+    code = f"systemctl() {{ cat {directory}/shown; }}\nunit_env_and_args u | flags_of {component} | without_secrets"
     text = scripts.using("cluster/facts/services_unit.sh", code)
     said = subprocess.run(["sh", "-uc", text], capture_output=True, text=True, check=True).stdout
     return dict(line.split("=", 1) for line in said.splitlines())

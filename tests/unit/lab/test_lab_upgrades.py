@@ -137,13 +137,13 @@ def run(tool, took_s, out_s):
         Step(NODE, "kubeadm: etcd", 5.0, 60.0),
         Step("x-worker", "drain", 20.0, 4.0),
     )
-    return Upgraded(tool, "1+2", 1, took_s, steps, {"x-worker": out_s, "x-worker2": out_s}, 1000, 0, 0.1, 0, 70.0, 0)
+    return Upgraded(tool, "1+2", 1, took_s, steps, {"x-worker": out_s, "x-worker2": out_s}, 1000, 0, 0.1, 0, [70.0], 0)
 
 
 def test_both_tools_are_compared_and_the_targets_are_evaluated():
     table = upgrade_report.compared([run(TEXTBOOK, 200.0, 40.0), run(OURS, 180.0, 30.0)])
 
-    assert "| 1+2 | whole time, s | 200.0 | 180.0 | **0.90** | <= 1: reached |" in table
+    assert "| 1+2 | total time, s | 200.0 | 180.0 | **0.90** | <= 0.7: **missed** |" in table
     assert "| 1+2 | control plane, s | 100.0 | 100.0 | **1.00** |  |" in table
     assert "| 1+2 | worker out of service, s, median | 40.0 | 30.0 | **0.75** | <= 0.6: **missed** |" in table
     assert "| 1+2 | failed requests to the application | 0 of 1000 | 0 of 1000 |  |  |" in table
@@ -152,7 +152,7 @@ def test_both_tools_are_compared_and_the_targets_are_evaluated():
 def test_one_tool_is_shown_alone_and_its_steps_by_kind_of_node():
     alone = run(TEXTBOOK, 200.0, 40.0)
 
-    assert "| 1+2 | whole time, s | 200.0 |  |  | <= 1 |" in upgrade_report.compared([alone])
+    assert "| 1+2 | total time, s | 200.0 |  |  | <= 0.7 |" in upgrade_report.compared([alone])
     assert "| 1+2 | textbook | kubeadm: etcd | 60.0 |  |  |" in upgrade_report.steps([alone])
     assert "| 1+2 | textbook | drain |  | 4.0 |  |" in upgrade_report.steps([alone])
 

@@ -30,7 +30,7 @@ from orchestrator.commands.etcd.restore.kubeadm_version_steps import plan_versio
 from orchestrator.commands.etcd.restore.options import RestoreOptions
 from orchestrator.commands.etcd.restore.preflight import find_blockers
 from orchestrator.commands.etcd.restore.revision import highest_restored_revision, revision_bump
-from orchestrator.commands.etcd.restore.situation import Situation
+from orchestrator.commands.etcd.restore.situation import RestoreSituation
 from orchestrator.commands.etcd.restore.staging import cleared_after_error, stage_snapshot, staged_snapshot
 from orchestrator.commands.etcd.restore.steps import CompareStates, StageData
 from orchestrator.commands.etcd.restore.summary import restore_summary
@@ -82,7 +82,9 @@ def prepare(
         hosts, is_api_up = read_hosts(app, verified, options.dead, say)
         hosts = etcds.mark_strays(hosts)  # an undo must never start from a stray's data
         refuse_unfinished(app.reader, "etcd restore", hosts)
-        situation = Situation(plan_name=name, options=options, verified=verified, hosts=hosts, is_api_up=is_api_up)
+        situation = RestoreSituation(
+            plan_name=name, options=options, verified=verified, hosts=hosts, is_api_up=is_api_up
+        )
 
         warnings = _check(app, situation, say, drill=drill)
         plan, version_warnings = _build_plan(app, situation, repository)
@@ -91,7 +93,7 @@ def prepare(
         return PreparedPlan(name, plan, (*warnings, *version_warnings), summary)
 
 
-def _check(app: Connection, situation: Situation, say: Callable[[str], None], *, drill: bool) -> list[str]:
+def _check(app: Connection, situation: RestoreSituation, say: Callable[[str], None], *, drill: bool) -> list[str]:
     """Raise Refused with all findings. If there are none, run the slow tests of a `drill`, and return the warnings."""
     verified = situation.verified
     findings = list(find_blockers(app, situation))
@@ -111,7 +113,7 @@ def _check(app: Connection, situation: Situation, say: Callable[[str], None], *,
     return warnings
 
 
-def _build_plan(app: Connection, situation: Situation, repository: Repository) -> tuple[Plan, list[str]]:
+def _build_plan(app: Connection, situation: RestoreSituation, repository: Repository) -> tuple[Plan, list[str]]:
     """Return the plan, and warnings about the snapshot's Kubernetes version."""
     name = situation.plan_name
     verified = situation.verified
@@ -149,7 +151,7 @@ def _build_plan(app: Connection, situation: Situation, repository: Repository) -
     return plan, warnings
 
 
-def _read_control_planes(app: Connection, situation: Situation) -> list[ControlPlane]:
+def _read_control_planes(app: Connection, situation: RestoreSituation) -> list[ControlPlane]:
     """Describe the hosts as they are now: where the API server is down, the plan stops static pods differently."""
 
     def api_serves(node: str) -> bool:

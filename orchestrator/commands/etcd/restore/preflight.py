@@ -22,7 +22,7 @@ from orchestrator.commands.etcd.restore.hosts import (
 )
 from orchestrator.commands.etcd.restore.options import NEW_PATH, ONE_MEMBER
 from orchestrator.commands.etcd.restore.origin import OTHER_CLUSTER, origin_findings
-from orchestrator.commands.etcd.restore.situation import Situation
+from orchestrator.commands.etcd.restore.situation import RestoreSituation
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import parse
@@ -43,7 +43,7 @@ from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 _DEFAULT_STORAGE_VERSION = "3.5.0"
 
 
-def find_blockers(app: Connection, situation: Situation) -> Iterator[Finding]:
+def find_blockers(app: Connection, situation: RestoreSituation) -> Iterator[Finding]:
     """Yield the findings that --accept does not cover. Checks that lack their facts are skipped."""
     reader = app.reader
     options = situation.options
@@ -95,7 +95,7 @@ def _is_identified(host: EtcdHost) -> bool:
     return bool(host.managed and host.data and host.member_name and host.peer_urls)
 
 
-def _topology_findings(situation: Situation) -> Iterator[Finding]:
+def _topology_findings(situation: RestoreSituation) -> Iterator[Finding]:
     """Check that both etcd and API servers were found."""
     hosts = situation.hosts
     if not situation.member_hosts:
@@ -145,7 +145,7 @@ def _tool_findings(reader: ClusterReader, host: EtcdHost) -> list[Finding]:
     return _refusal_as_findings("RestoreTool", host, lambda member: restore_tool.require_for_member(reader, member))
 
 
-def _membership_findings(reader: ClusterReader, situation: Situation) -> Iterator[Finding]:
+def _membership_findings(reader: ClusterReader, situation: RestoreSituation) -> Iterator[Finding]:
     """Check that every member is either restored or skipped, and that replacing a member would not be enough."""
     skipped = situation.options.dead
     gone = skipped

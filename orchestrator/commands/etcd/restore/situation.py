@@ -14,7 +14,7 @@ from orchestrator.maintenance.etcd.members import is_corrupt, serves_reads_despi
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Situation:
+class RestoreSituation:
     """A snapshot, and the hosts that it is to be restored on."""
 
     plan_name: str

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from orchestrator.commands.etcd.restore.origin import origin_warnings
-from orchestrator.commands.etcd.restore.situation import Situation
+from orchestrator.commands.etcd.restore.situation import RestoreSituation
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.etcd.hosts import (
@@ -14,7 +14,7 @@ from orchestrator.maintenance.etcd.hosts import (
 )
 
 
-def restore_warnings(situation: Situation) -> Iterator[str]:
+def restore_warnings(situation: RestoreSituation) -> Iterator[str]:
     """Yield the warnings about the snapshot and the hosts."""
     verified = situation.verified
     yield from _version_warnings(verified.record, situation.hosts)

@@ -75,14 +75,14 @@ _STAGE_FAILURES = {
 }
 
 
-class Cause(NamedTuple):
+class RejectionCause(NamedTuple):
     """One reason why a server did not accept an object."""
 
     field: str  # "" if the reason concerns the whole object
     message: str
 
 
-_NOTHING_TO_REPORT: tuple[str, tuple[Cause, ...]] = ("", ())
+_NOTHING_TO_REPORT: tuple[str, tuple[RejectionCause, ...]] = ("", ())
 
 
 class _StatusCause(msgspec.Struct):
@@ -105,7 +105,7 @@ class Rejection:
 
     request: str  # `update` or `create`; `unserved` if the server has no such kind
     status: int  # of HTTP
-    causes: tuple[Cause, ...]
+    causes: tuple[RejectionCause, ...]
 
     @property
     def invalid(self) -> bool:
@@ -144,7 +144,7 @@ def parse_data_check(version: str, node: str, answer: str) -> TriedData:
         kind_may_be_undiscovered = rejection.request == "unserved" and _NEW_SERVER in unready
         if causes and kind_may_be_undiscovered:
             check = NOT_TRIED
-            causes = (Cause("", "the server did not list all of its kinds"),)
+            causes = (RejectionCause("", "the server did not list all of its kinds"),)
         elif _CURRENT_SERVER not in finished_servers:
             # Without a comparison, the copy may be at fault, or the current version may reject the object too.
             check = NOT_TRIED
@@ -165,13 +165,13 @@ def parse_data_check(version: str, node: str, answer: str) -> TriedData:
     return TriedData(version, node, objects=int(objects), failure="", problems=problems)
 
 
-def _classify(new: Rejection, current: Rejection | None, *, is_pod: bool) -> tuple[str, tuple[Cause, ...]]:
+def _classify(new: Rejection, current: Rejection | None, *, is_pod: bool) -> tuple[str, tuple[RejectionCause, ...]]:
     """Return the check that a rejection by the new server counts for, and the causes to report; often none."""
     if new.request == "unserved":
         # Keys that no server has a kind for are left over from removed kinds, or belong to aggregated APIs.
         if current and current.request == "unserved":
             return _NOTHING_TO_REPORT
-        return UNREADABLE, (Cause("", "this version does not serve the kind"),)
+        return UNREADABLE, (RejectionCause("", "this version does not serve the kind"),)
     if not new.is_conclusive:
         return NOT_TRIED, new.causes
     if current and not current.is_conclusive:
@@ -187,7 +187,7 @@ def _classify(new: Rejection, current: Rejection | None, *, is_pod: bool) -> tup
     return _classify_update(new, current)
 
 
-def _classify_update(new: Rejection, current: Rejection | None) -> tuple[str, tuple[Cause, ...]]:
+def _classify_update(new: Rejection, current: Rejection | None) -> tuple[str, tuple[RejectionCause, ...]]:
     """Like `_classify`, for an object that the new server cannot read or rejects as it is stored."""
     if new.unreadable and current and current.request == "unserved":
         return UNREADABLE, _with_remark(new.causes, "only etcdctl can access it")
@@ -199,8 +199,8 @@ def _classify_update(new: Rejection, current: Rejection | None) -> tuple[str, tu
     return check, new.causes
 
 
-def _with_remark(causes: Sequence[Cause], remark: str) -> tuple[Cause, ...]:
-    return tuple(Cause(cause.field, f"{cause.message}; {remark}") for cause in causes)
+def _with_remark(causes: Sequence[RejectionCause], remark: str) -> tuple[RejectionCause, ...]:
+    return tuple(RejectionCause(cause.field, f"{cause.message}; {remark}") for cause in causes)
 
 
 def _parse_rejection(section: Section) -> tuple[str, Rejection]:
@@ -211,8 +211,8 @@ def _parse_rejection(section: Section) -> tuple[str, Rejection]:
     except msgspec.DecodeError:  # none, or cut off
         status = _FailureStatus()
     listed = status.details.causes if status.details else []
-    causes = tuple(dict.fromkeys(Cause(cause.field, cause.message) for cause in listed if cause.field))
-    general_cause = Cause("", status.message or f"the server returned HTTP {code}")
+    causes = tuple(dict.fromkeys(RejectionCause(cause.field, cause.message) for cause in listed if cause.field))
+    general_cause = RejectionCause("", status.message or f"the server returned HTTP {code}")
     return key, Rejection(request, int(code), causes or (general_cause,))
 
 

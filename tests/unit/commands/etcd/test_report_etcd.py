@@ -208,8 +208,8 @@ def held(one, url, wrong=""):
     return StoredSnapshot(one, url, f"{one.name}.json", wrong)
 
 
-def at(url, *every, unread=(), strays=()):
-    return Catalogue(url, every, unread, strays)
+def at(url, *every, invalid_records=(), files_without_record=()):
+    return Catalogue(url, every, invalid_records, files_without_record)
 
 
 def test_backup_ends_with_its_files_and_the_restore_command(screen):
@@ -440,8 +440,8 @@ def test_json_has_all_prefixes_sorted():
 @pytest.mark.parametrize(("dry_run", "verb_"), [(True, "Would delete"), (False, "Deleted")])
 def test_prune_shows_the_action_and_the_rule(dry_run, verb_):
     judged = (
-        RetentionResult(record(2), keep=True, rules=("the last good one", "daily 1 of 7: 2027-01-14")),
-        RetentionResult(record(1, age_s=90 * DAY), keep=False, rules=("no rule keeps it",)),
+        RetentionResult(record(2), keep=True, reasons=("the last good one", "daily 1 of 7: 2027-01-14")),
+        RetentionResult(record(1, age_s=90 * DAY), keep=False, reasons=("no rule keeps it",)),
     )
 
     url, _, stays, goes = backups.format_pruned("/srv", judged, NOW, dry_run=dry_run).splitlines()
@@ -458,7 +458,7 @@ def test_pruning_nothing_says_so():
 
 
 def test_json_has_every_decision_with_its_destination():
-    judged = (RetentionResult(record(1), keep=False, rules=("no rule keeps it",)),)
+    judged = (RetentionResult(record(1), keep=False, reasons=("no rule keeps it",)),)
 
     found = shaped(backups.pruned_document([("/srv", judged), ("s3://b", judged)], dry_run=True))
 

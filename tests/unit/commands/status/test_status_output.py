@@ -375,7 +375,7 @@ def test_static_pods_are_only_counted():
     assert all(word in text for word in ("2 pods", "1 static pod"))
 
 
-@pytest.mark.parametrize("looked_at", [0, 3])
+@pytest.mark.parametrize("checked", [0, 3])
 def test_without_unmanaged_pods_the_forecast_is_suggested_for_the_other_pods(checked):
     text = output.unmanaged(unmanaged_on_w1(checked=checked))
 

@@ -47,7 +47,7 @@ class _Index(Generic[K, T]):
         return index
 
 
-class Snapshot(tuple[T, ...]):  # noqa: SLOT001  a tuple cannot have slots
+class IndexedObjects(tuple[T, ...]):  # noqa: SLOT001  a tuple cannot have slots
     """A tuple for which `grouped` does not have to look at every object."""
 
     by_name: dict[str, T]
@@ -90,7 +90,7 @@ def grouped(objects: Iterable[T], key: Callable[[T], K | None]) -> Mapping[K, Co
 
     A snapshot keeps an index for each `key`, so pass a module-level function that depends only on the object.
     """
-    if isinstance(objects, Snapshot):
+    if isinstance(objects, IndexedObjects):
         return objects.groups(key)
     groups = defaultdict(list)
     for each in objects:

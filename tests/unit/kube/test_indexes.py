@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from orchestrator.kube.snapshot import Snapshot, grouped, having, in_namespaces, on_nodes
+from orchestrator.kube.indexes import IndexedObjects, grouped, having, in_namespaces, on_nodes
 
 
 def tens(number):
@@ -15,7 +15,7 @@ def tens(number):
     "changes", [{}, {"a": 12}, {"a": None}, {"b": 2}, {"b": 22, "c": None}, {"d": None}, {"e": 35}, {"e": None}]
 )
 def test_index_follows_changes_and_the_old_snapshot_stays(changes):
-    before = Snapshot.of({"a": 1, "b": 10, "c": 11, "d": 20})
+    before = IndexedObjects.of({"a": 1, "b": 10, "c": 11, "d": 20})
     grouped(before, tens)
 
     after = before.updated(changes)
@@ -32,7 +32,7 @@ def test_update_looks_only_at_what_has_changed():
         seen.append(number)
         return number < 0
 
-    before = Snapshot.of({str(number): number for number in range(100)})
+    before = IndexedObjects.of({str(number): number for number in range(100)})
     having(before, is_negative)
     seen.clear()
 
@@ -41,7 +41,7 @@ def test_update_looks_only_at_what_has_changed():
 
 
 def test_new_object_is_sorted_in():
-    assert Snapshot.of({"b": 2}).updated({"a": 1}, sort=True) == (1, 2)
+    assert IndexedObjects.of({"b": 2}).updated({"a": 1}, sort=True) == (1, 2)
 
 
 def test_objects_are_selected_by_namespace_or_node():
