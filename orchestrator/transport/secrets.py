@@ -20,7 +20,8 @@ class Secrets:
     def __init__(self, ask: Callable[[str], str] | None = None) -> None:
         self._ask = ask
         self._answers: dict[str, str] = {}
-        self._tries: Counter[str] = Counter()
+        self._shown: set[str] = set()
+        self._rejections: Counter[str] = Counter()
         self._accepted: set[str] = set()
         self._mutex = threading.Lock()
         self._one_host_at_a_time = threading.Lock()
@@ -40,6 +41,7 @@ class Secrets:
                 if self._ask is None:
                     return None
                 self._answers[prompt] = self._ask(prompt)
+                self._shown.add(prompt)
             return self._answers[prompt] or None
 
     def code(self, prompt: str) -> str:
@@ -50,13 +52,12 @@ class Secrets:
     def asked(self, prompt: str) -> bool:
         """Return whether the prompt was shown."""
         with self._mutex:
-            return prompt in self._answers or prompt in self._tries
+            return prompt in self._shown
 
     def accept(self, prompt: str) -> None:
         """Note that an answer was right on one host. If another host rejects it, the prompt is not shown again."""
         with self._mutex:
             self._accepted.add(prompt)
-            self._tries[prompt] = TRIES  # no attempts are left, so `reject` keeps the answer
 
     def accepted(self, prompt: str) -> bool:
         with self._mutex:
@@ -74,8 +75,8 @@ class Secrets:
         with self._mutex:
             if self._answers.get(prompt) != answer:
                 return True  # another thread has already rejected this answer
-            self._tries[prompt] += 1
-            if self._tries[prompt] >= TRIES:
+            self._rejections[prompt] += 1
+            if prompt in self._accepted or self._rejections[prompt] >= TRIES:
                 return False
             del self._answers[prompt]
             return True

@@ -68,17 +68,18 @@ def find_other_data(reader: ClusterReader, host: HostFacts, new_dir: str) -> Dat
 def find_misplaced_data(
     reader: ClusterReader, hosts: Mapping[str, HostFacts], configuration: str
 ) -> dict[str, tuple[str, str]]:
-    """Return each node whose etcd kubeadm would start on different data, with that data's location and a hint.
+    """Find the nodes on which kubeadm would start etcd with a different data directory than it uses now.
 
+    Return node -> (a description of both directories, instructions for keeping the current data).
     `hosts` has all control plane nodes, and `configuration` is kubeadm's ClusterConfiguration.
     """
     new_dir = data_dir(configuration)
-    found = run_all(tuple(hosts), lambda name: find_other_data(reader, hosts[name], new_dir))
+    mismatches = run_all(tuple(hosts), lambda name: find_other_data(reader, hosts[name], new_dir))
     directories = [host.manifests["etcd"].data_dir for host in hosts.values() if "etcd" in host.manifests]
     return {
-        name: (str(data), keep_data_instructions(name, data, configuration, directories))
-        for name, data in found.items()
-        if data
+        name: (str(mismatch), keep_data_instructions(name, mismatch, configuration, directories))
+        for name, mismatch in mismatches.items()
+        if mismatch
     }
 
 
@@ -94,9 +95,12 @@ def describe_static_pods(reader: ClusterReader, node: str) -> str:
     pods = []
     for name in STATIC:
         if name in manifests or name in components:
-            manifest = manifests.get(name, "none")
-            process = components.get(name, "not running")
-            pods.append(f"{name} {process}" + ("" if manifest.startswith(process) else f" (manifest {manifest})"))
+            manifest_version = manifests.get(name, "none")
+            running_version = components.get(name, "not running")
+            # An image tag may have a suffix that the process does not report, as in etcd's 3.6.4-0.
+            versions_match = manifest_version.startswith(running_version)
+            mismatch_note = "" if versions_match else f" (manifest {manifest_version})"
+            pods.append(f"{name} {running_version}{mismatch_note}")
     return f"current state of {node}: {'; '.join(pods) or 'no static pods'}; kubeadm's backups are in {BACKUPS}"
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from orchestrator.cluster.facts.emulation import dump_as_kubeadm
 from orchestrator.cluster.facts.manifest import Manifest
@@ -38,20 +38,22 @@ def obstacles_to_new_member(facts: EtcdFacts, removed: Iterable[str]) -> tuple[s
     # enough, in which the new member counts as a voter that is down.
     remaining = [m for m in facts.members if f"{m.id:x}" not in set(removed)]
     answered = facts.status_by_id
-    problems = _problems(remaining, facts)
     voters = [m for m in remaining if not m.learner]
-    healthy = len(remaining) - len(problems)
-    quorum_is_enough = all(_adds_members_with_quorum_only(s) for s in answered.values())
+    member_problems = _problems(remaining, facts)
+    healthy = len(remaining) - len(member_problems)
+    version_requires_all_voters = not all(_adds_members_with_quorum_only(s) for s in answered.values())
     has_learners = len(voters) < len(remaining)
-    keeps_quorum_with_new_member = healthy >= quorum(len(voters) + 1)
-    if quorum_is_enough and keeps_quorum_with_new_member and not has_learners:
-        problems = []
+    new_member_breaks_quorum = healthy < quorum(len(voters) + 1)
+
+    obstacles: list[str] = []
+    if version_requires_all_voters or new_member_breaks_quorum or has_learners:
+        obstacles += member_problems
     leaders = {answered[m.id].leader for m in remaining if m.id in answered}
     if NO_LEADER in leaders or len(leaders) > 1:
-        problems.append("the other members do not agree on a leader")
+        obstacles.append("the other members do not agree on a leader")
     if not voters:
-        problems.append("there is no other voting member")
-    return tuple(problems)
+        obstacles.append("there is no other voting member")
+    return tuple(obstacles)
 
 
 def _adds_members_with_quorum_only(status: MemberStatus) -> bool:
@@ -182,17 +184,26 @@ def _with_rewritten_yaml(manifest: str, flags: Mapping[str, str]) -> str:
             "etcd.yaml has no --initial-cluster flag in effect", remedy="pass etcd's settings as flags, as kubeadm does"
         )
     pod = copy.deepcopy(parsed.document)
-    container = pod["spec"]["containers"][parsed.spec["containers"].index(parsed.container)]
-    args = iter([*(container.pop("command", None) or ()), *(container.pop("args", None) or ())])
-    other_args = []
-    for arg in args:
-        name, equals, _ = str(arg).partition("=")
-        if not name.startswith("-") or name.lstrip("-") not in flags:
-            other_args.append(arg)
-        elif not equals:
-            next(args, None)  # its value
-    key = "command" if parsed.container.get("command") else "args"
+    etcd_index = parsed.spec["containers"].index(parsed.container)  # the pod may have sidecars
+    container = pod["spec"]["containers"][etcd_index]
+    command = container.pop("command", None) or ()
+    args = container.pop("args", None) or ()
+    other_args = _without_flags([*command, *args], flags)
+    key = "command" if command else "args"
     container[key] = [*other_args, *(f"--{name}={value}" for name, value in flags.items())]
     if _STATE_VARIABLE in parsed.variables:
         container["env"] = [each for each in container["env"] if each["name"] != _STATE_VARIABLE]
     return dump_as_kubeadm(pod)
+
+
+def _without_flags(args: Iterable[object], names: Collection[str]) -> list[object]:
+    """Return the arguments without these flags, whether they have the form `--name=value` or `--name value`."""
+    kept = []
+    unread = iter(args)
+    for arg in unread:
+        name, equals, _ = str(arg).partition("=")
+        if not name.startswith("-") or name.lstrip("-") not in names:
+            kept.append(arg)
+        elif not equals:
+            next(unread, None)  # skip its value
+    return kept

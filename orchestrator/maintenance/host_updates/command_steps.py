@@ -135,7 +135,7 @@ class RunPreparation(Converge):
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.succeeded:
             return Done("exited with code 0")
-        return Needed(format_command([*map(without_passwords, step.params.argv)]), again=True)
+        return _command_needed(step.params.argv)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         _run_once(writer, step, run, "the --prepare command")
@@ -187,16 +187,23 @@ class RunHostCommand(Converge):
             return Done("exited with code 0")
         if blocked := uncordoned_meanwhile(step, history, schedulable=facts.schedulable):
             return blocked
-        return Needed(format_command([*map(without_passwords, step.params.argv)]), again=True)
+        return _command_needed(step.params.argv)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if facts.succeeded or facts.connection_error:
             return  # the runner only has to wait for the host
-        if facts.state == _NOT_STARTED:
-            wait_for_quorum_without(writer, step, facts.state, run)
+        if facts.state == _NOT_STARTED:  # the command may restart etcd, so check the quorum before its first start
+            wait_for_quorum_without(writer, step, job_state=_NOT_STARTED, run=run)
         if step.node in step.params.control_planes:
             run.emit("step.progress", api_down=True)  # the command may restart the API server
         _run_once(writer, step, run, "the command")
+
+
+def _command_needed(argv: tuple[str, ...]) -> Needed:
+    """Return the decision to start the command, or to follow it."""
+    # `again` repeats `apply`, not the command: `_run_once` follows a job that has already started. Without it, the
+    # runner would only wait after an `apply` that did nothing, such as while the host was unreachable.
+    return Needed(format_command([*map(without_passwords, argv)]), again=True)
 
 
 def _run_once(writer: ClusterWriter, step: Step[Any], run: StepContext, what: str) -> None:

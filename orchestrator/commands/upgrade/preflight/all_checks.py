@@ -45,8 +45,10 @@ def accepted_checks(values: Collection[str] | None) -> tuple[str, ...]:
     """
     items = [item for value in values or () for item in value.split(",")]
     typed_names = [item.strip() for item in items if "=" not in item]
-    allowed = (*typed_names, *ACCEPTABLE, *safeguards.ACCEPTABLE, AT_RISK)
-    names = accepted_names(values, allowed, limited=(AT_RISK,))  # only this check has the form NAME=WORKLOAD
+    our_names = (*ACCEPTABLE, *safeguards.ACCEPTABLE, AT_RISK)
+    # We have no list of kubeadm's checks, so every typed name counts as known. Ours come last, so their spelling wins.
+    spellings = (*typed_names, *our_names)
+    names = accepted_names(values, spellings, limited=(AT_RISK,))  # rejects NAME=WORKLOAD for any other check
     return tuple(name for name in names if name != AT_RISK)
 
 
@@ -55,9 +57,10 @@ def findings(situation: Situation) -> tuple[Finding, ...]:
     return worst_first(finding for check in _CHECKS for finding in check(situation))
 
 
-#: Findings that may hide a newer version: with nothing to do, only these count.
+#: Findings that may be the reason why no newer version was found.
 MAY_HIDE_NEWER_VERSION = frozenset({"NoFiles", "EtcdStays", "HostUnknown", "Repository"})
-#: Findings that count without a newer version, too: OS updates and reboots still drain nodes.
+#: Findings that can block a run without a new version: those above, and those about drains, because OS updates and
+#: reboots still drain nodes.
 _BLOCK_WITHOUT_NEW_VERSION = MAY_HIDE_NEWER_VERSION | {AT_RISK, *safeguards.ACCEPTABLE}
 
 

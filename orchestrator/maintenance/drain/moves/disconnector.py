@@ -2,6 +2,15 @@
 
 A pod is "disconnected" by changing the labels that its Services select. Requests run in workers, which return an event,
 or a callback that the loop runs in its own thread.
+
+A pod goes through these stages:
+
+1. `require_preparation` marks it. It is still in its Services.
+2. `prepare` changes its labels, and `_on_left_services` tracks it as a `_DisconnectedPod`. A pod that has to keep its
+   labels goes to `_evict_without_relabeling` instead, and skips the other stages.
+3. `_on_endpoints_read` finds it in no EndpointSlice, and sets `evict_at` to the end of its pause.
+4. `pop_due` sets `is_evicting` and yields it for eviction, or reconnects it if its PDB is no longer met.
+5. `restore` puts its labels back, and stops tracking it.
 """
 
 from __future__ import annotations
@@ -50,6 +59,11 @@ class _DisconnectedPod:
     left_at: float
     evict_at: float | None = None  # None while an EndpointSlice may list it
     is_evicting: bool = False
+
+    @property
+    def awaits_endpoints(self) -> bool:
+        """Whether the pod still waits to disappear from the EndpointSlices."""
+        return self.evict_at is None and not self.is_evicting
 
 
 class Disconnector:
@@ -135,7 +149,7 @@ class Disconnector:
 
     def _on_left_services(self, pod: Pod, record: MoveRecord) -> None:
         strategy = self._drain.strategy(pod)
-        pause_s = connections.quiet_s(strategy, self._moves.rounds(pod))
+        pause_s = connections.quiet_s(strategy, self._moves.surge_rounds(pod))
         self._disconnected[pod.uid] = _DisconnectedPod(pod, record, strategy.service_labels, pause_s, self._clock.now())
         self._dry_run_passed.add(workload_of(pod))
         self.cancel_preparation(pod)
@@ -190,7 +204,7 @@ class Disconnector:
     def _unconfirmed_namespaces(self) -> set[str]:
         """Return the namespaces with pods that an EndpointSlice may still list."""
         entries = tuple(self._disconnected.values())  # workers remove entries
-        return {entry.pod.namespace for entry in entries if entry.evict_at is None and not entry.is_evicting}
+        return {entry.pod.namespace for entry in entries if entry.awaits_endpoints}
 
     def _read_endpoints(self, namespace: str) -> None:
         """Read the EndpointSlices once for all pods of the namespace."""

@@ -370,7 +370,7 @@ class MoveQueue:
         """Return how many pods of the Deployment served when its moves began."""
         return self._by_uid[pod.uid].serving_before
 
-    def rounds(self, pod: Pod) -> int:
+    def surge_rounds(self, pod: Pod) -> int:
         """Return in how many rounds `maxSurge` lets the Deployment's pods leave the node."""
         workload = self._by_uid[pod.uid]
         return math.ceil(len(workload.moves) / workload.surge)

@@ -318,7 +318,7 @@ def test_pods_that_only_leave_their_services_take_turns_by_max_surge():
 
     first = [old.name for old in queue.begin_disconnects(0.0)]
 
-    assert (first, begin(queue), queue.rounds(pod("a")), queue.next_at(0.0)) == (["a", "b"], [], 2, 9.0)
+    assert (first, begin(queue), queue.surge_rounds(pod("a")), queue.next_at(0.0)) == (["a", "b"], [], 2, 9.0)
     assert (
         list(queue.pop_unstarted_after_deadline(8.0)),
         [old.name for old in queue.pop_unstarted_after_deadline(9.0)],
