@@ -190,11 +190,11 @@ def test_an_incomplete_kubeconfig_is_an_error_of_the_file_and_shows_no_secret(tm
     assert path in caught.value.remedy
 
 
-@pytest.mark.parametrize("server", ["", "https://", "ftp://somewhere", "https://node:port"])
+@pytest.mark.parametrize("server", ["", "https://", "ftp://somewhere", "https://node:port", "https://[::1:6443"])
 def test_cluster_without_a_url_fails_immediately(tmp_path, server):
     path = written(tmp_path / "k", server=server)
 
-    with pytest.raises(BadUsage, match=r"east .*URL") as caught:
+    with pytest.raises(BadUsage, match=r"east .*invalid server URL") as caught:
         connect(path, None)
 
     assert "kubectl config set-cluster east --server=" in caught.value.remedy

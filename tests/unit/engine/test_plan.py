@@ -156,3 +156,8 @@ def test_stored_facts_may_lack_fields_and_have_others():
 def test_stored_facts_of_another_type_are_unreadable():
     with pytest.raises(FactUnreadable, match="held"):
         recorded({"a": {"held": 7}}, "a", Held)
+
+
+def test_step_is_an_undo_only_if_it_refers_to_another_run():
+    assert StepParams(plan="p", of_run="drain-1").is_undo
+    assert not StepParams(plan="p").is_undo

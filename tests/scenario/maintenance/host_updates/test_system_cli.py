@@ -186,3 +186,7 @@ def test_last_lines_list_only_the_nodes_that_did_reboot(tmp_path, monkeypatch):
 
     assert [line.split()[0] for line in lines if "rebooted" in line] == ["node/node-2"]
     assert lines[-1].endswith("orchestrator runs show run-1")
+
+
+def test_zero_soak_needs_no_canary(site):
+    assert started(site, "reboot", "node-1", "--soak", "0s").plan.nodes() == ("node-1",)

@@ -552,3 +552,23 @@ def test_empty_dirs_are_one_finding_for_all_nodes():
     made = situation(refused_pods={"w1": {"web/a": (EMPTY_DIR,)}, "w2": {"web/b": (EMPTY_DIR,)}})
 
     assert len({(each.text, each.remedy, each.detail) for each in found(made, "PodsRefused")}) == 1
+
+
+@pytest.mark.parametrize(
+    ("upgrades", "accept", "expected"),
+    [
+        (True, (), ["DiskSpace", "Repository", "ApplicationsAtRisk"]),
+        (False, (), ["Repository", "ApplicationsAtRisk"]),
+        (False, ("Repository",), ["ApplicationsAtRisk"]),
+    ],
+)
+def test_fewer_errors_block_without_a_new_version(upgrades, accept, expected):
+    errors = [Finding(name, Severity.ERROR, "w1", "", "") for name in ("DiskSpace", "Repository", "ApplicationsAtRisk")]
+
+    assert [f.check for f in all_checks.blocking(errors, accept, upgrades=upgrades)] == expected
+
+
+def test_only_accepted_checks_with_findings_are_waived():
+    errors = [Finding(name, Severity.ERROR, "w1", "", "") for name in ("SwapOn", "Skew", "DiskSpace", "SwapOn")]
+
+    assert all_checks.waived(errors, ("SwapOn", "ClockSkew", "DiskSpace")) == ("DiskSpace", "SwapOn")

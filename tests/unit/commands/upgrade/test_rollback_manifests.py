@@ -145,3 +145,13 @@ def test_sidecar_before_the_component_keeps_its_image():
 
     first, server = yaml.safe_load(older.text)["spec"]["containers"]
     assert (first, server["image"].rpartition(":")[2]) == (sidecar, "v1.33.4")
+
+
+def test_removed_field_is_listed_with_a_minus_and_stays_removed():
+    copy = captured("kube-apiserver")
+    current = edited(copy, lambda pod, _: pod["spec"].pop("priorityClassName"))
+
+    older = with_current_settings(current, copy)
+
+    assert older.changes == ("- priorityClassName",)
+    assert "priorityClassName" not in older.text

@@ -420,3 +420,12 @@ def test_empty_directory_and_etcds_data_may_be_moved(entries):
 def test_directory_with_other_files_is_not_moved():
     with pytest.raises(Refused, match=r"/data .* ca\.key"):
         refuse_foreign_data(with_entries("ca.key", "lost+found"))
+
+
+@pytest.mark.parametrize(
+    ("external", "problems"), [("", ("cp-1: no etcd process or manifest found",)), ("https://198.18.0.7:2379", ())]
+)
+def test_host_without_etcd_is_a_problem_unless_etcd_is_external(external, problems):
+    etcd = Etcd("prod", 0.0, {"cp-1": parse_host("cp-1", "")}, EtcdFacts(), external=external)
+
+    assert etcd.problems == problems

@@ -207,3 +207,11 @@ def test_with_an_autoscaler_pods_that_fit_nowhere_wait_for_a_node(autoscaler, bu
 
     assert (found.impact.verdict, found.blocks_command) == (Verdict.WAITS, False)
     assert "autoscaler" in found.impact.why
+
+
+@pytest.mark.parametrize(("priority", "verdict"), [(9, Verdict.UNKNOWN), (10, Verdict.NEVER)])
+def test_only_pods_of_lower_priority_are_preempted(priority, verdict):
+    small = stateful_set("small", "n2", cpu="100m", priority=-1)
+    large = stateful_set("large", "n2", cpu="2", priority=priority)
+
+    assert drain(N1, N2, db(cpu="3", priority=10), small, large)["db"].impact.verdict is verdict

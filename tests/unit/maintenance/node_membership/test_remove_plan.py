@@ -2,6 +2,7 @@
 
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
 from orchestrator.maintenance.node_membership.remove.plan import RemoveRequest, RemoveTarget, remove, remove_steps, undo
 
 FLAGS = DrainParams(
@@ -105,3 +106,13 @@ def test_the_sites_files_are_deleted_after_the_reset():
     actions = [step.action for step in remove("removal", [target], RemoveRequest("ann", FLAGS, None)).steps()]
 
     assert actions[actions.index("remove.reset") + 1] == "remove.files"
+
+
+def test_after_hook_on_the_node_runs_before_the_node_is_deleted():
+    hooks = NodeHooks(after=HookCommand(("wipe",), 30.0, on_node=True))
+    request = RemoveRequest("ann@pc", FLAGS, 600.0, hooks)
+
+    *_, hook, delete = remove_steps(PlanBuilder(plan="p"), WORKER, request)
+
+    assert hook.params.argv == ("wipe",)
+    assert delete.action == "remove.node"
