@@ -5,14 +5,15 @@ from __future__ import annotations
 import re
 
 from orchestrator.maintenance.in_cluster.pod import FILES, KUBECONFIG
+from orchestrator.suggest import ORCHESTRATOR
 
 #: The pod's `--kubeconfig`, and a `--context` after it, without any punctuation that follows.
 _CONNECTION = re.compile(rf"--kubeconfig {re.escape(KUBECONFIG)}(?: --context (?:'[^']*'|[^\s`]*[^\s`.,;)]))?")
 #: The arguments of a command in a sentence, up to a backtick or punctuation.
 _ARGUMENTS = r"(?: (?:'[^']*'|[^\s`;,)]+))*"
-_RESUME = re.compile(rf"orchestrator resume{_ARGUMENTS}")
+_RESUME = re.compile(rf"{ORCHESTRATOR} resume{_ARGUMENTS}")
 #: Commands that read a journal or the playbook, which only the pod has.
-_NEEDS_POD = re.compile(rf"orchestrator (?:undo |runs (?:show|follow) |play {re.escape(FILES)}/)")
+_NEEDS_POD = re.compile(rf"{ORCHESTRATOR} (?:undo |runs (?:show|follow) |play {re.escape(FILES)}/)")
 
 
 def for_operator(line: str, connection: str) -> str:
