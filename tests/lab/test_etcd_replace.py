@@ -13,7 +13,7 @@ from lab import cluster, progress
 from lab.state import Shape
 from lab.upgrades.access import Access
 from lab.upgrades.askers import ApiClient
-from orchestrator.kube.lease import NAME, NAMESPACE
+from orchestrator.kube.permissions import NAMESPACE, RUN_LOCK_NAME
 from tests.api.command import PROGRAM, Command
 from tests.lab.real import Real, lab, until
 from tests.lab.upgrading import OLD, ended, events_in, join_again, own_cluster, until_reported
@@ -92,7 +92,9 @@ class Replacing:
 
     def unlocked(self):
         """Whether nobody holds the lock of runs, or has not renewed it for as long as it lasts."""
-        found = self.real.kubectl("get", "lease", NAME, f"--namespace={NAMESPACE}", "--ignore-not-found", "-o", "json")
+        found = self.real.kubectl(
+            "get", "lease", RUN_LOCK_NAME, f"--namespace={NAMESPACE}", "--ignore-not-found", "-o", "json"
+        )
         if not found:
             return True
         spec = json.loads(found)["spec"]

@@ -177,11 +177,10 @@ class HealthGate(Wait):
             return  # the runner repeats `probe` and `decide`
         while run.deadline is None or self.clock.now() < run.deadline:
             run.guard()
-            monitored_since = self.clock.now()
             problems = facts.problems or self._monitor_api(reader, step)  # takes `lasts_s`
             if not problems:
                 with self._mutex:
-                    self._healthy_since[step.id] = monitored_since
+                    self._healthy_since[step.id] = self.clock.now() - lasts_s  # when the monitoring began
                 return
             run.emit("gate.waiting", why="; ".join(problems[:MAX_PROBLEMS]))
             self.clock.sleep(PAUSE_S)
