@@ -13,14 +13,14 @@ A resumed run does the same with the steps that are not finished. `apply` may th
 
 The runner reads these fields of a step's parameters:
 
-    takes_out       from this step to the end of its lane, the node is out of service
-    PREPARES        the step prepares its node for maintenance, as a user's hook does
-    VERIFIES        the step only checks the outcome of other steps
-    precondition    a resumed run repeats the step, unless the work on its node has begun
-    only_if         the ID of an earlier step, which finds out whether this one is needed
-    turns_back      the step reverts etcd to an earlier state, including the run's Lease
-    LOCK            where the run's lock is: `api`, unless the step stops the API server or makes it read-only
-    ON_NODE         False if `step.node` names something else, such as a step of a playbook
+- `takes_node_out_of_service`: from this step to the end of its lane, the node is out of service
+- `PREPARES`: the step prepares its node for maintenance, as a user's hook does
+- `VERIFIES`: the step only checks the outcome of other steps
+- `precondition`: a resumed run repeats the step, unless the work on its node has begun
+- `only_if`: the ID of an earlier step, which finds out whether this one is needed
+- `reverts_etcd`: the step reverts etcd to an earlier state, including the run's Lease
+- `LOCK_LOCATION`: where the run's lock is: `api`, unless the step stops the API server or makes it read-only
+- `ON_NODE`: False if `step.node` names something else, such as a step of a playbook
 
 The first request to stop is `soft`: running steps finish. The second is `hard`: nothing more is changed.
 """

@@ -60,6 +60,6 @@ def _is_same_pod(pod: Pod, value: bytes) -> bool:
 
 
 def _workload(pod: Pod) -> str:
-    # `replicated` returns the Deployment instead of the pod's ReplicaSet.
+    # `replicated_application` returns the Deployment instead of the pod's ReplicaSet.
     owner = replicated_application(pod) or pod.controller or pod
     return f"{pod.namespace}/{owner.name}"

@@ -195,3 +195,18 @@ def test_pods_being_replaced_count_while_they_still_serve():
     assert table(*late, back(9, "shop/web"), replaced(9, "shop/web-2"), below(20, "shop/web", 2, 3), ended(30)) == [
         "shop/web 2 of 3 for 10"
     ]
+
+
+def test_a_replaced_pod_still_counts_if_it_is_gone_before_its_deployment_reports_the_replacement():
+    events = [
+        started(0),
+        watched(0),
+        event(1, "availability.moving", pod="shop/web-1", deployment="shop/web"),
+        below(1, "shop/web", 0, 1),
+        event(5, "availability.moved", pod="shop/web-1", replaced=True),
+        event(6, "availability.moved", pod="shop/web-1"),
+        back(9, "shop/web"),
+        ended(10),
+    ]
+
+    assert table(*events) == []
