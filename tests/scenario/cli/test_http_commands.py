@@ -25,8 +25,8 @@ from orchestrator.engine.journal import Journal, read
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import Interrupted, Locked, Refused
 from orchestrator.features import permissions
-from orchestrator.kube.lease import NAME
 from orchestrator.kube.model import Node
+from orchestrator.kube.permissions import RUN_LOCK_NAME
 from orchestrator.maintenance.drain import plan as planners
 from orchestrator.operations import App
 from tests.fakes import steps, wire
@@ -598,14 +598,14 @@ def test_a_run_is_resumed_with_its_original_kubeconfig_if_no_other_is_given(run,
 def test_the_lock_check_is_retried_if_an_api_server_hangs_up(cluster, tmp_path):
     """As while one of several restarts, behind a load balancer."""
     api = cluster()
-    api.on("GET", f"{LEASES}/{NAME}", HangUp(), HangUp(), said(404, "there is none"))
+    api.on("GET", f"{LEASES}/{RUN_LOCK_NAME}", HangUp(), HangUp(), said(404, "there is none"))
     sink = Recorder()
     app = App(ConnectionSettings(str(api.kubeconfig(tmp_path))), sink)
 
     app.check_not_locked()
 
     assert [event.name for event in sink.events] == ["retry.scheduled"] * 2
-    assert len([each for each in api.requests if each.path == f"{LEASES}/{NAME}"]) == 3
+    assert len([each for each in api.requests if each.path == f"{LEASES}/{RUN_LOCK_NAME}"]) == 3
 
 
 @pytest.mark.parametrize(

@@ -73,7 +73,7 @@ def test_a_server_that_refuses_connections_is_waited_for(server, reader, clock):
 
 
 @pytest.mark.parametrize(
-    ("answer", "least_s"),
+    ("answer", "min_s"),
     [(said(429, "busy", Retry_After=7), 7.0), (said(503, "starting", Retry_After=3), 3.0)],
     ids=["429", "503"],
 )
