@@ -21,7 +21,7 @@ import typer
 from orchestrator import suggest
 from orchestrator.cli import command_line
 from orchestrator.cli.context import application
-from orchestrator.cli.fleet import FleetFlags, load_fleet
+from orchestrator.cli.fleet import FleetFlags, read_fleet_with_defaults
 from orchestrator.cli.options import Common, complete_runs
 from orchestrator.cli.output import show, warn
 from orchestrator.cli.run_selection import resolve_last
@@ -255,7 +255,8 @@ def _clusters_in_fleet_file(key: str, common: Common) -> list[FleetCluster]:
         return []
     if kubeconfig := typed.value_of("--kubeconfig"):
         common = replace(common, kubeconfig=common.kubeconfig or Path(kubeconfig))
-    return list(load_fleet(Path(typed.value_of("--fleet")), replace(common, context=None)).clusters.values())
+    fleet = read_fleet_with_defaults(Path(typed.value_of("--fleet")), common)
+    return list(fleet.clusters.values())
 
 
 def _has_left_fleet(app: App, key: str, common: Common) -> bool:

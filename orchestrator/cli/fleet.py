@@ -85,10 +85,15 @@ class FleetFlags:
 
 
 def load_fleet(path: Path, common: Common) -> Fleet:
+    """Read the file that `--fleet` names. It selects the clusters, so `--context` is refused."""
+    refuse_with_fleet("--context")
+    return read_fleet_with_defaults(path, common)
+
+
+def read_fleet_with_defaults(path: Path, common: Common) -> Fleet:
     """Read a fleet file. `--kubeconfig`, `--config` and `--window` apply to the clusters that do not set their own."""
     from orchestrator.maintenance.fleet.file import read_fleet  # noqa: PLC0415  slow to import
 
-    refuse_with_fleet("--context")
     fleet = read_fleet(path)
     return replace(fleet, clusters={name: _with_defaults(each, common) for name, each in fleet.clusters.items()})
 

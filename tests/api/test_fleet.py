@@ -285,7 +285,9 @@ def test_job_gets_the_local_settings_through_a_secret(with_settings, fleet, pods
 
 
 def test_quiet_rollout_does_not_warn_about_the_settings_of_its_jobs(with_settings, fleet):
-    assert fleet(*with_settings, "--quiet").stderr == ""
+    lines = fleet(*with_settings, "--quiet").stderr.splitlines()
+
+    assert [line for line in lines if "waiting for the pod" not in line] == []  # its volume may not be bound yet
 
 
 def test_without_access_to_secrets_the_job_gets_all_settings_but_the_hooks(
