@@ -71,7 +71,7 @@ class FailingSession(Session):
         super().__init__(kubeconfig.choose(None, None), clock)
         self._error = error
 
-    def _connected(self, identity):
+    def _client_for(self, identity):
         def call_api(*request, _request_timeout):
             raise self._error(_request_timeout[1])
 

@@ -101,7 +101,7 @@ def test_playbook_stays_open_while_its_command_cannot_be_undone(cli, kind):
 
 
 def test_member_replacement_that_cannot_be_undone_cannot_be_abandoned(cli):
-    member = {"data": "/var/lib/etcd", "member": "node-1", "peers": (), "others": (), "": ()}
+    member = {"data": "/var/lib/etcd", "member": "node-1", "peers": (), "others": (), "old_ids": ()}
     steps = (
         members.StopMember.Params(names=("etcd",), **member),
         members.StartMember.Params(names=("etcd",), aside="", **member),
