@@ -46,7 +46,7 @@ from orchestrator.transport.pool import HostPool
 from orchestrator.transport.secrets import Secrets
 
 places = [SshLocation(f"h{{n}}", "") for n in range(int(sys.argv[2]))]
-with HostPool(SshConfig(Path(sys.argv[1]), None), Secrets(), SystemClock(), patience_s=10.0) as pool:
+with HostPool(SshConfig(Path(sys.argv[1]), None), Secrets(), SystemClock(), retry_timeout_s=10.0) as pool:
     done = attempt_all(places, lambda p: pool.host(p).run({COMMAND!r}, timeout_s=60, sudo=False), at_once={FORKS})
 for outcome in done:
     print(outcome.item.alias, outcome.value.text if outcome.value else outcome.error)
