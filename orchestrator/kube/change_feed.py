@@ -63,10 +63,10 @@ class ChangeFeed(Generic[T]):
             self._changes = {}
             return changes, self.version
 
-    def catch_up(self, read_version: Callable[[], str], patience_s: float) -> bool:
+    def catch_up(self, read_version: Callable[[], str], wait_limit_s: float) -> bool:
         """Return True once every change from before this call has arrived; False if that cannot be proven.
 
-        `read_version` returns the resource version of a consistent list. No further watch starts after `patience_s`.
+        `read_version` returns the resource version of a consistent list. No further watch starts after `wait_limit_s`.
         """
         reached = False
         with self._closing_on_failure():
@@ -74,7 +74,7 @@ class ChangeFeed(Generic[T]):
             target = int(read_version())
             if target < version_before:  # etcd was restored
                 self.close()
-            self._wait_for_version(target, deadline=self._clock.now() + patience_s)
+            self._wait_for_version(target, deadline=self._clock.now() + wait_limit_s)
             reached = self.version >= target
         if not reached:
             return False

@@ -144,7 +144,7 @@ class ClusterView:
                 return
             sync_tick = next(self._ticks)
             # Waiting longer than a list takes would not pay off.
-            if state.feed.catch_up(lambda: self._lister.current_version(resource), patience_s=state.list_s):
+            if state.feed.catch_up(lambda: self._lister.current_version(resource), wait_limit_s=state.list_s):
                 state.synced_at = sync_tick
                 state.watch_failures = 0
             elif not state.feed.closed:  # the watch works, but did not reach the version in time
