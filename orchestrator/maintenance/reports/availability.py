@@ -196,8 +196,7 @@ class _MovingPods:
             case {"event": "availability.moved", "pod": pod}:
                 if event.get("replaced") and self._deployment_of.get(pod) in self._below_events:
                     self._awaiting_count.add(pod)  # keep counting it until the Deployment reports the replacement
-                elif pod not in self._awaiting_count:
-                    return self._deployment_of.pop(pod, "")
+                return "" if pod in self._awaiting_count else self._deployment_of.pop(pod, "")
             case {"event": "availability.below", "kind": "Deployment", "name": str(deployment)}:
                 previous = self._below_events.get(deployment)
                 replaced = self._pods_awaiting_count(deployment)
