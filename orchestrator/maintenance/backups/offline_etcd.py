@@ -1,7 +1,7 @@
 """Read etcd's status over SSH when the API server is down.
 
 `cluster.topology` finds the hosts. This module adds the hosts from snapshot records: the JSON files that are stored
-next to snapshots. A host is "named" if the user has passed it to --via, and "foreign" if it has another cluster's CA.
+next to snapshots.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
+from enum import Enum, auto
 from functools import cache
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -35,10 +36,13 @@ _LOOPBACK = re.compile(r"127\.|localhost$|::1$|0\.0\.0\.0$|::$")
 
 
 def read_status(app: Connection, repository: Repository, named: Sequence[str], say: Callable[[str], None]) -> Etcd:
-    """Read etcd's status. Use only the hosts if the API server does not respond, or if `named` lists hosts."""
+    """Read etcd's status. Use only SSH if the API server does not respond, or if the user has `named` --via hosts."""
     if named:
-        why = ApiError("not using the API server", remedy="omit --via")
-        return _read_from_hosts(topology.only_named(app, why, named), record=None, reason=str(why), say=say)
+        reason = "not using the API server"
+        # `only_named` sets up an offline session, in which every API request raises this error.
+        error_for_api_requests = ApiError(reason, remedy="omit --via")
+        cluster = topology.only_named(app, error_for_api_requests, named)
+        return _read_from_hosts(cluster, record=None, reason=reason, say=say)
     try:
         return etcd_status.survey(app)
     except ApiError as err:
@@ -81,15 +85,14 @@ def _read_from_hosts(cluster: Topology, record: Record | None, reason: str, say:
     """Read etcd's status over SSH. `record` is the newest snapshot's, and `reason` says why the API is not used."""
     app = cluster.app
     all_hosts = list(cluster.hosts)
-    control_planes = [host.name for host in cluster.control_planes]
-    names = control_planes if _knows_roles(cluster) else all_hosts
-    say(f"{reason}; using the control plane nodes from {cluster.source}: {', '.join(names)}")
+    hosts_to_query = [host.name for host in cluster.control_planes] if _knows_roles(cluster) else all_hosts
+    say(f"{reason}; using the control plane nodes from {cluster.source}: {', '.join(hosts_to_query)}")
     app.machines.add_nodes(list(topology.known_hosts(app).values()))  # a backup destination may be on any of them
     cluster.connect()
 
-    etcd = _query_hosts(cluster, names, record)
+    etcd = _query_hosts(cluster, hosts_to_query, record)
     found_etcd = any(_has_member(host) or host.external for host in etcd.hosts.values())
-    has_unqueried_hosts = len(names) < len(all_hosts)
+    has_unqueried_hosts = len(hosts_to_query) < len(all_hosts)
     if etcd.hosts and not found_etcd and has_unqueried_hosts:
         etcd = _query_hosts(cluster, all_hosts, record)  # etcd may run on a worker node
 
@@ -97,12 +100,20 @@ def _read_from_hosts(cluster: Topology, record: Record | None, reason: str, say:
     for name, host in etcd.hosts.items():
         if host.is_foreign(known_cas):
             say(f"{name}: its CA has changed: is this a different cluster, or was the CA replaced?")
-    without_workers = {
+    return _without_workers(etcd, cluster)
+
+
+def _without_workers(etcd: Etcd, cluster: Topology) -> Etcd:
+    """Drop the hosts that were only queried in search of etcd."""
+    control_planes = {host.name for host in cluster.control_planes}
+    remaining = {
         name: host
         for name, host in etcd.hosts.items()
         if _has_member(host) or _has_api_server(host) or name in control_planes
     }
-    return replace(etcd, hosts=without_workers or etcd.hosts)
+    if not remaining:  # a status without hosts would mean that none has responded
+        return etcd
+    return replace(etcd, hosts=remaining)
 
 
 def _has_member(host: EtcdHost) -> bool:
@@ -114,26 +125,29 @@ def _has_api_server(host: EtcdHost) -> bool:
 
 
 def _knows_roles(cluster: Topology) -> bool:
-    """Return whether any source other than --via says which hosts are control plane nodes."""
-    named = {host.name for host in cluster.via_hosts}
-    if any(host.name not in named for host in cluster.control_planes):
-        return True
-    return any(node.control_plane for node in cluster.nodes)
+    """Return whether any host is known to be a control plane node.
+
+    `cluster.control_planes` assumes that every --via host is one, so those only count if their Node says so.
+    """
+    assumed = {host.name for host in cluster.via_hosts}
+    confirmed = {host.name for host in cluster.control_planes} - assumed
+    confirmed |= {node.name for node in cluster.nodes if node.control_plane}
+    return bool(confirmed)
 
 
 def _query_hosts(cluster: Topology, names: Sequence[str], record: Record | None) -> Etcd:
-    """Query these hosts. One that has joined another cluster counts as unreachable, unless the user named it."""
+    """Query these hosts. One that has joined another cluster counts as unreachable, unless it is a --via host."""
     app = cluster.app
     hosts, unreached = etcd_status.read_hosts(app.reader, names, all_may_be_off=True)
-    only_named_hosts = cluster.source == topology.NAMED
-    if not only_named_hosts:
+    only_via_hosts = cluster.source == topology.NAMED
+    if not only_via_hosts:
         hosts, unreached = etcd_status.add_service_hosts(cluster, hosts, unreached)
     known_cas = _known_cas(app, record)
-    named = {host.name for host in cluster.via_hosts}
+    via_hosts = {host.name for host in cluster.via_hosts}
     # If no host has a known CA, the cluster's CA may have been replaced, so all hosts are kept.
     if any(host.ca_sha256 in known_cas for host in hosts.values()):
         for name, host in list(hosts.items()):
-            if name not in named and host.is_foreign(known_cas):
+            if name not in via_hosts and host.is_foreign(known_cas):
                 del hosts[name]
                 unreached[name] = f"{name}: it now belongs to a different cluster (its CA has changed)"
     cluster_name = record.cluster if record else ""
@@ -168,37 +182,57 @@ def ensure_address_known(
         if node not in service_hosts:
             raise
     except (ApiUnreachable, ApiUnauthorized) as err:
-        cluster = topology.only_named(app, err, [node])
-        usable_record = record if record and not _is_from_other_cluster(app, record) else None
-        if match := _find_address(app, node, usable_record):
-            host, source = match
-        elif chosen:
-            (host,) = cluster.via_hosts
-            source = "its name"
-        else:
-            err.remedy += "\nor pass --via HOST with a control plane node, or --here to use this machine"
-            raise
-        say(f"{_describe_api_error(err)}: the address of {node} comes from {source}")
-        app.machines.add_nodes([host])
-        _refuse_foreign(cluster, node, _known_cas(app, usable_record), say)
+        _add_address_offline(app, node, record, say, err, from_via=chosen)
 
 
-def _is_from_other_cluster(app: Connection, record: Record) -> bool:
-    """Return whether a snapshot is known to come from another cluster. That requires both CAs to be known."""
-    can_compare_cas = bool(app.session.ca_sha256 and record.ca_sha256)
-    return can_compare_cas and not records_of_this_cluster(app, [record])
-
-
-def _find_address(app: Connection, node: str, record: Record | None) -> tuple[Node, str] | None:
-    """Look up a node on this machine and in the record. Return it with a description of where it was found."""
+def _add_address_offline(
+    app: Connection,
+    node: str,
+    record: Record | None,
+    say: Callable[[str], None],
+    api_error: ApiError,
+    *,
+    from_via: bool,
+) -> None:
+    """Take the node's address from the locally saved hosts, earlier runs or the record; or else raise `api_error`."""
+    cluster = topology.only_named(app, api_error, [node])
     recorded_hosts = None
     if record:
-        is_from_this_cluster = bool(records_of_this_cluster(app, [record]))
-        recorded_hosts = replace(hosts_of_record(app, record), certain=is_from_this_cluster)
-    return topology.find_host(app, node, recorded_hosts)
+        origin = _record_origin(app, record)
+        if origin is _Origin.OTHER_CLUSTER:
+            record = None  # neither its addresses nor its CA apply
+        else:
+            recorded_hosts = replace(hosts_of_record(app, record), certain=origin is _Origin.THIS_CLUSTER)
+
+    if match := topology.find_host(app, node, recorded_hosts):
+        host, source = match
+    elif from_via:
+        (host,) = cluster.via_hosts
+        source = "its name"
+    else:
+        api_error.remedy += "\nor pass --via HOST with a control plane node, or --here to use this machine"
+        raise api_error
+    say(f"{_describe_api_error(api_error)}: the address of {node} comes from {source}")
+    app.machines.add_nodes([host])
+    _refuse_other_cluster(cluster, node, _known_cas(app, record), say)
 
 
-def _refuse_foreign(cluster: Topology, node: str, known_cas: Collection[str], say: Callable[[str], None]) -> None:
+class _Origin(Enum):
+    """Where a snapshot was taken."""
+
+    THIS_CLUSTER = auto()
+    OTHER_CLUSTER = auto()
+    UNKNOWN = auto()
+
+
+def _record_origin(app: Connection, record: Record) -> _Origin:
+    if records_of_this_cluster(app, [record]):
+        return _Origin.THIS_CLUSTER
+    both_cas_are_known = bool(app.session.ca_sha256 and record.ca_sha256)
+    return _Origin.OTHER_CLUSTER if both_cas_are_known else _Origin.UNKNOWN
+
+
+def _refuse_other_cluster(cluster: Topology, node: str, known_cas: Collection[str], say: Callable[[str], None]) -> None:
     """Raise if the host has none of these CAs. Warn if the CAs cannot be compared."""
     ca_file = f"{cluster.layout(node).pki}/ca.crt"
     result = cluster.app.host(node).run(["sha256sum", ca_file], timeout_s=30.0, repeatable=True)
@@ -243,7 +277,8 @@ def _node_of_member(member: Peer, address: str, record: Record, known: Mapping[s
     node = known.get(member.name)
     if node and node.internal_ip == address:
         return node
-    # kubeadm names members after their nodes. Then a node with another name has only inherited the address.
+    # If members are named after nodes, as with kubeadm, a differently named node at this address is another machine
+    # that reuses the IP.
     members_have_node_names = any(peer.name == record.node for peer in record.members)
     by_address = {host.internal_ip or destination_of(host): host for host in known.values()}
     if address in by_address and not members_have_node_names:
@@ -263,8 +298,12 @@ def _newest_record(app: Connection, repository: Repository, say: Callable[[str],
     catalogues, failed = repository.catalogues()
     for url, err in failed:
         say(f"cannot read {url}: {err}")
-    records = [copy.record for copy in all_copies(catalogues) if _recorded_nodes(copy.record, known={})]
+    records = [copy.record for copy in all_copies(catalogues) if _lists_hosts(copy.record)]
     return max(records_of_this_cluster(app, records), key=lambda record: record.at, default=None)
+
+
+def _lists_hosts(record: Record) -> bool:
+    return bool(_recorded_nodes(record, known={}))
 
 
 def records_of_this_cluster(app: Connection, records: Iterable[Record]) -> list[Record]:

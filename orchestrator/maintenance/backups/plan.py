@@ -33,8 +33,8 @@ class BackupRequest:
     """The options of `etcd backup`, and the facts that its plan needs: `command.prepare` fills these in."""
 
     name: str = ""  # the name of the plan
-    node: str = ""  # where the snapshot is taken; "" for a healthy follower
-    destinations: tuple[str, ...] = ()  # none for this user's directory
+    node: str = ""  # where the snapshot is taken; empty: choose a healthy follower
+    destinations: tuple[str, ...] = ()  # empty: use the default directory
     reason: str = "manual"  # one of `backup_store.records.REASONS`
     recipients: tuple[str, ...] = ()  # age public keys; none for no encryption
     level: int | None = 3  # the compression level of zstd; None for no compression
@@ -56,71 +56,75 @@ class BackupRequest:
 
 
 def backup(request: BackupRequest) -> Plan:
+    build = PlanBuilder(plan=request.name)
+    build.wave([*_clean_up_failed_runs(build, request), *_backup_steps(build, request)])
+    return build.plan(KIND, f"back up etcd from {request.node}")
+
+
+def _clean_up_failed_runs(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[Any]]:
+    if request.superseded:
+        yield build.step(request.node, steps.SupersedeBackups.Params(plans=request.superseded), FILE_S)
+    for node, failed_plan in request.leftovers_on_hosts:
+        params = TidyHost.Params(plan=failed_plan)
+        step = build.step(node, params, FILE_S, mark=f"/{failed_plan}")
+        yield replace(step, params=params)  # the builder has overwritten `plan` with the name of the new plan
+
+
+def _backup_steps(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[Any]]:
     staged_snapshot = f"staging/{request.name}.db"
     staged_recovery_set = f"staging/{request.name}.recovery.tar" if request.recovery else ""
     lock_params: dict[str, Any] = {"without_api": True, "lock_node": request.lock_node} if request.lock_node else {}
-    build = PlanBuilder(plan=request.name)
+    on_snapshot_node = partial(build.step, request.node)
 
-    def in_order() -> Iterator[Step[Any]]:
-        step = partial(build.step, request.node)
-        if request.superseded:
-            yield step(steps.SupersedeBackups.Params(plans=request.superseded), FILE_S)
-        for node, plan in request.leftovers_on_hosts:
-            # The builder fills in this plan's name, but the files to delete belong to the failed plan.
-            tidy = build.step(node, TidyHost.Params(), FILE_S, mark=f"/{plan}")
-            yield replace(tidy, params=TidyHost.Params(plan=plan))
-        snapshot = TakeSnapshot.Params(
-            file=staged_snapshot,
-            reason=request.reason,
-            hosts=request.hosts,
-            control_planes=request.api_server_hosts,
-            **lock_params,
+    snapshot = TakeSnapshot.Params(
+        file=staged_snapshot,
+        reason=request.reason,
+        hosts=request.hosts,
+        control_planes=request.api_server_hosts,
+        **lock_params,
+    )
+    yield on_snapshot_node(snapshot, SNAPSHOT_S)
+    if request.drill:
+        yield on_snapshot_node(DrillSnapshot.Params(file=staged_snapshot), DRILL_S)
+    if request.recovery:
+        collect = steps.CollectRecoverySet.Params(
+            file=staged_recovery_set, recipients=request.recipients, snapshot=staged_snapshot, **lock_params
         )
-        yield step(snapshot, SNAPSHOT_S)
-        if request.drill:
-            yield step(DrillSnapshot.Params(file=staged_snapshot), DRILL_S)
-        if request.recovery:
-            collect = steps.StoreRecoverySet.Params(
-                file=staged_recovery_set, recipients=request.recipients, snapshot=staged_snapshot, **lock_params
-            )
-            yield build.step(request.recovery_node or request.node, collect, RECOVERY_S)
-        store = steps.StoreSnapshot.Params(
-            recipients=request.recipients,
-            level=request.level,
-            pin=request.pin,
-            vanished_directories=request.vanished_directories,
+        yield build.step(request.recovery_node or request.node, collect, RECOVERY_S)
+
+    store = steps.StoreSnapshot.Params(
+        recipients=request.recipients,
+        level=request.level,
+        pin=request.pin,
+        vanished_directories=request.vanished_directories,
+        file=staged_snapshot,
+        recovery=staged_recovery_set,
+        destinations=request.destinations,
+    )
+    yield on_snapshot_node(store, STORE_S)
+    if request.keep:
+        retention = steps.ApplyRetention.Params(
+            keep=request.keep,
+            unfinished=request.unfinished,
             file=staged_snapshot,
             recovery=staged_recovery_set,
             destinations=request.destinations,
         )
-        yield step(store, STORE_S)
-        if request.keep:
-            yield step(
-                steps.ApplyRetention.Params(
-                    keep=request.keep,
-                    unfinished=request.unfinished,
-                    file=staged_snapshot,
-                    recovery=staged_recovery_set,
-                    destinations=request.destinations,
-                ),
-                FILE_S,
-            )
-        yield step(steps.UnstageFiles.Params(), FILE_S)
-        yield step(TidyHost.Params(), FILE_S)
-        # An incomplete recovery set or a failed drill only fails the run here, so that the snapshot is still stored.
-        if request.recovery:
-            yield step(steps.CheckComplete.Params(file=staged_recovery_set), FILE_S)
-        if request.drill:
-            yield step(steps.CheckComplete.Params(file=staged_snapshot), FILE_S, mark="/drill")
+        yield on_snapshot_node(retention, FILE_S)
+    yield on_snapshot_node(steps.UnstageFiles.Params(), FILE_S)
+    yield on_snapshot_node(TidyHost.Params(), FILE_S)
 
-    build.wave(in_order())
-    return build.plan(KIND, f"back up etcd from {request.node}")
+    # An incomplete recovery set or a failed drill only fails the run here, so that the snapshot is still stored.
+    if request.recovery:
+        yield on_snapshot_node(steps.CheckComplete.Params(file=staged_recovery_set), FILE_S)
+    if request.drill:
+        yield on_snapshot_node(steps.CheckComplete.Params(file=staged_snapshot), FILE_S, mark="/drill")
 
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Plan the cleanup of a backup's temporary files. Stored snapshots stay."""
-    lock = next((s.params.lock_node for s in plan.steps_of(TakeSnapshot.Params)), "")
-    build = PlanBuilder(of_run=run, without_api=bool(lock), lock_node=lock)
+    lock_node = next((s.params.lock_node for s in plan.steps_of(TakeSnapshot.Params)), "")
+    build = PlanBuilder(of_run=run, without_api=bool(lock_node), lock_node=lock_node)
     cleanup_steps: list[Step[Any]] = [*plan.steps_of(steps.UnstageFiles.Params), *plan.steps_of(TidyHost.Params)]
     if history.has_started and cleanup_steps:
         build.wave([build.step(step.node, step.params, step.timeout_s) for step in cleanup_steps])

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import io
 import json
+import posixpath
 import tarfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -99,17 +100,8 @@ def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
     texts = _decode_config_files(files)
     optional = recovery_set.optional_files(texts, files)
     missing = recovery_set.missing_files(texts, files)
-    if required := [path for path in missing if path not in optional]:
-        # The ConfigMaps come from the API, and the rest from the disk. Source: `collect_recovery_set.sh`.
-        remedies = (
-            [f"check that the API server responds, or install kubectl on {node}"] if CONFIGMAPS in required else []
-        )
-        if set(required) - {CONFIGMAPS}:
-            remedies.append(f"find out why these files are missing on {node}")
-        raise BackupError(
-            f"the recovery set of {node} lacks files that a rebuild needs: {', '.join(required)}",
-            remedy=f"{'; '.join(remedies)}; or skip the set with --no-recovery-set",
-        )
+    if missing_required := [path for path in missing if path not in optional]:
+        raise _incomplete_error(node, missing_required)
     by_hand = "`etcd restore --onto` cannot use its recovery set, so you would have to rebuild manually"
     if missing:  # only optional files
         return (f"{node} has no {', '.join(missing)}: {by_hand}; back up the missing files separately",)
@@ -121,6 +113,19 @@ def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
         err.remedy = f"fix that on {node}, or skip the set with --no-recovery-set"
         raise
     return recovery_set.rebuild_warnings(info, texts)
+
+
+def _incomplete_error(node: str, missing: list[str]) -> BackupError:
+    # The ConfigMaps come from the API, and the rest from the disk. Source: `collect_recovery_set.sh`.
+    remedies = []
+    if CONFIGMAPS in missing:
+        remedies.append(f"check that the API server responds, or install kubectl on {node}")
+    if any(path != CONFIGMAPS for path in missing):
+        remedies.append(f"find out why these files are missing on {node}")
+    return BackupError(
+        f"the recovery set of {node} lacks files that a rebuild needs: {', '.join(missing)}",
+        remedy=f"{'; '.join(remedies)}; or skip the set with --no-recovery-set",
+    )
 
 
 @contextlib.contextmanager
@@ -167,7 +172,10 @@ def _path_in_set(name: str) -> str:
 
 
 def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMember], aside: str) -> bytes:
-    """Pack the files of one control plane node as a tar archive. Its static pods go into the directory `aside`."""
+    """Pack the files of one control plane node as a tar archive.
+
+    Its manifests go into the directory `aside`, so that the kubelet does not start them before etcd's data is there.
+    """
     members = tuple(members)
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
@@ -176,13 +184,12 @@ def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMem
             is_recreated_by_kubeadm = path in PER_NODE_CERTIFICATES or _is_kubeconfig(path)
             if not is_host_file or is_recreated_by_kubeadm:
                 continue
-            target = path
-            if path.startswith(MANIFESTS) or path in source.info.kubelet_files:
-                text = recovery_set.file_for_node(path, file.content.decode(), source.info, node, members)
-                file = replace(file, content=text.encode())  # noqa: PLW2901
-            if path.startswith(MANIFESTS):
-                target = f"{aside}/{path.rpartition('/')[2]}"
-            _add(tar, f"{HOST}{target}", file)
+            is_manifest = path.startswith(MANIFESTS)
+            target = f"{aside}/{posixpath.basename(path)}" if is_manifest else path
+            content = file.content
+            if is_manifest or path in source.info.kubelet_files:
+                content = recovery_set.file_for_node(path, content.decode(), source.info, node, members).encode()
+            _add(tar, f"{HOST}{target}", replace(file, content=content))
         if tool := source.info.restore_tool:
             _add(tar, ETCDUTL_PATH, replace(source.files[tool], mode=0o700, uid=0, gid=0))
         _add(tar, CONFIGURATION, ArchivedFile(recovery_set.init_configuration(source.info, node).encode()))
@@ -191,7 +198,7 @@ def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMem
 
 def _is_kubeconfig(path: str) -> bool:
     """Check for a kubeadm kubeconfig. It contains a node's own, expiring certificate, so kubeadm creates a new one."""
-    return path.startswith("/etc/kubernetes/") and path.endswith(".conf") and path.count("/") == 3
+    return posixpath.dirname(path) == "/etc/kubernetes" and path.endswith(".conf")
 
 
 def _add(tar: tarfile.TarFile, name: str, file: ArchivedFile) -> None:

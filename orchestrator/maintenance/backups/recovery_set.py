@@ -76,10 +76,6 @@ KUBELET = (
 
 #: Flags whose file the API server needs to start, or to read what is stored.
 _REQUIRED_FILE_FLAG = re.compile(r"(-config|-config-file|-policy-file|-auth-file|-provider-config)$")
-#: Characters that sed(1) needs escaped.
-_SED_SPECIAL = re.compile(r"[\\.*\[\]^$#&]")
-#: A sed(1) group that matches what may follow a directory's path in YAML or JSON.
-_PATH_END = r"""\([]/"', }]\|$\)"""
 _NODE_NAME_FLAG = re.compile(r"(?P<flag>--(?:name|hostname-override|provider-id)[= ])(?P<value>[^\s\"]+)")
 _DUAL_STACK_NODE_IP = re.compile(r"--node-ip[= ][^\s\"]+,")
 _INITIAL_CLUSTER_FLAG = re.compile(r"(?P<flag>--initial-cluster=)([^\s\"]+)")
@@ -136,17 +132,23 @@ def kubelet_files(layout: HostLayout) -> tuple[str, ...]:
 
 def why_not_rebuildable(text_by_path: Mapping[str, str]) -> str:
     """Return how the set's node differs from those that a rebuild can create, as a phrase after its name, or ""."""
-    pki = layout_of(text_by_path).pki
+    host_pki = layout_of(text_by_path).pki
     etcd = _manifests(text_by_path).get("etcd")
-    # Both the host and kubeadm's configuration must use the default directory.
-    if pki == PKI and CONFIGMAPS in text_by_path:
-        pki = _cluster_configuration(text_by_path[CONFIGMAPS]).certificates_dir
-    # Kubespray and minikube also bring their own kubelet unit, and names in /etc/hosts. A fresh machine has neither.
-    if pki != PKI:
-        return f"has its certificates in {pki}"
+    # Another certificate directory indicates Kubespray or minikube. Those also need their own kubelet unit and names
+    # in /etc/hosts, which a fresh machine lacks.
+    if host_pki != PKI:
+        return f"has its certificates in {host_pki}"
+    configured_pki = _configured_pki(text_by_path)
+    if configured_pki != PKI:
+        return f"has its certificates in {configured_pki}"
     if etcd and (etcd.flag("wal-dir") or re.search(r"runAsUser: *[1-9]", etcd.text)):
         return "has a separate WAL directory for etcd, or does not run etcd as root"
     return ""
+
+
+def _configured_pki(text_by_path: Mapping[str, str]) -> str:
+    """Return `certificatesDir` of kubeadm's configuration, or its default."""
+    return _cluster_configuration(text_by_path[CONFIGMAPS]).certificates_dir if CONFIGMAPS in text_by_path else PKI
 
 
 def parse_set(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) -> RecoverySetInfo:
@@ -166,8 +168,8 @@ def parse_set(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) ->
     etcd = manifests["etcd"]
     server = manifests["kube-apiserver"]
     configuration = _cluster_configuration(text_by_path[CONFIGMAPS])
-    settings = kubelet_files(layout_of(text_by_path))
-    kubelet = "\n".join(text_by_path.get(path, "") for path in settings)
+    kubelet_paths = kubelet_files(layout_of(text_by_path))
+    kubelet_settings = "\n".join(text_by_path.get(path, "") for path in kubelet_paths)
     return RecoverySetInfo(
         node=etcd.flag("name"),
         address=server.flag("advertise-address"),
@@ -176,11 +178,11 @@ def parse_set(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) ->
         configuration=configuration.text,
         api_version=configuration.api_version,
         port=str(api_port(server.flags)),
-        runtime=_first_match(_RUNTIME_ENDPOINT, kubelet),
-        provider=_first_match(_PROVIDER_ID_FLAG, kubelet),
-        hostname_override="--hostname-override" in kubelet,
+        runtime=_first_match(_RUNTIME_ENDPOINT, kubelet_settings),
+        provider=_first_match(_PROVIDER_ID_FLAG, kubelet_settings),
+        hostname_override="--hostname-override" in kubelet_settings,
         restore_tool=_restore_tool(etcd, paths_in_set),
-        kubelet_files=settings,
+        kubelet_files=kubelet_paths,
         kubelet_config=layout_of(text_by_path).kubelet_config,
     )
 
@@ -228,17 +230,20 @@ def kms_socket_script(text: str) -> str:
 
     If the host's /run/kms is mounted at /kms, `unix:///kms/a.sock` becomes `unix:///run/kms/a.sock`.
     """
+    slashes = "//*"  # one or more
+    path_end = r"""\([]/"', }]\|$\)"""  # group 1: what may follow a directory's path in YAML or JSON
     # Replaced sockets are written as `unix:@` until the end, so that a later line cannot replace them again.
     lines = []
     for container_path, host_path in Manifest("kube-apiserver", text).mounts:
-        pattern = f"unix://*{_escape_for_sed(container_path)}{_PATH_END}"
-        replacement = f"unix:@{_escape_for_sed(host_path)}\\1"  # the group is `_PATH_END`
-        lines.append(f"s#{pattern}#{replacement}#g")
+        pattern = f"unix:{slashes}{_escape_for_sed(container_path)}{path_end}"
+        replacement = f"unix:@{_escape_for_sed(host_path)}\\1"
+        lines.append(f"s#{pattern}#{replacement}#g")  # s#unix://*/kms\(…\)#unix:@/run/kms\1#g
     return "".join(f"{line}\n" for line in [*lines, "s#unix:@#unix://#g"])
 
 
 def _escape_for_sed(path: str) -> str:
-    return _SED_SPECIAL.sub(r"\\\g<0>", path)
+    special_character = r"[\\.*\[\]^$#&]"
+    return re.sub(special_character, r"\\\g<0>", path)
 
 
 def optional_files(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) -> frozenset[str]:

@@ -91,10 +91,12 @@ class Repository:
         trailer: bool = True,
     ) -> None:
         self._app = app
-        self._node = node  # the node that the literal `node` in a destination `node:/DIR` stands for
+        self._snapshot_node = node  # the destination `node:/DIR` is a directory on it
         self.identities = tuple(identities)  # the key files that decrypt snapshots
         self.trailer = trailer  # False to read a copy of `member/snap/db`, which has no checksum at its end
-        self.urls = tuple(dict.fromkeys(parse_destination(d).url for d in destinations)) or (str(default_directory()),)
+        urls = [parse_destination(destination).url for destination in destinations]
+        unique_urls = tuple(dict.fromkeys(urls))
+        self.urls = unique_urls or (str(default_directory()),)
 
     def store(self, url: str) -> Store:
         return open_store(url, host=self._host)
@@ -102,7 +104,7 @@ class Repository:
     def _host(self, name: str) -> Host:
         if name.startswith("sftp://"):
             return self._app.external_host(name)
-        node = self._node if name == "node" else name
+        node = self._snapshot_node if name == "node" else name
         if not node:
             raise BadUsage('"node:" is valid only in --to of `etcd backup`', remedy="use the node's name: NODE:/DIR")
         ensure_destination_known(self._app, node)
@@ -110,16 +112,16 @@ class Repository:
 
     def catalogues(self, cluster: str = "") -> tuple[tuple[Catalogue, ...], tuple[DestinationFailure, ...]]:
         """Read the snapshots of a cluster, or of all for "". Return what was read, and what could not be."""
-        contents = []
+        catalogues = []
         failed = []
         for url in self.urls:
             try:
-                content = catalogue.read(self.store(url))
-                snapshots = tuple(s for s in content.snapshots if not cluster or s.record.cluster == cluster)
-                contents.append(replace(content, snapshots=snapshots))
+                listing = catalogue.read(self.store(url))
+                snapshots = tuple(s for s in listing.snapshots if not cluster or s.record.cluster == cluster)
+                catalogues.append(replace(listing, snapshots=snapshots))
             except DESTINATION_ERRORS as err:
                 failed.append(DestinationFailure(url, err))
-        return tuple(contents), tuple(failed)
+        return tuple(catalogues), tuple(failed)
 
     def find(self, name: str) -> StoredSnapshot:
         """Find a snapshot by its name, a prefix of its name, or `last` for the newest complete one."""
@@ -127,19 +129,21 @@ class Repository:
 
     def copies(self, name: str) -> FoundCopies:
         """Find all copies of a snapshot, the destinations without one, and those that could not be read."""
-        contents, failed = self.catalogues()
-        copies = _copies_of(contents, self._choose(name, contents, failed).record)
+        catalogues, failed = self.catalogues()
+        copies = _copies_of(catalogues, self._choose(name, catalogues, failed).record)
         urls_with_copy = {s.url for s in copies}
-        return FoundCopies(copies, tuple(c.url for c in contents if c.url not in urls_with_copy), failed)
+        return FoundCopies(copies, tuple(c.url for c in catalogues if c.url not in urls_with_copy), failed)
 
-    def _choose(self, name: str, contents: Sequence[Catalogue], failed: Sequence[DestinationFailure]) -> StoredSnapshot:
+    def _choose(
+        self, name: str, catalogues: Sequence[Catalogue], failed: Sequence[DestinationFailure]
+    ) -> StoredSnapshot:
         if not name:
             raise BadUsage("the snapshot name is empty", remedy=suggest.orchestrator("etcd list"))
-        newest_first = sorted(catalogue.all_copies(contents), key=lambda copy: -copy.record.at)
+        newest_first = sorted(catalogue.all_copies(catalogues), key=lambda copy: -copy.record.at)
         copies = self._matching(name, newest_first)
         names = sorted({copy.record.name for copy in copies})
         if not names:
-            raise self._not_found(name, contents, failed)
+            raise self._not_found(name, catalogues, failed)
         if len(names) > 1:
             raise BadUsage(f"several snapshots begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
         return next((copy for copy in copies if copy.is_complete), copies[0])
@@ -154,10 +158,10 @@ class Repository:
         preferred = [copy for copy in usable if copy.record.reason != "pre-restore"]
         return preferred[:1] or usable[:1]
 
-    def _not_found(self, name: str, contents: Sequence[Catalogue], failed: Sequence[DestinationFailure]) -> BadUsage:
-        known = [copy.record.name for copy in catalogue.all_copies(contents)]
-        for content in contents:
-            known += [file.name for file in content.foreign_snapshots]
+    def _not_found(self, name: str, catalogues: Sequence[Catalogue], failed: Sequence[DestinationFailure]) -> BadUsage:
+        known = [copy.record.name for copy in catalogue.all_copies(catalogues)]
+        for listing in catalogues:
+            known += [file.name for file in listing.foreign_snapshots]
         hint = "pass the destination that has it with --from"
         if known:
             hint = f"did you mean {closest(name, known, min_similarity=0.3) or known[0]}?"
@@ -182,10 +186,10 @@ class Repository:
 
     def rewrite(self, record: Record, **changes: object) -> tuple[tuple[str, ...], tuple[DestinationFailure, ...]]:
         """Change the record of a snapshot everywhere. Return where it is changed, and where that failed."""
-        contents, unread = self.catalogues()
+        catalogues, unread = self.catalogues()
         updated = []
         failed = list(unread)
-        for copy in _copies_of(contents, record):
+        for copy in _copies_of(catalogues, record):
             try:
                 self.rewrite_copy(copy, **changes)
                 updated.append(copy.url)
@@ -214,8 +218,21 @@ class Repository:
             )
 
 
-def _copies_of(contents: Sequence[Catalogue], record: Record) -> tuple[StoredSnapshot, ...]:
-    return tuple(copy for copy in catalogue.all_copies(contents) if copy.is_copy_of(record))
+def ensure_destination_known(app: Connection, node: str) -> None:
+    """Make sure that the node in `NODE:/PATH` can be reached, even if the API server is down or has lost its data."""
+    try:
+        app.host(node)
+    except ApiError as err:
+        # Connect by the node's saved address instead, or else by its name.
+        offline_topology = topology.only_named(app, err, [node])
+        is_unknown_everywhere = isinstance(err, ApiNotFound) and node not in topology.known_hosts(app)
+        if is_unknown_everywhere:
+            raise
+        offline_topology.connect()
+
+
+def _copies_of(catalogues: Sequence[Catalogue], record: Record) -> tuple[StoredSnapshot, ...]:
+    return tuple(copy for copy in catalogue.all_copies(catalogues) if copy.is_copy_of(record))
 
 
 # ---- open a snapshot --------------------------------------------------------------------------------------------
@@ -288,12 +305,14 @@ def _open_stored_file(repository: Repository, url: str, file: str) -> Iterator[V
 
 
 def _fetch_record(store: Store, snapshot: Path) -> None:
-    """Download the record of a downloaded snapshot, if it has one. The record of `x.db` does not apply to `x.db.1`."""
+    """Download the record of a downloaded snapshot, if it has one."""
     record_file = snapshot.with_name(record_name(snapshot.name))
     with contextlib.suppress(StoreError):  # files from other tools have no record
         store.get(record_file.name, record_file, limit_bytes=RECORD_BYTES)
     record = read_record(snapshot)
-    if record and snapshot.name.startswith(f"{record.data.file}."):
+    # A rotated file such as `x.db.1` maps to the same record name as `x.db`, but that record does not describe it.
+    is_rotated_file = record is not None and snapshot.name.startswith(f"{record.data.file}.")
+    if is_rotated_file:
         record_file.unlink()
 
 
@@ -369,15 +388,20 @@ def verify(repository: Repository, name: str) -> VerifiedCopies:
 
     If no copy is intact, raise the first copy's error, with the other errors as notes.
     """
+    if found := _recorded_copies(repository, name):
+        return _verify_copies(repository, found)
+    with open_verified(repository, name) as verified:
+        return VerifiedCopies(verified)
+
+
+def _recorded_copies(repository: Repository, name: str) -> FoundCopies | None:
+    """Return the copies of a snapshot; None unless `name` identifies one in the catalogues."""
+    if "/" in name or Path(name).is_file():
+        return None
     try:
-        is_file = "/" in name or Path(name).is_file()
-        copies = None if is_file else repository.copies(name)
-    except BadUsage:
-        copies = None  # a file from another tool, or an error, which `open_verified` raises again
-    if copies is None:
-        with open_verified(repository, name) as verified:
-            return VerifiedCopies(verified)
-    return _verify_copies(repository, copies)
+        return repository.copies(name)
+    except BadUsage:  # it may be a file from another tool. If not, `open_verified` raises this error again
+        return None
 
 
 def _verify_copies(repository: Repository, found: FoundCopies) -> VerifiedCopies:
@@ -436,7 +460,8 @@ def temp_directory() -> Iterator[Path]:
     with contextlib.ExitStack() as stack:
         with _locked(parent):
             for old in parent.glob(f"{_TEMP_PREFIX}*"):
-                with contextlib.suppress(BlockingIOError), _locked(old, wait=False):
+                # A running command either holds the lock, or has just deleted its directory.
+                with contextlib.suppress(BlockingIOError, FileNotFoundError), _locked(old, wait=False):
                     shutil.rmtree(old, ignore_errors=True)
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=_TEMP_PREFIX, dir=parent)))
             stack.enter_context(_locked(directory))
@@ -452,15 +477,3 @@ def _locked(directory: Path, *, wait: bool = True) -> Iterator[None]:
         yield
     finally:
         os.close(descriptor)
-
-
-def ensure_destination_known(app: Connection, node: str) -> None:
-    """Make sure that the node in `NODE:/PATH` can be reached, even if the API server is down or has lost its data."""
-    try:
-        app.host(node)
-    except ApiError as err:
-        cluster = topology.only_named(app, err, [node])
-        is_unknown_everywhere = isinstance(err, ApiNotFound) and node not in topology.known_hosts(app)
-        if is_unknown_everywhere:
-            raise
-        cluster.connect()

@@ -16,7 +16,8 @@ from orchestrator import __version__
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.kubeadm import CLUSTER, cluster_name
+from orchestrator.cluster.facts.kubeadm import CLUSTER as DEFAULT_CLUSTER_NAME
+from orchestrator.cluster.facts.kubeadm import cluster_name
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.topology import saved_hosts
 from orchestrator.engine.actions import Converge, StepContext, Tools
@@ -42,13 +43,12 @@ DOWNLOAD_S = 1800.0
 STAGING = "staging"
 _ENCRYPTED_SUFFIX = ".zst.age"
 
-# `etcdctl snapshot save` takes one endpoint, and waits forever if it does not respond. It writes FILE.part, syncs it
-# and renames it. etcd sends as fast as the client reads, which slows down all other clients. So if systemd can start
-# etcdctl (SELinux may prevent that for a container's binary), it gets a CPU quota, in slices that are shorter than an
-# API request. systemd-run reports success for a unit that SIGTERM terminated.
-# Source: etcdctl; measured, docs/dev/benchmarks.md; systemd.resource-control(5); systemd 252, `is_clean_exit`.
+#: Runs `etcdctl snapshot save` under systemd-run, with a timeout: etcdctl waits forever for an endpoint that is down.
+#: Source: etcdctl; systemd 252, `is_clean_exit`.
 _SAVE = script(__file__, "save_snapshot.sh")
-#: The CPU quota. Before a restore, etcdctl has no quota, because speed matters more then.
+#: Throttles etcdctl, because etcd sends as fast as the client reads, which slows down all other clients. The script
+#: applies the quota in slices that are shorter than an API request.
+#: Source: measured, docs/dev/benchmarks.md; systemd.resource-control(5).
 _CPU_QUOTA = "10%"
 #: The database may grow while it is copied.
 _SPACE_FACTOR = 1.1
@@ -90,7 +90,10 @@ def encrypted_snapshot(reader: ClusterReader, file: str) -> Path | None:
 
 
 def readable_snapshot(reader: ClusterReader, file: str) -> Path | None:
-    """Return a run's snapshot in plain form. If it is encrypted, only a restore has one, until its run ends."""
+    """Return a run's snapshot in plain form; None if there is none.
+
+    Encryption deletes the plain file, except before a restore, which keeps it in `STAGING` until the run ends.
+    """
     return reader.local_file(file) or reader.local_file(f"{STAGING}/{file}")
 
 
@@ -131,22 +134,21 @@ class TakeSnapshot(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Check whether the snapshot is here, is intact, and has a record."""
-        # A file that this process has verified is not read again, unless it was changed.
         path = reader.local_file(step.params.file)
         if path is None and (encrypted := encrypted_snapshot(reader, step.params.file)):
-            return self.Facts(path=str(encrypted), intact=True)
+            return self.Facts(path=str(encrypted), intact=True, recipients=[])  # already encrypted
         # The snapshot of `etcd backup` is encrypted later, when it is stored.
         precedes_change = step.params.reason.startswith("pre-")
-        recipients = resolve_recipients(self.tools.backup_recipients) if precedes_change else ()
-        intact = (
-            path is not None
-            and read_record(path) is not None
-            and (self._verified.get(path) == _file_version(path) or is_intact(path))
-        )
-        return self.Facts(path=str(path or ""), intact=intact, recipients=list(recipients))
+        pending_recipients = resolve_recipients(self.tools.backup_recipients) if precedes_change else ()
+        intact = path is not None and read_record(path) is not None and self._is_intact(path)
+        return self.Facts(path=str(path or ""), intact=intact, recipients=list(pending_recipients))
+
+    def _is_intact(self, path: Path) -> bool:
+        """Verify the file, unless this process has already done so and the file has not changed since."""
+        return self._verified.get(path) == _file_version(path) or is_intact(path)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        if facts.recipients:
+        if facts.recipients:  # empty once the snapshot is encrypted
             return Needed(f"save and verify a snapshot, {_encrypted_for(facts.recipients)}")
         return Done(f"verified: {facts.path}") if facts.intact else Needed("save and verify a snapshot")
 
@@ -161,35 +163,25 @@ class TakeSnapshot(Converge):
         run.guard()
         name = step.params.file.rpartition("/")[2]
         remote_path = f"{STATE}/{step.params.plan}/{name}"
-        host = writer.host(step.node)
-        timeout_s = step.timeout_s or DOWNLOAD_S
-        etcd = parse_host(step.node, writer.ask(step.node, ETCD_HOST))
-        is_systemd_service = etcd.service is not None
-        if is_systemd_service and "etcdctl" not in etcd.tools:
-            raise Refused(f"{step.node} has no etcdctl", remedy=etcd.install_hint("etcdctl"))
-        # Any member of an external etcd may answer, also the largest.
-        statuses = read_external_members(writer, step.node).statuses if etcd.external else [etcd.status]
-        needed_bytes = int(_SPACE_FACTOR * max((status.db_size_bytes for status in statuses if status), default=0))
-        cpu_quota = "" if step.params.reason == "pre-restore" else _CPU_QUOTA
-        argv = invocation(
-            _SAVE, file=remote_path, timeout=f"{timeout_s:.0f}s", needed=str(needed_bytes), share=cpu_quota
-        )
-        remedy = f"check that etcd is running on {step.node} and that {STATE} has free space"
-        run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy)
-        at = self.clock.wall()
+        ssh = writer.host(step.node)
+        etcd_host = parse_host(step.node, writer.ask(step.node, ETCD_HOST))
+        _save_on_host(writer, step, etcd_host, remote_path)
+        taken_at = self.clock.wall()
+
         # The download is not compared with the host's file: `examine` verifies the snapshot's own checksum.
         local_path = writer.download(step.node, remote_path, step.params.file, timeout_s=DOWNLOAD_S, compared=False)
         try:
             snapshot = examine(local_path)
-            server = _api_server_host(writer, etcd, step.params.control_planes)
-            _check_keys(snapshot, step.node, server, host_facts(writer, step.node))
+            api_server_host = _api_server_host(writer, etcd_host, step.params.control_planes)
+            _check_keys(snapshot, step.node, api_server_host, host_facts(writer, step.node))
         except OrchestratorError:
             local_path.unlink(missing_ok=True)
             raise
         self._verified[local_path] = _file_version(local_path)
-        record = _build_record(writer, step, etcd, server, snapshot, at, run.run)
+
+        record = _build_record(writer, step, etcd_host, api_server_host, snapshot, taken_at, run.run)
         write_record(local_path, record)
-        host.run(["rm", "-f", "--", remote_path], timeout_s=30.0, repeatable=True)
+        ssh.run(["rm", "-f", "--", remote_path], timeout_s=30.0, repeatable=True)
         run.emit(
             "etcd.snapshot",
             file=str(local_path),
@@ -199,14 +191,30 @@ class TakeSnapshot(Converge):
         )
 
 
+def _save_on_host(writer: ClusterWriter, step: Step[TakeSnapshot.Params], etcd_host: EtcdHost, path: str) -> None:
+    is_systemd_service = etcd_host.service is not None
+    if is_systemd_service and "etcdctl" not in etcd_host.tools:
+        raise Refused(f"{step.node} has no etcdctl", remedy=etcd_host.install_hint("etcdctl"))
+
+    # Any member of an external etcd may serve the snapshot, so allow for the largest.
+    statuses = read_external_members(writer, step.node).statuses if etcd_host.external else [etcd_host.status]
+    largest_bytes = max((status.db_size_bytes for status in statuses if status), default=0)
+    needed_bytes = int(_SPACE_FACTOR * largest_bytes)
+
+    cpu_quota = "" if step.params.reason == "pre-restore" else _CPU_QUOTA  # before a restore, speed matters more
+    timeout_s = step.timeout_s or DOWNLOAD_S
+    argv = invocation(_SAVE, file=path, timeout=f"{timeout_s:.0f}s", needed=str(needed_bytes), share=cpu_quota)
+    remedy = f"check that etcd is running on {step.node} and that {STATE} has free space"
+    run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy)
+
+
 def _encrypt(reader: ClusterReader, step: Step[TakeSnapshot.Params], recipients: tuple[str, ...]) -> None:
-    """Replace a snapshot with its encrypted form. The plain file goes last, so that this can be repeated."""
+    """Replace a snapshot with its encrypted form. The plain file is deleted last, so that this can be repeated."""
     path, record = staged_snapshot(reader, step.params.file)
     target = path.with_name(path.name + _ENCRYPTED_SUFFIX)
     target.unlink(missing_ok=True)
-    data = msgspec.structs.replace(
-        pack(path, target, level=3, recipients=recipients, sha256=record.sha256), file=target.name
-    )
+    packed = pack(path, target, level=3, recipients=recipients, sha256=record.sha256)
+    data = msgspec.structs.replace(packed, file=target.name)
     write_record(path, msgspec.structs.replace(record, data=data, recipients=recipients))
     if step.params.reason == "pre-restore":
         # The run compares it with the restored state, then deletes its staged files.
@@ -227,58 +235,73 @@ def _has_api_server(host: EtcdHost) -> bool:
     return bool(host.api_server_etcd_urls)
 
 
-def _api_server_host(reader: ClusterReader, etcd: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:
+def _api_server_host(reader: ClusterReader, etcd_host: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:
     """Return the member's host if it has an API server, else the first control plane node that responds."""
-    if _has_api_server(etcd):
-        return etcd
+    if _has_api_server(etcd_host):
+        return etcd_host
     for name in control_planes:
         with contextlib.suppress(HostError):
             host = parse_host(name, reader.ask(name, ETCD_HOST))
             if _has_api_server(host):
                 return host
-    return etcd
+    return etcd_host
 
 
-def _check_keys(snapshot: Snapshot, node: str, server: EtcdHost, host: HostFacts) -> None:
+def _check_keys(snapshot: Snapshot, node: str, api_server_host: EtcdHost, host: HostFacts) -> None:
     """Check that a snapshot has the keys of the API server. Source: kube-apiserver, `--etcd-prefix`."""
     manifest = host.manifests.get("kube-apiserver")
-    etcd_prefix = manifest.flag("etcd-prefix") if manifest else server.prefix
+    etcd_prefix = manifest.flag("etcd-prefix") if manifest else api_server_host.prefix
     root = f"/{(etcd_prefix or 'registry').strip('/')}/"
-    # The snapshot's prefixes have two or three segments, so they may be longer or shorter than the root.
-    if not any(f"{prefix}/".startswith(root) or root.startswith(f"{prefix}/") for prefix in snapshot.prefixes):
+    if not any(_overlaps(f"{prefix}/", root) for prefix in snapshot.prefixes):
         raise FactUnreadable(
             f"the snapshot from {node} is not a backup of this cluster: "
             f"none of its {snapshot.keys} keys is under {root}",
             remedy=f"check which etcd the API server uses: --etcd-servers in "
-            f"{server.units.get('kube-apiserver', 'kube-apiserver.yaml')} on {server.node}",
+            f"{api_server_host.units.get('kube-apiserver', 'kube-apiserver.yaml')} on {api_server_host.node}",
         )
 
 
-def _build_record(
-    reader: ClusterReader, step: Step[Any], etcd: EtcdHost, server: EtcdHost, snapshot: Snapshot, at: float, run: str
-) -> Record:
-    host = host_facts(reader, step.node)
+def _overlaps(prefix: str, root: str) -> bool:
+    """Compare both ways: a snapshot's prefixes have two or three segments, and the root may have more or fewer."""
+    return prefix.startswith(root) or root.startswith(prefix)
+
+
+def _read_cluster_name(reader: ClusterReader, host: HostFacts, *, without_api: bool) -> str:
     try:
-        if step.params.without_api:
+        if without_api:
             reader.ping_api()  # fails fast, whereas the next request would wait for the API
-        name = cluster_name(reader.kubeadm_configuration())
+        return cluster_name(reader.kubeadm_configuration())
     except ApiError:  # during a restore the API is down
         # Source: kubeadm writes `clusterName` of its ClusterConfiguration into this manifest, as `--cluster-name`.
         manager = host.manifests.get("kube-controller-manager")
-        name = (manager.flag("cluster-name") if manager else "") or CLUSTER  # kubeadm's default name
-    membership = read_external_members(reader, step.node) if etcd.external else read_members(reader, (step.node,))
+        name = manager.flag("cluster-name") if manager else ""
+        return name or DEFAULT_CLUSTER_NAME
+
+
+def _build_record(
+    reader: ClusterReader,
+    step: Step[Any],
+    etcd_host: EtcdHost,
+    api_server_host: EtcdHost,
+    snapshot: Snapshot,
+    at: float,
+    run: str,
+) -> Record:
+    host = host_facts(reader, step.node)
+    cluster = _read_cluster_name(reader, host, without_api=step.params.without_api)
+    membership = read_external_members(reader, step.node) if etcd_host.external else read_members(reader, (step.node,))
     cluster_id = next((s.cluster for s in membership.statuses), 0)
-    api_server_version = host.api_server_version or server.api_server_version
+    api_server_version = host.api_server_version or api_server_host.api_server_version
     return Record(
-        name=records.snapshot_name(name, at, snapshot.revision),
+        name=records.snapshot_name(cluster, at, snapshot.revision),
         at=at,
         reason=step.params.reason,
         run=run,
-        cluster=name,
+        cluster=cluster,
         cluster_id=f"{cluster_id:x}",
-        ca_sha256=server.ca_sha256,
+        ca_sha256=api_server_host.ca_sha256,
         node=step.node,
-        etcd=etcd.version or next((s.version for s in membership.statuses), ""),
+        etcd=etcd_host.version or next((s.version for s in membership.statuses), ""),
         storage=snapshot.storage,
         kubernetes=str(api_server_version or ""),
         revision=snapshot.revision,

@@ -48,7 +48,7 @@ _COLLECT = script(__file__, "collect_recovery_set.sh")
 # ---- recovery set -----------------------------------------------------------------------------------------------
 
 
-class StoreRecoverySet(Converge):
+class CollectRecoverySet(Converge):
     """Collect the files that new machines need for a rebuild, and encrypt them."""
 
     name = "etcd.recovery"
@@ -97,7 +97,7 @@ class StoreRecoverySet(Converge):
         target = writer.local_path(step.params.file)
         _stage_recovery_set(archive, target, step.params.recipients, problem)
         run.emit("etcd.recovery", file=str(target), size_bytes=target.stat().st_size)
-        for why in warnings:
+        for why in warnings:  # the set is kept, but a rebuild from it has limits
             run.emit("etcd.reserved", level="warning", why=why)
 
 
@@ -120,7 +120,11 @@ def _stage_recovery_set(
 
 
 class CheckComplete(Converge):
-    """Fail, once everything is stored, if the recovery set is not enough for a rebuild, or the drill failed."""
+    """Fail, once everything is stored, if the recovery set is not enough for a rebuild, or the drill failed.
+
+    Those steps leave a problem file (`save_problem`). This one fails once and deletes that file, so that a resume can
+    finish: a resumed run does not collect a new set.
+    """
 
     name = "etcd.complete"
     label = "check the backup"
@@ -137,16 +141,14 @@ class CheckComplete(Converge):
         return read_facts(json.loads(file.read_text()), self.Facts) if file.is_file() else self.Facts()
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        """Done when the file is complete, or its problem was reported before. Needed before there is a file."""
         if facts.why:
             return Needed(facts.why)
-        if not history.has_started:
+        if not history.has_started:  # a preview: there is no backup to check yet
             return Needed("check that the backup is complete")
         before = known_problem(step, history)
         return Done(f"reported before: {before}" if before else "nothing is missing")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        """Report the problem only once, because a resumed run does not collect a new set."""
         if facts.why:
             _problem_file(writer.local_path(step.params.file)).unlink(missing_ok=True)
             remedy = f"{facts.remedy}\nthen run the backup again"
@@ -204,7 +206,7 @@ class StoreSnapshot(Converge):
         vanished_directories: tuple[str, ...] = msgspec.field(default=(), name="used")
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        stored: dict[str, bool | str]  # destination -> whether it has the snapshot, or why it cannot be read
+        stored: dict[str, bool | str]  # destination -> True (has the snapshot), False (lacks it), or an error message
 
         @property
         def urls_with_snapshot(self) -> list[str]:
@@ -259,27 +261,24 @@ class StoreSnapshot(Converge):
     ) -> None:
         destination = parse_destination(url)
         store = writer.store(destination.url, step.node, open_store)
-        vanished_directories = step.params.vanished_directories
-        if url in vanished_directories and (gone := missing_directory(url)):
-            # Such as a directory on a share that is not mounted.
-            make = f"mkdir {shlex.quote(str(gone))}"
-            raise StoreError(
-                f"{url} had snapshots at the last backup, but no longer exists",
-                remedy=f"mount its disk or share and try again; if it was deleted on purpose: {make}",
-            )
+        if url in step.params.vanished_directories:
+            _refuse_if_still_missing(url)
         if destination.file:
             # A destination that ends in `.db` is one plain file that etcdutl can restore. So it is neither compressed
             # nor encrypted, and has no recovery set.
             source = path
             data = msgspec.structs.replace(record.data, file=destination.file)
+            stored_record = msgspec.structs.replace(record, data=data, pin=step.params.pin)
+            record_stem = destination.file.removesuffix(records.DATA) or record.name  # the file may be just `.db`
         else:
             source, data = self._pack(step, path, record)
             recovery_part = _upload_recovery_set(writer, store, step.params.recovery, record.name)
-            record = msgspec.structs.replace(record, recovery=recovery_part, recipients=step.params.recipients)
-        record = msgspec.structs.replace(record, data=data, pin=step.params.pin)
+            stored_record = msgspec.structs.replace(
+                record, data=data, pin=step.params.pin, recovery=recovery_part, recipients=step.params.recipients
+            )
+            record_stem = record.name
         store.put(source, data.file, data.sha256)
-        name = destination.file.removesuffix(records.DATA) or record.name
-        store.put_bytes(records.encode(record), name + records.RECORD)
+        store.put_bytes(records.encode(stored_record), record_stem + records.RECORD)
         run.emit("etcd.stored", destination=store.url, file=data.file, size_bytes=data.size_bytes)
 
     def _pack(self, step: Step[Params], path: Path, record: Record) -> tuple[Path, Part]:
@@ -298,6 +297,16 @@ class StoreSnapshot(Converge):
             file = f"{record.name}{records.DATA}{suffix}"
             self._packed[step.id] = target, msgspec.structs.replace(part, file=file)
         return self._packed[step.id]
+
+
+def _refuse_if_still_missing(url: str) -> None:
+    """Refuse to create a vanished directory again: it may be on a share that is not mounted."""
+    if directory := missing_directory(url):
+        mkdir = f"mkdir {shlex.quote(str(directory))}"
+        raise StoreError(
+            f"{url} had snapshots at the last backup, but no longer exists",
+            remedy=f"mount its disk or share and try again; if it was deleted on purpose: {mkdir}",
+        )
 
 
 def _upload_recovery_set(reader: ClusterReader, store: Store, staged_file: str, snapshot_name: str) -> Part | None:
@@ -384,7 +393,6 @@ class ApplyRetention(Converge):
             unfinished=step.params.unfinished,
             complete_names={copy.record.name for copy in of_this_cluster if copy.is_complete},
         )
-        # For a snapshot that is not kept, `rules` holds the reason.
         return {result.record.name: result.reasons[0] for result in results if not result.keep}
 
 
@@ -392,7 +400,7 @@ class ApplyRetention(Converge):
 
 
 def staged_files(directory: Path, plan: str) -> list[Path]:
-    """List the staged files of a plan; none if the directory does not exist."""
+    """List the staged files of a plan, such as `PLAN.db` and `.PLAN.recovery.tar.part`."""
     return list(directory.glob(f"*{plan}[.-]*")) if directory.is_dir() else []
 
 

@@ -70,11 +70,12 @@ class HostParams(StepParams, frozen=True, kw_only=True):
 class StaticPodFacts(StepFacts, frozen=True, kw_only=True):
     """The control plane components of a host, and etcd's data directories there."""
 
-    manifests: list[str] = []  # the components that may run: a manifest is in place, or a unit is not kept down
-    #: Those that the run has stopped, and can start again.
+    #: Components that are allowed to run: static pods with a manifest in place, and services that systemd may start.
+    manifests: list[str] = []
+    #: Components that the run has stopped, and can start again.
     stopped_by_run: list[str] = msgspec.field(default_factory=list, name="aside")
-    kept_down: list[str] = []  # the services among them. Not named `held`: every undo reads that as packages
-    processes: list[str] = []  # those that are running
+    kept_down: list[str] = []  # systemd services that the run has stopped; they are also in `stopped_by_run`
+    processes: list[str] = []  # components that are running
     kubelet_stopped: bool = msgspec.field(name="halted", default=False)  # the run has stopped the kubelet
     has_staging_dir: bool = msgspec.field(name="beside", default=False)  # a directory for the restored data exists
     has_staged_data: bool = msgspec.field(name="staged", default=False)  # the restored data is complete
@@ -139,10 +140,12 @@ class HostStep(ScriptStep):
 
 
 def query_args(params: HostParams) -> tuple[str, ...]:
-    """Return the arguments of `RESTORE`, without empty ones at the end."""
+    """Return the arguments of static_pod_facts.sh: `PLAN DATA [TARGET [UNITS]]`."""
     if params.units:
         return params.plan, params.data, params.target, " ".join(params.units)
-    return (params.plan, params.data, params.target) if params.target else (params.plan, params.data)
+    if params.target:
+        return params.plan, params.data, params.target
+    return params.plan, params.data
 
 
 def needed_unless_running(
@@ -160,16 +163,23 @@ def needed_unless_running(
 
 
 def parse_static_pods(output: Sections) -> StaticPodFacts:
-    """Return the facts in an answer to `RESTORE`. A section's first field is a component's name, or the data's path."""
+    """Parse the output of static_pod_facts.sh. The header of static_pod_state.sh describes each section."""
+
+    def components_in(heading: str) -> list[str]:
+        return [section.fields[0] for section in output.get(heading, ())]
+
+    startable_services = components_in("free")
+    stopped_services = components_in("held")
     old_data = output["before"][0] if "before" in output else None
     size = old_data.text.strip() if old_data else ""
-    startable_units = [section.fields[0] for section in output.get("free", ())]
-    held_units = [section.fields[0] for section in output.get("held", ())]
+    # The script checks etcd.yaml both in the kubelet's directory and where the run moves it.
+    some_manifest_matches = "pointed" in output
+    some_manifest_differs = "elsewhere" in output
     return StaticPodFacts(
-        manifests=manifest_names(output.text("manifests")) + startable_units,
-        stopped_by_run=manifest_names(output.text("aside")) + held_units,
-        kept_down=held_units,
-        processes=sorted({section.fields[0] for section in output.get("process", ())}),
+        manifests=manifest_names(output.text("manifests")) + startable_services,
+        stopped_by_run=manifest_names(output.text("aside")) + stopped_services,
+        kept_down=stopped_services,
+        processes=sorted(set(components_in("process"))),
         kubelet_stopped="halted" in output,
         has_staging_dir="beside" in output,
         has_staged_data="staged" in output,
@@ -181,8 +191,7 @@ def parse_static_pods(output: Sections) -> StaticPodFacts:
         target_exists="occupied" in output,
         old_data_put_back="released" in output,
         deletion_started="forgotten" in output,
-        # While there are two copies of etcd.yaml, both must match.
-        manifest_matches="pointed" in output and "elsewhere" not in output,
+        manifest_matches=some_manifest_matches and not some_manifest_differs,
     )
 
 
@@ -198,8 +207,9 @@ class StopStaticPods(HostStep):
     label = "stop"
     label_has_mark = True  # the end of the step's ID completes the label
     shell = script(__file__, "stop_static_pods.sh")
-    #: A restore discards what requests in flight write, and no member is left to take over from etcd's leader. This
-    #: is enough for the kubelet to notice the missing manifest, and for etcd to commit, which it does every 100 ms.
+    #: Seconds until SIGKILL. A graceful shutdown is pointless: a restore discards what requests in flight write, and no
+    #: member is left to take over from etcd's leader. One second lets the kubelet notice the missing manifest, and
+    #: lets etcd commit, which it does every 100 ms.
     kill_after_s = 1
 
     class Params(HostParams, frozen=True):
@@ -212,8 +222,7 @@ class StopStaticPods(HostStep):
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         """Done when there is neither a manifest nor a process."""
-        stops_to_put_data_back = step.params.only_if_old_data_saved
-        if stops_to_put_data_back and not facts.old_data_saved:
+        if step.params.only_if_old_data_saved and not facts.old_data_saved:
             return Done("the old data is in place, so nothing has to stop")
         remaining = [name for name in step.params.names if name in facts.manifests or name in facts.processes]
         return Needed(f"stop {', '.join(remaining)}") if remaining else Done(f"stopped: {', '.join(step.params.names)}")
@@ -241,19 +250,20 @@ class StartStaticPods(HostStep):
         """Done when every component with a manifest is running."""
         if not history.has_started:  # a preview: nothing is stopped yet
             return Needed(f"start {', '.join(step.params.names)}")
-        known = _with_manifest(step, facts)
-        waiting = [name for name in known if not _is_started(name, facts)]
-        if not known:
+        startable = _startable_components(step, facts)
+        if not startable:
             return Blocked(
                 f"{step.node} has no manifest for {', '.join(step.params.names)}",
                 f"look for it in /etc/kubernetes on {step.node}",
             )
-        if not waiting and facts.kubelet_stopped:  # the command that stopped the kubelet was killed
+        if waiting := [name for name in startable if not _is_started(name, facts)]:
+            return Needed(f"start {', '.join(waiting)}")
+        if facts.kubelet_stopped:  # the command that stopped the kubelet was killed
             return Needed("start the kubelet")
-        return Needed(f"start {', '.join(waiting)}") if waiting else Done(f"running: {', '.join(known)}")
+        return Done(f"running: {', '.join(startable)}")
 
     def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:
-        return {"names": _with_manifest(step, facts)}
+        return {"names": _startable_components(step, facts)}
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: StaticPodFacts, run: StepContext) -> None:
         stopped_leaders = [name for name in step.params.names if name in LEADERS and name in facts.stopped_by_run]
@@ -267,5 +277,5 @@ def _is_started(name: str, facts: StaticPodFacts) -> bool:
     return name in facts.manifests and name in facts.processes and name not in facts.kept_down
 
 
-def _with_manifest(step: Step[StartStaticPods.Params], facts: StaticPodFacts) -> list[str]:
+def _startable_components(step: Step[StartStaticPods.Params], facts: StaticPodFacts) -> list[str]:
     return [name for name in step.params.names if name in facts.manifests or name in facts.stopped_by_run]

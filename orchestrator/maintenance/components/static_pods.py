@@ -55,7 +55,7 @@ def outdated_static_pods(reader: ClusterReader, node: str, *, mirrors_may_lag: b
 
 
 def find_other_data(reader: ClusterReader, host: HostFacts, new_dir: str) -> DataDirMismatch | None:
-    """Return the data on which a new manifest would start etcd, if that is not its current data.
+    """Return a mismatch if a new manifest would start etcd on different data than it uses now.
 
     `new_dir` is the data directory in the new manifest.
     """
@@ -109,39 +109,53 @@ def recovery_commands(step: Step[Any], run: str, *, control_plane: bool) -> str:
 
     `resume` and a plain `undo` are not among them: every error of a run ends with those.
     """
-    hints = ["fix the cause, then resume the run"]
+    fix_and_resume = "fix the cause, then resume the run"
     if not step.params.version:  # not an upgrade: no version has changed
-        return hints[0]
+        return fix_and_resume
+    if getattr(step.params, "rollback", False):  # not all kinds of steps have this field
+        hints = _failed_rollback_hints(step, control_plane=control_plane)
+    else:
+        hints = _failed_upgrade_hints(step, run, control_plane=control_plane)
+    return "\n".join([fix_and_resume, *hints])
+
+
+def _failed_upgrade_hints(step: Step[Any], run: str, *, control_plane: bool) -> list[str]:
+    hints = [_retry_hint(step, run)]
+    if control_plane:
+        is_only_control_plane = len(step.params.control_planes) == 1
+        note = " (works even while the API server is down)" if is_only_control_plane else ""
+        rollback = suggest.orchestrator("upgrade rollback", step.node)
+        hints.append(f"to roll this node back to its previous version{note}: {rollback}")
+    return hints
+
+
+def _failed_rollback_hints(step: Step[Any], *, control_plane: bool) -> list[str]:
     is_only_control_plane = control_plane and len(step.params.control_planes) == 1
-    rollback = suggest.orchestrator("upgrade rollback", step.node)
-    is_rollback = getattr(step.params, "rollback", False)  # not all kinds of steps have this field
-    if not is_rollback:
-        hints += _retry_hints(step, run)
-        if control_plane:
-            without_api = " (works even while the API server is down)" if is_only_control_plane else ""
-            hints.append(f"to roll this node back to its previous version{without_api}: {rollback}")
-        return "\n".join(hints)
-    if is_only_control_plane and not step.params.without_api:
+    if not is_only_control_plane:
+        return []
+    hints = []
+    if not step.params.without_api:
+        rollback = suggest.orchestrator("upgrade rollback", step.node)
         hints.append(f"if the API server stays down, start the rollback again without it: {rollback}")
-    if is_only_control_plane:
-        hints.append(
-            f"as a last resort, restore kubeadm's backups in {BACKUPS}/kubeadm-backup-* on {step.node} by hand: "
-            f"{suggest.orchestrator('help rollback')}"
-        )
-    return "\n".join(hints)
+    hints.append(
+        f"as a last resort, restore kubeadm's backups in {BACKUPS}/kubeadm-backup-* on {step.node} by hand: "
+        f"{suggest.orchestrator('help rollback')}"
+    )
+    return hints
 
 
-def _retry_hints(step: Step[Any], run: str) -> list[str]:
+def _retry_hint(step: Step[Any], run: str) -> str:
     """Return how to start the upgrade again with different options."""
     version = str(target_version(step)).removeprefix("v")
-    # In a trial upgrade, the control plane emulates the previous minor version. This is that version when a trial
-    # starts, "" when it finishes, and None in a plain upgrade.
-    emulated = getattr(step.params, "emulated", None)
-    if emulated is None:
-        again = suggest.orchestrator("upgrade apply --to", version)
-    elif emulated:
+    # In a trial upgrade, the control plane emulates the previous minor version.
+    emulated_version = getattr(step.params, "emulated", None)
+    starts_trial = bool(emulated_version)
+    finishes_trial = emulated_version == ""
+    if starts_trial:
         again = suggest.orchestrator("upgrade apply --trial --to", version)
-    else:
+    elif finishes_trial:
         again = suggest.orchestrator("upgrade finish --to", version)
+    else:
+        again = suggest.orchestrator("upgrade apply --to", version)
     options = "--no-certificate-renewal, --patches DIR, --kubeadm-timeout 1h, --accept NAME"
-    return [f"to retry with other options ({options}): {suggest.orchestrator('undo', run, '--abandon')} && {again}"]
+    return f"to retry with other options ({options}): {suggest.orchestrator('undo', run, '--abandon')} && {again}"

@@ -31,13 +31,11 @@ NO_WATCHDOG = f"{WATCHDOG} has stopped firing, so Prometheus may be down"
 #: Alerts that a run has to cause, and that only finishing it clears.
 #: Source: kube-prometheus, `kubernetesControlPlane-prometheusRule.yaml`: it fires after 15 minutes of mixed minors.
 _UNAVOIDABLE = ("KubeVersionMismatch",)
-#: Source: kube-prometheus, `kubeStateMetrics-serviceMonitor.yaml`: `instance` is the address of the exporter's pod, and
-#: rules such as KubeJobFailed keep it.
 _EXPORTER = "kube-state-metrics"
 #: Labels of objects that belong to no node.
-_OBJECTS = ("job_name", "cronjob", "deployment", "statefulset", "daemonset", "persistentvolumeclaim")
+_WORKLOAD_LABELS = ("job_name", "cronjob", "deployment", "statefulset", "daemonset", "persistentvolumeclaim")
 #: The labels that say what an alert is about, best first.
-_DESCRIBING_LABELS = (*_OBJECTS, "node", "pod", "instance", "namespace")
+_DESCRIBING_LABELS = (*_WORKLOAD_LABELS, "node", "pod", "instance", "namespace")
 _DNS_LABEL = r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
 _SERVICE = re.compile(
     rf"(?P<namespace>{_DNS_LABEL})/(?P<service>(?:https?:)?{_DNS_LABEL}:{_DNS_LABEL})(?P<prefix>/[\w./-]*)?"
@@ -82,18 +80,30 @@ def evaluate(check: HealthCheck, listed: WebAnswer, status: WebAnswer) -> CheckR
         started = decoder(_Status).decode(status.body).uptime
     except msgspec.DecodeError:
         return CheckResult(check, error=f"{check.alertmanager} does not respond like an Alertmanager")
-    matchers = [parse_matcher(text) for text in check.matchers or DEFAULT_MATCHERS]
-    firing = (alert for alert in alerts if alert.status.state != "suppressed")
-    selected = [alert for alert in firing if _is_selected(alert, matchers)]
-    # A subject identifies a problem throughout a run. Runs of older releases lack `by_subject`, and use fingerprints.
-    subjects = {alert.fingerprint: _subject(alert) if check.by_subject else alert.fingerprint for alert in selected}
-    problems = {subjects[alert.fingerprint]: f"{_describe(alert)} is firing" for alert in selected}
-    just_started = status.at - started.timestamp() < REFILL_S
+
+    problems = {}
+    subject_by_fingerprint = {}
+    for alert in _selected_alerts(check, alerts):
+        # A subject identifies a problem throughout a run. Runs of older releases use the fingerprint for that.
+        subject = _subject(alert) if check.by_subject else alert.fingerprint
+        subject_by_fingerprint[alert.fingerprint] = subject
+        problems[subject] = f"{_describe(alert)} is firing"
+
+    uptime_s = status.at - started.timestamp()
+    just_started = uptime_s < REFILL_S
     incomplete = f"Alertmanager started less than {elapsed(REFILL_S)} ago, and may lack alerts" if just_started else ""
+
     has_watchdog = any(alert.labels.get("alertname") == WATCHDOG for alert in alerts)
     if check.needs_watchdog and not has_watchdog and not just_started:
         problems[f"no {WATCHDOG}"] = NO_WATCHDOG
-    return CheckResult(check, problems, incomplete=incomplete, fingerprints=subjects, has_watchdog=has_watchdog)
+    return CheckResult(
+        check, problems, incomplete=incomplete, fingerprints=subject_by_fingerprint, has_watchdog=has_watchdog
+    )
+
+
+def _selected_alerts(check: HealthCheck, alerts: Sequence[_Alert]) -> list[_Alert]:
+    matchers = [parse_matcher(text) for text in check.matchers or DEFAULT_MATCHERS]
+    return [alert for alert in alerts if alert.status.state != "suppressed" and _is_selected(alert, matchers)]
 
 
 def _is_selected(alert: _Alert, matchers: Sequence[Matcher]) -> bool:
@@ -111,8 +121,10 @@ def _stable_labels(alert: _Alert) -> dict[str, str]:
     """Return the labels without those that only say where the exporter runs."""
     labels = alert.labels
     changing: set[str] = set()
-    if any(label in labels for label in _OBJECTS):
+    if any(label in labels for label in _WORKLOAD_LABELS):
         changing = {"instance", "node"}
+    # Source: kube-prometheus, `kubeStateMetrics-serviceMonitor.yaml`: `instance` is the address of the exporter's pod,
+    # and rules such as KubeJobFailed keep it.
     if any(_EXPORTER in labels.get(label, "") for label in ("job", "service")):
         changing.add("instance")
     if _EXPORTER in labels.get("pod", ""):
@@ -131,5 +143,5 @@ def _subject(alert: _Alert) -> str:
 def _describe(alert: _Alert) -> str:
     name = alert.labels.get("alertname", "an alert")
     labels = _stable_labels(alert)
-    subject = next((labels[label] for label in _DESCRIBING_LABELS if label in labels), "")
-    return f"{name} ({subject})" if subject else name
+    target = next((labels[label] for label in _DESCRIBING_LABELS if label in labels), "")
+    return f"{name} ({target})" if target else name

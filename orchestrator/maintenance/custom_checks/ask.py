@@ -58,9 +58,10 @@ def first_results(
                 runnable.append(msgspec.structs.replace(check, path=resource.path(namespace)))
         except ValueError as err:
             failed.append(CheckResult(check, error=str(err), is_misconfigured=True))
-        except (_LikelyTypoError, OrchestratorError) as err:
+        except (_LikelyTypoError, OrchestratorError) as err:  # the check itself may be right
             failed.append(CheckResult(check, error=str(err)))
-    results = run_all(runnable, _ValidatingRunner(source, types, wall()).run)
+    runner = _ValidatingRunner(source, types, now=wall())
+    results = run_all(runnable, runner.run)
     return [*results.values(), *failed]
 
 
@@ -75,7 +76,7 @@ def _resolve_type(
     kind, _ = objects.kind_and_name(check)
     if not check.optional:
         return objects.find_type(kind, served_types())
-    # Most clusters have none of the built-in checks' groups, which is much cheaper to find out.
+    # Listing API groups is much cheaper than full discovery, and most clusters lack those of the built-in checks.
     if _is_group_missing(kind, served_groups):
         return None
     if any(resource.is_called(kind) for resource in served_types()):
@@ -103,9 +104,10 @@ class _ValidatingRunner:
     def run(self, check: HealthCheck) -> CheckResult:
         find_mistake = None if check.source == BUILT_IN else self._find_mistake
         result = _run_check(self._source, self._now, check, find_mistake)
-        why = result.problems.get(NO_SUBJECT, "")
-        if check.command and _KUBECTL_ERROR.search(why):
-            return CheckResult(check, error=why)
+        command_failure = result.problems.get(NO_SUBJECT, "")
+        # As a mere problem, a broken kubectl command would be tolerated as having failed before the run.
+        if check.command and _KUBECTL_ERROR.search(command_failure):
+            return CheckResult(check, error=command_failure)
         return result
 
     def _find_mistake(self, check: HealthCheck, manifests: references.Manifests) -> str:

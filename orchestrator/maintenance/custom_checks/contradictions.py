@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from orchestrator.kube import wait_for
-from orchestrator.kube.selectors import parse_selector
+from orchestrator.kube.selectors import Requirement, parse_selector
 from orchestrator.maintenance.custom_checks.matchers import contradicted_label, parse_matcher
 from orchestrator.maintenance.custom_checks.model import HealthCheck
 
 
 def contradictions(check: HealthCheck) -> Iterator[tuple[str, str]]:
-    """Yield the key of each contradiction, and what is wrong."""
+    """Yield the YAML key of each contradiction, and what is wrong."""
     if label := contradicted_label([parse_matcher(text) for text in check.matchers]):
         hint = f'for alternatives, write `{label}=~"a|b"`'
         yield "matchers", f"an alert must match all of them, but no value of `{label}` does; {hint}"
-    if label := _contradicted_key(check.selector):
+    if label := _contradicted_selector_label(check.selector):
         yield "selector", f"no value of `{label}` matches all of it; for alternatives, write `{label} in (a,b)`"
     wanted = {text.lower() for text in check.wait_for}
     if wait_for.DELETE in wanted and (len(wanted) > 1 or check.unless):
@@ -27,15 +27,23 @@ def contradictions(check: HealthCheck) -> Iterator[tuple[str, str]]:
             yield key, f"all items must hold at once, but they need different values of {subject}"
 
 
-def _contradicted_key(selector: str) -> str:
+def _contradicted_selector_label(selector: str) -> str:
     """Return a label for which no value meets the whole selector, as in `app=a,app=b`; "" if there is none."""
     requirements = parse_selector("selector", selector).expressions
     for requirement in requirements:
-        related = [other for other in requirements if other.key == requirement.key]
-        possible = (all(other.holds({requirement.key: value}) for other in related) for value in requirement.values)
-        if requirement.operator == "In" and not any(possible):
+        if requirement.operator == "In" and not _allows_any(requirements, requirement.key, requirement.values):
             return requirement.key
     return ""
+
+
+def _allows_any(requirements: Iterable[Requirement], label: str, values: Iterable[str]) -> bool:
+    """Return whether one of the values meets every requirement for the label."""
+    related = [requirement for requirement in requirements if requirement.key == label]
+
+    def is_allowed(value: str) -> bool:
+        return all(requirement.holds({label: value}) for requirement in related)
+
+    return any(is_allowed(value) for value in values)
 
 
 def _contradicted_subject(requirements: Iterable[wait_for.Requirement]) -> str:
@@ -48,6 +56,8 @@ def _contradicted_subject(requirements: Iterable[wait_for.Requirement]) -> str:
         else:
             subject = requirement.path.text
             value = requirement.value or ""
-        if value and first_values.setdefault(subject, value) != value:
+        first_value = first_values.get(subject) or value
+        if value and value != first_value:
             return subject
+        first_values[subject] = first_value
     return ""

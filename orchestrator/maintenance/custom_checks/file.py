@@ -31,19 +31,19 @@ MAX_NAME_LENGTH = 63
 
 
 def _matching(pattern: str, form: str) -> Callable[[str], object]:
-    def check(text: str) -> None:
+    def validate(text: str) -> None:
         if not re.fullmatch(pattern, text):
             raise ValueError(f"`{text}` must be {form}")
 
-    return check
+    return validate
 
 
-def _check_requirement(text: str) -> None:
+def _validate_requirement(text: str) -> None:
     if text.lower() not in (wait_for.CREATE, wait_for.DELETE):
-        _check_condition(text)
+        _validate_condition(text)
 
 
-def _check_condition(text: str) -> None:
+def _validate_condition(text: str) -> None:
     """Also reject what kubectl would read as part of a name or a value, and then wait for in vain."""
     condition = wait_for.parse(text)
     if re.search(f"=\\s*[{matchers.TYPOGRAPHIC_QUOTES}]", text):
@@ -56,7 +56,7 @@ def _check_condition(text: str) -> None:
         raise ValueError(f"`{text}` can only compare with `=`")
 
 
-def _check_name(text: str) -> None:
+def _validate_name(text: str) -> None:
     if len(text) > MAX_NAME_LENGTH:
         raise ValueError(f"it has {len(text)} characters, but the limit is {MAX_NAME_LENGTH}")
     for character in re.findall(r"[^\w .-]", text):
@@ -66,7 +66,7 @@ def _check_name(text: str) -> None:
         raise ValueError(f"`{text}` must start with a letter or a digit")
 
 
-def _check_address(text: str) -> None:
+def _validate_address(text: str) -> None:
     if alerts.proxied_service(text):
         return
     if "@" in text:
@@ -82,8 +82,8 @@ class CheckKey(NamedTuple):
     type: str  # `text`, `list`, `boolean` or `duration`
     kind: str  # the kind of check that has this key, or `_ANY_KIND`
     about: str
-    check: Callable[[str], object] = str  # raises ValueError or BadUsage for an invalid value; `str` accepts all
-    normalize: Callable[[str], str] = str  # runs before `check`
+    validate: Callable[[str], object] = str  # raises ValueError or BadUsage for an invalid value; `str` accepts all
+    normalize: Callable[[str], str] = str  # runs before `validate`
 
 
 KEYS: Mapping[str, CheckKey] = {
@@ -92,7 +92,7 @@ KEYS: Mapping[str, CheckKey] = {
         type="text",
         kind=_ANY_KIND,
         about="A name for messages.",
-        check=_check_name,
+        validate=_validate_name,
         normalize=lambda text: unicodedata.normalize("NFC", text),
     ),
     "objects": CheckKey(
@@ -100,49 +100,49 @@ KEYS: Mapping[str, CheckKey] = {
         type="text",
         kind="objects",
         about="TYPE or TYPE/NAME.",
-        check=_matching(r"[A-Za-z][\w.-]*(/[\w.:-]+)?", "TYPE or TYPE/NAME, such as deployment/web"),
+        validate=_matching(r"[A-Za-z][\w.-]*(/[\w.:-]+)?", "TYPE or TYPE/NAME, such as deployment/web"),
     ),
     "namespace": CheckKey(
         field="namespace",
         type="text",
         kind="objects",
         about="Default: all.",
-        check=_matching(r"[a-z0-9-]+", "one namespace"),
+        validate=_matching(r"[a-z0-9-]+", "one namespace"),
     ),
     "selector": CheckKey(
         field="selector",
         type="text",
         kind="objects",
         about="A label selector.",
-        check=lambda text: parse_selector("selector", text),
+        validate=lambda text: parse_selector("selector", text),
     ),
     "for": CheckKey(
         field="wait_for",
         type="list",
         kind="objects",
         about="A condition or a JSONPath. All must hold.",
-        check=_check_requirement,
+        validate=_validate_requirement,
     ),
     "unless": CheckKey(
         field="unless",
         type="list",
         kind="objects",
         about="Ignore objects for which all of these hold.",
-        check=_check_condition,
+        validate=_validate_condition,
     ),
     "reasons": CheckKey(
         field="reasons",
         type="text",
         kind="objects",
         about="A JSONPath to the reasons why an object fails.",
-        check=jsonpath.parse,
+        validate=jsonpath.parse,
     ),
     "updated": CheckKey(
         field="updated",
         type="text",
         kind="objects",
         about="A JSONPath to the time of the last status.",
-        check=jsonpath.parse,
+        validate=jsonpath.parse,
     ),
     "optional": CheckKey(
         field="optional", type="boolean", kind="objects", about="Pass if the cluster has no such type or objects."
@@ -152,14 +152,14 @@ KEYS: Mapping[str, CheckKey] = {
         type="text",
         kind="alertmanager",
         about="A URL, or NAMESPACE/SERVICE:PORT.",
-        check=_check_address,
+        validate=_validate_address,
     ),
     "matchers": CheckKey(
         field="matchers",
         type="list",
         kind="alertmanager",
         about="Only count alerts with these labels.",
-        check=matchers.check_matcher,
+        validate=matchers.check_matcher,
         normalize=matchers.with_double_quotes,
     ),
     "command": CheckKey(
@@ -197,53 +197,44 @@ class CheckReader:
             return ()
         by_name: dict[str, HealthCheck] = {}
         for item in node.value:
-            if check := self._check(item):
+            if check := self._read_check(item):
                 if check.name in by_name:
                     self._report(item, f"there is already a check named `{check.name}`")
                 by_name[check.name] = check
         return tuple(by_name.values())
 
     def value(self, name: str, key: CheckKey, node: yaml.Node) -> Any:
-        """Read the value of a key; None after a mistake."""
-        is_list = key.type == "list" and isinstance(node, yaml.SequenceNode)
-        if is_list and len(node.value) > MAX_ITEMS:
+        """Read the value of a key. After a mistake, a scalar is None, and a list lacks the invalid items."""
+        if key.type != "list":
+            return self._read_or_report(name, key, node)
+        items = node.value if isinstance(node, yaml.SequenceNode) else [node]  # one item needs no list
+        if len(items) > MAX_ITEMS:
             self._report(node, f"`{name}` may have up to {MAX_ITEMS} items")
             return ()
-        values = []
-        for item in node.value if is_list else [node]:
-            try:
-                values.append(self._scalar(name, key, item))
-            except ValueError as err:
-                self._report(item, f"{name}: {err}")
-            except BadUsage as err:
-                self._report(item, f"{err}: {err.remedy}")
-        return tuple(values) if key.type == "list" else next(iter(values), None)
+        values = [self._read_or_report(name, key, item) for item in items]
+        return tuple(value for value in values if value is not None)
 
-    def _check(self, node: yaml.Node) -> HealthCheck | None:
+    def _read_or_report(self, name: str, key: CheckKey, node: yaml.Node) -> str | bool | float | None:
+        try:
+            return self._read_scalar(name, key, node)
+        except ValueError as err:
+            self._report(node, f"{name}: {err}")
+        except BadUsage as err:
+            self._report(node, f"{err}: {err.remedy}")
+        return None
+
+    def _read_check(self, node: yaml.Node) -> HealthCheck | None:
         if not isinstance(node, yaml.MappingNode):
             self._report(node, f"a check must have `name` and one of {', '.join(KINDS)}")
             return None
         given = {str(key.value).strip(): value for key, value in node.value}
         kinds = [kind for kind in KINDS if kind in given]
-        fields = {}
-        for name, value in given.items():
-            if name not in KEYS:
-                self._report(value, f"a check has no key `{name}`{near(name, KEYS)}")
-            elif len(kinds) == 1 and KEYS[name].kind not in (_ANY_KIND, *kinds):
-                self._report(value, f"`{name}` only applies to a check with `{KEYS[name].kind}`")
-            else:
-                fields[KEYS[name].field] = self.value(name, KEYS[name], value)
-        if "name" not in given:
-            self._report(node, "this check has no `name`")
-        turns_check_off = fields.get("enabled") is False  # that only needs the name
-        if len(kinds) != 1 and not turns_check_off:
-            self._report(node, f"a check must have exactly one of {', '.join(KINDS)}")
-        has_conditions = "for" in given and bool(given["for"].value)
-        if kinds == ["objects"] and not has_conditions:
-            self._report(node, "`for` is missing, such as `for: condition=Ready`")
+        fields = self._read_fields(given, kinds)
+        self._report_missing_keys(node, given, kinds, is_disabled=fields.get("enabled") is False)
         if not fields.get("name"):
             return None
-        # Not a user's key: new runs recognize an alert by what it is about, and older journals by its fingerprint.
+
+        # An internal field: new runs recognize an alert by what it is about, and older journals by its fingerprint.
         fields["by_subject"] = "alertmanager" in given
         directory = str(self.path.absolute().parent) if "command" in given else ""
         check = HealthCheck(**fields, source=f"{self.path}:{node.start_mark.line + 1}", directory=directory)
@@ -251,7 +242,31 @@ class CheckReader:
             self._report(given[name], f"{name}: {why}")
         return check
 
-    def _scalar(self, name: str, key: CheckKey, node: yaml.Node) -> str | bool | float:
+    def _read_fields(self, given: Mapping[str, yaml.Node], kinds: list[str]) -> dict[str, Any]:
+        """Return the given keys as fields of `HealthCheck`."""
+        fields = {}
+        for name, value in given.items():
+            key = KEYS.get(name)
+            if key is None:
+                self._report(value, f"a check has no key `{name}`{near(name, KEYS)}")
+            elif len(kinds) == 1 and key.kind not in (_ANY_KIND, *kinds):
+                self._report(value, f"`{name}` only applies to a check with `{key.kind}`")
+            else:
+                fields[key.field] = self.value(name, key, value)
+        return fields
+
+    def _report_missing_keys(
+        self, node: yaml.Node, given: Mapping[str, yaml.Node], kinds: list[str], *, is_disabled: bool
+    ) -> None:
+        if "name" not in given:
+            self._report(node, "this check has no `name`")
+        if len(kinds) != 1 and not is_disabled:  # turning a check off only needs its name
+            self._report(node, f"a check must have exactly one of {', '.join(KINDS)}")
+        has_conditions = "for" in given and bool(given["for"].value)
+        if kinds == ["objects"] and not has_conditions:
+            self._report(node, "`for` is missing, such as `for: condition=Ready`")
+
+    def _read_scalar(self, name: str, key: CheckKey, node: yaml.Node) -> str | bool | float:
         if not isinstance(node, yaml.ScalarNode):
             is_braces = isinstance(node, yaml.MappingNode) and node.flow_style
             raise ValueError("put the value in quotes" if is_braces else "expected a single value")  # noqa: TRY004
@@ -266,7 +281,7 @@ class CheckReader:
                 raise ValueError("write true or false")
             return BOOLEANS[text.lower()]
         text = key.normalize(text)
-        key.check(text)
+        key.validate(text)
         return text
 
     def _report(self, node: yaml.Node, why: str) -> None:

@@ -1,4 +1,8 @@
-"""A health check as plans store it, and its result. Pure."""
+"""A health check as plans store it, and its result. Pure.
+
+Each problem is keyed by its subject: the object or alert that it is about. This lets a run tell new problems from
+preexisting ones, which it tolerates.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,9 @@ class HealthCheck(msgspec.Struct, frozen=True, omit_defaults=True):
 
     alertmanager: str = ""
     matchers: tuple[str, ...] = ()
-    by_subject: bool = False  # False in journals of older releases, which identify every alert by its fingerprint
+    #: Identify an alert by the labels that stay when its exporter moves. False in journals of older releases, which
+    #: use the fingerprint.
+    by_subject: bool = False
     needs_watchdog: bool = False  # Watchdog was firing before the run
 
     command: str = ""
@@ -61,7 +67,8 @@ class CheckResult:
     incomplete: str = ""  # why problems may still be missing
     #: Like `problems`, for objects in a normal transition.
     transient_problems: Mapping[str, str] = field(default_factory=dict)
-    numbers: Mapping[str, float] = field(default_factory=dict)  # how bad the problems are, such as the OSDs down
+    #: How bad the problems are, such as `{"rook-ceph/main OSD_DOWN osds": 2}`.
+    numbers: Mapping[str, float] = field(default_factory=dict)
     fingerprints: Mapping[str, str] = field(default_factory=dict)  # an alert's fingerprint -> its subject
     has_watchdog: bool = False  # Alertmanager lists Watchdog, the alert that always fires
 
@@ -78,8 +85,8 @@ class CheckResult:
         return self.incomplete or self._describe_new(self.transient_problems)
 
     def _describe_new(self, problems: Mapping[str, str]) -> str:
-        known = set(self.check.preexisting_subjects)
-        new = [text for subject, text in problems.items() if subject not in known]
+        preexisting = set(self.check.preexisting_subjects)
+        new = [text for subject, text in problems.items() if subject not in preexisting]
         return names(list(dict.fromkeys(new)), MAX_PROBLEMS)
 
 

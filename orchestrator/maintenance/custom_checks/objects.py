@@ -49,31 +49,31 @@ def evaluate(check: HealthCheck, manifests: Sequence[Mapping[str, Any]], now: fl
 
 def _evaluate_conditions(check: HealthCheck, manifests: Sequence[Mapping[str, Any]], now: float | None) -> CheckResult:
     kind, _ = kind_and_name(check)
-    ceph_clusters = manifests if kind == storage.CEPH else ()
-    longhorn_volumes = manifests if kind == storage.LONGHORN else ()
-    if why := _why_ceph_is_stale(check, ceph_clusters, now):
+    if kind == storage.CEPH and (why := _why_ceph_is_stale(check, manifests, now)):
         return CheckResult(check, error=why)
+    transient: dict[str, str] = {}
     try:
-        # A volume that is being attached or detached is reported separately, and does not fail the check.
-        transient = dict(_problems(check, filter(storage.is_in_transition, longhorn_volumes)))
+        if kind == storage.LONGHORN:
+            # A volume that is being attached or detached is reported separately, and does not fail the check.
+            transient = dict(_problems(check, filter(storage.is_in_transition, manifests)))
         problems = {subject: text for subject, text in _problems(check, manifests) if subject not in transient}
     except wait_for.AmbiguousPath as err:
         return CheckResult(check, error=str(err))
 
     status_times = _status_times(check, manifests)
-    if not problems:
-        return CheckResult(check, status_times=status_times, transient_problems=transient)
-    # A run tolerates the problems that Ceph had before it began, but only while they do not get worse.
-    numbers, worse = _compare_numbers(check, ceph_clusters)
-    return CheckResult(
-        check, problems | worse, status_times=status_times, transient_problems=transient, numbers=numbers
-    )
+    numbers: dict[str, float] = {}
+    if kind == storage.CEPH and problems:
+        # A run tolerates the problems that Ceph had before it began, but only while they do not get worse.
+        numbers, worse = _compare_numbers(check, manifests)
+        problems |= worse
+    return CheckResult(check, problems, status_times=status_times, transient_problems=transient, numbers=numbers)
 
 
 def _why_ceph_is_stale(check: HealthCheck, ceph_clusters: Iterable[Mapping[str, Any]], now: float | None) -> str:
-    tracks_status_time = bool(check.updated)
+    if not check.updated or now is None:
+        return ""
     for ceph in ceph_clusters:
-        if tracks_status_time and now is not None and (why := storage.why_stale(ceph, now)):
+        if why := storage.why_stale(ceph, now):
             return f"{_namespaced_name(ceph)}: {why}"
     return ""
 
@@ -110,7 +110,7 @@ def _problems(check: HealthCheck, manifests: Iterable[Mapping[str, Any]]) -> Ite
         is_exempt = bool(unless) and all(_holds(condition, manifest) for condition in unless)
         if is_exempt:
             continue
-        problem = next(filter(None, (condition.problem(manifest) for condition in required)), "")
+        problem = _first_problem(required, manifest)
         if not problem:
             continue
         key = _namespaced_name(manifest)
@@ -119,6 +119,13 @@ def _problems(check: HealthCheck, manifests: Iterable[Mapping[str, Any]]) -> Ite
             yield key, f"{key}: {problem}"
         for reason in reasons:
             yield f"{key} {reason}", f"{key}: {reason}"
+
+
+def _first_problem(conditions: Iterable[wait_for.Requirement], manifest: Mapping[str, Any]) -> str:
+    for condition in conditions:
+        if problem := condition.problem(manifest):
+            return problem
+    return ""
 
 
 def _holds(condition: wait_for.Requirement, manifest: Mapping[str, Any]) -> bool:

@@ -6,7 +6,7 @@ lost its key.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from orchestrator.cluster.facts.sections import sections
@@ -29,18 +29,57 @@ class KeyTestResult:
     not_tried: str = ""  # why the keys could not be tested
 
 
+@dataclass(frozen=True, slots=True)
+class _SampleName:
+    resource: str
+    name: str
+
+
 def try_keys(
     host: Host, snapshot: VerifiedSnapshot, location: ServerLocation, stored: Sequence[StoredObjects], path: str
 ) -> KeyTestResult:
     """Read one object for each resource and key. `path` is the EncryptionConfiguration on the host."""
-    encrypted = {(objects.resource, objects.sample.name): objects for objects in stored if objects.cipher}
-    lines = [f"{resource} {name} {objects.sample.namespace}" for (resource, name), objects in encrypted.items()]
-    parts = sections(run_on_temporary_server(host, snapshot, location, _READ_SAMPLES, [path], lines))
+    for batch in _batches(stored):
+        result = _read_samples(host, snapshot, location, batch, path)
+        if result.problem or result.not_tried:
+            return result
+    return KeyTestResult()
+
+
+def _batches(stored: Sequence[StoredObjects]) -> list[dict[_SampleName, StoredObjects]]:
+    """Group the encrypted samples by run of the script. Usually, one run is enough.
+
+    The script reports a failure without the namespace, so samples with the same name need separate runs.
+    """
+    batches: list[dict[_SampleName, StoredObjects]] = [{}]
+    for objects in stored:
+        if not objects.cipher:
+            continue
+        sample = _SampleName(objects.resource, objects.sample.name)
+        if sample in batches[-1]:
+            batches.append({})
+        batches[-1][sample] = objects
+    return batches
+
+
+def _read_samples(
+    host: Host,
+    snapshot: VerifiedSnapshot,
+    location: ServerLocation,
+    batch: Mapping[_SampleName, StoredObjects],
+    config_path: str,
+) -> KeyTestResult:
+    lines = [f"{objects.resource} {objects.sample.name} {objects.sample.namespace}" for objects in batch.values()]
+    output = run_on_temporary_server(
+        host, snapshot, location, _READ_SAMPLES, arguments=[config_path], input_lines=lines
+    )
+    parts = sections(output)
     if "unreadable" in parts:
-        section = parts["unreadable"][0]  # its heading has the resource and the name
-        objects = encrypted[section.fields[0], section.fields[1]]
+        section = parts["unreadable"][0]
+        resource, name = section.fields[:2]
+        unreadable = batch[_SampleName(resource, name)]
         error = shorten(section.text.rpartition("Internal error occurred: ")[2].strip(), _ERROR_CHARACTERS)
-        return KeyTestResult(wrong_secret(objects, path, error))
+        return KeyTestResult(wrong_secret(unreadable, config_path, error))
     if "missing" in parts:
         return KeyTestResult(not_tried=f"{parts['missing'][0].fields[0]} is missing")
     return KeyTestResult() if "end" in parts else KeyTestResult(not_tried="a temporary API server did not respond")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
 from msgspec.structs import replace
 
@@ -44,53 +45,75 @@ _STAGES = {
 }
 
 
-def compare(name: str, node: str, output: str, expected: Snapshot, record: Record | None) -> DrillResult:
-    """Compare the keys of the temporary etcd with those of the snapshot.
+@dataclass(frozen=True, slots=True)
+class _RestoredEtcd:
+    """What the temporary etcd reported."""
 
-    Encryption keys that an API server could not read are not an error of the snapshot: see `check_decryption`.
-    """
+    version: str
+    key_hash: etcd.MemberHash | None
+    revision: int
+    key_counts: dict[str, int]  # a key prefix, or `all` -> the number of keys
+
+    @property
+    def hash_value(self) -> int:
+        return self.key_hash.hash if self.key_hash else 0
+
+
+def compare(name: str, node: str, output: str, expected: Snapshot, record: Record | None) -> DrillResult:
+    """Compare the keys of the temporary etcd with those of the snapshot."""
     parts = sections(output)
     where = node or "this machine"
     require_binaries(parts, where)
-    version = parse_etcd_version(parts.text("version"))
-    status = parts.text("status")
-    hashes = parts.text("hash")
-    restored = etcd.parse_hashes(hashes)[0] if hashes else None  # the temporary etcd has one member
-    restored_hash = restored.hash if restored else 0
-    member_hash = record.hashed.value if record and record.hashed else None
-    why_incomparable = _why_incomparable(restored, expected.revision, version, record)
-    revision = etcd.parse_status(status)[0].revision if status else 0
-    counts = {  # a key prefix, or `all` -> the number of keys
-        section.fields[0]: int(section.text) for section in parts.get("count", ()) if section.text.strip().isdigit()
-    }
-    if failed := [section for section in parts.get("failed", ()) if section.fields[0] != _ENCRYPTION_STAGE]:
-        problems = [describe_failure(failed[0])]
-    elif "ended" not in parts:
-        problems = ["the script did not finish"]
+    restored = _parse_etcd(parts)
+    if failure := _script_failure(parts):
+        problems = [failure]
     else:
-        problems = _differences(revision, counts, expected, version)
-        hashes_differ = not why_incomparable and restored_hash != member_hash
-        if record and hashes_differ:
-            problems.append(
-                f"at revision {expected.revision} the keys have the hash {restored_hash:x}, "
-                f"but {member_hash:x} on the member on {record.node}"
-            )
+        problems = _differences(restored, expected) + _hash_mismatch(restored, expected.revision, record)
     return build(
         DrillResult,
         snapshot=name,
         where=where,
-        etcd_version=version,
+        etcd_version=restored.version,
         ok=not problems,
         wrong=problems,
         restore_s=_seconds_between(parts, "began", "restored"),
         start_s=_seconds_between(parts, "restored", "started"),
-        revision=revision,
-        hash=restored_hash,
-        counts=counts,
-        member_hash=member_hash,
-        incomparable=why_incomparable,
+        revision=restored.revision,
+        hash=restored.hash_value,
+        counts=restored.key_counts,
+        member_hash=record.hashed.value if record and record.hashed else None,
+        incomparable=_why_incomparable(restored, expected.revision, record),
         api_server=None,
     )
+
+
+def _parse_etcd(parts: Sections) -> _RestoredEtcd:
+    status = parts.text("status")
+    hashes = parts.text("hash")
+    counted = [section for section in parts.get("count", ()) if section.text.strip().isdigit()]
+    return _RestoredEtcd(
+        version=parse_etcd_version(parts.text("version")),
+        key_hash=etcd.parse_hashes(hashes)[0] if hashes else None,  # the temporary etcd has one member
+        revision=etcd.parse_status(status)[0].revision if status else 0,
+        key_counts={section.fields[0]: int(section.text) for section in counted},
+    )
+
+
+def _script_failure(parts: Sections) -> str:
+    # Unreadable encryption keys are not an error of the snapshot: `check_decryption` reports them.
+    if failed := [section for section in parts.get("failed", ()) if section.fields[0] != _ENCRYPTION_STAGE]:
+        return describe_failure(failed[0])
+    return "" if "ended" in parts else "the script did not finish"
+
+
+def _hash_mismatch(restored: _RestoredEtcd, revision: int, record: Record | None) -> list[str]:
+    if record is None or record.hashed is None or _why_incomparable(restored, revision, record):
+        return []
+    mismatch = (
+        f"at revision {revision} the keys have the hash {restored.hash_value:x}, "
+        f"but {record.hashed.value:x} on the member on {record.node}"
+    )
+    return [] if restored.hash_value == record.hashed.value else [mismatch]
 
 
 def _seconds_between(parts: Sections, start: str, end: str) -> float:
@@ -98,35 +121,35 @@ def _seconds_between(parts: Sections, start: str, end: str) -> float:
     return max(0.0, float(parts.text(end) or 0.0) - float(parts.text(start) or 0.0))
 
 
-def _why_incomparable(restored: etcd.MemberHash | None, revision: int, version: str, record: Record | None) -> str:
-    """Say why the hash of the keys cannot be compared with the hash in the member. Return "" if it can."""
+def _why_incomparable(restored: _RestoredEtcd, revision: int, record: Record | None) -> str:
+    """Say why the hash of the keys cannot be compared with the one that the source member reported; "" if it can."""
     # Source: etcd 3.6, `HashByRev`, and seen on 3.6.6: the hash covers all keys up to the revision, without what was
     # compacted. So both must have the same compact revision. Patch releases keep different tombstones (etcd #18274). A
     # restore changes the hash only if it raises the revision; the restore of a drill does not.
     if record is None or record.hashed is None:
         return "the member's hash is unknown"
-    if restored is None or restored.revision != revision:
+    if restored.key_hash is None or restored.key_hash.revision != revision:
         return "etcd did not report a hash"
-    if restored.compact_revision != record.hashed.compact_revision:
+    if restored.key_hash.compact_revision != record.hashed.compact_revision:
         return f"the member had compacted up to {record.hashed.compact_revision} when its hash was read"
-    if version != record.etcd:
+    if restored.version != record.etcd:
         return f"the member's hash comes from etcd {record.etcd}"
     return ""
 
 
-def _differences(revision: int, counts: Mapping[str, int], expected: Snapshot, version: str) -> list[str]:
+def _differences(restored: _RestoredEtcd, expected: Snapshot) -> list[str]:
     problems = []
-    if revision < expected.revision:
-        problems.append(f"etcd has revision {revision}, but the snapshot has {expected.revision}")
+    if restored.revision < expected.revision:
+        problems.append(f"etcd has revision {restored.revision}, but the snapshot has {expected.revision}")
     wanted = {"all": expected.keys, **{f"{name}/": count for name, count in expected.prefixes.items()}}
-    for prefix, count in counts.items():
+    for prefix, count in restored.key_counts.items():
         if count != wanted[prefix]:
             problems.append(f"{prefix}: {count} keys, but {wanted[prefix]} in the snapshot")
     storage = parse(expected.storage or "3.5.0")  # snapshots have no storage version before etcd 3.6
-    binary = parse(version)
-    if storage and binary and binary.major_minor < storage.major_minor:  # compares MAJOR.MINOR
-        problems.append(f"etcd {version} is older than the data format, {expected.storage}")
-    if "all" not in counts:
+    binary = parse(restored.version)
+    if storage and binary and binary.major_minor < storage.major_minor:
+        problems.append(f"etcd {restored.version} is older than the data format, {expected.storage}")
+    if "all" not in restored.key_counts:
         problems.append("the keys could not be counted")
     return problems
 

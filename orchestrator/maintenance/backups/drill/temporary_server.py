@@ -62,7 +62,7 @@ def resolve_location(
 
 
 def server_input(copy: VerifiedSnapshot) -> list[str]:
-    """Return the `input_lines` that serve_api.sh needs: the snapshot's `--etcd-prefix` and its CRDs."""
+    """Return the `input_lines` for serve_api.sh: the snapshot's `--etcd-prefix`, and the CRDs to wait for."""
     etcd_prefix = find_root(copy.path, trailer=copy.trailer).rstrip("/") or "/"
     crds = object_keys(copy.path, "apiextensions.k8s.io/customresourcedefinitions/", trailer=copy.trailer)
     return [f"prefix {etcd_prefix}", *(f"definition {crd.name}" for crd in crds)]
@@ -76,17 +76,23 @@ def run_on_temporary_server(
     arguments: Sequence[str],
     input_lines: Sequence[str] | None = None,
 ) -> str:
-    """Run the script `job` against a temporary etcd, and return its output: sections, the first about etcd's start.
+    """Start a temporary etcd, run the script `job` against it, and return the output of both, for `sections()`.
 
-    The script must declare that it runs after with_etcd.sh. If it starts an API server, pass `input_lines`, which
-    become its standard input. serve_api.sh waits for the CRDs that `server_input` lists there. The output of such a
-    script may contain Secrets.
+    The script needs the header line `# Runs after: maintenance/backups/drill/with_etcd.sh`.
+
+    `input_lines` is None for a script that only uses etcd. For one that also starts an API server, it is the script's
+    standard input, and may be empty. The output of such a script may contain Secrets.
     """
-    here = location.here
     starts_api_server = input_lines is not None
     files = _api_server_files(host, location) if starts_api_server else {}
-    parent = str(default_directory() / STAGING) if here else STATE  # this program's directory on a node
-    owner = "" if here else "root:root"
+    if location.here:
+        parent = str(default_directory() / STAGING)
+        owner = ""
+        sudo = False
+    else:
+        parent = STATE  # this program's directory on a node
+        owner = "root:root"
+        sudo = True
     directory = f"{parent}/served-{secrets.token_hex(6)}"
     etcd_memory_bytes = 4 * copy.snapshot.size_bytes + 512 * _MIB
     api_server_memory_bytes = 2 * copy.snapshot.size_bytes + 1024 * _MIB
@@ -101,14 +107,14 @@ def run_on_temporary_server(
     )
     stdin = "".join(f"{line}\n" for line in input_lines or ()).encode()
     make_directory = invocation(_MAKE_DIRECTORY, parent=parent, directory=directory)
-    check_result(host, host.run(make_directory, timeout_s=30.0, sudo=not here))
+    check_result(host, host.run(make_directory, timeout_s=30.0, sudo=sudo))
     try:
         host.send(copy.path, f"{directory}/snapshot.db", mode=0o600, owner=owner, timeout_s=SEND_S)
         for name, content in files.items():
             host.write(f"{directory}/{name}", content, mode=0o600, owner=owner, timeout_s=30.0)
-        result = host.run(argv, timeout_s=SERVE_S, stdin=stdin, sudo=not here, private=starts_api_server)
+        result = host.run(argv, timeout_s=SERVE_S, stdin=stdin, sudo=sudo, private=starts_api_server)
     finally:
-        host.run(["rm", "-rf", "--", directory], timeout_s=60.0, sudo=not here, repeatable=True)
+        host.run(["rm", "-rf", "--", directory], timeout_s=60.0, sudo=sudo, repeatable=True)
     return result.stdout.decode(errors="replace")
 
 
@@ -125,10 +131,10 @@ def _api_server_files(host: Host, location: ServerLocation) -> dict[str, bytes]:
             ) from err
     if not location.binary_dirs:  # the host's own API server binary is used, so its settings apply too
         result = host.run(invocation(MANIFEST), timeout_s=30.0, sudo=not location.here, repeatable=True)
-        text = check_result(host, result).text
-        files["manifest"] = text.encode()
-        files["keys-at"] = recovery_set.encryption_config_path(text).encode()
-        files["sockets"] = recovery_set.kms_socket_script(text).encode()  # for sed: container paths -> host paths
+        manifest = check_result(host, result).text
+        files["manifest"] = manifest.encode()
+        files["keys-at"] = recovery_set.encryption_config_path(manifest).encode()  # the EncryptionConfiguration's path
+        files["sockets"] = recovery_set.kms_socket_script(manifest).encode()  # for sed: container paths -> host paths
     return files
 
 
