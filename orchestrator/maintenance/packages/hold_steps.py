@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+import msgspec
+
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -40,20 +44,20 @@ class HoldPackages(Converge):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         held: list[str] = []
-        away: str = ""  # why the host cannot be asked
+        why_unreachable: str = msgspec.field(name="away", default="")
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        """Read the holds. A host that is down must not keep the undo from uncordoning nodes."""
         try:
-            return self.Facts(held=sections(reader.ask(step.node, HOLDS)).text("held").split(), away="")
+            return self.Facts(held=sections(reader.ask(step.node, HOLDS)).text("held").split())
         except HostError as err:
-            return self.Facts(held=[], away=str(err))
+            # An error here would fail the undo's preview, before any node is uncordoned. Let `apply` fail instead.
+            return self.Facts(why_unreachable=str(err))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         lost = sorted(set(step.params.held) - set(facts.held))
         if not lost:
             return Done("held as before")
-        return Needed(facts.away or f"no longer held: {names(lost, 5)}")
+        return Needed(facts.why_unreachable or f"no longer held: {names(lost, 5)}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
@@ -70,16 +74,18 @@ class _Holds(StepFacts, frozen=True, kw_only=True):
 
 def hold_again(run: str, plan: Plan, history: History) -> tuple[Wave, ...]:
     """Return the wave that restores the holds of nodes whose last step in `run` was an installation."""
-    last_started = {step.node: step.read(StepParams) for step in plan.steps() if step.id in history}
+    last_started: dict[str, Step[Any]] = {}
+    for step in plan.steps():
+        if step.id in history:
+            last_started[step.node] = step  # a node's later steps overwrite its earlier ones
     build = PlanBuilder(of_run=run)
     lanes = []
     for node, step in last_started.items():
         before = read_facts(history[step.id], _Holds)  # other kinds of steps record no holds
         if before.held and before.source == "apt":  # only apt lifts holds
             # A new machine may not be a node yet: then only the plan knows where it is.
-            params = HoldPackages.Params(
-                held=tuple(before.held), address=step.params.address, provider=step.params.provider
-            )
+            location = step.read(StepParams).params
+            params = HoldPackages.Params(held=tuple(before.held), address=location.address, provider=location.provider)
             lanes.append([build.step(node, params, _HOLD_S)])
     if lanes:
         build.wave(*lanes)

@@ -7,7 +7,7 @@
 | `unpack.sh`     | puts a new kubeadm into a temporary directory, for its preflight checks |
 | `prefetch.sh`   | downloads packages, and the images of a control plane, while the node is in service |
 | `repository.sh` | changes to the repository of another minor version |
-| `install.sh`    | installs newer or older versions, and leaves holds as they were |
+| `install.sh`    | defines `install_packages`, which upgrades or downgrades, and leaves holds as they were |
 
 Plain files have no repository: `files/locations.py` finds them, and `maintenance/packages/staging_steps.py` sends them.
 """
@@ -19,6 +19,8 @@ from dataclasses import dataclass
 from orchestrator.cluster.facts.sections import Query, define
 from orchestrator.shell import script
 
+#: Only calls `install_packages`. It is next to this module, and shared by all sources.
+_INSTALL_ONLY = "install.sh"
 #: Installs packages, and restarts the kubelet if it is one of them.
 INSTALL_AND_RESTART = "install_and_restart.sh"
 
@@ -45,15 +47,26 @@ class BinarySource:
         """Return a script of the source, such as `prefetch`."""
         return script(__file__, f"{self.name}/{name}.sh")
 
-    def install(self, entry: str = "install.sh", *, older: bool = False) -> str:
-        """Return a script that calls the source's `install_packages`. `older` allows downgrades."""
-        before = ("allow_downgrades.sh",) if older else ()
-        return script(__file__, *before, f"{self.name}/install.sh", entry)
+    def install(self, main_script: str = _INSTALL_ONLY, *, older: bool = False) -> str:
+        """Return a script's text: this source's `install_packages` function, then `main_script`, which calls it."""
+        preamble = ("allow_downgrades.sh",) if older else ()
+        function_definition = f"{self.name}/install.sh"
+        return script(__file__, *preamble, function_definition, main_script)
 
 
-APT = BinarySource("apt", "`dpkg --audit`, `df -h` and `apt-get update`", "apt-cache madison kubeadm")
-DNF = BinarySource(
-    "dnf", "`dnf check`, `df -h` and `dnf makecache`", "dnf repoquery --setopt='disable_excludes=all,*' kubeadm"
+APT = BinarySource(
+    name="apt",
+    checks="`dpkg --audit`, `df -h` and `apt-get update`",
+    versions="apt-cache madison kubeadm",
 )
-FILES = BinarySource("files", "`df -h`", "ls $(dirname $(which kubelet))/.orchestrator")
+DNF = BinarySource(
+    name="dnf",
+    checks="`dnf check`, `df -h` and `dnf makecache`",
+    versions="dnf repoquery --setopt='disable_excludes=all,*' kubeadm",
+)
+FILES = BinarySource(
+    name="files",
+    checks="`df -h`",
+    versions="ls $(dirname $(which kubelet))/.orchestrator",
+)
 SOURCES = {source.name: source for source in (APT, DNF, FILES)}

@@ -1,8 +1,4 @@
-"""Steps for the packages of a node: download, repository, installation.
-
-A job is a step's command on the host, which keeps running if the connection breaks. `source` is how a host gets its
-binaries (apt, dnf or plain files).
-"""
+"""Steps for the packages of a node: download, repository, installation."""
 
 from __future__ import annotations
 
@@ -46,7 +42,7 @@ def target_version(step: Step[Any]) -> Version:
 
 
 def wanted_version(step: Step[Any]) -> Version | None:
-    """Return the version in a step's parameters; None if any version is fine."""
+    """Like `target_version`, but return None if the step accepts any version."""
     return target_version(step) if step.params.version else None
 
 
@@ -56,14 +52,14 @@ def host_facts(reader: ClusterReader, node: str) -> HostFacts:
 
 
 class PackageFacts(StepFacts, frozen=True, kw_only=True):
-    """The state of some packages on a host, and of the step's command that installs them."""
+    """The state of some packages on a host, and of the step's job that installs them."""
 
     installed: dict[str, str] = {}  # package -> its version
     held: list[str] = []  # including dependencies, because the installation may change them
     fully_installed: bool = msgspec.field(default=False, name="whole")  # all of them are completely installed
-    source: str = "apt"  # the name of the `BinarySource`
+    source: str = "apt"  # where the binaries come from: `apt`, `dnf` or `files`
     repository_files: list[str] = msgspec.field(name="sources", default_factory=list)
-    job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the command
+    job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the job
     job_succeeded: bool = msgspec.field(name="fetched", default=False)
 
 
@@ -73,15 +69,14 @@ def package_state(reader: ClusterReader, step: Step[Any]) -> PackageFacts:
     job = job_status(reader, step)
     installed = {name: host.packages[name] for name in step.params.packages if name in host.packages}
     related = (*installed, *packages.DEPENDENCIES)
+    all_present = len(installed) == len(step.params.packages)
+    active_repository_files = [file.path for file in host.repository_files if file.used]
     return PackageFacts(
         installed={name: str(_without_vendor(package.version)) for name, package in installed.items()},
         held=sorted(name for name, package in host.packages.items() if package.held and name in related),
-        fully_installed=all(package.fully_installed for package in installed.values())
-        and len(installed) == len(step.params.packages),
+        fully_installed=all_present and all(package.fully_installed for package in installed.values()),
         source=host.install_method,
-        repository_files=[
-            file.path for file in host.repository_files if file.used
-        ],  # `used`: enabled, and its repository exists
+        repository_files=active_repository_files,
         job_state=job.state,
         job_succeeded=job.succeeded,
     )
@@ -114,7 +109,7 @@ def package_problem(facts: PackageFacts, names: tuple[str, ...], version: Versio
 
 
 def job_status(reader: ClusterReader, step: Step[Any]) -> JobStatus:
-    """Return the status of the command that the step started earlier."""
+    """Return the status of the job that the step started earlier with `run_job`."""
     return reader.job_status(step.node, JobId(step.params.plan, step.id))
 
 
@@ -129,19 +124,22 @@ def run_job(
     once: bool = False,
     on_line: Callable[[str], None] | None = None,
 ) -> Completed:
-    """Run the step's command to completion, even if the connection breaks. By default it has the step's timeout.
+    """Run a command as the step's job, which keeps running on the host if the connection breaks.
 
-    A job that failed earlier starts again; with `once`, only after a call has returned that failure. With `restart`,
-    a job that succeeded starts again too.
+    If the step has run its job before, a success is returned as it is, and a failed job runs again.
+
+    `restart`: run it again even after a success.
+    `once`: if it failed and no caller has seen that yet, return the failure instead of running it again.
+    `timeout_s`: by default, the step's timeout.
     """
 
-    def report(err: Exception, pause_s: float) -> None:
+    def report_retry(err: Exception, pause_s: float) -> None:
         run.emit("retry.scheduled", level="warning", why=str(err), in_s=round(pause_s, 1))
 
     job = JobId(step.params.plan, step.id)
     limit_s = timeout_s or step.timeout_s or 0.0
     return writer.run_to_completion(
-        step.node, argv, job, timeout_s=limit_s, restart=restart, once=once, on_line=on_line, waiting=report
+        step.node, argv, job, timeout_s=limit_s, restart=restart, once=once, on_line=on_line, waiting=report_retry
     )
 
 
@@ -203,29 +201,27 @@ class SetPackageRepository(Converge):
         minor: str
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        source: str = "apt"  # the name of the `BinarySource`
+        source: str = "apt"  # where the binaries come from: `apt`, `dnf` or `files`
         minors_by_file: dict[str, list[str]] = msgspec.field(name="sources", default_factory=dict)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = host_facts(reader, step.node)
-        return self.Facts(
-            source=host.install_method, minors_by_file={s.path: list(s.minors) for s in host.repository_files if s.used}
-        )
+        minors_by_file = {file.path: list(file.minors) for file in host.repository_files if file.used}
+        return self.Facts(source=host.install_method, minors_by_file=minors_by_file)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        """Done when the files refer only to this minor version, or none: then one repository has all of them."""
+        """Done when no repository file refers to another minor version."""
         if not facts.minors_by_file:
             return _no_repository(step.node)
-        minors = {name for names in facts.minors_by_file.values() for name in names}
-        others = sorted(minors - {step.params.minor})
-        if not others:
-            return Done(
-                f"the repository is for {step.params.minor}" if minors else "the repository has all minor versions"
-            )
-        return Needed(f"switch from {', '.join(others)} to {step.params.minor}")
+        configured = {version for file_minors in facts.minors_by_file.values() for version in file_minors}
+        if not configured:  # no URL contains a version
+            return Done("the repository has all minor versions")
+        if others := sorted(configured - {step.params.minor}):
+            return Needed(f"switch from {', '.join(others)} to {step.params.minor}")
+        return Done(f"the repository is for {step.params.minor}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        """Change the source files on the host: they may contain credentials, which must not leave it."""
+        """Edit the repository files on the host: they may contain credentials, which must not leave it."""
         run.guard()
         source = source_of(facts)
         argv = invocation(source.script("repository"), minor=step.params.minor)
@@ -267,19 +263,22 @@ def install(
     """Install the step's packages with the script `command`; by default with the source's plain install script."""
     # An interrupted attempt may have lifted the holds, so use those from before the first one.
     held = " ".join(run.first_facts(facts).held)
-    command = command or source_of(facts).install()
-    argv = invocation(command, held=held, sources=" ".join(facts.repository_files), packages=_with_versions(step))
+    source = source_of(facts)
+    repository_files = " ".join(facts.repository_files)
+    argv = invocation(command or source.install(), held=held, sources=repository_files, packages=_with_versions(step))
     result = run_installation(writer, step, argv, facts.job_state, run)
-    remedy = remedy or f"check {source_of(facts).checks} on {step.node}, then resume"
+    remedy = remedy or f"check {source.checks} on {step.node}, then resume"
     check_result(writer.host(step.node), result, remedy=remedy)
 
 
 def run_installation(
     writer: ClusterWriter, step: Step[Any], argv: Sequence[str], job_state: str, run: StepContext
 ) -> Completed:
-    """Run the step's command, which installs packages. `job_state` is the state of an earlier attempt."""
-    try:  # a command that succeeded is repeated, since the packages are not as they should be
-        return run_job(writer, step, argv, run, restart=job_state == "ended")
+    """Run the step's job, which installs packages. `job_state` is the state of an earlier attempt."""
+    # The packages are not as they should be, so an earlier job must run again, whatever its exit code was.
+    has_run_before = job_state == "ended"
+    try:
+        return run_job(writer, step, argv, run, restart=has_run_before)
     except (CommandTimedOut, CommandVanished) as err:
         err.remedy = f"check that {step.node} is up, then resume the run"
         raise

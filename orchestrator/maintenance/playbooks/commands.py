@@ -5,11 +5,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from orchestrator import suggest
-from orchestrator.maintenance.playbooks.file import Task, Text, option_name
+from orchestrator.maintenance.playbooks.file import INLINE_VALUE, Task, Text, option_name
 from orchestrator.maintenance.playbooks.foreign_syntax import foreign_keyword_hint
 from orchestrator.text import names
 from orchestrator.yaml_file import BOOLEANS, Mistake, near
@@ -39,7 +39,7 @@ PLAYBOOK_OPTIONS = frozenset(
 _ARGUMENT_WINS = frozenset(
     {("certificates renew", "node"), *((f"upgrade {name}", "nodes") for name in ("plan", "apply", "finish"))}
 )
-#: Keys of arguments that have been renamed.
+#: Keys of arguments that have been renamed. Those of `resources diff` were A and B, each with a generated plural.
 _OLD_ARGUMENTS = {"resources diff": ("a", "as", "b", "bs"), "hosts trust": ("names",)}
 #: Options that limit what a command works on. Without them, it works on more.
 _SELECTING_OPTIONS = frozenset(
@@ -74,11 +74,99 @@ def command_line_of(task: Task, root: Any) -> tuple[tuple[str, ...], list[Mistak
         command = commands[name]
     if hasattr(command, "commands"):
         return (), [(task.line, f"`{task.command}` needs one of: {', '.join(current_commands(command))}")]
-    return _command_line(task, command, path)
+    builder = _CommandLineBuilder(task, command, path)
+    for key, values in task.flags.items():
+        builder.add(key, values)
+    return builder.command_line(), builder.mistakes
 
 
-def _long_options(command: Any) -> dict[str, Any]:
-    """Return the options of a command under each of their long names."""
+class _CommandLineBuilder:
+    """Turns the keys of a step into the flags and arguments of its command, and collects the mistakes."""
+
+    def __init__(self, task: Task, command: Any, path: tuple[str, ...]) -> None:
+        self._task = task
+        self._path = path
+        self._options = _options_by_long_name(command)
+        self._argument_keys = argument_keys(command, " ".join(path))
+        self._flags: list[str] = []
+        self._arguments: list[str] = []
+        self.mistakes: list[Mistake] = []
+
+    def command_line(self) -> tuple[str, ...]:
+        if self._arguments:
+            return (*self._path, *self._flags, "--", *self._arguments)
+        return (*self._path, *self._flags)
+
+    def add(self, key: str, values: tuple[Text, ...]) -> None:
+        option = option_name(key)
+        line = values[0].line if values else self._task.line
+        if key == INLINE_VALUE or key.lower() in self._argument_keys:
+            self._add_arguments(key, values)
+        elif option in PLAYBOOK_OPTIONS:
+            play = suggest.orchestrator("play FILE", option).plain()
+            self._report(line, f"`{key}` applies to the whole playbook: {play}")
+        elif option not in self._options:
+            self._report(line, f"`{self._task.command}` has no key `{key}`{_name_hint(key, self._suggested_keys())}")
+        elif self._is_empty_selection(option):
+            self._report(line, _describe_empty_list(key))
+        else:
+            self._add_option(option, values)
+
+    def _add_arguments(self, key: str, values: tuple[Text, ...]) -> None:
+        if self._argument_keys and not values:
+            self._report(self._task.line, _describe_empty_list(key or self._task.command))
+        self._arguments += [value.text for value in values]
+        # Only the upgrade commands have `--nodes`, and they split `a,b` themselves.
+        one_node_per_value = "nodes" in self._argument_keys and "--nodes" not in self._options
+        self.mistakes += _unsplit_arguments(values, one_node_per_value=one_node_per_value)
+
+    def _suggested_keys(self) -> list[str]:
+        return [
+            name.removeprefix("--")
+            for name, parameter in self._options.items()
+            if name not in PLAYBOOK_OPTIONS and is_current(name, parameter)
+        ]
+
+    def _is_empty_selection(self, option: str) -> bool:
+        # Two keys can stand for one option: `--var step1.kind=Secret` adds the key `--kind` next to `kind: []`.
+        has_values = any(values for key, values in self._task.flags.items() if option_name(key) == option)
+        return not has_values and _current_name(self._options[option].opts) in _SELECTING_OPTIONS
+
+    def _add_option(self, option: str, values: tuple[Text, ...]) -> None:
+        """Add an option under its current name, not an alias, because permissions are derived from that name."""
+        parameter = self._options[option]
+        key = option.removeprefix("--")
+        if len(values) > 1 and not parameter.multiple:
+            self._report(values[0].line, f"`{key}` accepts only one value")
+            return
+        for value in values:
+            if parameter.is_flag:
+                self._add_switch(option, value)
+            elif value.text:
+                self._flags.append(f"{_current_name(parameter.opts)}={value.text}")
+            else:
+                self._report(value.line, f"`{key}` has no value")
+
+    def _add_switch(self, option: str, value: Text) -> None:
+        """Add `--wait` for `wait: true` or a bare `wait:`. For `wait: false`, add `--no-wait` if that exists."""
+        parameter = self._options[option]
+        if option in parameter.opts:
+            spellings, opposites = parameter.opts, parameter.secondary_opts
+        else:  # the key is the negative form, such as `no-wait`
+            spellings, opposites = parameter.secondary_opts, parameter.opts
+        is_on = BOOLEANS.get(value.text.lower()) if value.text else True
+        if is_on is None:
+            self._report(value.line, f"`{option.removeprefix('--')}: {value.text}` must be true or false")
+        elif is_on:
+            self._flags.append(_current_name(spellings))
+        elif _long_names(opposites):
+            self._flags.append(_current_name(opposites))
+
+    def _report(self, line: int, why: str) -> None:
+        self.mistakes.append((line, why))
+
+
+def _options_by_long_name(command: Any) -> dict[str, Any]:
     options = {}
     for parameter in command.params:
         for name in _long_names([*parameter.opts, *parameter.secondary_opts]):
@@ -86,89 +174,28 @@ def _long_options(command: Any) -> dict[str, Any]:
     return options
 
 
-def _command_line(task: Task, command: Any, path: tuple[str, ...]) -> tuple[tuple[str, ...], list[Mistake]]:
-    """Turn the keys of a step into the flags and arguments of its command. Also return the mistakes."""
-    options = _long_options(command)
-    arguments = argument_keys(command, " ".join(path))
-    mistakes: list[Mistake] = []
-    flags: list[str] = []
-    positional: list[str] = []
-    with_values = {option_name(key) for key, values in task.flags.items() if values}  # `--var` may extend a list
-    for key, values in task.flags.items():
-        option = option_name(key)
-        line = values[0].line if values else task.line
-        is_inline_value = not key  # as in `- drain: node-1`
-        if key.lower() in arguments or is_inline_value:
-            if arguments and not values:
-                mistakes.append((line, _describe_empty_list(key or task.command)))
-            positional += [value.text for value in values]
-            are_node_names = "nodes" in arguments and "--nodes" not in options
-            mistakes += _unsplit_arguments(values, are_node_names=are_node_names)
-        elif option in PLAYBOOK_OPTIONS:
-            play = suggest.orchestrator("play FILE", option).plain()
-            mistakes.append((line, f"`{key}` applies to the whole playbook: {play}"))
-        elif option not in options:
-            known = [
-                name.removeprefix("--")
-                for name in options
-                if name not in PLAYBOOK_OPTIONS and is_current(name, options[name])
-            ]
-            mistakes.append((line, f"`{task.command}` has no key `{key}`{_name_hint(key, known)}"))
-        elif option not in with_values and _long_names(options[option].opts)[0] in _SELECTING_OPTIONS:
-            mistakes.append((line, _describe_empty_list(key)))
-        else:
-            flags += _option(option, options, values, mistakes)
-    args = [*path, *flags]
-    if positional:
-        args += ["--", *positional]
-    return tuple(args), mistakes
-
-
 def _describe_empty_list(key: str) -> str:
     return f"`{key}` is an empty list, which would not limit the step: add a value, or remove the list"
 
 
-def _unsplit_arguments(values: tuple[Text, ...], *, are_node_names: bool) -> Iterator[Mistake]:
+def _unsplit_arguments(values: tuple[Text, ...], *, one_node_per_value: bool) -> Iterator[Mistake]:
     """Find arguments that were written as on a command line."""
     for value in values:
         before, has_flag, after = value.text.partition(" --")
         if has_flag:
             key, _, setting = after.partition("=")
             yield value.line, f"`--{after}` must be a key below the command: `{key}: {setting or 'true'}`"
-        if are_node_names and len(nodes := before.replace(",", " ").split()) > 1:
+        if one_node_per_value and len(nodes := before.replace(",", " ").split()) > 1:
             yield value.line, f"`{before}` is a single value: write a list, [{', '.join(nodes)}]"
 
 
-def _option(
-    option: str, options: Mapping[str, Any], values: tuple[Text, ...], mistakes: list[Mistake]
-) -> Iterator[str]:
-    """Yield an option as it would be typed. An alias becomes the current name, from which permissions are derived."""
-    parameter = options[option]
-    # `secondary_opts` has the negative form of a switch, such as `--no-wait`.
-    if option in parameter.opts:
-        same, opposite = parameter.opts, parameter.secondary_opts
-    else:
-        same, opposite = parameter.secondary_opts, parameter.opts
-    current = _long_names(same)[0]
-    if len(values) > 1 and not parameter.multiple:
-        mistakes.append((values[0].line, f"`{option.removeprefix('--')}` accepts only one value"))
-        return
-    for value in values:
-        if not parameter.is_flag:
-            if value.text:
-                yield f"{current}={value.text}"
-            else:
-                mistakes.append((value.line, f"`{option.removeprefix('--')}` has no value"))
-        elif not value.text or BOOLEANS.get(value.text.lower()):  # a switch without a value is true
-            yield current
-        elif value.text.lower() in BOOLEANS:  # false: use the opposite switch, if there is one
-            yield from _long_names(opposite)[:1]
-        else:
-            mistakes.append((value.line, f"`{option.removeprefix('--')}: {value.text}` must be true or false"))
+def _current_name(spellings: Sequence[str]) -> str:
+    """Return the first long name of an option. The later ones are old names."""
+    return _long_names(spellings)[0]
 
 
-def _long_names(names: Sequence[str]) -> list[str]:
-    return [name for name in names if name.startswith("--")]
+def _long_names(spellings: Sequence[str]) -> list[str]:
+    return [name for name in spellings if name.startswith("--")]
 
 
 def is_current(name: str, option: Any) -> bool:

@@ -1,7 +1,7 @@
 """Read a playbook: a list of steps, each a command of this program with its flags as keys.
 
-Values stay text, exactly as written: the flag gives them their type. So `1.30` is a version, `22:00` a time, and
-`no` a country. A `Mistake` is a line, counted from 0, and a message. `near` suggests a similar name for such a message.
+Values stay text, exactly as written, and the flag gives them their type. So `1.30` does not become a float, nor `no`
+a boolean. Reading continues after a mistake, so that all are reported at once, each with its line.
 """
 
 from __future__ import annotations
@@ -20,11 +20,13 @@ from orchestrator.errors import BadUsage
 from orchestrator.maintenance.custom_checks import settings as roll_settings
 from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.maintenance.playbooks.foreign_syntax import foreign_keyword_hint, foreign_variables
-from orchestrator.maintenance.playbooks.shell_variables import SHELL_FLAGS, is_one_variable, with_references
+from orchestrator.maintenance.playbooks.shell_variables import SHELL_FLAGS, is_one_variable, rewrite_for_shell
 from orchestrator.yaml_file import Mistake, compose, is_blank, misplaced_variables, near
 
 #: When a step runs: after steps that succeeded, after one that failed, or both.
 WHEN = ("ok", "failed", "always")
+#: The key in `Task.flags` for what follows the command directly, as in `- drain: node-1`.
+INLINE_VALUE = ""
 _TOP_KEYS = ("name", "cluster", "vars", "window", *roll_settings.KEYS, "steps")
 _STEP_KEYS = ("name", "run", "when")
 _VARIABLE = re.compile(r"\$\{([^}]*)\}")
@@ -56,8 +58,7 @@ class Task:
     line: int  # its first line, counted from 0
     name: str  # the step's label; by default its command
     command: str = ""  # such as `etcd backup`; "" for a `run` step
-    #: Key -> its values; "" has what is given without a key.
-    flags: Mapping[str, tuple[Text, ...]] = field(default_factory=dict)
+    flags: Mapping[str, tuple[Text, ...]] = field(default_factory=dict)  # key or `INLINE_VALUE` -> its values
     shell: str = ""  # the script of a `run` step
     when: str = "ok"
 
@@ -75,8 +76,10 @@ class Playbook:
 
     @property
     def environment(self) -> dict[str, str]:
-        """The variables that its steps get in their environment. A prefixed copy marks each as the playbook's."""
-        environment = {**self.variables, **{VARIABLE_PREFIX + name: value for name, value in self.variables.items()}}
+        """The variables that its steps get in their environment."""
+        # By these copies, a step's command can tell the playbook's variables from the rest of its environment.
+        prefixed = {VARIABLE_PREFIX + name: value for name, value in self.variables.items()}
+        environment = {**self.variables, **prefixed}
         if self.settings != RollSettings():
             environment[roll_settings.FROM_PLAYBOOK] = msgspec.json.encode(self.settings).decode()
         return environment
@@ -91,7 +94,7 @@ def parse(text: str, given: Mapping[str, str], path: Path = Path("playbook")) ->
     reader = _Reader(mistakes, path)
     is_unreadable = root is None and bool(mistakes)
     playbook = _empty_playbook() if is_unreadable else reader.playbook(root, given)
-    reader.mistakes += _ineffective_guards(root, text)
+    reader.mistakes += _ignored_window_or_cluster(root, text)
     return playbook, sorted(set(reader.mistakes))
 
 
@@ -139,7 +142,7 @@ class _Reader:
         return Playbook(name, cluster, window, self._variables, tasks, settings)
 
     def _read_variables(self, variables: yaml.Node | None, given: Mapping[str, str]) -> None:
-        total = 0
+        total_bytes = 0
         nodes = self._read_mapping(variables, "`vars` must have a line `NAME: VALUE` for each variable")
         for name, node in nodes.items():
             if not NAME.fullmatch(name):
@@ -147,12 +150,14 @@ class _Reader:
             value = self._enforce_limits(node, given[name]) if name in given else self._read_text(node)
             if not value:
                 self._report(node, f"`{name}` has no value: set it with -e {name}=VALUE")
-                value = f"${{{name}}}"  # a placeholder, so that each use is not reported as empty too
-            had_room = total <= MAX_VARIABLES_BYTES
-            total += _size(f"{VARIABLE_PREFIX}{name}={value}")
-            if had_room and total > MAX_VARIABLES_BYTES:
+                value = _reference(name)  # a placeholder, so that each use is not reported as empty too
+            if total_bytes > MAX_VARIABLES_BYTES:  # already reported for an earlier variable
+                self._variables[name] = _REJECTED_VALUE
+                continue
+            self._variables[name] = value
+            total_bytes += _size(f"{VARIABLE_PREFIX}{name}={value}")
+            if total_bytes > MAX_VARIABLES_BYTES:
                 self._report(node, f"the variables are larger than {MAX_VARIABLES_BYTES // 1000} kB in total")
-            self._variables[name] = value if had_room else _REJECTED_VALUE
 
     def _enforce_limits(self, node: yaml.Node, text: str, added_bytes: int = 0) -> str:
         """Return the text, or report that no program can receive it. `added_bytes` is what its variables will add."""
@@ -215,11 +220,14 @@ class _Reader:
         return script
 
     def _read_flags(self, node: yaml.Node) -> dict[str, tuple[Text, ...]]:
-        if not isinstance(node, yaml.MappingNode) or _unquoted_template(node):
-            values = self._read_values(node)
-            is_empty_list = not values
-            return {"": values} if is_empty_list or any(value.text for value in values) else {}
-        return {str(key.value).strip(): self._read_values(value, str(key.value)) for key, value in node.value}
+        if isinstance(node, yaml.MappingNode) and not _unquoted_template(node):  # `- drain: {node: node-1}`
+            return {str(key.value).strip(): self._read_values(value, str(key.value)) for key, value in node.value}
+        values = self._read_values(node)
+        if not values:  # `- reboot: []` is kept, so that it can be reported instead of selecting all nodes
+            return {INLINE_VALUE: ()}
+        if any(value.text for value in values):  # `- drain: node-1`
+            return {INLINE_VALUE: values}
+        return {}  # `- status:`
 
     def _read_values(self, node: yaml.Node, key: str = "") -> tuple[Text, ...]:
         items = node.value if isinstance(node, yaml.SequenceNode) else [node]
@@ -230,26 +238,39 @@ class _Reader:
 
     def _read_text(self, node: yaml.Node, *, is_shell_command: bool = False) -> str:
         """Return a value as written, with its variables filled in. In a shell command, the shell fills them in."""
-        text = str(node.value) if isinstance(node, yaml.ScalarNode) else _unquoted_template(node)
-        if not text and not isinstance(node, yaml.ScalarNode):
-            self._report(node, "expected a single value")
-        if text[:1] == "$" and text[1:] in self._variables:
-            self._report(node, f"`{text}` only works in `run`; here, write `${{{text[1:]}}}`")
-        if foreign := list(foreign_variables(text, form="${NAME}")):
-            self.mistakes += [(node.start_mark.line, why) for why in foreign]
+        text = self._read_scalar(node)
+        self._report_missing_braces(node, text)
+        if foreign_syntax := list(foreign_variables(text, form="${NAME}")):
+            self._report(node, *foreign_syntax)
             return "".join(text.split())  # one word, so that it is not also reported as several values
+
         text = self._enforce_limits(node, text, self._bytes_added_by_variables(text))
-        # If the text is only `${NAME}`, its value is the command itself, and is filled in below.
-        if is_shell_command and not is_one_variable(text):
-            command, mistakes = with_references(text, self._variables)
-            self.mistakes += [(node.start_mark.line, why) for why in mistakes]
-            return self._enforce_limits(node, command)
-        return self._substitute_variables(node, text)
+        # In `command: ${NAME}`, the value is the command itself, so it is substituted like any other.
+        if not is_shell_command or is_one_variable(text):
+            return self._substitute_variables(node, text)
+
+        command, mistakes = rewrite_for_shell(text, self._variables)
+        self._report(node, *mistakes)
+        return self._enforce_limits(node, command)
+
+    def _read_scalar(self, node: yaml.Node) -> str:
+        if isinstance(node, yaml.ScalarNode):
+            return str(node.value)
+        template = _unquoted_template(node)
+        if not template:
+            self._report(node, "expected a single value")
+        return template
+
+    def _report_missing_braces(self, node: yaml.Node, text: str) -> None:
+        """Report a value that is `$NAME` instead of `${NAME}`."""
+        name = text.removeprefix("$")
+        if text.startswith("$") and name in self._variables:
+            self._report(node, f"`{text}` only works in `run`; here, write `{_reference(name)}`")
 
     def _bytes_added_by_variables(self, text: str) -> int:
         """Return how much the text will grow, without building a result that may be huge."""
         value_bytes = {name: _size(self._variables.get(name.strip(), "")) for name in set(_VARIABLE.findall(text))}
-        return sum(value_bytes[name] - len("${" + name + "}") for name in _VARIABLE.findall(text))
+        return sum(value_bytes[name] - len(_reference(name)) for name in _VARIABLE.findall(text))
 
     def _substitute_variables(self, node: yaml.Node, text: str) -> str:
         def value(match: re.Match[str]) -> str:
@@ -274,12 +295,13 @@ class _Reader:
                 hint = foreign_keyword_hint(name) or near(name, known) or f": use {', '.join(known)}"
                 self._report(node, f"unknown key `{name}`{hint}")
 
-    def _report(self, node: yaml.Node | None, why: str) -> None:
-        self.mistakes.append((node.start_mark.line if node else _FIRST_LINE, why))
+    def _report(self, node: yaml.Node | None, *messages: str) -> None:
+        line = node.start_mark.line if node else _FIRST_LINE
+        self.mistakes += [(line, message) for message in messages]
 
 
-def _ineffective_guards(root: yaml.Node | None, text: str) -> Iterator[Mistake]:
-    """Find a `window` or `cluster` without effect: it has no value, or is a variable that nothing uses."""
+def _ignored_window_or_cluster(root: yaml.Node | None, text: str) -> Iterator[Mistake]:
+    """Find a `window` or `cluster` that has no effect, because it is empty or was indented below `vars` by mistake."""
     keys = {str(key.value): value for key, value in root.value} if isinstance(root, yaml.MappingNode) else {}
     for name in ("window", "cluster"):
         if name in keys and is_blank(keys[name]):
@@ -298,6 +320,10 @@ def option_name(key: str) -> str:
     return f"--{key.lstrip('-').lower().replace('_', '-')}"
 
 
+def _reference(name: str) -> str:
+    return "${" + name + "}"
+
+
 def _size(text: str) -> int:
     return len(text.encode(errors="replace"))
 
@@ -308,7 +334,7 @@ def _is_ansible(plays: yaml.SequenceNode) -> bool:
 
 
 def _unquoted_template(node: yaml.Node) -> str:
-    """Return `{{ name }}` without quotes, which YAML parses as two mappings, as a string; "" for anything else."""
+    """YAML parses an unquoted `{{ name }}` as nested mappings. Return its original text; "" for any other node."""
     name = _first_key(_first_key(node))
     return "" if name is None else f"{{{{ {name.value} }}}}"
 

@@ -1,10 +1,14 @@
-"""The cluster's lock, as the commands of a playbook see it: the playbook's run holds it for all of them."""
+"""The cluster's lock, as the commands of a playbook see it: the playbook's run holds it for all of them.
+
+Each command is a child process. Instead of renewing the Lease, it writes its record to `command.json`. The playbook's
+process copies the title and progress from there into the Lease.
+"""
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 
 import msgspec
@@ -22,21 +26,18 @@ def _command_record(playbook_run: str) -> Path:
 
 
 class PlaybookLease(KubeLeases):
-    """The Lease of a playbook's run. While a command runs, it shows that command's title and progress."""
+    """The `LeaseStore` of the playbook's own process, which holds the real Lease."""
 
     def replace(self, record: LeaseRecord) -> LeaseRecord:
-        """Renew the Lease. If the file is being written, the next renewal shows the command."""
+        """Renew the Lease with the running command's progress. A missing or half-written `command.json` is skipped."""
         with suppress(OSError, msgspec.DecodeError):
             command = decoder(LeaseRecord).decode(_command_record(record.run).read_bytes())
-            record = replace(record, title=command.title, progress=command.progress)
+            record = dataclasses.replace(record, title=command.title, progress=command.progress)
         return super().replace(record)
 
 
 class PlaybookLock:
-    """Lets a command work as long as the playbook's run holds the lock. See `LeaseStore`.
-
-    Instead of the Lease, it writes the command's record to a file, from which `PlaybookLease` publishes the progress.
-    """
+    """The `LeaseStore` of a child command. It lets the command work as long as the playbook's run holds the lock."""
 
     def __init__(self, store: LeaseStore, run: str) -> None:
         self._store = store

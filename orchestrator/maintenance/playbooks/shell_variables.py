@@ -1,7 +1,9 @@
 """Make the shell fill in a playbook's `${NAME}` from its environment, so that a value is never read as code.
 
 In a flag's value, `${NAME}` works everywhere, even between single quotes and in a quoted here-document, where a shell
-expands nothing. So the quoting around it is changed. Source: the Bash manual, "Here Documents".
+expands nothing. So the quoting around it is changed: `echo '${X}'` becomes `echo "${X}"`.
+
+Source: the Bash manual, "Here Documents".
 """
 
 from __future__ import annotations
@@ -9,7 +11,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from orchestrator.cluster.user_commands import FIRST_WORD, MACHINE_VARIABLES, VARIABLE_PREFIX, needs_shell
 from orchestrator.yaml_file import near
@@ -23,8 +25,10 @@ _REFERENCE = re.compile(r"\$\{\s*(\w+)\s*\}")
 _EXPANDED_NAME = re.compile(r"\$\{[\s#]*([A-Za-z_]\w*)")
 #: Variables that the script sets itself: `NAME=`, or the words after a keyword such as `for` or `read`.
 _ASSIGNMENT = re.compile(r"(?<![\w-])(\w+)=|\b(?:for|read|local|unset|getopts)[ \t]([^\n;|&<]*)")
-_PATH = re.compile(r"[\w./+@ -]+")
-#: Without quotes around the variable, it is unclear whether this in its value is meant as syntax or as text.
+#: A value that can be pasted into the path of a program.
+_SAFE_PATH = re.compile(r"[\w./+@ -]+")
+#: Characters that are ambiguous in the value of an unquoted variable: the author may mean syntax or text.
+#: An `&` directly before a word, as in a URL's `?a=1&b=2`, counts as text.
 _SHELL_SYNTAX = re.compile(r"""[`$;|<>"'\\\n]|&(?!\w)|(?:^| )~""")
 #: What is special even in double quotes: `${NAME}`, an escaped character, `$(` and `$((`.
 _EXPANSIONS = r"(?P<reference>\$\{\s*\w+\s*\})|\\.|\$\(\(?"
@@ -47,11 +51,13 @@ _UNQUOTED_TOKEN = re.compile(
 )
 #: `#` only starts a comment at the beginning of a word.
 _COMMENT = re.compile(r"(?<![^\s;&|(])#[^\n]*")
+#: Text in a plain program call, but syntax to a shell.
+_ESCAPED_IN_ARGUMENTS = frozenset("#&()?*")
 _HERE_DOCUMENT = "<<"
 _ARITHMETIC = "$(("
 #: Each token that opens a nested construct, and the one that closes it.
 _CLOSING = {'"': '"', "`": "`", "(": ")", "$(": ")", _ARITHMETIC: ")", "case": "esac"}
-#: The delimiter of a here-document whose quotes are removed. Its own may need them.
+#: Replaces the quoted delimiter of a here-document, which may not be valid without its quotes.
 _UNQUOTED_DELIMITER = "ORCHESTRATOR_END_OF_DOCUMENT"
 
 
@@ -60,17 +66,10 @@ def is_one_variable(text: str) -> bool:
     return bool(_REFERENCE.fullmatch(text.strip()))
 
 
-def with_references(text: str, variables: Mapping[str, str]) -> tuple[str, list[str]]:
+def rewrite_for_shell(text: str, variables: Mapping[str, str]) -> tuple[str, list[str]]:
     """Return the command for a shell that has the variables in its environment, and its mistakes."""
-    assigned: set[str] = set()
-    for name, keyword_arguments in _ASSIGNMENT.findall(text):
-        assigned.update([name, *keyword_arguments.split()])
-    known = {*variables, *assigned, "ORCHESTRATOR_NODE", "ORCHESTRATOR_RUN"}
-    mistakes = []
-    for name in _EXPANDED_NAME.findall(text):
-        if name not in known:
-            hint = near(name, variables) or f"; for one of the shell, write `${name}`"
-            mistakes.append(f"unknown variable `{name}`{hint}")
+    assigned = _assigned_names(text)
+    mistakes = _describe_unknown_variables(text, variables, assigned)
     without_references = _REFERENCE.sub("x", text)  # any ordinary word will do
     is_argument_list = not needs_shell(without_references)
     if is_argument_list:
@@ -81,21 +80,102 @@ def with_references(text: str, variables: Mapping[str, str]) -> tuple[str, list[
     return text, mistakes
 
 
+def _assigned_names(script: str) -> set[str]:
+    names: set[str] = set()
+    for name, words_after_keyword in _ASSIGNMENT.findall(script):
+        names.update([name, *words_after_keyword.split()])
+    return names
+
+
+def _describe_unknown_variables(script: str, variables: Mapping[str, str], assigned: set[str]) -> list[str]:
+    known = {*variables, *assigned, "ORCHESTRATOR_NODE", "ORCHESTRATOR_RUN"}
+    mistakes = []
+    for name in _EXPANDED_NAME.findall(script):
+        if name not in known:
+            hint = near(name, variables) or f"; for one of the shell, write `${name}`"
+            mistakes.append(f"unknown variable `{name}`{hint}")
+    return mistakes
+
+
 def _fill_in_program_path(text: str, variables: Mapping[str, str]) -> str:
     """Fill in the path of the program, which `node run` may have to copy."""
 
     def path(reference: re.Match[str]) -> str:
-        value = variables.get(reference[1], "")
-        return value if _PATH.fullmatch(value) else reference[0]
+        value = variables.get(reference.group(1), "")
+        return value if _SAFE_PATH.fullmatch(value) else reference.group()
 
-    return FIRST_WORD.sub(lambda word: _REFERENCE.sub(path, word[0]), text, count=1)
+    return FIRST_WORD.sub(lambda word: _REFERENCE.sub(path, word.group()), text, count=1)
 
 
 @dataclass(frozen=True, slots=True)
 class _HereDocument:
-    redirection: str  # such as `<<EOF`
-    lines: str  # the body and the closing delimiter
-    end_position: int  # in the original script
+    redirection: str  # `<<` or `<<-`
+    opening: str  # such as `<<EOF`
+    body: str
+    closing_line: str  # "" if the script ends without one
+    is_quoted: bool  # as in `<<'EOF'`: the shell expands nothing in the body
+
+
+class _Scanner:
+    """Reads a script token by token, and tracks the open quotes, substitutions and parentheses."""
+
+    def __init__(self, text: str, inside: str) -> None:
+        self._text = text
+        self._position = 0
+        self._nesting = [inside]
+
+    @property
+    def at_end(self) -> bool:
+        return self._position >= len(self._text)
+
+    @property
+    def in_quotes(self) -> bool:
+        return self._nesting[-1] in ('"', _HERE_DOCUMENT)
+
+    @property
+    def in_code(self) -> bool:
+        in_arithmetic = _ARITHMETIC in self._nesting[-3:]  # directly, or up to two parentheses deep
+        return not self.in_quotes and not in_arithmetic
+
+    def read_token(self, *, allow_comments: bool) -> re.Match[str]:
+        if not self.in_code:
+            pattern = _QUOTED_TOKEN
+        elif allow_comments and _COMMENT.match(self._text, self._position):
+            pattern = _COMMENT
+        else:
+            pattern = _UNQUOTED_TOKEN
+        token = pattern.match(self._text, self._position)
+        assert token is not None  # noqa: S101  both token patterns match any character
+        self._position = token.end()
+        return token
+
+    def update_nesting(self, token: re.Match[str]) -> None:
+        word = token.group()
+        opens_substitution = word in ("`", "$(")
+        opens_quote_or_group = word in ('"', "(") and not self.in_quotes
+        if word == _CLOSING.get(self._nesting[-1]):
+            self._nesting.pop()
+        elif word == _ARITHMETIC:
+            self._nesting += ["(", _ARITHMETIC]  # two levels, because `))` is read as two tokens
+        elif opens_substitution or opens_quote_or_group or token.lastgroup == "case":
+            self._nesting.append(word)
+
+    def read_here_document(self, opening: re.Match[str]) -> _HereDocument:
+        """Read the lines that belong to an earlier `<<EOF` token."""
+        delimiter = "".join(shlex.split(opening["delimiter"]))  # without its quotes
+        tabs = "\t*" if opening["redirection"] == "<<-" else ""
+        closing_pattern = re.compile(rf"^{tabs}{re.escape(delimiter)}$\n?|\Z", re.MULTILINE)
+        closing = closing_pattern.search(self._text, self._position)
+        assert closing is not None  # noqa: S101  the end of the text matches
+        body = self._text[self._position : closing.start()]
+        self._position = closing.end()
+        return _HereDocument(
+            redirection=opening["redirection"],
+            opening=opening.group(),
+            body=body,
+            closing_line=closing.group(),
+            is_quoted=delimiter != opening["delimiter"],
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,95 +191,92 @@ class _Rewriter:
 
         `inside` is the construct that encloses the text; "" at the top level.
         """
+        scanner = _Scanner(text, inside)
+        lines = []
+        while not scanner.at_end:
+            lines.append(self._rewrite_line(scanner, is_argument_list=is_argument_list))
+        return "".join(lines)
+
+    def _rewrite_line(self, scanner: _Scanner, *, is_argument_list: bool) -> str:
+        """Rewrite up to the next unquoted newline, and then the here-documents that this line has opened."""
         pieces: list[str] = []
-        nesting = [inside]
-        pending_redirections: dict[int, re.Match[str]] = {}  # index in `pieces` -> a `<<EOF` on the current line
-        position = 0
-        while position < len(text):
-            is_quoted = nesting[-1] in ('"', _HERE_DOCUMENT)
-            in_arithmetic = _ARITHMETIC in nesting[-3:]  # directly, or up to two parentheses deep
-            is_code = not is_quoted and not in_arithmetic
-            comment = _COMMENT.match(text, position) if is_code and not is_argument_list else None
-            token = comment or (_UNQUOTED_TOKEN if is_code else _QUOTED_TOKEN).match(text, position)
-            assert token is not None  # noqa: S101  both patterns match any character
-            position = token.end()
-            if is_argument_list and is_code and token[0] in "#&()?*":
-                pieces.append(f"\\{token[0]}")
+        openings: dict[int, re.Match[str]] = {}  # each `<<EOF`, by its index in `pieces`
+        line_ended = False
+        while not line_ended:
+            if scanner.at_end:
+                return "".join(pieces)
+            token = scanner.read_token(allow_comments=not is_argument_list)
+            if is_argument_list and scanner.in_code and token.group() in _ESCAPED_IN_ARGUMENTS:
+                pieces.append("\\" + token.group())
                 continue
             if token.lastgroup == "delimiter":
-                pending_redirections[len(pieces)] = token
-            pieces.append(self._rewrite_token(token, is_quoted=is_quoted))
-            _follow_nesting(nesting, token)
-            if is_code and token[0] == "\n":
-                for index, start in pending_redirections.items():
-                    document = self._rewrite_here_document(start, text, position)
-                    pieces[index] = document.redirection
-                    pieces.append(document.lines)
-                    position = document.end_position
-                pending_redirections.clear()
+                openings[len(pieces)] = token
+            pieces.append(self._rewrite_token(token, is_quoted=scanner.in_quotes))
+            scanner.update_nesting(token)
+            line_ended = token.group() == "\n" and scanner.in_code
+
+        for index, opening in openings.items():
+            document = self._rewrite_here_document(scanner.read_here_document(opening))
+            pieces[index] = document.opening  # its delimiter may have changed
+            pieces += [document.body, document.closing_line]
         return "".join(pieces)
 
     def _rewrite_token(self, token: re.Match[str], *, is_quoted: bool) -> str:
-        if token.lastgroup == "reference":
-            name = token[0].removeprefix("${").removesuffix("}").strip()
-            value = self.variables.get(name, "")
-            is_unset = value == f"${{{name}}}"  # the placeholder for a variable without a value
-            if not is_quoted and _SHELL_SYNTAX.search(value) and not is_unset:
-                self.mistakes.append(
-                    f'the value of `{name}` has shell syntax: write "${{{name}}}" to pass it as text, '
-                    f'or eval "${{{name}}}" to run it'
-                )
-            return self._reference(name)
-        if token.lastgroup == "script" and not is_one_variable(token["script"]):
-            return f"{token['shell']}'{self.rewrite(token['script'])}'"  # the inner shell has the variables, too
-        if token.lastgroup in ("script", "literal"):
-            quoted = _REFERENCE.sub(self._between_single_quotes, token[0])
-            return quoted.replace("''", "") or "''"  # drop empty pairs of quotes, but keep an empty argument
-        return token[0]
+        text = token.group()
+        match token.lastgroup:
+            case "reference":
+                name = text.removeprefix("${").removesuffix("}").strip()
+                if not is_quoted:
+                    self._report_ambiguous_value(name)
+                return self._reference(name)
+            case "script" if is_one_variable(token["script"]):
+                # In `sh -c '${CMD}'`, the value is the script, so the outer shell has to expand it.
+                return self._rewrite_single_quoted(text)
+            case "script":
+                return f"{token['shell']}'{self.rewrite(token['script'])}'"  # the inner shell has the variables, too
+            case "literal":
+                return self._rewrite_single_quoted(text)
+            case _:
+                return text
+
+    def _report_ambiguous_value(self, name: str) -> None:
+        reference = "${" + name + "}"
+        value = self.variables.get(name, "")
+        is_unset = value == reference  # the placeholder for a variable without a value
+        if _SHELL_SYNTAX.search(value) and not is_unset:
+            self.mistakes.append(
+                f'the value of `{name}` has shell syntax: write "{reference}" to pass it as text, '
+                f'or eval "{reference}" to run it'
+            )
+
+    def _rewrite_single_quoted(self, text: str) -> str:
+        quoted = _REFERENCE.sub(self._between_single_quotes, text)
+        return quoted.replace("''", "") or "''"  # drop empty pairs of quotes, but keep an empty argument
 
     def _between_single_quotes(self, reference: re.Match[str]) -> str:
         """Close the single quotes around a playbook's variable, and reopen them: `'"${NAME}"'`."""
-        return f"'\"{self._reference(reference[1])}\"'" if reference[1] in self.variables else reference[0]
+        name = reference.group(1)
+        return f"'\"{self._reference(name)}\"'" if name in self.variables else reference.group()
 
     def _reference(self, name: str) -> str:
         """Return `${NAME}`, or the prefixed copy that the playbook also exports if the name is shadowed."""
         prefix = VARIABLE_PREFIX if name in self.variables and name in self.shadowed else ""
         return f"${{{prefix}{name}}}"
 
-    def _rewrite_here_document(self, start: re.Match[str], text: str, position: int) -> _HereDocument:
-        """Rewrite the here-document whose body is at `position`. `start` is its `<<EOF`."""
-        delimiter = "".join(shlex.split(start["delimiter"]))
-        tabs = "\t*" if start["redirection"] == "<<-" else ""
-        end = re.compile(rf"^{tabs}{re.escape(delimiter)}$\n?|\Z", re.MULTILINE).search(text, position)
-        assert end is not None  # noqa: S101  the end of the text matches
-        body = text[position : end.start()]
-        if delimiter == start["delimiter"]:  # not quoted, so the shell expands the body
-            return _HereDocument(start[0], self.rewrite(body, inside=_HERE_DOCUMENT) + end[0], end.end())
-        if self.variables.keys().isdisjoint(_REFERENCE.findall(body)):
-            return _HereDocument(start[0], body + end[0], end.end())
-        # Make it an unquoted here-document, and escape everything that would expand except the playbook's variables.
-        escaped = re.sub(
-            rf"{_REFERENCE.pattern}|[\\$`]",
-            lambda match: self._reference(match[1]) if match[1] in self.variables else f"\\{match[0]}",
-            body,
-        )
-        return _HereDocument(
-            start["redirection"] + _UNQUOTED_DELIMITER,
-            escaped + (f"{_UNQUOTED_DELIMITER}\n" if end[0] else ""),
-            end.end(),
+    def _rewrite_here_document(self, document: _HereDocument) -> _HereDocument:
+        if not document.is_quoted:
+            return replace(document, body=self.rewrite(document.body, inside=_HERE_DOCUMENT))
+        if self.variables.keys().isdisjoint(_REFERENCE.findall(document.body)):
+            return document
+        # Remove the quotes, so that the playbook's variables expand, and escape everything else that would.
+        return replace(
+            document,
+            opening=document.redirection + _UNQUOTED_DELIMITER,
+            body=re.sub(rf"{_REFERENCE.pattern}|[\\$`]", self._escape_unless_variable, document.body),
+            closing_line=f"{_UNQUOTED_DELIMITER}\n" if document.closing_line else "",
+            is_quoted=False,
         )
 
-
-def _follow_nesting(nesting: list[str], token: re.Match[str]) -> None:
-    """Update the list of open quotes, substitutions and parentheses."""
-    inner = nesting[-1]
-    word = token[0]
-    is_quoted = inner in ('"', _HERE_DOCUMENT)
-    opens_substitution = word in ("`", "$(")
-    opens_quote_or_group = word in ('"', "(") and not is_quoted
-    if word == _CLOSING.get(inner):
-        nesting.pop()
-    elif word == _ARITHMETIC:
-        nesting += ["(", _ARITHMETIC]  # two levels, because `))` is read as two tokens
-    elif opens_substitution or opens_quote_or_group or token.lastgroup == "case":
-        nesting.append(word)
+    def _escape_unless_variable(self, special: re.Match[str]) -> str:
+        name = special.group(1)  # None for a single special character
+        return self._reference(name) if name in self.variables else "\\" + special.group()

@@ -1,7 +1,6 @@
 """The steps of a playbook: orchestrator's own commands, and shell scripts.
 
-Each command is a child process with a run of its own. A run is open while it can be resumed. A rollout runs a playbook
-on several clusters.
+Each command is a child process with a run of its own.
 """
 
 from __future__ import annotations
@@ -51,10 +50,7 @@ class TaskParams(StepParams, frozen=True):
 
 
 class _Task(RunOnce):
-    """What both kinds of steps have in common: a program that runs on this machine.
-
-    With `quiet`, the program's output is only shown if it fails.
-    """
+    """What both kinds of steps have in common: a program that runs on this machine."""
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         finished: bool = False  # the command's own run has finished
@@ -63,33 +59,36 @@ class _Task(RunOnce):
     def decide(self, facts: Facts, step: Step[TaskParams], history: History) -> Decision:
         """Done when the program succeeded, or when it is for failures only."""
         if step.params.when == "failed":
+            # The plan only gets here if all went well. After a failure, `commands/play/after_failure.py` runs the step.
             return Done("nothing failed")
         if facts.finished:
             return Done("finished")
         return Needed(step.params.name)
 
     def _run_here(
-        self, writer: ClusterWriter, argv: Sequence[str], step: Step[Any], run: StepContext, what: str
+        self,
+        writer: ClusterWriter,
+        argv: Sequence[str],
+        step: Step[Any],
+        run: StepContext,
+        *,
+        hide_output: bool,
+        save_report: bool,
+        may_pause: bool,
     ) -> None:
-        """Run a program with this terminal. A request to stop reaches it through the terminal, or is passed on."""
-        step_variables = {runs.PLAYBOOK_RUN: run.run, runs.PLAYBOOK_STEP: f"{step.params.plan} {step.id}"}
-        is_script = isinstance(step.params, RunShell.Params)
-        # What a command prints despite its own --quiet, such as a check that it ignores, must be seen.
-        is_quiet_itself = isinstance(step.params, PlayCommand.Params) and step.params.can_be_quiet
-        variables = {
-            **run_variables(step.params.variables, outcome="ok", run=run.run, reads_report=is_script),
-            **step_variables,
-        }
+        """Run a program with this terminal. A request to stop reaches it through the terminal, or is passed on.
+
+        Hidden output is still shown if the program fails.
+        """
+        variables = run_variables(step.params.variables, outcome="ok", run=run.run, reads_report=save_report)
+        variables[runs.PLAYBOOK_RUN] = run.run
+        variables[runs.PLAYBOOK_STEP] = f"{step.params.plan} {step.id}"
         with (
             local_environment(writer.chosen_context(), variables) as env,
-            program_output(quiet=self.tools.quiet and not is_quiet_itself) as output,
+            program_output(quiet=hide_output) as output,
         ):
-            rollout_key, _ = runs.rollout_member()
-            # A script may exit with the code for "paused" by accident: wget uses 4 for a failure. A rollout would
-            # then resume the run by itself, so there it counts as a failure.
-            is_script_in_rollout = is_script and bool(rollout_key)
-            may_pause = not is_script_in_rollout
-            check_exit(_run_program(self.tools, argv, env, run, output), what, run, may_pause=may_pause)
+            exit_code = _run_program(self.tools, argv, env, run, output)
+            check_exit(exit_code, step.params.name, run, may_pause=may_pause)
 
     def result(self, facts: Facts, step: Step[Any]) -> str:
         return "finished"
@@ -136,7 +135,10 @@ class PlayCommand(_Task):
             args = ["resume", facts.resumable_run, *cluster]
             if self.tools.quiet:
                 args.append("--quiet")
-        self._run_here(writer, own_command(*args), step, run, step.params.name)
+        # A command that has its own --quiet then only prints what must be seen, such as a check that it ignores.
+        hide_output = self.tools.quiet and not step.params.can_be_quiet
+        argv = own_command(*args)
+        self._run_here(writer, argv, step, run, hide_output=hide_output, save_report=False, may_pause=True)
 
 
 class RunShell(_Task):
@@ -157,7 +159,12 @@ class RunShell(_Task):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: _Task.Facts, run: StepContext) -> None:
         run.guard()
-        self._run_here(writer, script_argv(step.params.script), step, run, step.params.name)
+        argv = script_argv(step.params.script)
+        # A script may exit with the code for "paused" by accident: wget uses 4 for a failure. A rollout to several
+        # clusters would then resume the run by itself, so there it counts as a failure.
+        rollout_key, _ = runs.rollout_member()
+        may_pause = not rollout_key
+        self._run_here(writer, argv, step, run, hide_output=self.tools.quiet, save_report=True, may_pause=may_pause)
 
 
 class UndoCommand(Converge):
@@ -185,7 +192,7 @@ class UndoCommand(Converge):
         return self.Facts(resumable_run=child.id, irreversible=would_stay_open(child.id))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        """Done when no run is open."""
+        """Done when the command has no run left that could be resumed."""
         if facts.irreversible:
             resume = suggest.orchestrator("resume", step.params.of_run)
             abandon = suggest.orchestrator("undo", facts.resumable_run, "--abandon")
@@ -197,7 +204,8 @@ class UndoCommand(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        argv = own_command("undo", facts.resumable_run, "--yes", "--abandon")  # even if somebody has undone it by hand
+        # `--abandon` closes the run even if nothing is left to undo, because somebody has reverted its changes by hand.
+        argv = own_command("undo", facts.resumable_run, "--yes", "--abandon")
         # The `on-end` hook runs once for the whole playbook, so the child must not inherit it.
         with local_environment(writer.chosen_context(), {ON_END: "", runs.PLAYBOOK_RUN: run.run}) as env:
             code = _run_program(self.tools, argv, env, run, {"stdout": sys.stderr})
@@ -220,11 +228,12 @@ def run_variables(
 ) -> dict[str, str]:
     """Return the variables of a program that a run starts here, or of the `on-end` hook.
 
-    `outcome` is the run's result so far. With `reads_report`, the report is also written.
+    `outcome` is the run's result so far. With `reads_report`, the run's report is saved for the program to read.
     """
     result = {"ORCHESTRATOR_RUN": run, "ORCHESTRATOR_OUTCOME": outcome, "ORCHESTRATOR_ERROR": error}
     not_inherited = {ON_END: "", runs.ROLLOUT_MEMBER: ""}
-    return {**variables, **result, "ORCHESTRATOR_REPORT": save(run) if reads_report else "", **not_inherited}
+    report_path = save(run) if reads_report else ""
+    return {**variables, **result, "ORCHESTRATOR_REPORT": report_path, **not_inherited}
 
 
 def check_exit(code: int, what: str, run: StepContext, *, may_pause: bool = True) -> None:

@@ -13,15 +13,15 @@ from orchestrator.shell import script
 PAUSE_IMAGE = define("pause-image", script(__file__, "pause_image.sh"), 30.0)
 TRY_NETWORK = define("pod-network", script(__file__, "try_network.sh"), 60.0)
 
-#: The checks. Journals store these names, followed by ` (IPv6)` for that family.
+#: The checks. Journals store these names, followed by ` (IPv6)` for that address family.
 START = "pod start"
 OTHER_NODES = "pod network"
 DNS = "DNS"
 UDP = "UDP"
 SERVICE = "new Service"
 UPSTREAM = "upstream DNS"
-_IPV4 = ""
-_IPV6 = " (IPv6)"
+_IPV4_SUFFIX = ""
+_IPV6_SUFFIX = " (IPv6)"
 #: In this order, a failure explains the later ones.
 _FAILURES = {
     START: "a new pod does not start",
@@ -41,13 +41,13 @@ class ProbeResult(StepFacts, frozen=True, kw_only=True):
     failed: dict[str, str] = {}  # check -> its error
     not_checked: str = ""  # why the other checks could not run
     unreachable: bool = False  # they could not run because the host or its runtime did not respond
-    needs_workloads: bool = False  # it failed for lack of DNS servers or a webhook, whose pods may wait for an uncordon
+    needs_workloads: bool = False  # DNS or webhook pods are down; they may be Pending until a node is uncordoned
 
     @property
     def problem(self) -> str:
         """The first failure, as a sentence; "" without one."""
         for check, text in _FAILURES.items():
-            if error := self.failed.get(check) or self.failed.get(check + _IPV6):
+            if error := self.failed.get(check) or self.failed.get(check + _IPV6_SUFFIX):
                 return f"{text} ({error})"
         return ""
 
@@ -75,16 +75,16 @@ def network_requests(
     yield NetworkRequest(UPSTREAM, "upstream")
     peers = sorted({address for pod in dns_pods if pod.node != node for address, _ in pod.endpoints})
     port = dns.target_port if isinstance(dns.target_port, int) else DNS_PORT
-    for family in (_IPV4, _IPV6):
-        if addresses := _of_family(peers, family)[:_MAX_PEERS]:
-            yield NetworkRequest(OTHER_NODES + family, "tcp", addresses, port)
-            yield NetworkRequest(UDP + family, "dns", addresses, port)
-        if addresses := _of_family(service_addresses, family):
-            yield NetworkRequest(SERVICE + family, "tcp", addresses)
+    for suffix in (_IPV4_SUFFIX, _IPV6_SUFFIX):
+        if addresses := _of_family(peers, suffix)[:_MAX_PEERS]:
+            yield NetworkRequest(OTHER_NODES + suffix, "tcp", addresses, port)
+            yield NetworkRequest(UDP + suffix, "dns", addresses, port)
+        if addresses := _of_family(service_addresses, suffix):
+            yield NetworkRequest(SERVICE + suffix, "tcp", addresses)
 
 
-def _of_family(addresses: Iterable[str], family: str) -> tuple[str, ...]:
-    if family == _IPV6:
+def _of_family(addresses: Iterable[str], suffix: str) -> tuple[str, ...]:
+    if suffix == _IPV6_SUFFIX:
         return tuple(address for address in addresses if ":" in address)
     return tuple(address for address in addresses if ":" not in address)
 
@@ -102,23 +102,25 @@ def parse_network(requests: Sequence[NetworkRequest], answer: str) -> ProbeResul
     )
 
 
-ALL_CHECKS = frozenset(check + family for check in _FAILURES for family in (_IPV4, _IPV6))
+ALL_CHECKS = frozenset(check + suffix for check in _FAILURES for suffix in (_IPV4_SUFFIX, _IPV6_SUFFIX))
 #: What every working cluster passes, even without internet access.
 BASIC_CHECKS = ALL_CHECKS - {UPSTREAM}
 
 
 def required_checks(before: Mapping[str, ProbeResult], node: str) -> frozenset[str]:
-    """Return the checks that passed on a node before the run.
+    """Return the checks that a node has to pass, given each node's result before the run.
 
-    A check that was not tried there, as on a new node, is required if it passed wherever it was tried. That does not
-    apply to a node whose probe reported why it cannot run the other checks.
+    - A check that passed on this node is required.
+    - So is one that was not tried here, as on a new node, if it passed on every node that tried it.
+    - But if the node reported that it cannot run the remaining checks, those are not required.
     """
     node_result = before.get(node, ProbeResult())
     if node_result.not_checked:
         return frozenset(node_result.passed)
     passed = {check for result in before.values() for check in result.passed}
     failed = {check for result in before.values() for check in result.failed}
-    return frozenset(node_result.passed).union(passed - failed)
+    passed_wherever_tried = passed - failed
+    return frozenset(node_result.passed) | passed_wherever_tried
 
 
 def nodes_to_retry(results: Mapping[str, ProbeResult]) -> set[str]:

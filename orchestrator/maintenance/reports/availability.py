@@ -1,11 +1,17 @@
 """Derive from a run's events which workloads dropped below their replica count or their PDB. Pure.
 
-`AvailabilityRecorder` emits the events, which are stored in `events.jsonl` in the run's directory.
+The events are named `availability.*`, and stored in `events.jsonl` in the run's directory:
+
+- `started`, `ended`: a process begins or stops recording. A resumed run has several such processes.
+- `watched`: a kind was listed, at first or after a gap. The event contains all its current shortages.
+- `unwatched`: the watch of a kind broke.
+- `below`, `back`: a workload or PDB has too few Ready pods, or has recovered.
+- `moving`, `moved`: a drain begins or stops moving a pod. All others come from `AvailabilityRecorder`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
@@ -48,40 +54,41 @@ class _DegradedWorkload:
     """A workload or PDB that had fewer Ready pods than desired."""
 
     budget: str = ""  # the name of the PDB that covers the workload
-    below: bool = False  # it still is, as far as is known
+    is_degraded: bool = False  # as last seen
     #: How many were ready when the run began, if these were too few; None once all were ready.
     ready_at_start: int | None = None
     preexisting: _Shortage | None = None  # the shortage that it already had when the run began
     new: _Shortage | None = None  # the shortage that began or got worse during the run
     #: Which of the two is being timed; None after recovery, and during a gap in the watch.
-    timed: _Shortage | None = None
+    current_shortage: _Shortage | None = None
     timed_since: float = 0.0
 
     def record_shortage(self, counts: Mapping[str, Any], at: float) -> None:
         self.stop_timing(at)
         ready = counts["ready"]
         wanted = counts["wanted"]
-        if self.ready_at_start is not None and ready >= self.ready_at_start:
+        no_worse_than_at_start = self.ready_at_start is not None and ready >= self.ready_at_start
+        if no_worse_than_at_start:
             self.preexisting = self.preexisting or _Shortage(ready, wanted)
-            self.timed = self.preexisting
+            self.current_shortage = self.preexisting
         else:
             self.new = self.new or _Shortage(ready, wanted)
-            self.timed = self.new
-        if ready < self.timed.lowest:
-            self.timed.lowest = ready
-            self.timed.wanted = wanted
-        self.below = True
+            self.current_shortage = self.new
+        if ready < self.current_shortage.lowest:
+            self.current_shortage.lowest = ready
+            self.current_shortage.wanted = wanted
+        self.is_degraded = True
         self.timed_since = at
         self.budget = counts["budget"] or self.budget
 
     def stop_timing(self, at: float) -> None:
-        if self.timed:
-            self.timed.below_s += max(0.0, at - self.timed_since)
-        self.timed = None
+        if self.current_shortage:
+            self.current_shortage.below_s += max(0.0, at - self.timed_since)
+        self.current_shortage = None
 
     def recover(self, at: float) -> None:
         self.stop_timing(at)
-        self.below = False
+        self.is_degraded = False
         self.ready_at_start = None
 
     def row(self, kind: str, name: str) -> RunShortage:
@@ -105,24 +112,27 @@ class _Timeline:
         self.was_watched = False  # something was watched
         self.unwatched_s = 0.0
         self.last_event_at = 0.0
+        self._gaps_counted_until = 0.0
         self._kinds_never_listed: set[str] = set()  # kinds that this process has not listed yet
         self._kinds_unwatched: set[str] = set()  # kinds whose watch is down
 
     def apply(self, event: Mapping[str, Any]) -> None:
         at = datetime.fromisoformat(event["at"]).timestamp()
-        if event["event"] == "availability.started":  # the previous process was killed, or exited
-            self.stop_timing(self.last_event_at)
-            self._kinds_never_listed = set(event["kinds"])
-            self._kinds_unwatched = set(event["kinds"])
-        elif self._kinds_unwatched:
-            self.unwatched_s += max(0.0, at - self.last_event_at)
-        self.last_event_at = at
+        # The time between two processes counts neither as a gap nor as a shortage: the run was stopped.
+        is_new_process = event["event"] == "availability.started"
+        if self._kinds_unwatched and not is_new_process:
+            self._count_gap(self.last_event_at, at)
         match event["event"]:
+            case "availability.started":
+                self.stop_timing(self.last_event_at)  # in case the previous process was killed
+                self._kinds_never_listed = set(event["kinds"])
+                self._kinds_unwatched = set(event["kinds"])
             case "availability.watched":
                 self._apply_list(event["kind"], event["below"], at)
             case "availability.unwatched":
-                # The watch had been silent for `silent_s` before the gap was noticed.
-                self.stop_timing(at - event["silent_s"], event["kind"])
+                last_sign_of_life = at - event["silent_s"]
+                self.stop_timing(last_sign_of_life, event["kind"])
+                self._count_gap(last_sign_of_life, at)
                 self._kinds_unwatched.add(event["kind"])
             case "availability.below":
                 self._find_or_add(event["kind"], event["name"]).record_shortage(event, at)
@@ -134,6 +144,13 @@ class _Timeline:
                 self._kinds_unwatched = set()
             case _:
                 pass
+        self.last_event_at = at
+
+    def _count_gap(self, start: float, end: float) -> None:
+        """Add a period to `unwatched_s`. The gaps of several kinds overlap, and count only once."""
+        uncounted_from = max(start, self._gaps_counted_until)
+        self.unwatched_s += max(0.0, end - uncounted_from)
+        self._gaps_counted_until = end
 
     def stop_timing(self, at: float, kind: str = "") -> None:
         """Stop the timers of one kind, or of all kinds."""
@@ -150,7 +167,7 @@ class _Timeline:
                 workload.recover(at)
         for name, counts in listed.items():
             workload = self._find_or_add(kind, name)
-            if kind in self._kinds_never_listed and not workload.below:
+            if kind in self._kinds_never_listed and not workload.is_degraded:
                 workload.ready_at_start = counts["ready"]
             workload.record_shortage(counts, at)
         self._kinds_never_listed.discard(kind)
@@ -169,58 +186,71 @@ class _MovingPods:
 
     def __init__(self) -> None:
         self._deployment_of: dict[str, str] = {}  # by moving pod
-        self._awaiting_count: set[str] = set()  # pods whose Ready replacements their Deployments may not count yet
-        self._below_events: dict[str, Mapping[str, Any]] = {}  # the last one of each Deployment, until it recovers
+        self._replaced_pods: set[str] = set()  # the replacement is Ready, but the Deployment's status may lag behind
+        self._shortages: dict[str, Mapping[str, Any]] = {}  # Deployment -> its last `below` event, until it recovers
 
-    def feed(self, event: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-        """Record an event, and yield the corrected events that replace it."""
-        deployment = self._record(event)
-        shortage = self._below_events.get(deployment)
-        needs_correction = event is shortage
-        if not needs_correction:
-            yield event
-        if shortage:
-            moving_pods = list(self._deployment_of.values()).count(deployment)
-            ready = shortage["ready"] + moving_pods
-            corrected = {**shortage, "at": event["at"], "ready": ready}
-            if ready >= shortage["wanted"]:
-                corrected["event"] = "availability.back"
-            yield corrected
-
-    def _record(self, event: Mapping[str, Any]) -> str:
-        """Apply an event. Return the Deployment whose number of serving pods may have changed, or ""."""
+    def correct(self, event: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+        """Record an event, and return the events that the timeline should get instead."""
         match event:
             case {"event": "availability.moving", "pod": pod, "deployment": str(deployment)}:
                 self._deployment_of[pod] = deployment
-                return deployment
-            case {"event": "availability.moved", "pod": pod}:
-                if event.get("replaced") and self._deployment_of.get(pod) in self._below_events:
-                    self._awaiting_count.add(pod)  # keep counting it until the Deployment reports the replacement
-                return "" if pod in self._awaiting_count else self._deployment_of.pop(pod, "")
+                return [event, *self._recount(deployment, event["at"])]
+            case {"event": "availability.moved", "pod": pod} if pod in self._deployment_of:
+                return [event, *self._finish_move(pod, event)]
             case {"event": "availability.below", "kind": "Deployment", "name": str(deployment)}:
-                previous = self._below_events.get(deployment)
-                replaced = self._pods_awaiting_count(deployment)
-                if replaced and previous and event["ready"] > previous["ready"]:  # it now counts one replacement
-                    del self._deployment_of[replaced[0]]
-                self._below_events[deployment] = event
-                return deployment
+                self._record_shortage(deployment, event)
+                return self._recount(deployment, event["at"])
             case {"event": "availability.back", "kind": "Deployment", "name": str(deployment)}:
-                self._below_events.pop(deployment, None)
-                for pod in self._pods_awaiting_count(deployment):
-                    del self._deployment_of[pod]
+                self._record_recovery(deployment)
+            case {"event": "availability.watched", "kind": "Deployment"}:
+                still_below = {counts["name"] for counts in event["below"]}
+                for recovered in self._shortages.keys() - still_below:
+                    self._record_recovery(recovered)
             case _:
                 pass
-        return ""
+        return [event]
 
-    def _pods_awaiting_count(self, deployment: str) -> list[str]:
-        return [pod for pod in self._awaiting_count if self._deployment_of.get(pod) == deployment]
+    def _recount(self, deployment: str, at: str) -> list[Mapping[str, Any]]:
+        """Return a `below` or `back` event that counts the moving pods as Ready; none if there is no shortage."""
+        shortage = self._shortages.get(deployment)
+        if shortage is None:
+            return []
+        moving_pods = list(self._deployment_of.values()).count(deployment)
+        ready = shortage["ready"] + moving_pods
+        name = "availability.back" if ready >= shortage["wanted"] else "availability.below"
+        return [{**shortage, "event": name, "at": at, "ready": ready}]
+
+    def _finish_move(self, pod: str, event: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+        """Stop counting a pod, and return the recount of its Deployment."""
+        deployment = self._deployment_of[pod]
+        if event.get("replaced") and deployment in self._shortages:
+            self._replaced_pods.add(pod)
+        if pod in self._replaced_pods:
+            return []  # it stands for its replacement until the Deployment reports that one
+        del self._deployment_of[pod]
+        return self._recount(deployment, event["at"])
+
+    def _record_shortage(self, deployment: str, event: Mapping[str, Any]) -> None:
+        previous = self._shortages.get(deployment)
+        replaced = self._replaced_pods_of(deployment)
+        if replaced and previous and event["ready"] > previous["ready"]:  # it now counts one replacement
+            del self._deployment_of[replaced[0]]
+        self._shortages[deployment] = event
+
+    def _record_recovery(self, deployment: str) -> None:
+        self._shortages.pop(deployment, None)
+        for pod in self._replaced_pods_of(deployment):
+            del self._deployment_of[pod]
+
+    def _replaced_pods_of(self, deployment: str) -> list[str]:
+        return [pod for pod in self._replaced_pods if self._deployment_of.get(pod) == deployment]
 
 
 def _replay(events: Iterable[Mapping[str, Any]]) -> _Timeline:
     timeline = _Timeline()
     moving_pods = _MovingPods()
     for event in events:
-        for corrected in moving_pods.feed(event):
+        for corrected in moving_pods.correct(event):
             timeline.apply(corrected)
     timeline.stop_timing(timeline.last_event_at)
     return timeline

@@ -46,7 +46,7 @@ def state(stored: str, run: str = "") -> str:
     return "undone" if stored == "released" else stored
 
 
-def moment(run: RunDetails, after_s: float) -> str:
+def time_of_day(run: RunDetails, after_s: float) -> str:
     """Return the time of day `after_s` seconds after the start of the run."""
     return (datetime.fromisoformat(run.started) + timedelta(seconds=after_s)).strftime("%H:%M:%S")
 
@@ -107,7 +107,8 @@ def shortages(all_shortages: Sequence[RunShortage]) -> tuple[list[tuple[str, str
         for lowest, took, kind, name, notes in map(shortage, all_shortages[:SHORTAGES])
     ]
     omitted = len(all_shortages) - len(rows)
-    return rows, f"… and {omitted} more (`-o json` lists all)" if omitted else ""
+    footer = f"… and {omitted} more (`-o json` lists all)" if omitted else ""
+    return rows, footer
 
 
 def remedies(run: RunDetails) -> list[tuple[str, str]]:
@@ -133,7 +134,7 @@ def step_notes(run: RunDetails, step: RunStep) -> list[str]:
     """Return a step's result and waits, and its error unless the run's error already contains it."""
     notes = [step.result] if step.result else []
     notes += map(wait, step.waits)
-    if step.error not in run.error:
+    if step.error and step.error not in run.error:
         notes.append(step.error)
     return notes
 
@@ -146,7 +147,7 @@ def packages(node: RunNode) -> list[str]:
 def step_times(run: RunDetails, step: RunStep) -> tuple[str, str]:
     """Return when a step started and how long it took; "" for what is not known."""
     return (
-        "" if step.start_s is None else moment(run, step.start_s),
+        "" if step.start_s is None else time_of_day(run, step.start_s),
         "" if step.took_s is None else span(step.took_s),
     )
 
@@ -177,10 +178,14 @@ def wait_summary(waits: Sequence[RunWait]) -> list[str]:
 
 def _waited_s(waits: Sequence[RunWait]) -> float:
     """Return for how long a step waited for anything. The waits of a drain overlap."""
-    total_s = end_s = 0.0
+    total_s = 0.0
+    counted_until_s = 0.0
     for each in sorted(waits, key=lambda each: each.start_s):
-        total_s += max(0.0, each.start_s + each.took_s - max(each.start_s, end_s))
-        end_s = max(end_s, each.start_s + each.took_s)
+        uncounted_from_s = max(each.start_s, counted_until_s)
+        wait_end_s = each.start_s + each.took_s
+        if wait_end_s > uncounted_from_s:
+            total_s += wait_end_s - uncounted_from_s
+            counted_until_s = wait_end_s
     return total_s
 
 

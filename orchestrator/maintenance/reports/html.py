@@ -78,7 +78,7 @@ def _timeline(run: RunDetails) -> Iterator[str]:
     for node in run.nodes:
         bars = "".join(_bar(step, total_s) for step in node.steps if step.start_s is not None)
         yield f'<div class="row"><span class="name">{escape(node.name)}</span><span class="track">{bars}</span></div>'
-    ends = f"<span>{formatting.moment(run, 0)}</span><span>{formatting.moment(run, total_s)} UTC</span>"
+    ends = f"<span>{formatting.time_of_day(run, 0)}</span><span>{formatting.time_of_day(run, total_s)} UTC</span>"
     yield f'<div class="row"><span class="name"></span><span class="axis">{ends}</span></div>\n</div>'
 
 
@@ -143,7 +143,7 @@ def _commands(run: RunDetails, host: str, label: str = "") -> Iterator[str]:
 
 
 def _command(run: RunDetails, command: RunCommand, *, expanded: bool = False) -> str:
-    when = f"{formatting.moment(run, command.start_s)}, {formatting.command_outcome(command)}"
+    when = f"{formatting.time_of_day(run, command.start_s)}, {formatting.command_outcome(command)}"
     output = f'<pre tabindex="0">{escape(command.output)}</pre>' if command.output else "<p>no output was saved</p>"
     open_attribute = " open" if expanded else ""
     return (

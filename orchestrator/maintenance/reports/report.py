@@ -36,7 +36,7 @@ from orchestrator.text import COLORS, without_passwords
 #: How much of a command's output a report keeps, from the end.
 OUTPUT_CHARACTERS = 4000
 #: Shorter waits are left out.
-WAIT_S = 1.0
+MIN_WAIT_S = 1.0
 #: Action of an upgrade -> the component that it upgrades.
 COMPONENTS = {
     "kubeadm.upgrade": "kube-apiserver",
@@ -57,17 +57,23 @@ def load(run: str) -> RunDetails:
     contents = journal.read(directory)
     details = build(contents, journal.records(directory), events, running=running)
     details.commands = [_with_output(command, directory) for command in details.commands]
-    parent_playbook, _step = contents.meta.get(runs.PLAYBOOK) or ("", "")
+    details.runs = [load(child.id) for child in reversed(_child_runs(run, contents))]
     is_rollout = contents.plan.kind == runs.ROLLOUT_KIND
-    if is_rollout:
-        rollout_key, _cluster = contents.meta[runs.ROLLOUT]
-        details.runs = [load(child.id) for child in reversed(runs.of_rollout(rollout_key))]
-    elif not parent_playbook:  # a playbook's command has no runs below it, and the list reads every journal
-        details.runs = [load(child.id) for child in reversed(runs.listing()) if child.playbook == run]
     causes = [f"{child.title}: {child.error}" for child in details.runs if child.state == "failed"]
     if details.error and not is_rollout:  # a playbook's error only names the command that failed
         details.error = "\n".join([*causes, details.error])
     return convert(printable(msgspec.to_builtins(details)), RunDetails)
+
+
+def _child_runs(run: str, contents: Contents) -> Sequence[runs.RunSummary]:
+    """Return the runs that a rollout or a playbook has started, newest first."""
+    if contents.plan.kind == runs.ROLLOUT_KIND:
+        rollout_key, _cluster = contents.meta[runs.ROLLOUT]
+        return runs.of_rollout(rollout_key)
+    parent_playbook, _step = contents.meta.get(runs.PLAYBOOK) or ("", "")
+    if parent_playbook:
+        return []  # a playbook's command has no children, so avoid `runs.listing()`, which reads every journal
+    return [child for child in runs.listing() if child.playbook == run]
 
 
 def build(
@@ -75,7 +81,7 @@ def build(
 ) -> RunDetails:
     """Return what the records and events say about a run. Pure.
 
-    The output of a command is the name of its file, in the run's directory.
+    `RunCommand.output` holds a file name here. `load` replaces it with the file's text.
     """
     end_record = {} if running else _end_record(records)
     ended_at = None if running else _last_activity(records)
@@ -171,9 +177,9 @@ class _Steps:
                 self._started_at.setdefault(record["step"], record["at"])
             elif record["kind"] == "finished":
                 self._finish_records[record["step"]] = record
-        # A step that records the fact `needed` decides whether later steps run, so its reason is worth showing.
-        # The others just say that they are done.
-        self._results = {
+        # Some steps, such as the check for a reboot, decide whether later ones run. They record the fact `needed`.
+        # Only their reasons are worth showing: other steps just say that they are done.
+        self._decision_reasons = {
             event["step"]: event["why"]
             for event in self._events
             if event["event"] == "step.finished" and "needed" in contents.history.get(event["step"], {})
@@ -203,25 +209,25 @@ class _Steps:
             state = "pending"
         else:
             state = "running" if self._running else "stopped"
-        # Shell scripts are left out: they can contain secrets, for example in URLs.
-        args = step.params.get("argv", ())
-        if "words" in step.params:  # a playbook's step
-            args = ["orchestrator", *step.params["words"]]
-        result = ""
-        if finished:
-            recorded_result = finished.get("result", _passed_checks(step))
-            result = str(self._results.get(step.id, recorded_result))
+        step_events = [event for event in self._events if event["step"] == step.id]
         return RunStep(
             id=step.id,
             action=step.action,
             state=state,
-            what=format_command([arg for arg in args if arg != "--"], OUTPUT_CHARACTERS) if args else "",
-            result=result,
+            what=_command_line(step),
+            result=self._result(step, finished) if finished else "",
             start_s=None if start is None else round(start - self._contents.started, 3),
             took_s=None if start is None or ended_at is None else round(ended_at - start, 3),
             error=error,
-            waits=waits([event for event in self._events if event["step"] == step.id], self._contents.started),
+            waits=collect_waits(step_events, self._contents.started),
         )
+
+    def _result(self, step: Step[Any], finish_record: Record) -> str:
+        if step.id in self._decision_reasons:
+            return str(self._decision_reasons[step.id])
+        if "result" in finish_record:
+            return str(finish_record["result"])
+        return _passed_checks(step)
 
     def _versions(self, steps: Iterable[Step[Any]]) -> list[RunVersion]:
         """Return the versions before the first upgrade of each component, and after the last that is finished."""
@@ -253,43 +259,65 @@ class _Steps:
         return list(packages.values())
 
 
+def _command_line(step: Step[Any]) -> str:
+    """Return the command that a step runs, or "". Shell scripts are left out: they can contain secrets, as in URLs."""
+    is_playbook_command = "words" in step.params
+    args = ["orchestrator", *step.params["words"]] if is_playbook_command else step.params.get("argv")
+    if not args:
+        return ""
+    return format_command([arg for arg in args if arg != "--"], OUTPUT_CHARACTERS)
+
+
 def _passed_checks(step: Step[Any]) -> str:
     """Return the user's health checks that a finished step has waited for; "" for other steps."""
     names = ", ".join(check["name"] for check in step.params.get("custom", ()))
     return f"passed: {names}" if names else ""
 
 
-def waits(events: Iterable[Mapping[str, Any]], started: float) -> list[RunWait]:
+def collect_waits(events: Iterable[Mapping[str, Any]], started: float) -> list[RunWait]:
     """Return what a step waited for, from its events. A wait ends when the step no longer reports it.
 
     If the process died during a wait, the wait ends when it was last reported.
     """
-    all_waits: list[RunWait] = []
-    ongoing: dict[str, RunWait] = {}  # by subject: the blocking PDB, or the reason without its numbers
+    tracker = _WaitTracker()
     for event in events:
+        name = event["event"]
         elapsed_s = _timestamp(event["at"]) - started
-        reported = event_log.waits(event["event"], event) if event_log.is_wait(event["event"]) else []
-        if event["event"] == "step.started":  # again, after a stop
-            ongoing = {}
-        elif reported or event["event"] in ("drain.progress", "step.finished", "step.failed"):
-            # Such an event lists all that the step still waits for, so any other wait is over.
-            subjects = {report["subject"] for report in reported}
-            for subject in ongoing.keys() - subjects:
-                ended = ongoing.pop(subject)
-                ended.took_s = round(elapsed_s - ended.start_s, 3)
-        for report in reported:
-            wait = ongoing.get(report["subject"])
-            if wait is None:
-                start_s = round(max(0.0, elapsed_s - report["for_s"]), 3)
-                wait = RunWait(why="", budget=report["budget"], pods=[], count=0, start_s=start_s, took_s=0.0)
-                ongoing[report["subject"]] = wait
-                all_waits.append(wait)
-            wait.why = report["why"]
-            wait.took_s = round(elapsed_s - wait.start_s, 3)
-            if report["count"] >= wait.count:
-                wait.pods = list(report["pods"])
-                wait.count = report["count"]
-    return [wait for wait in all_waits if wait.took_s >= WAIT_S]
+        blockers = event_log.waits(name, event) if event_log.is_wait(name) else []
+        if name == "step.started":  # again, after a stop
+            tracker.ongoing.clear()
+        elif blockers or name in ("drain.progress", "step.finished", "step.failed"):
+            # Such an event lists all that the step still waits for.
+            tracker.end_all_except({blocker["subject"] for blocker in blockers}, elapsed_s)
+        for blocker in blockers:
+            tracker.begin_or_extend(blocker, elapsed_s)
+    return [wait for wait in tracker.waits if wait.took_s >= MIN_WAIT_S]
+
+
+class _WaitTracker:
+    """Merges a step's repeated messages about what blocks it into waits."""
+
+    def __init__(self) -> None:
+        self.waits: list[RunWait] = []  # both ended and ongoing
+        self.ongoing: dict[str, RunWait] = {}  # by subject: the blocking PDB, or the reason without its numbers
+
+    def end_all_except(self, subjects: set[str], elapsed_s: float) -> None:
+        for subject in self.ongoing.keys() - subjects:
+            ended = self.ongoing.pop(subject)
+            ended.took_s = round(elapsed_s - ended.start_s, 3)
+
+    def begin_or_extend(self, blocker: Mapping[str, Any], elapsed_s: float) -> None:
+        wait = self.ongoing.get(blocker["subject"])
+        if wait is None:
+            start_s = round(max(0.0, elapsed_s - blocker["for_s"]), 3)
+            wait = RunWait(why="", budget=blocker["budget"], pods=[], count=0, start_s=start_s, took_s=0.0)
+            self.ongoing[blocker["subject"]] = wait
+            self.waits.append(wait)
+        wait.why = blocker["why"]
+        wait.took_s = round(elapsed_s - wait.start_s, 3)
+        if blocker["count"] >= wait.count:  # keep the most pods that waited at once
+            wait.pods = list(blocker["pods"])
+            wait.count = blocker["count"]
 
 
 def printable(value: Any) -> Any:
@@ -308,7 +336,7 @@ def printable(value: Any) -> Any:
 def _with_output(command: RunCommand, directory: Path) -> RunCommand:
     """Return a command with the end of its output instead of the file's name; "" if the file is gone.
 
-    The first line of the file is the command, and the last one its exit code: see `hosts.recorded`.
+    The first line of the file is the command, and the last one its exit code: see `transport/recorded.py`.
     """
     try:
         text = (directory / command.output).read_text(encoding="utf-8", errors="replace")

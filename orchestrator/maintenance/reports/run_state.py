@@ -10,7 +10,7 @@ from orchestrator.maintenance.holds.local import local_hold
 
 
 def rollout_state(run: str, stored_state: str) -> str:
-    """Return `waiting`, `held` or `abandoned` if that describes a rollout, or else its stored state."""
+    """Return the state of a playbook's rollout to several clusters: `waiting`, `held`, `abandoned`, or as stored."""
     if stored_state == "released":  # how journals store an undo
         return "abandoned"
     if stored_state not in ("stopped", "failed"):
@@ -18,8 +18,8 @@ def rollout_state(run: str, stored_state: str) -> str:
     directory = runs.directory(run)
     with suppress(BadUsage, FactUnreadable):
         key, _ = journal.read(directory).meta[runs.ROLLOUT]
-        # A hold is an operator's order for the rollout. The state of one that stops it is `held` or `abandoned`.
-        if (hold := local_hold(key)) and hold.blocks_work:
+        hold = local_hold(key)
+        if hold and hold.blocks_work:  # the operator has held or abandoned the rollout
             return hold.state.value
         if journal.records(directory)[-1].get("exit_code") == Paused.exit_code:
             return "waiting"

@@ -106,6 +106,8 @@ class MaintenanceSteps:
         delay_s = self.options.safeguards.balancer_delay_s
         if not delay_s:
             return [*await_jobs, drain]
+        # The first step labels the node, so that balancers can notice during the drain. The second waits for the rest
+        # of the delay. It also labels a node that was a balancer's last backend until its pods moved.
         before = self.build.step(node, LeaveBalancers.Params(delay_s=delay_s), delay_s + PATCH_S)
         after = self.build.step(
             node, LeaveBalancers.Params(delay_s=delay_s, drained=True), delay_s + PATCH_S, mark=":drained"
@@ -121,7 +123,10 @@ class MaintenanceSteps:
         return handover.take_back(self.build, node, self.options.api_address)
 
     def begin_node(self, node: str) -> list[Step[Any]]:
-        """Wait for the user's health checks, then run the hook, which may make them fail: Ceph warns about `noout`."""
+        """Wait for the user's health checks, then run the hook.
+
+        The checks come first because the hook can make them fail, for example by setting Ceph's `noout` flag.
+        """
         return [
             *self.custom_checks(node, "checks-before", precondition=True),
             *self.options.hooks.before_steps(self.build, node),
@@ -130,19 +135,15 @@ class MaintenanceSteps:
     def end_node(self, node: str, *recovery_gates: Step[Any], disrupted: bool = True) -> list[Step[Any]]:
         """Run the hook, which pods may need in order to become Ready. Then wait until the next node may start.
 
-        If there are `recovery_gates`, the workloads of `--interrupt` are awaited before them.
-        `disrupted`: the node was just out of service.
+        `recovery_gates` wait for the node's workloads to recover. Work that leaves the pods alone needs none.
+        `disrupted`: the node was just out of service, so the user's checks must not trust a status from before.
         """
-        hook = self.options.hooks.after_steps(self.build, node)
-        await_workloads = (
-            await_interrupted(self.build, node, self.options.flags, cordoned=False) if recovery_gates else []
-        )
-        return [
-            *hook,
-            *await_workloads,
-            *recovery_gates,
-            *self.custom_checks(node, "checks-after", disrupted=disrupted),
-        ]
+        steps: list[Step[Any]] = [*self.options.hooks.after_steps(self.build, node)]
+        if recovery_gates:
+            # The workloads that the drain took down with `--interrupt` are part of that recovery.
+            steps += await_interrupted(self.build, node, self.options.flags, cordoned=False)
+            steps += recovery_gates
+        return [*steps, *self.custom_checks(node, "checks-after", disrupted=disrupted)]
 
     def custom_checks(
         self, node: str, name: str, *, disrupted: bool = False, precondition: bool = False

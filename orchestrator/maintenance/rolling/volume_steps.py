@@ -21,9 +21,9 @@ from orchestrator.text import elapsed, names
 
 #: The name by which `--accept` lets a run continue with volumes that do not detach.
 VOLUMES_ATTACHED = "VolumesAttached"
-#: How long to wait for volumes that do not stop the run.
+#: After this time, the run continues if the user accepts attached volumes, or if they are not expected to detach.
 GRACE_S = 120.0
-#: How long to wait for all other volumes.
+#: Otherwise, the step fails after this time.
 DETACH_S = 600.0
 
 
@@ -40,7 +40,7 @@ class AwaitDetach(Wait):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         attached: list[str] = []  # by their PVC, if it is known
-        #: They should detach. Not so if they may belong to pods that stay, or if no node can run the CSI controller.
+        #: False if waiting may be futile: they may belong to pods that stay, or no node can run the CSI controller.
         should_detach: bool = msgspec.field(name="expected", default=False)
         waited_s: float = 0.0
 
@@ -57,19 +57,18 @@ class AwaitDetach(Wait):
         attached = reader.node(step.node).attached_volumes
         if not attached:
             return self.Facts(waited_s=waited_s)
-        try:
-            claims = {volume.attached_as: volume.claim or volume.name for volume in reader.volumes()}
-        except ApiForbidden:
-            claims = {}
-        staying = (pod for pod in reader.pods_on(step.node).pods if not pod.finished)
-        in_use = {f"{pod.namespace}/{claim}" for pod in staying for claim in pod.claims}
-        remaining = [volume for volume in attached if claims.get(volume) not in in_use]
+        pvc_by_attachment = _pvc_by_attachment(reader)
+        staying_pods = (pod for pod in reader.pods_on(step.node).pods if not pod.finished)
+        pvcs_in_use = {f"{pod.namespace}/{pvc}" for pod in staying_pods for pvc in pod.claims}
+        remaining = [volume for volume in attached if pvc_by_attachment.get(volume) not in pvcs_in_use]
         # An unidentified volume may belong to a pod that stays.
-        expected = any(volume in claims for volume in remaining)
-        if expected and waited_s >= GRACE_S:
-            # Nothing detaches unless some node can run the CSI controller.
-            expected = any(map(_takes_workloads, reader.nodes()))
-        return self.Facts(attached=[claims.get(v, v) for v in remaining], should_detach=expected, waited_s=waited_s)
+        has_identified_volume = any(volume in pvc_by_attachment for volume in remaining)
+        in_grace_period = waited_s < GRACE_S  # the step waits anyway, so there is no need to list the nodes
+        return self.Facts(
+            attached=[pvc_by_attachment.get(volume, volume) for volume in remaining],
+            should_detach=has_identified_volume and (in_grace_period or _csi_controller_can_run(reader)),
+            waited_s=waited_s,
+        )
 
     def decide(self, facts: Facts, step: Step[Any], history: History) -> Decision:
         if not facts.attached:
@@ -93,6 +92,18 @@ class AwaitDetach(Wait):
                 remedy="check the CSI driver's pods and the node's VolumeAttachments, then resume the run",
                 with_flags=(accept_flag(VOLUMES_ATTACHED),),
             )
+
+
+def _pvc_by_attachment(reader: ClusterReader) -> dict[str, str]:
+    """Map the names in a node's `volumesAttached` to their PVCs, or to their PVs if they are not bound."""
+    try:
+        return {volume.attached_as: volume.claim or volume.name for volume in reader.volumes()}
+    except ApiForbidden:
+        return {}
+
+
+def _csi_controller_can_run(reader: ClusterReader) -> bool:
+    return any(map(_takes_workloads, reader.nodes()))
 
 
 def _takes_workloads(node: Node) -> bool:

@@ -26,10 +26,10 @@ ENCRYPTION_FLAG = "encryption-provider-config"
 #: What kubeadm writes on each node. Source: its documentation, "Implementation details".
 _KUBECONFIG = re.compile(r"/etc/kubernetes/(admin|super-admin|(bootstrap-)?kubelet|controller-manager|scheduler)\.conf")
 _KUBEADM_DIRECTORIES = (f"{KUBERNETES}/manifests", BACKUPS)
-#: kubeadm's paths, relative to the certificate directory. The empty alternative matches that directory itself.
+#: kubeadm's certificates and keys, relative to the certificate directory.
 _CERTIFICATE = re.compile(
     r"(ca|ca-signer|sa|apiserver(-kubelet-client|-etcd-client)?|front-proxy-(ca|client)"
-    r"|etcd/(ca|server|peer|healthcheck-client))\.(crt|key|pub)|etcd|"
+    r"|etcd/(ca|server|peer|healthcheck-client))\.(crt|key|pub)"
 )
 #: Each host has its own. Source: kubeadm, `phases/controlplane/volumes.go`, for the directories with CAs.
 _SYSTEM_DIRECTORIES = (
@@ -113,7 +113,9 @@ def _is_site_path(path: str, pki: str) -> bool:
     if contains_etc_kubernetes or _KUBECONFIG.fullmatch(path):
         return False
     if is_below(path, pki):
-        return not _CERTIFICATE.fullmatch(path.removeprefix(pki).lstrip("/"))
+        relative = path.removeprefix(pki).lstrip("/")
+        is_kubeadm_directory = relative in ("", "etcd")
+        return not is_kubeadm_directory and not _CERTIFICATE.fullmatch(relative)
     return not any(is_below(path, other) for other in (*_KUBEADM_DIRECTORIES, *_SYSTEM_DIRECTORIES, *_HOST_FILES))
 
 
@@ -123,10 +125,10 @@ def is_below(path: str, directory: str) -> bool:
 
 
 def paths_in(manifest: Manifest) -> tuple[str, ...]:
-    """Return every absolute path that a manifest mentions. Those in its main container become paths on the host."""
+    """Return every absolute path that a manifest mentions, and the host path behind each one that is mounted."""
     paths = []
     for text in _strings_in(manifest.spec):
-        mentioned = [path for path in _PATH.findall(text) if not path.startswith("//")]
+        mentioned = [path for path in _PATH.findall(text) if not path.startswith("//")]  # `//` is part of a URL
         for path in mentioned:
             paths += [path, manifest.host_path(path)]
     return tuple(dict.fromkeys(path for path in paths if path))
@@ -166,13 +168,17 @@ def parse_paths(host: str, answer: str) -> Listing:
     parts = sections(answer)
     if "end" not in parts:
         raise FactUnreadable(f"{host}: the output is incomplete", remedy=suggest.orchestrator("hosts check", host))
-    lines = (line.partition("  ") for section in parts.get("path", ()) for line in section.text.splitlines())
+    checksums = {}
+    for section in parts.get("path", ()):
+        for line in section.text.splitlines():
+            checksum, _, path = line.partition("  ")  # the output of sha256sum
+            checksums[path] = checksum
     entries = {}
     for section in parts.get("directory", ()):
         entries[" ".join(section.fields)] = tuple(map(posixpath.basename, section.text.splitlines()))
     return Listing(
         existing=tuple(" ".join(section.fields) for section in parts.get("path", ())),
-        checksums={path: checksum for checksum, _, path in lines},
+        checksums=checksums,
         entries=entries,
     )
 
@@ -204,15 +210,26 @@ def manifest_for_new_node(peers: Mapping[str, tuple[str, Manifest | None]], addr
     first = next(iter(pods.values()))
     if "keepalived" in first.image:
         return ManifestCopy(text="", problem="each keepalived needs its own priority and peers")
-    if any(re.search(rf"(?<![\w/-]){re.escape(node)}(?![\w-])", pod.text) for node, pod in pods.items()):
+    if any(_mentions_node(pod.text, node) for node, pod in pods.items()):
         return ManifestCopy(text="", problem="it contains the name of its node")
     # Source: kube-vip/kube-vip#684: the first node often has super-admin.conf in its manifest. No other has that file.
-    as_is = {node: pod.text.replace("/super-admin.conf", "/admin.conf") for node, pod in pods.items()}
+    normalized = {node: pod.text.replace("/super-admin.conf", "/admin.conf") for node, pod in pods.items()}
     address_of = {node: peer_address for node, (peer_address, _) in peers.items()}
-    adapted = [replace_address(text, address_of[node], address) for node, text in as_is.items()]
-    # The nodes have to agree: either apart from their own addresses, or exactly.
-    for texts in (adapted, list(as_is.values())):
-        first_document = Manifest(path="", text=texts[0]).document
-        if all(Manifest(path="", text=text).document == first_document for text in texts):
-            return ManifestCopy(text=texts[0], problem="")
+    adapted = [replace_address(text, address_of[node], address) for node, text in normalized.items()]
+    if _are_same_manifest(adapted):  # they only differ in each node's own address
+        return ManifestCopy(text=adapted[0], problem="")
+    unadapted = list(normalized.values())
+    if _are_same_manifest(unadapted):  # they all contain the same addresses
+        return ManifestCopy(text=unadapted[0], problem="")
     return ManifestCopy(text="", problem="it differs between the control plane nodes")
+
+
+def _mentions_node(text: str, node: str) -> bool:
+    """Return whether the node's name appears on its own, not inside a longer name or after a slash."""
+    return bool(re.search(rf"(?<![\w/-]){re.escape(node)}(?![\w-])", text))
+
+
+def _are_same_manifest(texts: Sequence[str]) -> bool:
+    """Compare the parsed YAML, so that formatting and comments do not matter."""
+    first_document = Manifest(path="", text=texts[0]).document
+    return all(Manifest(path="", text=text).document == first_document for text in texts)

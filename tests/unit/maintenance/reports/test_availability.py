@@ -210,3 +210,30 @@ def test_a_replaced_pod_still_counts_if_it_is_gone_before_its_deployment_reports
     ]
 
     assert table(*events) == []
+
+
+def test_shortage_that_ended_during_a_gap_is_not_repeated_by_a_later_move():
+    events = [
+        started(0),
+        watched(0),
+        below(10, "shop/web", 1, 3),
+        broken(20),
+        watched(30),
+        event(40, "availability.moving", pod="shop/web-1", deployment="shop/web"),
+        ended(90),
+    ]
+
+    assert table(*events) == ["shop/web 1 of 3 for 10"]
+
+
+def test_silence_of_dead_connections_counts_once_as_unwatched():
+    events = [
+        started(0, DEPLOYMENT, BUDGET),
+        watched(0),
+        watched(0, kind=BUDGET),
+        broken(100, silent_s=75),
+        broken(101, silent_s=75, kind=BUDGET),
+        ended(110),
+    ]
+
+    assert unwatched_s(events) == 85

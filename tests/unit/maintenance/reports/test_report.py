@@ -152,7 +152,7 @@ def test_a_wait_stays_one_while_the_numbers_in_it_change():
         for second in (1, 3, 5)
     ]
 
-    [wait] = report.waits(events, started=0.0)
+    [wait] = report.collect_waits(events, started=0.0)
 
     assert (wait.why, wait.took_s) == ("the lease is 5 s old", 4.0)
 
