@@ -1,17 +1,13 @@
 """The steps that use the API: taint nodes, delete pods, and wait for nodes and applications.
 
 Applications stop and start in groups called stages. The taint `STOPPED` keeps their pods pending in between.
-
-These steps concern the whole cluster (`ON_NODE = False`). On the screen, the word "cluster" follows `doing`, and with
-`label_has_mark` the stage follows `label`. A run of only `quick` steps prints no duration.
-
 """
 
 from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Any
 
@@ -76,7 +72,7 @@ class ApiProbe:
         self._failed_at = -math.inf
         self._error = ""
 
-    def ping(self, reader: ClusterReader, clock: Clock) -> str:
+    def why_down(self, reader: ClusterReader, clock: Clock) -> str:
         """Ping the API, unless that has just failed. Return the error; "" if it responds."""
         if clock.now() - self._failed_at < API_RETRY_S:
             return self._error
@@ -97,7 +93,7 @@ class TaintNodes(Converge):
 
     name = "power.taint"
     label = "taint all nodes"
-    doing = "tainting the nodes of the"
+    doing = "tainting the nodes of the"  # the screen appends the step's target, which is "cluster" in this module
     quick = True
 
     class Params(StepParams, frozen=True):
@@ -127,7 +123,7 @@ class DeletePods(Converge):
     """
 
     name = "power.delete"
-    label = "delete the pods of stage"
+    label = "delete the pods of stage"  # shown as "delete the pods of stage clients"
     doing = "deleting pods of the"
     label_has_mark = True
 
@@ -148,9 +144,12 @@ class DeletePods(Converge):
         """Return the pods of each application that still run or terminate on the stopping nodes."""
 
         def is_still_on_node(pod: Pod) -> bool:
-            # `kept_s` is set once the pod has terminated, and only finalizers keep its object.
-            terminating = pod.deleting_since is not None and pod.held_by_finalizers_s(self.clock.wall()) is None
-            return pod.node in params.nodes and (terminating or not pod.finished)
+            if pod.node not in params.nodes:
+                return False
+            if not pod.finished:
+                return True
+            only_finalizers_remain = pod.held_by_finalizers_s(self.clock.wall()) is not None
+            return pod.deleting_since is not None and not only_finalizers_remain
 
         groups = order.group_pods(filter(is_still_on_node, reader.pods()), reader.workloads())
         return {each: groups[each.key] for each in params.applications if each.key in groups}
@@ -163,10 +162,16 @@ class DeletePods(Converge):
             attached=[volume for node in nodes for volume in node.attached_volumes if volume in params.volumes],
         )
 
-    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+    def _waiting_for(self, facts: Facts) -> str:
+        """Describe the pods that are left, or else the volumes; "" if nothing is left."""
         if facts.pods:
-            return Needed(names(facts.pods, 3), again=True)
-        return Needed(f"still attached: {names(facts.attached, 2)}") if facts.attached else Done("stopped")
+            return names(facts.pods, 3)
+        return f"still attached: {names(facts.attached, 2)}" if facts.attached else ""
+
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+        if waiting_for := self._waiting_for(facts):
+            return Needed(waiting_for, again=bool(facts.pods))
+        return Done("stopped")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         def delete(pod: Pod) -> None:
@@ -183,8 +188,7 @@ class DeletePods(Converge):
             for application, pods in remaining.items():
                 due |= {pod.key: pod for pod in order.next_to_delete(application, pods)}
             run_all(due, lambda key: delete(due[key]))
-            decision = self.decide(self.probe(writer, step), step, History())
-            return decision.why if isinstance(decision, Needed) else ""
+            return self._waiting_for(self.probe(writer, step))
 
         time_left_s = math.inf if run.deadline is None else run.deadline - run.clock.now()
         problem_after_polling(run, delete_next, time_left_s)  # the runner reports a timeout
@@ -222,6 +226,15 @@ class ReleaseLeaderLease(RunOnce):
 # ---- the start ------------------------------------------------------------------------------------------------------
 
 
+def _has_stale_status(pod: Pod, running_ids: Collection[str]) -> bool:
+    """Return whether the pod's status lists a container that is not running."""
+    for container in pod.containers:
+        _runtime, _, container_id = container.partition("://")
+        if container_id not in running_ids:
+            return True
+    return False
+
+
 class AwaitNodes(Wait):
     """Wait until the nodes are Ready, and have updated the status of their pods.
 
@@ -243,7 +256,7 @@ class AwaitNodes(Wait):
     class Facts(StepFacts, frozen=True, kw_only=True):
         problems: list[str]
         api_down: bool = msgspec.field(name="silent")
-        late: list[str]  # the nodes with problems
+        unready_nodes: list[str] = msgspec.field(name="late")
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
@@ -254,20 +267,21 @@ class AwaitNodes(Wait):
         if find_node(reader, name) is None:
             return ""
         if problem := node_problem(self._leases, reader, name):
-            unit = failing_unit(reader, name, params.nodes[name])
-            return f"{name}: {unit}" if unit else problem
+            unit_problem = failing_unit(reader, name, params.nodes[name])
+            return f"{name}: {unit_problem}" if unit_problem else problem
         pods = [pod for pod in reader.pods_on(name).pods if pod.ready and not pod.mirror]
-        running = read_activity(reader, name).containers
-        # A status is outdated if it lists a container, as `RUNTIME://ID`, that is not running.
-        outdated = [pod.key for pod in pods if any(each.partition("://")[2] not in running for each in pod.containers)]
-        return f"{name} has not yet updated the status of {names(outdated, 1)}" if outdated else ""
+        running_ids = read_activity(reader, name).containers
+        stale = [pod.key for pod in pods if _has_stale_status(pod, running_ids)]
+        return f"{name} has not yet updated the status of {names(stale, 1)}" if stale else ""
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        if why := self.tools.shared(ApiProbe).ping(reader, self.clock):
-            return self.Facts(problems=[why], api_down=True, late=[])
+        if why := self.tools.shared(ApiProbe).why_down(reader, self.clock):
+            return self.Facts(problems=[why], api_down=True, unready_nodes=[])
         problems = run_all(step.params.nodes, partial(self._problem, reader, step.params))
-        late = [name for name, problem in problems.items() if problem]
-        return self.Facts(problems=[problems[name] for name in late], api_down=False, late=late)
+        unready_nodes = [name for name, problem in problems.items() if problem]
+        return self.Facts(
+            problems=[problems[name] for name in unready_nodes], api_down=False, unready_nodes=unready_nodes
+        )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not facts.problems:
@@ -275,18 +289,18 @@ class AwaitNodes(Wait):
         return Needed(_NO_API if facts.api_down and not history.has_started else names(facts.problems, 2))
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        unready_nodes = facts.late
+        latest = facts
 
-        def refresh_unready_nodes() -> str:
-            nonlocal unready_nodes
+        def probe_again() -> str:
+            nonlocal latest
             latest = self.probe(reader, step)
-            unready_nodes = latest.late
             return names(latest.problems, 2)
 
-        problem = problem_after_polling(run, refresh_unready_nodes, step.timeout_s or math.inf)
+        problem = problem_after_polling(run, probe_again, step.timeout_s or math.inf)
         # The runner reports other timeouts. This one gets its own error, because the user can skip these nodes.
-        if unready_nodes and len(unready_nodes) < len(step.params.nodes):
-            without_them = start_command([*step.params.absent, *unready_nodes])
+        only_some_are_unready = 0 < len(latest.unready_nodes) < len(step.params.nodes)
+        if only_some_are_unready:
+            without_them = start_command([*step.params.absent, *latest.unready_nodes])
             raise GoalNotReached(
                 f"some nodes are not Ready after {elapsed(step.timeout_s or 0)}: {problem}",
                 remedy=f"fix these nodes, then resume\nor start the applications on the other nodes: {without_them}",
@@ -300,21 +314,27 @@ def read_application_states(reader: ClusterReader, params: AwaitApplications.Par
     known = {node.name for node in reader.nodes()}
     applications = params.applications
     if applications is None:
-        applications = order.desired_applications(workloads, absent=known - {*params.nodes})
-    return order.application_states(applications, pods, workloads, nodes=known & {*params.nodes})
+        applications = order.desired_applications(workloads, skipped_nodes=known.difference(params.nodes))
+    return order.application_states(applications, pods, workloads, nodes=known.intersection(params.nodes))
 
 
 def _first_cause(reader: ClusterReader, degraded: Sequence[ApplicationState]) -> str:
     """Quote why a controller creates no pods (`FailedCreate`), or else why a pod is not ready."""
     lacking = [each for each in degraded if each.lacks_pods]
     for each in lacking[:MAX_CAUSES]:
-        if each.workload and (says := why_short_of_pods(reader, each.workload)):
-            return f"{each.application.name}: {shorten(says, MAX_CAUSE_LENGTH)}"
+        if each.workload and (message := why_short_of_pods(reader, each.workload)):
+            return f"{each.application.name}: {shorten(message, MAX_CAUSE_LENGTH)}"
     causes = find_causes(reader, [pod for each in degraded for pod in each.unready], waiting=())
     if not causes:
         return ""
     subject, message = causes[0].of, causes[0].says
     return f"{subject}: {shorten(message, MAX_CAUSE_LENGTH)}"
+
+
+def _with_cause(problem: str, cause: str) -> str:
+    """Add a cause to a problem such as `shop/web 1/3`, after a semicolon. It replaces an earlier cause."""
+    symptom, _, _earlier_cause = problem.partition("; ")
+    return f"{symptom}; {cause}"
 
 
 class AwaitApplications(Wait):
@@ -337,12 +357,12 @@ class AwaitApplications(Wait):
         api_down: bool = msgspec.field(name="silent")
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
-        if why := self.tools.shared(ApiProbe).ping(reader, self.clock):
+        if why := self.tools.shared(ApiProbe).why_down(reader, self.clock):
             return self.Facts(problem=why, api_down=True)
         degraded = [each for each in read_application_states(reader, step.params) if not each.is_ready]
         problem = names([str(state) for state in degraded])
         if cause := _first_cause(reader, degraded):
-            problem += f"; {cause}"
+            problem = _with_cause(problem, cause)
         return self.Facts(problem=problem, api_down=False)
 
     def decide(self, facts: Facts, step: Step[Any], history: History) -> Decision:
@@ -354,7 +374,7 @@ class AwaitApplications(Wait):
         problem_after_polling(run, lambda: self.probe(reader, step).problem, step.timeout_s or math.inf)
 
 
-class Admit(RunOnce):
+class StartStage(RunOnce):
     """Let the scheduler place the pods of one stage on any node, and wait for them.
 
     The wait is limited, because the order may be wrong: a database may need an operator of a later stage.
@@ -382,32 +402,32 @@ class Admit(RunOnce):
     ) -> None:
         applications = step.params.applications or ()
         run.guard()
-        self._taint_skipped_nodes(writer, step.params.nodes)
+        self._update_taint_values(writer, step.params.nodes)
 
-        def admit_next() -> str:
-            refusal = self._add_tolerations(writer, applications, run, in_order=True)
+        def start_next() -> str:
+            patch_error = self._add_tolerations(writer, applications, run, in_order=True)
             problem = self.probe(writer, step).problem
-            if problem and refusal:  # the refusal is a better explanation than the cause that the probe found
-                unready, _, _ = problem.partition("; ")
-                return f"{unready}; {refusal}"
+            if problem and patch_error:  # a better explanation than the cause that the probe found
+                return _with_cause(problem, patch_error)
             return problem
 
-        if problem := problem_after_polling(run, admit_next, step.params.wait_limit_s):
-            self._add_tolerations(writer, applications, run, in_order=False)  # time is up: admit all the rest
+        if problem := problem_after_polling(run, start_next, step.params.wait_limit_s):
+            self._add_tolerations(writer, applications, run, in_order=False)  # time is up: start all the rest
             run.emit("power.late", level="warning", why=problem)
 
     def result(self, facts: AwaitApplications.Facts, step: Step[Params]) -> str:
         return "its pods may start"
 
-    def _taint_skipped_nodes(self, writer: ClusterWriter, started: Sequence[str]) -> None:
-        """Keep the admitted pods off the nodes that were not `started`. Those still count as Ready for a while.
+    def _update_taint_values(self, writer: ClusterWriter, started: Sequence[str]) -> None:
+        """Give the `started` nodes the taint that the stage's pods will tolerate, and the others one that they won't.
 
+        A skipped node would otherwise get pods, because it still counts as Ready for a while.
         Source: node lifecycle controller: after its own start, it gives each node `--node-monitor-grace-period` again.
         """
         for node in filter(_is_tainted, writer.nodes()):
-            wanted = STOPPED if node.name in started else LEFT_OUT  # admitted pods tolerate only STOPPED
+            wanted = STOPPED if node.name in started else LEFT_OUT
             if not any((taint.key, taint.value) == (wanted.key, wanted.value) for taint in node.taints):
-                writer.add_taint(node, wanted)
+                writer.add_taint(node, wanted)  # replaces the other one, which has the same key
 
     def _add_tolerations(
         self,
@@ -455,7 +475,7 @@ class UntaintNodes(Converge):
         tainted: list[str] | None  # None while the API is down
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        if self.tools.shared(ApiProbe).ping(reader, self.clock):
+        if self.tools.shared(ApiProbe).why_down(reader, self.clock):
             return self.Facts(tainted=None)
         return self.Facts(
             tainted=[node.name for node in reader.nodes() if _is_tainted(node) and node.name not in step.params.absent]

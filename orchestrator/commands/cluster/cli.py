@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import typer
 
@@ -13,16 +13,16 @@ from orchestrator.cli.context import application, split
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import NODES, Common, DryRunChoice, Recipient, complete_nodes
 from orchestrator.cli.output import say, warn, write_stderr
-from orchestrator.commands.cluster import command as power
 from orchestrator.commands.cluster import order, output
 from orchestrator.commands.cluster import plan as planner
 from orchestrator.commands.cluster.api_steps import AwaitApplications, UntaintNodes, read_application_states
+from orchestrator.commands.cluster.command import StopOptions, check_not_superseded, prepare_start, prepare_stop
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import Refused
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.backups.plan import BackupRequest
-from orchestrator.operations import App, RunOutcome
+from orchestrator.operations import WORK_NEEDED, App, RunOutcome
 
 _APPLICATIONS = "Applications"
 
@@ -92,7 +92,7 @@ def stop(
     The cluster stays stopped until you run `orchestrator cluster start`, even if its hosts reboot.
     """
     backup = BackupRequest(destinations=tuple(to or ()), recipients=tuple(recipient or ()), reason="pre-stop")
-    options = power.StopOptions(
+    options = StopOptions(
         stages=order.parse_stages(split(stage)),
         delete_emptydir_data=delete_emptydir_data,
         backup=backup if snapshot else None,
@@ -102,17 +102,16 @@ def stop(
         timeout_s=duration(timeout, "--timeout") or None,
     )
     app = application(common)
-    request = power.prepare_stop(app, options, say, warn)
+    request = prepare_stop(app, options, say, warn)
     dry_run = common.dry_run is not DryRunChoice.NONE
     plan = perform.with_health_checks(app, planner.stop(request))  # adds the checks of the whole cluster
     outcome = _run(app, plan, output.stop_text(request, verbose=dry_run or common.verbose))
-    ready_pods = None  # only a start counts them
-    json_fields = output.document([(each, ready_pods) for each in request.record.applications])
+    json_fields = output.stop_document(request.record.applications)
     if dry_run:
-        table = f"The cluster would be stopped{perform.suffix(app)}."
+        summary = f"The cluster would be stopped{perform.suffix(app)}."
     else:
-        table = output.stopped_text(request, outcome.took_s, to or [str(runs.snapshots())])
-    perform.finish(app, outcome, common.output, "stopped", more=json_fields, table=table)
+        summary = output.stopped_text(request, outcome.took_s, to or [str(runs.snapshots())])
+    perform.finish(app, outcome, common.output, "stopped", more=json_fields, table=summary)
 
 
 @command(
@@ -144,24 +143,24 @@ def start(
     It works from any machine, and also after an interrupted stop or a power outage.
     """
     timeout_s = duration(timeout, "--timeout") or None
-    stage_s = duration(stage_timeout, "--stage-timeout")
+    stage_timeout_s = duration(stage_timeout, "--stage-timeout")
     dry_run = common.dry_run is not DryRunChoice.NONE
     app = application(common)
     wait_for_hosts_s = 0.0 if dry_run else timeout_s
-    request = power.prepare_start(app, via, split(skip_nodes), timeout_s, wait_for_hosts_s, warn)
-    plan = planner.start(replace(request, stage_s=stage_s))
-    # An obstacle, such as expired certificates, keeps the API down. The services start anyway: a repair needs them.
+    request = prepare_start(app, via, split(skip_nodes), timeout_s, wait_for_hosts_s, warn)
+    plan = planner.start(replace(request, stage_timeout_s=stage_timeout_s))
+    # With a blocker, such as expired certificates, the API stays down. The services start anyway: a repair needs them.
     if not request.api_blocker:
         plan = perform.with_health_checks(app, plan)
     outcome = _run(app, plan, output.start_text(request, app.cluster_label, verbose=dry_run or common.verbose))
-    dry_run_found_work = outcome.exit_code != 0
-    if dry_run_found_work:
-        table = f"The cluster would be started{perform.suffix(app)}."
-        perform.finish(app, outcome, common.output, "started", table=table)  # exits
-    if obstacle := request.api_blocker:
-        raise Refused(f"the services were started, but the API cannot work: {obstacle.why}", remedy=obstacle.remedy)
-    json_fields, table, _ = result(app, outcome)
-    perform.finish(app, outcome, common.output, "started", more=json_fields, table=table)
+    if outcome.exit_code == WORK_NEEDED:  # only after a dry run
+        summary = f"The cluster would be started{perform.suffix(app)}."
+        perform.finish(app, outcome, common.output, "started", table=summary)
+    elif blocker := request.api_blocker:
+        raise Refused(f"the services were started, but the API cannot work: {blocker.why}", remedy=blocker.remedy)
+    else:
+        started = result(app, outcome)
+        perform.finish(app, outcome, common.output, "started", more=started.json_fields, table=started.text)
 
 
 def _run(app: App, plan: Plan, text: str) -> RunOutcome:
@@ -169,29 +168,33 @@ def _run(app: App, plan: Plan, text: str) -> RunOutcome:
     return app.perform(plan, on_preview=lambda _: write_stderr(text))
 
 
-def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
-    """Return the result of a start: its extra JSON fields, its text, and the exit code."""
-    wait_step = next(outcome.plan.steps_of(AwaitApplications.Params), None)
-    if wait_step is None:  # because of an obstacle, only the services were started
-        return {}, "", 0
-    if not shown:  # the result is not printed
-        return {}, "", 0
+class StartResult(NamedTuple):
+    """What a start adds to the result of its run, in the form that `resume` expects of every kind of run."""
+
+    json_fields: dict[str, Any]
+    text: str
+    exit_code: int = 0
+
+
+def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> StartResult:
+    """Count the ready pods after a start, if its result will be `shown`."""
+    wait_step = next(outcome.plan.steps_of(AwaitApplications.Params), None)  # a plan with an API blocker has none
+    if wait_step is None or not shown:
+        return StartResult(json_fields={}, text="")
     states = read_application_states(app.reader, wait_step.params)
-    absent = next(outcome.plan.steps_of(UntaintNodes.Params)).params.absent
-    text = output.started_text(states, absent, outcome.took_s if outcome.run else None)
-    return output.document([(each.application, each.ready) for each in states]), text, 0
+    skipped_hosts = next(outcome.plan.steps_of(UntaintNodes.Params)).params.absent
+    text = output.started_text(states, skipped_hosts, outcome.took_s if outcome.run else None)
+    return StartResult(output.start_document(states), text)
 
 
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     """Return the result of undoing a stop: its JSON outcome, and its text."""
-    text = ""
-    dry_run_found_work = outcome.exit_code != 0
-    if not dry_run_found_work:
-        _, text, _ = result(app, outcome)
+    is_preview = outcome.exit_code == WORK_NEEDED
+    text = "" if is_preview else result(app, outcome).text
     return "as it was found", text
 
 
 def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
     """Resume a stop or a start, unless a later run has superseded it."""
-    power.check_not_superseded(app, run)
+    check_not_superseded(app, run)
     return resume_run(run)

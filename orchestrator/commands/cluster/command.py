@@ -1,12 +1,11 @@
 """Collect the facts of `cluster stop` and `cluster start`, refuse what is impossible, and build their requests.
 
-A stop leaves a "record" of the hosts and applications on each control plane node. A host's "notes" are that record,
-its clock and its certificates' expiry dates. `without` lists the hosts of `--skip-node`.
+A stop leaves a record of the hosts and applications on each control plane node, where the start reads it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
@@ -64,54 +63,64 @@ class StopOptions:
 def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> StopRequest:
     """Read the cluster. If an earlier stop has taken the API down, its record is used instead."""
     survey = survey_hosts(app, options.via, options.skipped_hosts, wait_s=0.0)
-    name = runs.plan_name(STOP, app.clock.wall())
-    running = None
-    backup = None
+    plan_name = runs.plan_name(STOP, app.clock.wall())
     if options.poweroff:
         checks.check_can_power_off(app.reader, survey.hosts)
     if survey.api_error:
-        if survey.record is None:
-            raise survey.api_error
-        _check_api_is_down(app, survey.hosts, survey.api_error)
-        say(f"{survey.record.owner} stopped the cluster at {utc(survey.record.at)}; stopping whatever still runs")
-        record = msgspec.structs.replace(survey.record, plan=name)
+        running = None
+        earlier = _record_of_earlier_stop(app, survey, survey.api_error)
+        say(f"{earlier.owner} stopped the cluster at {utc(earlier.at)}; stopping whatever still runs")
+        record = msgspec.structs.replace(earlier, plan=plan_name)
+        backup = None
     else:
-        app.check_not_locked()
-        checks.check_etcd_accepts_writes(app.reader, survey.hosts)
-        running = _read_cluster(app, survey.nodes, options.skipped_hosts)
-        checks.check_stoppable(app.reader, survey.hosts, running)
-        for note in running.forecast.notes:
-            warn(f"warning: {note}")
-        record = _new_record(app, name, survey, running, options)
-        if app.reader.autoscaled():
-            warn("warning: the Cluster Autoscaler may add nodes for the pending pods; scale it to 0 first")
-        for text in _boot_warnings(app, [node for node in survey.nodes if node.name not in options.skipped_hosts]):
-            warn(f"warning: {text}")
-        if options.backup:
-            backup = _prepare_backup(app, options.backup, say)
-    for text in _certificate_warnings(survey, app.clock.wall()):
-        warn(f"warning: {text}")
-    here = next((host.name for host in survey.hosts if is_this_machine(host.as_node)), "")
-    cluster_name = app.session.choice.context or app.session.server
+        running = _read_stoppable_cluster(app, survey, options.skipped_hosts)
+        _warn_all(warn, running.forecast.notes)
+        record = _new_record(app, plan_name, survey, running, options)
+        _warn_all(warn, _node_warnings(app, survey.nodes, options.skipped_hosts))
+        backup = _prepare_backup(app, options.backup, say) if options.backup else None
+    _warn_all(warn, _certificate_warnings(survey, app.clock.wall()))
+    local_host = next((host.name for host in survey.hosts if is_this_machine(host.as_node)), "")
     return StopRequest(
         record=record,
         hosts=survey.hosts,
-        cluster_name=cluster_name,
+        cluster_name=app.session.choice.context or app.session.server,
         running=running,
         backup=backup,
         poweroff=options.poweroff,
-        local_host=here,
+        local_host=local_host,
         timeout_s=options.timeout_s,
     )
 
 
+def _warn_all(warn: Say, warnings: Iterable[str]) -> None:
+    for text in warnings:
+        warn(f"warning: {text}")
+
+
+def _record_of_earlier_stop(app: Connection, survey: PowerSurvey, api_error: ApiError) -> StopRecord:
+    """Return the record of the stop that took the API down. Raise the API error if it has another cause."""
+    if survey.record is None:
+        raise api_error
+    _check_api_is_down(app, survey.hosts, api_error)
+    return survey.record
+
+
+def _read_stoppable_cluster(app: Connection, survey: PowerSurvey, skipped_hosts: Sequence[str]) -> RunningCluster:
+    """Read the cluster, and refuse a stop that could not finish."""
+    app.check_not_locked()
+    checks.check_etcd_accepts_writes(app.reader, survey.hosts)
+    running = _read_cluster(app, survey.nodes, skipped_hosts)
+    checks.check_stoppable(app.reader, survey.hosts, running)
+    return running
+
+
 def _new_record(
-    app: Connection, name: str, survey: PowerSurvey, running: RunningCluster, options: StopOptions
+    app: Connection, plan_name: str, survey: PowerSurvey, running: RunningCluster, options: StopOptions
 ) -> StopRecord:
     applications = order.stage_applications(running, options.stages, delete_emptydir_data=options.delete_emptydir_data)
     applications = order.with_earlier_ready_pods(applications, survey.record.applications if survey.record else ())
     return StopRecord(
-        plan=name,
+        plan=plan_name,
         owner=app.owner,
         at=min(notes.clock for notes in survey.notes.values()),
         ca_sha256=app.session.ca_sha256,
@@ -139,11 +148,11 @@ def _check_api_is_down(app: Connection, hosts: Sequence[ClusterHost], api_error:
             raise api_error
 
 
-def _read_cluster(app: Connection, nodes: Sequence[Node], without: Sequence[str]) -> RunningCluster:
+def _read_cluster(app: Connection, nodes: Sequence[Node], skipped_hosts: Sequence[str]) -> RunningCluster:
     """Read what the order of the applications is derived from."""
     reader = app.reader
     # Source: kube-controller-manager, `podgc`: the pods of a deleted node stay in the API for up to a minute.
-    stopping = {node.name for node in nodes} - set(without)
+    stopping = {node.name for node in nodes} - set(skipped_hosts)
     pods = [pod for pod in reader.pods() if not pod.node or pod.node in stopping]
     return RunningCluster(
         nodes,
@@ -153,6 +162,12 @@ def _read_cluster(app: Connection, nodes: Sequence[Node], without: Sequence[str]
         webhooks=find_webhook_services(reader),
         volumes={volume.claim: volume.attached_as for volume in reader.volumes() if volume.attached_as},
     )
+
+
+def _node_warnings(app: Connection, nodes: Sequence[Node], skipped_hosts: Sequence[str]) -> Iterator[str]:
+    if app.reader.autoscaled():
+        yield "the Cluster Autoscaler may add nodes for the pending pods; scale it to 0 first"
+    yield from _boot_warnings(app, [node for node in nodes if node.name not in skipped_hosts])
 
 
 def _boot_warnings(app: Connection, nodes: Sequence[Node]) -> Iterator[str]:
@@ -187,44 +202,58 @@ def _certificate_warnings(survey: PowerSurvey, now: float) -> Iterator[str]:
 
 
 def prepare_start(
-    app: Connection, via: str, without: Sequence[str], timeout_s: float | None, wait_s: float | None, warn: Say
+    app: Connection,
+    via: str,
+    skipped_hosts: Sequence[str],
+    timeout_s: float | None,
+    wait_for_hosts_s: float | None,
+    warn: Say,
 ) -> StartRequest:
     """Wait for the hosts, and read the record of the stop. Without one, ask the hosts what they run."""
-    survey = survey_hosts(app, via, without, wait_s)
+    survey = survey_hosts(app, via, skipped_hosts, wait_for_hosts_s)
     record = survey.record
     refuse_unfinished(app.reader, "cluster start", [host.name for host in survey.hosts])
-    for text in _data_warnings(record, without):
-        warn(f"warning: {text}")
+    _warn_all(warn, _data_warnings(record, skipped_hosts))
     now = app.clock.wall()
     clocks = _read_clocks(app, survey)
     if skewed := sorted(host for host, clock in clocks.items() if abs(clock - now) > MAX_CLOCK_SKEW_S):
         warn(f"warning: the clock on {names(skewed)} differs from this machine's by more than {MAX_CLOCK_SKEW_S:g}s")
-    expiry = _first_expiry(survey)
-    # An obstacle is why the API cannot come up. The services start anyway, because a repair needs them.
-    obstacle = _lack_of_quorum(record.hosts, without) if record and survey.api_error else None
-    if obstacle:
-        warn(f"warning: {obstacle.why}")
-    if expiry and expiry.at < now:
-        renew = suggest.orchestrator("certificates renew")
-        warn(f"warning: {expiry.certificate} expired on {day(expiry.at)}. To renew it: {renew}")
-        if survey.api_error and not obstacle:
-            obstacle = Blocked("certificates have expired", f"renew them: {renew}\nthen: {start_command(without)}")
+    api_blocker = _check_quorum_and_certificates(survey, skipped_hosts, now, warn)
     return StartRequest(
         name=runs.plan_name(START, now),
         hosts=survey.hosts,
         record=record,
-        absent=tuple(without),
+        skipped_hosts=tuple(skipped_hosts),
         api_answers=not survey.api_error,
-        api_blocker=obstacle,
+        api_blocker=api_blocker,
         timeout_s=timeout_s,
     )
 
 
-def _data_warnings(record: StopRecord | None, without: Sequence[str]) -> Iterator[str]:
+def _check_quorum_and_certificates(
+    survey: PowerSurvey, skipped_hosts: Sequence[str], now: float, warn: Say
+) -> Blocked | None:
+    """Warn about a lost quorum and expired certificates. Return the first of them that keeps the API down, if any."""
+    api_is_down = survey.api_error is not None
+    blockers = []
+    if api_is_down and survey.record and (no_quorum := _lack_of_quorum(survey.record.hosts, skipped_hosts)):
+        warn(f"warning: {no_quorum.why}")
+        blockers.append(no_quorum)
+    expiry = _first_expiry(survey)
+    if expiry and expiry.at < now:
+        renew = suggest.orchestrator("certificates renew")
+        warn(f"warning: {expiry.certificate} expired on {day(expiry.at)}. To renew it: {renew}")
+        if api_is_down:
+            remedy = f"renew them: {renew}\nthen: {start_command(skipped_hosts)}"
+            blockers.append(Blocked("certificates have expired", remedy))
+    return blockers[0] if blockers else None
+
+
+def _data_warnings(record: StopRecord | None, skipped_hosts: Sequence[str]) -> Iterator[str]:
     """Yield a warning for each application that Kubernetes may move away from its data on a skipped node."""
     # Source: admission plugin DefaultTolerationSeconds: pods tolerate an unreachable node for 300 s.
     for application in record.applications if record else ():
-        nodes = [node for node in application.data_on if node in without]
+        nodes = [node for node in application.data_on if node in skipped_hosts]
         can_change_node = not application.node_bound
         is_storage_or_system = application.stay_reason == order.NEEDED_BY_OTHERS
         if nodes and can_change_node and not is_storage_or_system:
@@ -239,19 +268,19 @@ def _read_clocks(app: Connection, survey: PowerSurvey) -> dict[str, float]:
     return run_all(tuple(survey.notes), lambda name: read_notes(app.reader, name).clock)
 
 
-def _lack_of_quorum(hosts: Sequence[ClusterHost], without: Sequence[str]) -> Blocked | None:
+def _lack_of_quorum(hosts: Sequence[ClusterHost], skipped_hosts: Sequence[str]) -> Blocked | None:
     """Return why etcd cannot work if these hosts stay off; None if it can."""
     members = [host.name for host in hosts if host.has(ETCD)]
-    dead = [name for name in members if name in without]
+    skipped_members = [name for name in members if name in skipped_hosts]
     needed = quorum(len(members))
-    available = len(members) - len(dead)
+    available = len(members) - len(skipped_members)
     if not members or available >= needed:
         return None
-    restore = suggest.orchestrator("etcd restore last", *skip_node_flags(dead))
+    restore = suggest.orchestrator("etcd restore last", *skip_node_flags(skipped_members))
     return Blocked(
         f"etcd needs {needed} of its {len(members)} members for a quorum, but has only {available}",
-        f"power on {names(dead)}, then: {start_command()}\n"
-        f"or restore the snapshot: {restore}\nthen: {start_command(without)}",
+        f"power on {names(skipped_members)}, then: {start_command()}\n"
+        f"or restore the snapshot: {restore}\nthen: {start_command(skipped_hosts)}",
     )
 
 
@@ -278,8 +307,11 @@ def check_not_superseded(app: Connection, run: str) -> None:
         )
 
 
-def stop_before(start: Plan, server: str) -> Contents | None:
-    """Return the run that stopped the cluster, if this machine has its journal, and if all nodes are started."""
+def find_matching_stop(start: Plan, server: str) -> Contents | None:
+    """Return the journal of the run that stopped the cluster, if this machine has it, and if all nodes are started.
+
+    A start writes the stop's record again and keeps its time, so that time identifies the stop.
+    """
     skips_nodes = any(step.params.absent for step in start.steps_of(UntaintNodes.Params))
     if skips_nodes:
         return None

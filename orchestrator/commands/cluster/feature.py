@@ -1,7 +1,14 @@
 """`cluster`."""
 
-from orchestrator.features import Command, Feature, Run, Verification
+from orchestrator.features import Command, Feature, Rule, Run, Verification
 from orchestrator.kube import permissions as need
+
+
+def _leases(verbs: str, *, optional: bool = False, **where: str) -> tuple[Rule, ...]:
+    return need.rules(*need.LEASE_KIND, verbs, optional=optional, **where)
+
+
+_READ_LEADER_LEASES = [Rule(*need.LEASE_KIND, "get", namespace=need.NAMESPACE, name=name) for name in need.LEADERS]
 
 FEATURE = Feature(
     commands=(
@@ -13,7 +20,7 @@ FEATURE = Feature(
     ),
     permissions={
         "cluster": (
-            *need.LIST_NODES,  # list nodes
+            *need.LIST_NODES,
             *need.SCHEDULING,  # patch nodes, and hold the run's lock
             *need.CONTROLLERS,
             *need.EVENTS,
@@ -26,15 +33,9 @@ FEATURE = Feature(
             *need.rules("admissionregistration.k8s.io", "mutatingwebhookconfigurations", "list"),
             *need.rules("admissionregistration.k8s.io", "validatingwebhookconfigurations", "list"),
             *need.rules("", "configmaps", "get", namespace=need.NAMESPACE, name="cluster-autoscaler-status"),
-            *need.rules(*need.LEASE_KIND, "get", namespace="kube-node-lease"),
-            *need.rules(
-                *need.LEASE_KIND, "patch", namespace=need.NAMESPACE, name="kube-controller-manager", optional=True
-            ),
-            *(
-                rule
-                for name in need.LEADERS
-                for rule in need.rules(*need.LEASE_KIND, "get", namespace=need.NAMESPACE, name=name)
-            ),
+            *_leases("get", namespace="kube-node-lease"),
+            *_leases("patch", namespace=need.NAMESPACE, name="kube-controller-manager", optional=True),
+            *_READ_LEADER_LEASES,
         )
     },
     runs={
@@ -46,7 +47,7 @@ FEATURE = Feature(
         ),
         "cluster-start": Run(
             verification=Verification.AFTER_A_REPAIR,  # checks the cluster at the end, but not beforehand
-            reverses="commands.cluster.command:stop_before",  # finds the stop that recorded this health
+            reverses="commands.cluster.command:find_matching_stop",
             undo="",  # cannot be undone
             resume="commands.cluster.cli:resume",
             result="commands.cluster.cli:result",

@@ -1,8 +1,6 @@
 """The steps on hosts: record the stop, stop and start units and containers, and power off.
 
-A unit is "held" while a systemd drop-in keeps it from starting. On the screen, the host's name follows a step's
-`doing`, and with `label_has_mark` the plan completes its `label`, as in "stop etcd". A run of only `quick` steps prints
-no duration.
+A systemd drop-in holds each stopped unit, so that it does not start again at boot.
 """
 
 from __future__ import annotations
@@ -52,6 +50,7 @@ POWEROFF_S = 10
 _NO_LIMIT_S = 7 * 24 * 3600.0
 #: The longest quote from Kubernetes or from a log, in characters.
 MAX_CAUSE_LENGTH = 120
+_STOPPED_STATES = ("inactive", "failed")
 
 
 def read_notes(reader: ClusterReader, host: str) -> HostNotes:
@@ -137,12 +136,16 @@ class ForgetRecord(Converge):
         _run(writer, step, run, ["rm", "-f", "--", RECORD_FILE])
 
 
+def _is_held_stopped(unit: str, activity: HostActivity) -> bool:
+    return unit in activity.held and activity.states[unit] in _STOPPED_STATES
+
+
 class Halt(Converge):
     """Stop units so that they stay stopped across reboots. Then stop the containers of pods."""
 
     name = "power.halt"
-    label = "stop"
-    doing = "stopping pods and services on"
+    label = "stop"  # shown with the suffix of the step's ID, as in "stop etcd"
+    doing = "stopping pods and services on"  # followed by the host's name
     label_has_mark = True
 
     class Params(StepParams, frozen=True):
@@ -150,52 +153,52 @@ class Halt(Converge):
 
         units: tuple[str, ...] = ()
         pods: tuple[tuple[str, int], ...] = ()  # `namespace/name`, and its grace period in seconds
-        others: bool = False  # also stop all other pods, except `spared`
+        stop_other_pods: bool = msgspec.field(default=False, name="others")  # all of them, except `spared`
         spared: tuple[str, ...] = ()
         wait_limit_s: int = msgspec.field(default=GRACE_S, name="patience_s")  # for units, and for the other pods
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         units: list[str]  # those that run, or could start
         pods: list[str]  # those that run
-        containers: dict[str, int]  # ID -> its grace period in seconds
-        runtime: bool  # a client reaches the container runtime
+        grace_s_by_container: dict[str, int] = msgspec.field(name="containers")  # those that run, by ID
+        runtime_reachable: bool = msgspec.field(name="runtime")
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         params = step.params
-        pods_to_stop = dict(params.pods).keys()
-        host = read_activity(reader, step.node, params.units, [*pods_to_stop, *params.spared])
-        grace_periods: dict[str, int] = {}
-        if params.others:
-            containers_of_named_pods = host.pods.values()
-            other_containers = host.containers.difference(*containers_of_named_pods)
-            grace_periods = dict.fromkeys(other_containers, params.wait_limit_s)
-        for pod, grace_s in params.pods:
-            grace_periods |= dict.fromkeys(host.pods[pod], grace_s)
+        grace_s_by_pod = dict(params.pods)
+        # The spared pods are queried too, so that their containers can be told from those of the other pods.
+        activity = read_activity(reader, step.node, params.units, [*grace_s_by_pod, *params.spared])
         return self.Facts(
-            units=[
-                unit
-                for unit in params.units
-                if unit not in host.held or host.states[unit] not in ("inactive", "failed")
-            ],
-            pods=[pod for pod, _ in params.pods if host.pods[pod]],
-            containers=grace_periods,
-            runtime=bool(host.client),
+            units=[unit for unit in params.units if not _is_held_stopped(unit, activity)],
+            pods=[pod for pod, _ in params.pods if activity.pods[pod]],
+            grace_s_by_container=self._containers_to_stop(params, activity),
+            runtime_reachable=bool(activity.client),
         )
+
+    def _containers_to_stop(self, params: Params, activity: HostActivity) -> dict[str, int]:
+        grace_s_by_container: dict[str, int] = {}
+        if params.stop_other_pods:
+            of_listed_and_spared_pods = activity.pods.values()
+            other_containers = activity.containers.difference(*of_listed_and_spared_pods)
+            grace_s_by_container = dict.fromkeys(other_containers, params.wait_limit_s)
+        for pod, grace_s in params.pods:
+            grace_s_by_container |= dict.fromkeys(activity.pods[pod], grace_s)
+        return grace_s_by_container
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when none of it runs. A runtime that does not respond may still have containers."""
-        if (step.params.pods or step.params.others) and not facts.runtime:
+        if (step.params.pods or step.params.stop_other_pods) and not facts.runtime_reachable:
             return Blocked(
                 f"{step.node}: neither crictl nor ctr can reach a container runtime",
                 f"on {step.node}: start the runtime, or install crictl (package cri-tools) and set /etc/crictl.yaml",
             )
-        if not facts.units and not facts.containers:
+        if not facts.units and not facts.grace_s_by_container:
             return Done("stopped")
         return Needed(names([*facts.units, *facts.pods], 3) or "other pods", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         # At least 1 s: the script uses timeout(1), to which 0 means no limit.
-        containers = (f"{container}={max(1, grace_s)}" for container, grace_s in facts.containers.items())
+        containers = (f"{container}={max(1, grace_s)}" for container, grace_s in facts.grace_s_by_container.items())
         units = " ".join(facts.units)
         wait_limit_s = str(step.params.wait_limit_s)
         halt = script(__file__, "halt.sh")
@@ -238,31 +241,30 @@ class Flush(RunOnce):
         poweroff: bool = False
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        powers_off: bool = msgspec.field(name="leaves")  # the host is about to power off
+        poweroff_scheduled: bool = msgspec.field(name="leaves")
         connection_error: str = msgspec.field(name="away")
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Check whether the host is about to power off. After an interruption, it may already be off."""
         try:
-            return self.Facts(
-                powers_off=step.params.poweroff and read_notes(reader, step.node).powers_off, connection_error=""
-            )
+            is_scheduled = step.params.poweroff and read_notes(reader, step.node).powers_off
         except HostUnreachable as err:
-            return self.Facts(powers_off=False, connection_error=str(err))
+            return self.Facts(poweroff_scheduled=False, connection_error=str(err))
+        return self.Facts(poweroff_scheduled=is_scheduled, connection_error="")
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if step.params.poweroff:
             was_attempted = step.id in history
             if facts.connection_error and not was_attempted:
                 return Blocked(facts.connection_error, str(suggest.orchestrator("hosts check", step.node)))
-            if facts.powers_off or facts.connection_error:
+            if facts.poweroff_scheduled or facts.connection_error:
                 return Done("powering off")
             return Needed(f"then power off after {POWEROFF_S}s")
         return Needed("so that the power can be cut")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        power_off = invocation(script(__file__, "power_off.sh"), delay_s=str(POWEROFF_S))
-        _run(writer, step, run, power_off if step.params.poweroff else ["sync"])
+        poweroff_argv = invocation(script(__file__, "power_off.sh"), delay_s=str(POWEROFF_S))
+        _run(writer, step, run, poweroff_argv if step.params.poweroff else ["sync"])
 
     def result(self, facts: Facts, step: Step[Any]) -> str:
         return "powering off" if step.params.poweroff else "synced"
@@ -286,10 +288,9 @@ class StartUnits(Converge):
         down: list[str]  # the units that are not running
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        host = read_activity(reader, step.node, step.params.units)
-        return self.Facts(
-            down=[unit for unit, state in host.states.items() if unit in host.held or state in ("inactive", "failed")]
-        )
+        activity = read_activity(reader, step.node, step.params.units)
+        down = [unit for unit, state in activity.states.items() if unit in activity.held or state in _STOPPED_STATES]
+        return self.Facts(down=down)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not facts.down:

@@ -35,6 +35,10 @@ LEFT_OUT = Taint(CLUSTER_STOPPED, "left-out", "NoSchedule")
 #: The `stay_reason` of all applications in the stages `STORAGE` and `SYSTEM`.
 NEEDED_BY_OTHERS = "needed by others"
 _LOCAL_DATA = frozenset({RiskKind.HOST_PATH, RiskKind.EPHEMERAL, RiskKind.EMPTY_DIR})
+#: Any other kind with a PVC, such as a StatefulSet or an operator's own kind, counts as a database.
+_NON_DATABASE_KINDS = ("Deployment", "ReplicaSet", "DaemonSet", "Job", "Pod")
+_ANY_NODE = ""
+_NO_STAGE = ""
 
 
 class StagedApplication(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -44,7 +48,7 @@ class StagedApplication(msgspec.Struct, frozen=True, omit_defaults=True):
     kind: str
     name: str
     stage: str
-    ready_on: tuple[str, ...] = ()  # the node of each ready pod
+    ready_on: tuple[str, ...] = ()  # the node of each ready pod, or `_ANY_NODE` if no stop was recorded
     stay_reason: str = msgspec.field(default="", name="stays")  # why its pods are not deleted; "" if they are
     ordered: bool = False  # its pods stop from the highest ordinal down, and start from the lowest
     #: The forecast's explanation, if that is why its pods stay.
@@ -56,6 +60,11 @@ class StagedApplication(msgspec.Struct, frozen=True, omit_defaults=True):
     def key(self) -> ApplicationKey:
         """The key of its pods in `group_pods`."""
         return ApplicationKey(self.namespace, self.kind, self.name)
+
+    @property
+    def ready_before(self) -> int:
+        """The number of its pods that were ready."""
+        return len(self.ready_on)
 
     def __str__(self) -> str:
         return f"{self.namespace}/{self.name}"
@@ -79,14 +88,16 @@ def _api_group(api_version: str) -> str:
     return group
 
 
+def _without_operator_owner(workload: Workload) -> Workload:
+    owner = workload.controller
+    if owner is None or (owner.kind, _api_group(owner.api_version)) in BUILT_IN_CONTROLLERS:
+        return workload
+    return replace(workload, controller=None)
+
+
 def group_pods(pods: Iterable[Pod], workloads: Iterable[Workload]) -> dict[ApplicationKey, list[Pod]]:
     """Return the pods of each application, except static pods. An operator's StatefulSet is its own application."""
-
-    def has_no_custom_owner(workload: Workload) -> bool:
-        owner = workload.controller
-        return owner is None or (owner.kind, _api_group(owner.api_version)) in BUILT_IN_CONTROLLERS
-
-    owners = Owners(w if has_no_custom_owner(w) else replace(w, controller=None) for w in workloads)
+    owners = Owners(map(_without_operator_owner, workloads))
     groups: dict[ApplicationKey, list[Pod]] = {}
     for pod in pods:
         if not pod.mirror:
@@ -116,40 +127,105 @@ def stage_applications(
 ) -> tuple[StagedApplication, ...]:
     """Return all applications that have pods, in the order in which they stop. `overrides` is `--stage`."""
     groups = group_pods((pod for pod in cluster.pods if not pod.finished), cluster.workloads)
-    known = {name for key in groups for name in (key.namespace, f"{key.namespace}/{key.name}")}
+    _check_overrides(overrides, groups)
+    forecast = cluster.forecast.accepting(RiskKind.EMPTY_DIR) if delete_emptydir_data else cluster.forecast
+    classifier = _Classifier(cluster, forecast)
+    applications = []
+    for key, pods in groups.items():
+        override = overrides.get(f"{key.namespace}/{key.name}") or overrides.get(key.namespace)
+        stage = override or classifier.default_stage(key, pods)
+        applications.append(classifier.describe(key, pods, stage))
+    applications.sort(key=lambda application: STAGES.index(application.stage))
+    return _keep_later_stages_in_place(applications)
+
+
+def _check_overrides(overrides: Mapping[str, str], applications: Iterable[ApplicationKey]) -> None:
+    known = {name for key in applications for name in (key.namespace, f"{key.namespace}/{key.name}")}
     if unknown := sorted(overrides.keys() - known):
         listing = suggest.orchestrator("cluster stop --dry-run").keeping_options(without=("--stage",))
         raise BadUsage(
             f"invalid --stage: no application with pods matches {names(unknown)}",
             remedy=f"to list the applications: {listing}",
         )
-    forecast = cluster.forecast.accepting(RiskKind.EMPTY_DIR) if delete_emptydir_data else cluster.forecast
-    risks = forecast.by_pod()
-    pods_with_local_data = {risk.pod.key for risk in forecast.risks if risk.kind in _LOCAL_DATA}
-    nodes = {node.name: node for node in cluster.nodes}
-    csi_driver_namespaces = csi_namespaces(cluster.pods)
-    ordered = {ApplicationKey(w.namespace, w.kind, w.name) for w in cluster.workloads if w.ordered}
-    applications = []
-    for key, pods in groups.items():
-        stage = overrides.get(f"{key.namespace}/{key.name}") or overrides.get(key.namespace)
-        stage = stage or _default_stage(key, pods, cluster.webhooks, csi_driver_namespaces)
-        is_needed_by_others = stage in (STORAGE, SYSTEM)
-        stay_reason, risk = (NEEDED_BY_OTHERS, "") if is_needed_by_others else _why_pods_stay(pods, risks, nodes)
-        applications.append(
-            StagedApplication(
-                key.namespace,
-                key.kind,
-                key.name,
-                stage,
-                ready_on=tuple(pod.node for pod in pods if _is_serving(pod)),
-                stay_reason=stay_reason,
-                ordered=key in ordered,
-                risk=risk,
-                node_bound=all(pod.key in forecast.node_bound_pods for pod in pods),
-                data_on=tuple(sorted({pod.node for pod in pods if pod.key in pods_with_local_data})),
-            )
+
+
+@dataclass(frozen=True, slots=True)
+class _StayReason:
+    summary: str  # "" if the pods do not have to stay
+    risk: str = ""  # the forecast's explanation
+
+
+class _Classifier:
+    """Decides when and how a single application stops."""
+
+    def __init__(self, cluster: RunningCluster, forecast: ReplacementForecast) -> None:
+        self._risk_by_pod = forecast.by_pod()
+        self._pods_with_local_data = {risk.pod.key for risk in forecast.risks if risk.kind in _LOCAL_DATA}
+        self._node_bound_pods = forecast.node_bound_pods
+        self._nodes = {node.name: node for node in cluster.nodes}
+        self._webhooks = cluster.webhooks
+        self._csi_namespaces = csi_namespaces(cluster.pods)
+        self._ordered = {ApplicationKey(w.namespace, w.kind, w.name) for w in cluster.workloads if w.ordered}
+
+    def default_stage(self, key: ApplicationKey, pods: Sequence[Pod]) -> str:
+        if key.namespace in self._csi_namespaces and key.namespace != SYSTEM_NAMESPACE:
+            return STORAGE
+        if any(is_webhook(pod, self._webhooks) for pod in pods):
+            return SYSTEM
+        if any(pod.claims for pod in pods):
+            return STATEFUL if key.kind in _NON_DATABASE_KINDS else DATABASES
+        if any(map(is_system, pods)) or key.kind == "DaemonSet":  # of any API group, such as OpenKruise's
+            return SYSTEM
+        return DATABASES if key.kind == "StatefulSet" else CLIENTS
+
+    def describe(self, key: ApplicationKey, pods: Sequence[Pod], stage: str) -> StagedApplication:
+        reason = self._stay_reason(pods, stage)
+        return StagedApplication(
+            key.namespace,
+            key.kind,
+            key.name,
+            stage,
+            ready_on=tuple(pod.node for pod in pods if _is_serving(pod)),
+            stay_reason=reason.summary,
+            ordered=key in self._ordered,
+            risk=reason.risk,
+            node_bound=all(pod.key in self._node_bound_pods for pod in pods),
+            data_on=tuple(sorted({pod.node for pod in pods if pod.key in self._pods_with_local_data})),
         )
-    return _keep_later_stages_in_place(sorted(applications, key=lambda application: STAGES.index(application.stage)))
+
+    def _stay_reason(self, pods: Sequence[Pod], stage: str) -> _StayReason:
+        """Return the main reason not to delete an application's pods."""
+        if stage in (STORAGE, SYSTEM):
+            return _StayReason(NEEDED_BY_OTHERS)
+        risk = self._main_risk(pods)
+        if risk and risk.kind is not RiskKind.EMPTY_DIR:
+            return _StayReason(risk.summary, risk.why)
+        for pod in pods:
+            if problem := _why_not_reschedulable(pod, self._nodes.get(pod.node)):
+                return _StayReason(problem)
+        # An emptyDir comes last: it suggests `--delete-emptydir-data`, which only helps if there is no other reason.
+        return _StayReason(risk.summary, risk.why) if risk else _StayReason("")
+
+    def _main_risk(self, pods: Sequence[Pod]) -> Risk | None:
+        """Return the risk whose kind is declared first in `RiskKind`, where `EMPTY_DIR` is the last."""
+        risks = [self._risk_by_pod[pod.key] for pod in pods if pod.key in self._risk_by_pod]
+        return min(risks, key=lambda risk: risk.kind.value, default=None)
+
+
+def _why_not_reschedulable(pod: Pod, node: Node | None) -> str:
+    """Return why the pod's replacement would not wait for the start, or might find no node then; otherwise ""."""
+    if of_daemon_set(pod):
+        return "run by a DaemonSet"
+    # Ignore the toleration from an earlier `cluster start`: a replacement pod will not have it.
+    tolerations = [toleration for toleration in pod.tolerations if toleration.key != STOPPED.key]
+    bypasses_scheduler = pod.pinned
+    if bypasses_scheduler or any(toleration.covers(STOPPED) for toleration in tolerations):
+        return "ignores taints"
+    if node is None:
+        return ""
+    other_taints = [taint for taint in node.taints if taint.effect == "NoSchedule" and taint.key != STOPPED.key]
+    tolerated = all(any(toleration.covers(taint) for toleration in tolerations) for taint in other_taints)
+    return "" if tolerated and node.ready and not node.unschedulable else f"{node.name} takes no new pods"
 
 
 def _keep_later_stages_in_place(applications: Iterable[StagedApplication]) -> tuple[StagedApplication, ...]:
@@ -171,62 +247,22 @@ def _keep_later_stages_in_place(applications: Iterable[StagedApplication]) -> tu
     return tuple(adjusted)
 
 
-def _default_stage(
-    key: ApplicationKey, pods: Sequence[Pod], webhooks: Sequence[Service], csi_driver_namespaces: Collection[str]
-) -> str:
-    """Derive the stage of an application."""
-    if key.namespace in csi_driver_namespaces and key.namespace != SYSTEM_NAMESPACE:
-        return STORAGE
-    if any(is_webhook(pod, webhooks) for pod in pods):
-        return SYSTEM
-    if any(pod.claims for pod in pods):
-        # With a PVC, a StatefulSet or an operator's own kind counts as a database.
-        return STATEFUL if key.kind in ("Deployment", "ReplicaSet", "DaemonSet", "Job", "Pod") else DATABASES
-    if any(map(is_system, pods)) or key.kind == "DaemonSet":  # a custom resource of this name counts too
-        return SYSTEM
-    return DATABASES if key.kind == "StatefulSet" else CLIENTS
-
-
-def _why_pods_stay(pods: Sequence[Pod], risks: Mapping[str, Risk], nodes: Mapping[str, Node]) -> tuple[str, str]:
-    """Return why an application's pods are not deleted, as a summary and in full; "" if they are deleted."""
-    pod_risks = (risks[pod.key] for pod in pods if pod.key in risks)
-    risk = min(pod_risks, key=lambda each: each.kind.value, default=None)  # EMPTY_DIR sorts last
-    reasons = (_why_not_reschedulable(pod, nodes.get(pod.node)) for pod in pods)
-    scheduling_problem = next(filter(None, reasons), "")
-    # Reporting an emptyDir suggests `--delete-emptydir-data`, which would not help if there is another reason.
-    if risk is None or (scheduling_problem and risk.kind is RiskKind.EMPTY_DIR):
-        return scheduling_problem, ""
-    return risk.summary, risk.why
-
-
-def _why_not_reschedulable(pod: Pod, node: Node | None) -> str:
-    """Return why the pod's replacement would not wait for the start, or might find no node then; otherwise ""."""
-    if of_daemon_set(pod):
-        return "run by a DaemonSet"
-    # The toleration that a start has added is not in the template.
-    tolerations = [toleration for toleration in pod.tolerations if toleration.key != STOPPED.key]
-    bypasses_scheduler = pod.pinned
-    if bypasses_scheduler or any(toleration.covers(STOPPED) for toleration in tolerations):
-        return "ignores taints"
-    if node is None:
-        return ""
-    other_taints = [taint for taint in node.taints if taint.effect == "NoSchedule" and taint.key != STOPPED.key]
-    tolerated = all(any(toleration.covers(taint) for toleration in tolerations) for taint in other_taints)
-    return "" if tolerated and node.ready and not node.unschedulable else f"{node.name} takes no new pods"
-
-
 def with_earlier_ready_pods(
     current: Iterable[StagedApplication], earlier: Iterable[StagedApplication]
 ) -> tuple[StagedApplication, ...]:
-    """Return the applications with the ready pods that an earlier stop found, unless they now have more."""
+    """Return the applications with the ready pods that an earlier stop found, unless they now have more.
+
+    An interrupted stop has already deleted pods, and the start has to wait for those too.
+    """
     earlier_by_key = {application.key: application for application in earlier}
-    return tuple(_with_earlier_ready_pods(each, earlier_by_key.get(each.key, each)) for each in current)
-
-
-def _with_earlier_ready_pods(current: StagedApplication, earlier: StagedApplication) -> StagedApplication:
-    if len(earlier.ready_on) <= len(current.ready_on):
-        return current
-    return msgspec.structs.replace(current, ready_on=earlier.ready_on, node_bound=earlier.node_bound)
+    merged = []
+    for application in current:
+        found = earlier_by_key.get(application.key)
+        if found and found.ready_before > application.ready_before:
+            merged.append(msgspec.structs.replace(application, ready_on=found.ready_on, node_bound=found.node_bound))
+        else:
+            merged.append(application)
+    return tuple(merged)
 
 
 def next_to_delete(application: StagedApplication, pods: Iterable[Pod]) -> list[Pod]:
@@ -309,7 +345,9 @@ def _expected_ready_pods(
     return min(returning_pods, workload.wanted)  # it may have been scaled down
 
 
-def desired_applications(workloads: Iterable[Workload], absent: Collection[str]) -> tuple[StagedApplication, ...]:
+def desired_applications(
+    workloads: Iterable[Workload], skipped_nodes: Collection[str]
+) -> tuple[StagedApplication, ...]:
     """Return what a start waits for if no stop was recorded, as after a power outage: all desired replicas."""
     listed = tuple(workloads)
     uids = {workload.uid for workload in listed}
@@ -320,11 +358,9 @@ def desired_applications(workloads: Iterable[Workload], absent: Collection[str])
             continue
         replicas = workload.wanted
         if workload.kind == "DaemonSet":
-            replicas -= len(absent)
-        unknown_nodes = ("",) * replicas  # only the length of `ready_on` matters here
-        applications.append(
-            StagedApplication(workload.namespace, workload.kind, workload.name, stage="", ready_on=unknown_nodes)
-        )
+            replicas -= len(skipped_nodes)
+        ready_on = (_ANY_NODE,) * replicas
+        applications.append(StagedApplication(workload.namespace, workload.kind, workload.name, _NO_STAGE, ready_on))
     return tuple(applications)
 
 

@@ -1,8 +1,4 @@
-"""The plans and results of `cluster stop` and `cluster start`, as text and as JSON.
-
-An application with a `stay_reason` is stopped in place; the pods of the others are deleted. Its `ready_on` has the node
-of each pod that was ready before the stop.
-"""
+"""The plans and results of `cluster stop` and `cluster start`, as text and as JSON."""
 
 from __future__ import annotations
 
@@ -48,27 +44,27 @@ def stop_text(request: StopRequest, *, verbose: bool) -> str:
     deleted = [each for each in applications if not each.stay_reason]
     staying = [each for each in applications if each.stay_reason]
 
-    def label(application: StagedApplication) -> str:
-        if application.stay_reason in (
-            "",
-            NEEDED_BY_OTHERS,
-        ):  # NEEDED_BY_OTHERS applies to a whole stage, so it adds nothing
-            return str(application)
-        return f"{application} ({application.stay_reason})"
-
     def in_stage(stage: str, candidates: Sequence[StagedApplication]) -> str:
-        return names([label(each) for each in candidates if each.stage == stage], max_names)
+        return names([_name_with_reason(each) for each in candidates if each.stage == stage], max_names)
 
-    steps = [
-        ("Back up", "etcd" if request.backup else ""),
-        *((f"Delete pods ({name})", in_stage(name, deleted)) for name in STAGES),
-        *((f"Stop in place ({name})", in_stage(name, staying)) for name in STAGES),
-        ("Stop workers", _hosts(request.hosts, max_names, control_plane=False)),
-        ("Stop the control plane, etcd last", _hosts(request.hosts, max_names, control_plane=True)),
-        ("Power off", "all hosts" if request.poweroff else ""),
-    ]
+    steps = []
+    if request.backup:
+        steps.append(("Back up", "etcd"))
+    steps += [(f"Delete pods ({stage})", in_stage(stage, deleted)) for stage in STAGES]
+    steps += [(f"Stop in place ({stage})", in_stage(stage, staying)) for stage in STAGES]
+    steps.append(("Stop workers", _hosts(request.hosts, max_names, control_plane=False)))
+    steps.append(("Stop the control plane, etcd last", _hosts(request.hosts, max_names, control_plane=True)))
+    if request.poweroff:
+        steps.append(("Power off", "all hosts"))
     notes = [line for note in _stop_notes(applications, verbose=verbose) for line in wrapped(note, 4)]
     return _numbered(f"Stop cluster {request.cluster_name} ({count(len(request.hosts), 'host')})", steps, notes)
+
+
+def _name_with_reason(application: StagedApplication) -> str:
+    """Add why an application is stopped in place, unless that goes for its whole stage."""
+    if application.stay_reason and application.stay_reason != NEEDED_BY_OTHERS:
+        return f"{application} ({application.stay_reason})"
+    return str(application)
 
 
 def _stop_notes(applications: Sequence[StagedApplication], *, verbose: bool) -> Iterator[str]:
@@ -86,12 +82,12 @@ def _stop_notes(applications: Sequence[StagedApplication], *, verbose: bool) -> 
 def stopped_text(request: StopRequest, took_s: float, destinations: Sequence[str]) -> str:
     """Return the result of a stop. `destinations` are where its snapshot was stored."""
     power = f"The hosts power off in {POWEROFF_S}s." if request.poweroff else "You can now power off the hosts."
-    entry = next(host for host in request.hosts if host.control_plane)
+    via_host = next(host for host in request.hosts if host.control_plane)
     lines = [f"Stopped cluster {request.cluster_name} in {elapsed(took_s)}. {power}"]
     if request.backup:
         lines.append(f"Backup: {', '.join(map(without_passwords, destinations))}")
     lines.append(f"It stays stopped after a reboot. To start it: {suggest.orchestrator('cluster start')}")
-    lines.append(f"From another machine, add --via {entry.address or entry.name}")
+    lines.append(f"From another machine, add --via {via_host.address or via_host.name}")
     return "\n".join(lines)
 
 
@@ -110,41 +106,46 @@ def start_text(request: StartRequest, cluster_name: str, *, verbose: bool) -> st
             steps.append((f"Start applications ({stage})", names(in_stage, max_names)))
     if not request.record:
         steps.append(("Wait for the desired replicas", "all applications (no stop was recorded)"))
-    notes = [f"Skipped: {names(request.absent, max_names)}"] if request.absent else []
+    notes = [f"Skipped: {names(request.skipped_hosts, max_names)}"] if request.skipped_hosts else []
     return _numbered(f"Start cluster {cluster_name} ({count(len(request.hosts), 'host')})", steps, notes)
 
 
-def started_text(states: Sequence[ApplicationState], absent: Sequence[str], took_s: float | None) -> str:
+def started_text(states: Sequence[ApplicationState], skipped_hosts: Sequence[str], took_s: float | None) -> str:
     """Return the result of a start. `took_s` is None if there was nothing to start."""
     rows = [
-        (str(each.application), each.application.stage or "-", str(len(each.application.ready_on)), str(each.ready))
+        (str(each.application), each.application.stage or "-", str(each.application.ready_before), str(each.ready))
         for each in states
     ]
-    fewer = [str(each.application) for each in states if each.ready < len(each.application.ready_on)]
+    with_fewer_pods = [str(each.application) for each in states if each.ready < each.application.ready_before]
     done = "The cluster is already running." if took_s is None else f"Started the cluster in {elapsed(took_s)}."
     lines = [
         *columns(("APPLICATION", "STAGE", "BEFORE", "READY"), rows),
         "",
-        f"{done} Fully ready: {len(states) - len(fewer)} of {count(len(states), 'application')}.",
+        f"{done} Fully ready: {len(states) - len(with_fewer_pods)} of {count(len(states), 'application')}.",
     ]
-    if fewer:
-        lines += wrapped(f"Finished, scaled down, or on a skipped host: {names(fewer)}", 2)
-    if absent:
-        lines.append(f"Still stopped: {names(absent)}. To start later: {start_command()}")
+    if with_fewer_pods:
+        lines += wrapped(f"Finished, scaled down, or on a skipped host: {names(with_fewer_pods)}", 2)
+    if skipped_hosts:
+        lines.append(f"Still stopped: {names(skipped_hosts)}. To start later: {start_command()}")
     return "\n".join(lines)
 
 
-def document(applications: Sequence[tuple[StagedApplication, int | None]]) -> dict[str, Any]:
-    """Return the extra fields of a result: each application with its ready pods."""
-    shapes = (
-        build(
-            PowerApplicationShape,
-            each,
-            stage=each.stage or None,
-            stays=each.stay_reason or None,
-            ready_before=len(each.ready_on),
-            ready=ready,
-        )
-        for each, ready in applications
+def stop_document(applications: Sequence[StagedApplication]) -> dict[str, Any]:
+    """Return the JSON fields that a stop adds to its result."""
+    return {"applications": [body(_shape(application, ready=None)) for application in applications]}
+
+
+def start_document(states: Sequence[ApplicationState]) -> dict[str, Any]:
+    """Return the JSON fields that a start adds to its result."""
+    return {"applications": [body(_shape(state.application, ready=state.ready)) for state in states]}
+
+
+def _shape(application: StagedApplication, ready: int | None) -> PowerApplicationShape:
+    return build(
+        PowerApplicationShape,
+        application,
+        stage=application.stage or None,
+        stays=application.stay_reason or None,
+        ready_before=application.ready_before,
+        ready=ready,
     )
-    return {"applications": [body(shape) for shape in shapes]}

@@ -30,6 +30,7 @@ TIMEOUT_S = 600.0
 STAGE_S = 120.0
 #: An API server would wait a minute for its watches, which never close. By then, no pod or kubelet sends requests.
 API_SERVER_GRACE_S = 2
+_STAGES_BEFORE_STORAGE = STAGES[: STAGES.index(STORAGE)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,18 +54,17 @@ class StartRequest:
     name: str  # of the plan
     hosts: tuple[ClusterHost, ...]  # those that are on
     record: StopRecord | None  # None if no stop left one
-    absent: tuple[str, ...] = ()  # the hosts of `--skip-node`
+    skipped_hosts: tuple[str, ...] = ()
     api_answers: bool = False
-    api_blocker: Blocked | None = (
-        None  # why the API cannot work. The services start anyway, because a repair needs them
-    )
+    #: Why the API cannot work. The services start anyway, because a repair needs them.
+    api_blocker: Blocked | None = None
     timeout_s: float | None = TIMEOUT_S
-    stage_s: float = STAGE_S
-    of_run: str = ""  # the stop that `undo` reverts; "" for `cluster start`
+    stage_timeout_s: float = STAGE_S
+    undone_run: str = ""  # the stop that `undo` reverts; "" for `cluster start`
 
 
 class _PowerBuilder(PlanBuilder):
-    """Builds waves in which all hosts run the same step. The run's lock is on the first control plane node."""
+    """Builds waves in which all hosts run the same step. `common` sets fields in the `Params` of every step."""
 
     def __init__(self, name: str, hosts: Sequence[ClusterHost], timeout_s: float | None, **common: str) -> None:
         self.control_plane_hosts = [host for host in hosts if host.control_plane]
@@ -72,9 +72,9 @@ class _PowerBuilder(PlanBuilder):
         self.nodes = [host for host in hosts if host.is_node]
         self.node_names = tuple(host.name for host in self.nodes)
         self._timeout_s = timeout_s
-        super().__init__(
-            plan=name, without_api=True, lock_node=min(host.name for host in self.control_plane_hosts), **common
-        )
+        # The API is down for a part of the run, so its lock is on a control plane node's disk.
+        lock_node = min(host.name for host in self.control_plane_hosts)
+        super().__init__(plan=name, without_api=True, lock_node=lock_node, **common)
 
     def on_hosts(
         self,
@@ -95,6 +95,16 @@ class _PowerBuilder(PlanBuilder):
         """Add a wave that stops the containers of these pods."""
         hosts = [host for host in self.nodes if _grace_periods(host, pods)]
         self.on_hosts(hosts, lambda host: Halt.Params(pods=_grace_periods(host, pods)), id_suffix=stage)
+
+    def halt_components(
+        self, hosts: Iterable[ClusterHost], components: Sequence[str], id_suffix: str, wait_limit_s: int = GRACE_S
+    ) -> None:
+        """Add a wave that stops these components, whether they are static pods or systemd units."""
+        self.on_hosts(hosts, lambda host: _params_for_components(host, components, wait_limit_s), id_suffix)
+
+    def halt_remaining_pods(self, hosts: Iterable[ClusterHost], system_pods: Sequence[Pod]) -> None:
+        """Add a wave that leaves only the API server and etcd running."""
+        self.on_hosts(hosts, lambda host: _params_for_remaining_pods(host, system_pods), id_suffix=SYSTEM)
 
     def start_units(self, hosts: Iterable[ClusterHost], components: Sequence[str], id_suffix: str) -> None:
         """Add a wave that starts the systemd units of these components."""
@@ -135,27 +145,19 @@ def stop(request: StopRequest) -> Plan:
             staying[stage] = pods.of(each for each in record.applications if each.stage == stage and each.stay_reason)
 
     # From here on nothing starts a container again, marks a node as lost, or evicts its pods.
-    build.on_hosts(
-        request.hosts,
-        lambda host: _halt_components(host, KUBELET, CONTROLLER_MANAGER, SCHEDULER),
-        id_suffix="controllers",
-    )
+    build.halt_components(request.hosts, [KUBELET, CONTROLLER_MANAGER, SCHEDULER], id_suffix="controllers")
     if request.running:
         build.on_cluster(api_steps.ReleaseLeaderLease.Params())  # releases the controller manager's leader lease
-    for stage in STAGES[: STAGES.index(STORAGE)]:
+    for stage in _STAGES_BEFORE_STORAGE:
         build.halt_pods(staying[stage], stage)
     build.on_hosts(build.nodes, host_steps.Unmount.Params())
     build.halt_pods(staying[STORAGE], STORAGE)
-    build.on_hosts(build.workers, lambda host: _halt_remaining_pods(host, staying[SYSTEM]), id_suffix=SYSTEM)
-    build.on_hosts(
-        build.control_plane_hosts, lambda host: _halt_remaining_pods(host, staying[SYSTEM]), id_suffix=SYSTEM
+    build.halt_remaining_pods(build.workers, staying[SYSTEM])
+    build.halt_remaining_pods(build.control_plane_hosts, staying[SYSTEM])
+    build.halt_components(
+        build.control_plane_hosts, [API_SERVER], id_suffix=API_SERVER, wait_limit_s=API_SERVER_GRACE_S
     )
-    build.on_hosts(
-        build.control_plane_hosts,
-        lambda host: _halt_components(host, API_SERVER, wait_limit_s=API_SERVER_GRACE_S),
-        id_suffix=API_SERVER,
-    )
-    build.on_hosts(build.control_plane_hosts, lambda host: _halt_components(host, ETCD), id_suffix=ETCD)
+    build.halt_components(build.control_plane_hosts, [ETCD], id_suffix=ETCD)
 
     # The run needs this machine, and the control plane node with its lock, until the end.
     first = [host for host in build.workers if host.name != request.local_host]
@@ -182,10 +184,10 @@ class _ApplicationPods:
 
 def _add_pod_deletions(build: _PowerBuilder, applications: Sequence[StagedApplication], pods: _ApplicationPods) -> None:
     """Add the steps that delete pods, stage by stage."""
-    remaining = list(applications)
+    remaining = set(applications)
     for stage in STAGES:
-        deleted = tuple(each for each in remaining if each.stage == stage and not each.stay_reason)
-        remaining = [each for each in remaining if each.stage != stage or each.stay_reason]
+        deleted = tuple(each for each in applications if each.stage == stage and not each.stay_reason)
+        remaining.difference_update(deleted)
         if deleted:
             freed_volumes = tuple(sorted(pods.volumes_of(deleted) - pods.volumes_of(remaining)))
             params = api_steps.DeletePods.Params(applications=deleted, nodes=build.node_names, volumes=freed_volumes)
@@ -197,7 +199,7 @@ def _static_pod(host: ClusterHost, component: str) -> str:
     return f"kube-system/{component}-{host.name}"
 
 
-def _halt_components(host: ClusterHost, *components: str, wait_limit_s: int = GRACE_S) -> Halt.Params | None:
+def _params_for_components(host: ClusterHost, components: Sequence[str], wait_limit_s: int) -> Halt.Params | None:
     pods = tuple((_static_pod(host, name), wait_limit_s) for name in components if name in host.static_pods)
     units = host.units_of(*components)
     return Halt.Params(units=units, pods=pods, wait_limit_s=wait_limit_s) if units or pods else None
@@ -207,19 +209,19 @@ def _grace_periods(host: ClusterHost, pods: Iterable[Pod]) -> tuple[tuple[str, i
     return tuple((pod.key, int(pod.grace_s)) for pod in pods if pod.node == host.name)
 
 
-def _halt_remaining_pods(host: ClusterHost, known: Iterable[Pod]) -> Halt.Params | None:
-    """Return the step that leaves only the API server and etcd on a node."""
-    spared = tuple(_static_pod(host, name) for name in (API_SERVER, ETCD) if name in host.static_pods)
-    runs_pods = host.is_node
+def _params_for_remaining_pods(host: ClusterHost, system_pods: Iterable[Pod]) -> Halt.Params | None:
+    """Stop kube-proxy, the `system_pods` with their own grace periods, and any other pods with the default one."""
     proxy_units = host.units_of(PROXY)
-    params = Halt.Params(units=proxy_units, pods=_grace_periods(host, known), others=runs_pods, spared=spared)
-    return params if runs_pods or proxy_units else None
+    spared = tuple(_static_pod(host, name) for name in (API_SERVER, ETCD) if name in host.static_pods)
+    pods = _grace_periods(host, system_pods)
+    params = Halt.Params(units=proxy_units, pods=pods, stop_other_pods=host.is_node, spared=spared)
+    return params if host.is_node or proxy_units else None
 
 
 def start(request: StartRequest) -> Plan:
     """Start etcd, control plane nodes and workers, then the applications in reverse stop order."""
     record = request.record
-    build = _PowerBuilder(request.name, request.hosts, request.timeout_s, of_run=request.of_run)
+    build = _PowerBuilder(request.name, request.hosts, request.timeout_s, of_run=request.undone_run)
     servers = [host for host in build.control_plane_hosts if host.has(API_SERVER)]
     if record:
         new_record = msgspec.structs.replace(record, plan=request.name)
@@ -239,30 +241,34 @@ def start(request: StartRequest) -> Plan:
         return build.plan(START, "start the services of the cluster")
 
     units = {host.name: host.all_units for host in build.nodes}
-    build.on_cluster(api_steps.AwaitNodes.Params(nodes=units, absent=request.absent))
+    build.on_cluster(api_steps.AwaitNodes.Params(nodes=units, absent=request.skipped_hosts))
     was_down = record is not None or not request.api_answers
     if was_down:
-        # Wait for the leaders: without a controller manager, Services keep the addresses of old pods.
-        # The check needs no version, duration or baseline. It looks for crashes on `control_planes`.
-        control_planes = tuple(host.name for host in servers)
-        build.on_cluster(
-            HealthGate.Params(
-                checks=("leaders",), version="", lasts_s=0.0, baseline_step_id="", control_planes=control_planes
-            )
-        )
+        # Without a controller manager, Services keep the addresses of old pods.
+        build.on_cluster(_wait_for_leaders(servers))
     applications = record.applications if record else None
     for stage in reversed(STAGES):
         in_stage = tuple(each for each in applications or () if each.stage == stage)
         if in_stage:
-            admit = api_steps.Admit.Params(applications=in_stage, nodes=build.node_names, wait_limit_s=request.stage_s)
-            build.on_cluster(admit, id_suffix=stage, extra_s=request.stage_s)
-    build.on_cluster(api_steps.UntaintNodes.Params(absent=request.absent))
+            params = api_steps.StartStage.Params(
+                applications=in_stage, nodes=build.node_names, wait_limit_s=request.stage_timeout_s
+            )
+            build.on_cluster(params, id_suffix=stage, extra_s=request.stage_timeout_s)
+    build.on_cluster(api_steps.UntaintNodes.Params(absent=request.skipped_hosts))
     build.on_cluster(api_steps.AwaitApplications.Params(applications=applications, nodes=build.node_names))
     if record:
         build.on_hosts(build.control_plane_hosts, host_steps.ForgetRecord.Params())
-    if undone_run := request.of_run:
-        return build.plan("release", f"undo {undone_run}")  # "release" is the stored kind of an undo
+    if request.undone_run:
+        return build.plan("release", f"undo {request.undone_run}")  # "release" is the stored kind of an undo
     return build.plan(START, "start the cluster")
+
+
+def _wait_for_leaders(servers: Iterable[ClusterHost]) -> HealthGate.Params:
+    """Wait until leaders are elected, whatever their version. The check looks for crashes on `servers`."""
+    control_planes = tuple(host.name for host in servers)
+    return HealthGate.Params(
+        checks=("leaders",), version="", lasts_s=0.0, baseline_step_id="", control_planes=control_planes
+    )
 
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
@@ -271,4 +277,4 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     if not written:
         return backups.undo(run, plan, history)
     record = written[0].params.record
-    return start(StartRequest(f"release-{run}", record.hosts, record, of_run=run))
+    return start(StartRequest(f"release-{run}", record.hosts, record, undone_run=run))

@@ -1,7 +1,6 @@
 """Find the hosts of a cluster and the record of its stop, with or without the API.
 
-The record lists all hosts, so it replaces the API while that is down. A host's "notes" are its copy of the record, its
-clock and its certificates' expiry dates.
+Each control plane node keeps a copy of the record. It lists all hosts, so it replaces the API while that is down.
 """
 
 from __future__ import annotations
@@ -39,16 +38,16 @@ class PowerSurvey:
     nodes: tuple[Node, ...]  # from the API; empty if it is down
     api_error: ApiError | None  # why the API is unreachable
     hosts: tuple[ClusterHost, ...]  # without the skipped ones
-    notes: Mapping[str, HostNotes]
+    notes: Mapping[str, HostNotes]  # each host's copy of the record, its clock, and when its certificates expire
     record: StopRecord | None
 
 
 def survey_hosts(app: Connection, via: str, skipped: Sequence[str], wait_s: float | None) -> PowerSurvey:
     """Query all hosts except `skipped`, and wait up to `wait_s` for those that are off."""
-    cluster = _discover_topology(app, via)
-    api_error = cluster.api_error
-    nodes = cluster.nodes if cluster.api_answers else ()
-    notes = _wait_for_hosts(app, _hosts_to_ask(cluster, skipped), skipped, wait_s, api_is_down=bool(api_error))
+    topology = _discover_topology(app, via)
+    api_error = topology.api_error
+    nodes = topology.nodes if topology.api_answers else ()
+    notes = _wait_for_hosts(app, _hosts_to_ask(topology, skipped), skipped, wait_s, api_is_down=bool(api_error))
     record = _newest_record(app, notes)
     if api_error and record:
         hosts = tuple(host for host in record.hosts if host.name not in skipped)
@@ -57,8 +56,8 @@ def survey_hosts(app: Connection, via: str, skipped: Sequence[str], wait_s: floa
             f"{via} has no record of a stop, and the API is unreachable: {api_error}",
             remedy="pass a control plane node of this cluster with --via; after a power outage, wait for the API",
         )
-    else:
-        hosts = _read_host_services(cluster, skipped)
+    else:  # the nodes are known from the API or, if that is down, from what this machine has saved
+        hosts = _read_host_services(topology, skipped)
         notes |= {host.name: read_notes(app.reader, host.name) for host in hosts if host.name not in notes}
     if not any(host.has(API_SERVER) for host in hosts):
         raise Refused(
@@ -66,15 +65,16 @@ def survey_hosts(app: Connection, via: str, skipped: Sequence[str], wait_s: floa
             remedy="skip fewer hosts, or list hosts that are not nodes in services.hosts; "
             f"see `{suggest.orchestrator('help settings')}`",
         )
-    return PowerSurvey(nodes, api_error, hosts, notes, _newest_record(app, notes))
+    record = _newest_record(app, notes)  # again, because hosts that are not nodes may have been added to `notes`
+    return PowerSurvey(nodes, api_error, hosts, notes, record)
 
 
-def _hosts_to_ask(cluster: Topology, skipped: Sequence[str]) -> Mapping[str, Node]:
+def _hosts_to_ask(topology: Topology, skipped: Sequence[str]) -> Mapping[str, Node]:
     """Return the host of --via, or else all discovered hosts. Refuse an unknown --skip-node."""
-    discovered = cluster.hosts
-    if via_hosts := cluster.via_hosts:  # the other hosts are not known yet, so `skipped` cannot be checked
+    discovered = topology.hosts
+    if via_hosts := topology.via_hosts:  # the other hosts are not known yet, so `skipped` cannot be checked
         return {host.name: host for host in via_hosts}
-    api_error = cluster.api_error
+    api_error = topology.api_error
     if api_error and not discovered:
         api_error.remedy += "\nif the cluster is stopped, pass one of its control plane nodes with --via [USER@]HOST"
         raise api_error
@@ -86,52 +86,89 @@ def _wait_for_hosts(
     app: Connection, hosts: Mapping[str, Node], skipped: Sequence[str], wait_s: float | None, *, api_is_down: bool
 ) -> dict[str, HostNotes]:
     """Return the notes of all hosts. If the API is down, switch to the hosts in the first record that is found."""
-    deadline = app.clock.now() + (math.inf if wait_s is None else wait_s)
-    host_list_is_final = not api_is_down
-    notes: dict[str, HostNotes] = {}
-    while True:
-        pending = [host for name, host in hosts.items() if name not in skipped and host.name not in notes]
-        new_notes, unreachable = _ask_hosts(app, pending)
-        notes |= new_notes
-        record = _newest_record(app, notes)
-        if record and not host_list_is_final:
-            recorded_hosts = {host.name: host.as_node for host in record.hosts}
-            _check_skipped_hosts(skipped, known=list({**hosts, **recorded_hosts}))
-            hosts = recorded_hosts
-            host_list_is_final = True
-            notes = {name: notes[name] for name in hosts if name in notes}
-            continue
-        problems = unreachable | _not_ready_to_start(notes, record)
-        if not problems:
-            return notes
-        if app.clock.now() >= deadline:
-            usable_hosts = notes.keys() - problems.keys()
-            raise _unavailable_error(problems, all_hosts=not usable_hosts)
-        app.sink.emit(Event("status.waiting", {"why": _waiting_text(problems, unreachable)}))
-        app.clock.sleep(PAUSE_S)
-        notes = {name: each for name, each in notes.items() if name not in problems}  # ask problem hosts again
+    poll = _HostPoll(app, hosts, skipped, wait_s)
+    poll.ask_remaining_hosts()
+    if api_is_down:
+        while poll.problems and not poll.record:
+            poll.wait_and_ask_again()
+        if poll.record:
+            poll.switch_to_hosts_of(poll.record)
+            poll.ask_remaining_hosts()
+    while poll.problems:
+        poll.wait_and_ask_again()
+    return poll.notes
+
+
+class _HostPoll:
+    """Collects the notes of hosts as they come up."""
+
+    def __init__(
+        self, app: Connection, hosts: Mapping[str, Node], skipped: Sequence[str], wait_s: float | None
+    ) -> None:
+        self._app = app
+        self._hosts = hosts
+        self._skipped = skipped
+        self._deadline = app.clock.now() + (math.inf if wait_s is None else wait_s)
+        self._unreachable: dict[str, str] = {}
+        self.notes: dict[str, HostNotes] = {}
+        self.record: StopRecord | None = None  # the newest one in `notes`
+
+    @property
+    def problems(self) -> dict[str, str]:
+        """The hosts to wait for, with the reason."""
+        return self._unreachable | _not_ready_to_start(self.notes, self.record)
+
+    def ask_remaining_hosts(self) -> None:
+        remaining = [host for name, host in self._hosts.items() if name not in self._skipped and name not in self.notes]
+        new_notes, self._unreachable = _ask_hosts(self._app, remaining)
+        self.notes |= new_notes
+        self.record = _newest_record(self._app, self.notes)
+
+    def switch_to_hosts_of(self, record: StopRecord) -> None:
+        """Forget the hosts that the record does not list, and add those that it does."""
+        recorded = {host.name: host.as_node for host in record.hosts}
+        new_names = [name for name in recorded if name not in self._hosts]
+        _check_skipped_hosts(self._skipped, known=[*self._hosts, *new_names])
+        self._hosts = recorded
+        self.notes = {name: self.notes[name] for name in recorded if name in self.notes}
+
+    def wait_and_ask_again(self) -> None:
+        """Pause, and ask the hosts with problems again. Raise HostUnreachable if the time is up."""
+        problems = self.problems
+        self.notes = {name: notes for name, notes in self.notes.items() if name not in problems}
+        if self._app.clock.now() >= self._deadline:
+            raise _unavailable_error(problems, all_hosts=not self.notes)
+        self._app.sink.emit(Event("status.waiting", {"why": _waiting_text(problems, self._unreachable)}))
+        self._app.clock.sleep(PAUSE_S)
+        self.ask_remaining_hosts()
 
 
 def _discover_topology(app: Connection, via: str) -> Topology:
     """Find the hosts, without waiting for the API of a stopped cluster."""
-    check_named([via] if via else [])
-    _ = app.reader  # raises without a kubeconfig, which is needed even with --via to identify the cluster
-    cluster = discover(app, [via] if via else [], retry=False)
-    if isinstance(cluster.api_error, ApiForbidden):
-        raise cluster.api_error
-    if cluster.api_error:
+    via_hosts = [via] if via else []
+    check_named(via_hosts)
+    _require_kubeconfig(app)  # it identifies the cluster, even with --via
+    topology = discover(app, via_hosts, retry=False)
+    if isinstance(topology.api_error, ApiForbidden):
+        raise topology.api_error
+    if topology.api_error:
         # Requests give up early on a server that has never answered. This one is expected back, so lift that limit.
         app.session.expects_api = True
     else:
-        check_not_managed(cluster.nodes)
-    return cluster
+        check_not_managed(topology.nodes)
+    return topology
+
+
+def _require_kubeconfig(app: Connection) -> None:
+    _ = app.reader  # created on first use, which raises without a kubeconfig
 
 
 def _ask_hosts(app: Connection, hosts: Sequence[Node]) -> tuple[dict[str, HostNotes], dict[str, str]]:
     """Return the notes of the hosts that respond, and the errors of those that are unreachable."""
 
     def ask(name: str) -> HostNotes:
-        if not (answer := app.reader.ask_whether_up(name)).alive:  # a query would try for half a minute
+        answer = app.reader.ask_whether_up(name)  # a query would try for half a minute
+        if not answer.alive:
             raise HostUnreachable(answer.text, remedy="")
         return read_notes(app.reader, name)
 
@@ -163,10 +200,14 @@ def _newest_record(app: Connection, notes: Mapping[str, HostNotes]) -> StopRecor
 
 def _check_skipped_hosts(skipped: Sequence[str], known: Sequence[str]) -> None:
     """Refuse unknown hosts. A host that is not a node may be known only by its address or DNS name."""
-    if unknown := [name for name in skipped if name not in known and "." not in name and ":" not in name]:
+    if unknown := [name for name in skipped if name not in known and not _looks_like_address(name)]:
         raise BadUsage(
             f"invalid --skip-node: host {names(unknown)} not found", remedy=f"the hosts are {names(known, 20)}"
         )
+
+
+def _looks_like_address(name: str) -> bool:
+    return "." in name or ":" in name
 
 
 def _not_ready_to_start(notes: Mapping[str, HostNotes], record: StopRecord | None) -> dict[str, str]:
@@ -192,11 +233,11 @@ def _unavailable_error(problems: Mapping[str, str], *, all_hosts: bool) -> HostU
     return HostUnreachable(message, remedy="fix that, or continue without these hosts", with_flags=flags)
 
 
-def _read_host_services(cluster: Topology, skipped: Sequence[str]) -> tuple[ClusterHost, ...]:
+def _read_host_services(topology: Topology, skipped: Sequence[str]) -> tuple[ClusterHost, ...]:
     """Ask the hosts what they run. This also finds API server and etcd hosts that are not nodes."""
-    services = cluster.services()
+    services = topology.services()
     # A host that is not a node may be listed by its SSH destination instead of its name.
-    left_out = {*skipped, *(destination_of(host) for host in cluster.other_hosts if host.name in skipped)}
+    left_out = {*skipped, *(destination_of(host) for host in topology.other_hosts if host.name in skipped)}
     for name, (why, remedy) in services.unreached.items():
         if name not in left_out:
             raise HostUnreachable(

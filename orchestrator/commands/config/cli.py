@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any, NamedTuple
 
 import typer
 
@@ -13,7 +14,7 @@ from orchestrator.cli import settings_file
 from orchestrator.cli.declare import command, settings_path
 from orchestrator.cli.output import write
 from orchestrator.errors import BadUsage, Refused
-from orchestrator.maintenance.custom_checks import settings as roll
+from orchestrator.maintenance.custom_checks import settings as rolling_settings
 from orchestrator.maintenance.custom_checks.model import check_names
 from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.output.text import columns, count
@@ -83,31 +84,41 @@ def show(file: File = None, config: Config = None) -> None:
     path = _chosen_path(file, config)
     is_explicit = bool(file or config)  # only the default file may be missing
     file_values = settings_file.settings(path) if is_explicit or path.exists() else {}
-    rows = []
-    for key, variable in settings_file.VARIABLES.items():
-        if variable in os.environ:
-            rows.append((key, f"${variable}", os.environ[variable]))
-        elif variable in file_values:
-            rows.append((key, str(path), _on_one_line(file_values[variable])))
-        else:
-            rows.append((key, "default", ""))
-    # The settings for rolling maintenance are one object, under the key of its health checks.
-    rows += _roll_rows(file_values.get(roll.CHECKS, RollSettings()), path)
+    rows = [*_variable_rows(file_values, path), *_rolling_rows(file_values, path)]
     table = "\n".join(columns(("SETTING", "FROM", "VALUE"), rows))
     write(f"{without_passwords(table)}\n")
 
 
-def _roll_rows(from_file: RollSettings, path: Path) -> list[tuple[str, str, str]]:
-    """Return the rows of the settings that have no environment variable."""
-    effective = roll.defaults().overridden_by(from_file)
-    values = (
-        (roll.CHECKS, bool(from_file.checks), check_names(effective.enabled_checks)),
-        ("health-timeout", from_file.timeout_s is not None, elapsed(effective.timeout_s or 0)),
-        ("load-balancer-delay", from_file.balancer_delay_s is not None, elapsed(effective.balancer_delay_s or 0)),
-        ("recovery-timeout", from_file.recovery_timeout_s is not None, elapsed(effective.recovery_timeout_s or 0)),
-        ("probe-pods", from_file.probe_pods is not None, str(effective.probe_pods).lower()),
-    )
-    return [(key, str(path) if is_set else "default", value) for key, is_set, value in values]
+class _Row(NamedTuple):
+    setting: str
+    source: str
+    value: str
+
+
+def _variable_rows(file_values: Mapping[str, Any], path: Path) -> Iterator[_Row]:
+    """Yield the settings that have an environment variable, which is also their key in `file_values`."""
+    for setting, variable in settings_file.VARIABLES.items():
+        if variable in os.environ:
+            yield _Row(setting, f"${variable}", os.environ[variable])
+        elif variable in file_values:
+            yield _Row(setting, str(path), _on_one_line(file_values[variable]))
+        else:
+            yield _Row(setting, "default", "")
+
+
+def _rolling_rows(file_values: Mapping[str, Any], path: Path) -> Iterator[_Row]:
+    """Yield the settings for rolling maintenance. They have no variables, and share one entry of `file_values`."""
+    from_file: RollSettings = file_values.get(rolling_settings.CHECKS, RollSettings())
+    effective = rolling_settings.defaults().overridden_by(from_file)
+
+    def row(setting: str, value: str, *, in_file: object | None) -> _Row:
+        return _Row(setting, "default" if in_file is None else str(path), value)
+
+    yield row(rolling_settings.CHECKS, check_names(effective.enabled_checks), in_file=from_file.checks or None)
+    yield row("health-timeout", elapsed(effective.timeout_s or 0), in_file=from_file.timeout_s)
+    yield row("load-balancer-delay", elapsed(effective.balancer_delay_s or 0), in_file=from_file.balancer_delay_s)
+    yield row("recovery-timeout", elapsed(effective.recovery_timeout_s or 0), in_file=from_file.recovery_timeout_s)
+    yield row("probe-pods", str(effective.probe_pods).lower(), in_file=from_file.probe_pods)
 
 
 def _on_one_line(value: int | str | list[str]) -> str:

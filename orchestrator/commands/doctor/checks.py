@@ -22,6 +22,10 @@ EXPIRY_WARNING_S = 30 * 86400.0
 #: Command -> the older name that its permissions keep in JSON and in role names.
 PERMISSION_ALIASES = {"undo": "release"}
 PERMISSIONS_PREFIX = "permissions: "
+#: A permission -> when a command needs it: `ALWAYS`, `OPTIONAL`, or with a flag such as `--disable-eviction`.
+MissingPermissions = Mapping[str, str]
+ALWAYS = ""
+OPTIONAL = "optional"
 
 
 def passed(check: str, evidence: str) -> Finding:
@@ -41,8 +45,8 @@ def failed(check: str, evidence: str, remedy: str = "") -> Finding:
 
 def worst(findings: Iterable[Finding]) -> Severity:
     """Return the highest severity of the findings."""
-    worst_first = list(Severity)
-    return min((finding.severity for finding in findings), key=worst_first.index, default=Severity.NOTE)
+    ascending = (Severity.NOTE, Severity.WARNING, Severity.ERROR, Severity.FORBIDDEN)
+    return max((finding.severity for finding in findings), key=ascending.index, default=Severity.NOTE)
 
 
 def python(version: Sequence[int]) -> Finding:
@@ -54,10 +58,10 @@ def python(version: Sequence[int]) -> Finding:
     return failed("python", text, f"install Python {wanted} or later")
 
 
-def mode(check: str, path: str, mode: int, *, directory: bool) -> Finding:
+def mode(check: str, path: str, mode_bits: int, *, directory: bool) -> Finding:
     """Check that other users cannot access a file or a directory."""
-    evidence = f"{path} (mode {mode:04o})"
-    if not mode & 0o077:
+    evidence = f"{path} (mode {mode_bits:04o})"
+    if not mode_bits & 0o077:
         return passed(check, evidence)
     remedy = f"chmod {'0700' if directory else '0600'} {path}"
     return warning(check, f"{evidence}: other users on this machine can access it", remedy)
@@ -122,13 +126,9 @@ def credentials(login: Credentials, now: float, *, encrypted: bool = True, remed
     return expiry("credentials", login.kind, login.expires, now, remedy)
 
 
-def permissions(commands: Mapping[str, Mapping[str, str]]) -> tuple[Finding, ...]:
-    """Report which permissions each command lacks.
-
-    `commands` maps each command to its missing permissions. Each of those maps to the flag that needs it, to
-    `optional`, or to "" if the command always needs it.
-    """
-    return tuple(_permission(command, missing) for command, missing in commands.items())
+def permissions(missing_by_command: Mapping[str, MissingPermissions]) -> tuple[Finding, ...]:
+    """Report which permissions each command lacks."""
+    return tuple(_permission(command, missing) for command, missing in missing_by_command.items())
 
 
 def current_name(command: str) -> str:
@@ -136,12 +136,12 @@ def current_name(command: str) -> str:
     return next((name for name, old in PERMISSION_ALIASES.items() if old == command), command)
 
 
-def _permission(command: str, missing: Mapping[str, str]) -> Finding:
+def _permission(command: str, missing: MissingPermissions) -> Finding:
     check = PERMISSIONS_PREFIX + command
     if not missing:
         return passed(check, "granted")
-    rules = "; ".join(f"{rule} ({flag})" if flag else rule for rule, flag in missing.items())
-    lacks_required = "" in missing.values()
+    rules = "; ".join(rule if when == ALWAYS else f"{rule} ({when})" for rule, when in missing.items())
+    lacks_required = ALWAYS in missing.values()
     report = failed if lacks_required else warning
     roles = suggest.orchestrator("doctor --for", current_name(command), "--roles")
     return report(check, f"missing: {rules}", f"to print the RBAC roles that grant them: {roles}")

@@ -44,7 +44,7 @@ def doctor(commands: For = None, roles: Roles = False, *, common: Common) -> Non
         write(as_text(examination.roles(commands)))
         return
     app = application(common, retry_timeout_s=examination.RETRY_TIMEOUT_S)
-    findings = examination.examine(app, examination.chosen(commands))
+    findings = examination.examine(app, examination.permission_sets(commands))
     text = output.doctor(findings, verbose=common.verbose or bool(commands))
     show(common.output, doctor_report(findings), text)
     if worst(findings) is Severity.ERROR:

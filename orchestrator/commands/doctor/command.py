@@ -31,7 +31,7 @@ UNFINISHED = ("stopped", "failed", "damaged")
 RETRY_TIMEOUT_S = 5.0
 
 
-def chosen(commands: Sequence[str] | None) -> tuple[str, ...]:
+def permission_sets(commands: Sequence[str] | None) -> tuple[str, ...]:
     """Return the names of the permission sets for the values of `--for`; by default, all of them."""
     return tuple(dict.fromkeys(map(_permission_set, commands or features.permissions())))
 
@@ -53,18 +53,23 @@ def roles(commands: Sequence[str] | None) -> list[dict[str, Any]]:
     A command can include flags that need extra permissions, such as `drain --disable-eviction`.
     """
     manifests = []
-    for command in commands or chosen(commands=None):
-        typed, *flags = command.split() or [""]
-        name = _permission_set(typed)
-        known = dict.fromkeys(rule.flag for rule in features.permissions()[name] if rule.flag)
-        if others := [flag for flag in flags if flag not in known]:
-            alternatives = f"; only these do: {', '.join(known)}" if known else ""
-            raise BadUsage(
-                f'invalid --for "{command}": {others[0]} needs no extra permission',
-                remedy=f"leave it out{alternatives}",
-            )
+    for command in commands or features.permissions():
+        words = command.split()
+        name = _permission_set(words[0] if words else "")
+        flags = words[1:]
+        _check_flags_need_permissions(command, flags, features.permissions()[name])
         manifests += permissions.manifests(" ".join([name, *flags]))
     return manifests
+
+
+def _check_flags_need_permissions(command: str, flags: Sequence[str], rules: Sequence[features.Rule]) -> None:
+    flags_with_permissions = dict.fromkeys(rule.flag for rule in rules if rule.flag)
+    for flag in flags:
+        if flag not in flags_with_permissions:
+            alternatives = f"; only these do: {', '.join(flags_with_permissions)}" if flags_with_permissions else ""
+            raise BadUsage(
+                f'invalid --for "{command}": {flag} needs no extra permission', remedy=f"leave it out{alternatives}"
+            )
 
 
 def examine(app: Connection, commands: Sequence[str]) -> tuple[Finding, ...]:
@@ -157,16 +162,26 @@ def _check_expiry(app: Connection, version: str) -> Iterator[Finding]:
     except OrchestratorError:
         return  # already reported: without credentials there is no connection
     server_expires = info.serving_certificate_expiry()
-    distribution = rancher.of_version(version)  # k3s, RKE2 or None
-    remedy = distribution.renewal if distribution else f"with kubeadm: {suggest.orchestrator('certificates renew')}"
-    if not version:  # the distribution is unknown too, so it may not be kubeadm
-        remedy += f"\n{RENEWAL_BY_RESTART}"
-    # In these cases, renewing the server's certificate is also the way to get new credentials.
     server_expired = server_expires is not None and server_expires <= now
-    credentials_remedy = remedy if distribution or server_expired else ""
+    is_k3s_or_rke2 = rancher.of_version(version) is not None
+    renewal_also_fixes_credentials = is_k3s_or_rke2 or server_expired
+    renewal = _renewal_remedy(version)
     encrypted = app.session.server.startswith("https://")
-    yield checks.credentials(credentials, now, encrypted=encrypted, remedy=credentials_remedy)
-    yield checks.expiry("server certificate", "certificate", server_expires, now, remedy)
+    if renewal_also_fixes_credentials:
+        yield checks.credentials(credentials, now, encrypted=encrypted, remedy=renewal)
+    else:
+        yield checks.credentials(credentials, now, encrypted=encrypted)
+    yield checks.expiry("server certificate", "certificate", server_expires, now, renewal)
+
+
+def _renewal_remedy(version: str) -> str:
+    """Say how to renew the certificate of a server with this version."""
+    if distribution := rancher.of_version(version):
+        return distribution.renewal
+    with_kubeadm = f"with kubeadm: {suggest.orchestrator('certificates renew')}"
+    if not version:  # the distribution is unknown too, so it may not be kubeadm
+        return f"{with_kubeadm}\n{RENEWAL_BY_RESTART}"
+    return with_kubeadm
 
 
 def _check_permissions(info: ServerInfo, commands: Sequence[str]) -> Iterator[Finding]:
@@ -189,10 +204,9 @@ def _without_flag(rule: features.Rule) -> features.Rule:
 
 
 def _when_needed(rule: features.Rule) -> str:
-    """Return the flag that needs a permission, or `optional`; "" if the command always needs it."""
     if rule.flag:
         return rule.flag
-    return "optional" if rule.optional else ""
+    return checks.OPTIONAL if rule.optional else checks.ALWAYS
 
 
 def _check_lock(app: Connection) -> Finding:

@@ -23,19 +23,23 @@ def doctor(findings: Sequence[Finding], *, verbose: bool = False) -> str:
     width = max((len(_check_name(row)) for row in rows), default=0)
     lines = []
     for row in rows:
-        lines += wrapped(
-            f"{LEVELS[row.severity]:<{_LEVEL_WIDTH}}{_check_name(row):<{width}}  {row.text}", _LEVEL_WIDTH + width + 2
-        )
+        prefix = LEVELS[row.severity].ljust(_LEVEL_WIDTH) + _check_name(row).ljust(width + 2)
+        lines += wrapped(prefix + row.text, len(prefix))
         for hint in row.remedy.splitlines():
             lines += wrapped(f"{' ' * _LEVEL_WIDTH}hint: {hint}", _LEVEL_WIDTH + 2)
-    levels = Counter(finding.severity for finding in findings)
-    totals = {
-        Severity.NOTE: f"{levels[Severity.NOTE]} passed",
-        Severity.WARNING: count(levels[Severity.WARNING], "warning"),
-        Severity.ERROR: f"{levels[Severity.ERROR]} failed",
+    lines += ["", _summary(findings), f"To check access to the nodes: {suggest.orchestrator('hosts check')}"]
+    return "\n".join(lines)
+
+
+def _summary(findings: Sequence[Finding]) -> str:
+    """Count the findings, as in `12 passed, 1 warning`."""
+    counts = Counter(finding.severity for finding in findings)
+    parts = {
+        Severity.NOTE: f"{counts[Severity.NOTE]} passed",
+        Severity.WARNING: count(counts[Severity.WARNING], "warning"),
+        Severity.ERROR: f"{counts[Severity.ERROR]} failed",
     }
-    total = ", ".join(text for level, text in totals.items() if levels[level]) + "."
-    return "\n".join([*lines, "", total, f"To check access to the nodes: {suggest.orchestrator('hosts check')}"])
+    return ", ".join(text for severity, text in parts.items() if counts[severity]) + "."
 
 
 def _with_one_row_for_granted(findings: Sequence[Finding]) -> list[Finding]:
@@ -43,12 +47,17 @@ def _with_one_row_for_granted(findings: Sequence[Finding]) -> list[Finding]:
     if len(granted) < 2:
         return list(findings)
     merged = checks.passed("permissions", f"granted for {len(granted)} commands")
-    return [merged if finding is granted[0] else finding for finding in findings if finding not in granted[1:]]
+    rows = [finding for finding in findings if finding not in granted]
+    rows.insert(findings.index(granted[0]), merged)
+    return rows
 
 
 def _check_name(finding: Finding) -> str:
-    _, prefix, command = finding.check.partition(checks.PERMISSIONS_PREFIX)
-    return prefix + checks.current_name(command) if prefix else finding.check
+    """Return the name for the screen. Unlike JSON, it has the current name of a command that was renamed."""
+    if not finding.check.startswith(checks.PERMISSIONS_PREFIX):
+        return finding.check
+    command = finding.check.removeprefix(checks.PERMISSIONS_PREFIX)
+    return checks.PERMISSIONS_PREFIX + checks.current_name(command)
 
 
 def doctor_report(findings: Sequence[Finding]) -> DoctorReport:

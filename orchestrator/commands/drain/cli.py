@@ -46,6 +46,8 @@ from orchestrator.maintenance.drain_rules.waves import parse_size, waves
 from orchestrator.operations import App
 
 _ADVANCED = "Advanced"
+#: How long a failed API request is retried, unless --timeout is shorter.
+_MAX_RETRY_S = 60.0
 
 IgnoreDaemonSets = Annotated[
     bool, typer.Option("--ignore-daemonsets", help="Leave DaemonSet pods running. Without this, they block the drain.")
@@ -151,11 +153,8 @@ def drain(
     you can resume or undo the run.
     """
     selection.check()
-    # These two calls only validate. The only valid --accept is AT_RISK, limited to a workload.
-    accepted_names(accept, known=(), limited=[AT_RISK])
-    parse_selector("--pod-selector", pod_selector)
-    if pod_selector and move_first is MoveFirst.ALWAYS:
-        raise BadUsage("--move-first always cannot be used with --pod-selector", remedy="use only one of them")
+    _validate_accept(accept)
+    _validate_pod_selector(pod_selector, move_first)
     timeout_s = duration(timeout, "--timeout")
     shared_flags = DrainFlags(
         force=force,
@@ -169,9 +168,9 @@ def drain(
         interrupt=interrupt,
         eviction_requests=eviction_requests,
         accept=accept,
-        despite=despite,
+        despite=despite,  # the old spelling of --accept
     )
-    flags = msgspec.structs.replace(
+    params = msgspec.structs.replace(
         drain_params(shared_flags),
         ignore_daemonsets=ignore_daemonsets,
         pod_selector=pod_selector,
@@ -179,18 +178,30 @@ def drain(
         skip_wait_for_delete_timeout_s=skip_wait_for_delete_timeout,
         parallel=parallel,
     )
-    size = parse_size(max_unavailable)
+    wave_size = parse_size(max_unavailable)
     hooks = read_hooks(HookFlags(before_node=before_node, after_node=after_node, hook_timeout=hook_timeout))
     metadata = run_metrics.begin(metrics_file, common, command="drain")
-    app: App = application(common, quiet=quiet, chunk_size=chunk_size, retry_timeout_s=min(60.0, timeout_s or 60.0))
+    retry_timeout_s = min(_MAX_RETRY_S, timeout_s) if timeout_s else _MAX_RETRY_S
+    app: App = application(common, quiet=quiet, chunk_size=chunk_size, retry_timeout_s=retry_timeout_s)
     names = selection.resolve(app)
-    nodes_per_wave = size.of(len(names))
+    nodes_per_wave = wave_size.of(len(names))
     pods = app.reader.pods() if nodes_per_wave > 1 else ()  # only needed to choose the nodes that drain together
-    groups = waves(names, size, pods)
+    node_waves = waves(names, wave_size, pods)
     # All nodes are cordoned at the start, unless a descheduler would then evict pods from those of later waves.
-    cordon_first = len(groups) < 2 or not has_descheduler(app.reader, discard if quiet else say)
+    cordon_first = len(node_waves) < 2 or not has_descheduler(app.reader, discard if quiet else say)
     plan = planners.drain(
-        names, owner=app.owner, reason=reason, flags=flags, timeout_s=timeout_s or None, waves=groups, hooks=hooks,
-        cordon_first=cordon_first,
+        names, owner=app.owner, reason=reason, flags=params, timeout_s=timeout_s or None, waves=node_waves,
+        hooks=hooks, cordon_first=cordon_first,
     )  # fmt: skip
     perform.carry_out(app, plan, common.output, "drained", metadata=metadata)
+
+
+def _validate_accept(accept: list[str] | None) -> None:
+    """Raise BadUsage for any value but `ApplicationsAtRisk=NAMESPACE/NAME`."""
+    accepted_names(accept, known=(), limited=[AT_RISK])
+
+
+def _validate_pod_selector(pod_selector: str, move_first: MoveFirst) -> None:
+    parse_selector("--pod-selector", pod_selector)
+    if pod_selector and move_first is MoveFirst.ALWAYS:
+        raise BadUsage("--move-first always cannot be used with --pod-selector", remedy="use only one of them")

@@ -28,7 +28,7 @@ from orchestrator.cli.options import (
 from orchestrator.cli.output import discard, say, show
 from orchestrator.commands.etcd.backup import monitoring
 from orchestrator.commands.etcd.backup import output as report
-from orchestrator.commands.etcd.contents import output as snapshots
+from orchestrator.commands.etcd.contents import output as contents_output
 from orchestrator.engine import runs
 from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import BackupError, OrchestratorError
@@ -39,7 +39,7 @@ from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import Repository, open_verified
 from orchestrator.maintenance.backups.repository import verify as verify_copies
 from orchestrator.maintenance.snapshot_format import contents
-from orchestrator.operations import RunOutcome
+from orchestrator.operations import WORK_NEEDED, App, RunOutcome
 from orchestrator.text import bare_node_name, elapsed
 
 #: The exit code of `BackupError`.
@@ -139,6 +139,27 @@ def backup(
     attempt: monitoring.Attempt | None = None
     if metrics_file and not is_dry_run:
         attempt = monitoring.Attempt(metrics_file.absolute(), urls, app.clock.wall())
+    outcome = _run_backup(app, request, attempt, lock_wait_s=None if is_dry_run else wait, quiet=quiet)
+    snapshot_node = outcome.plan.nodes()[0]
+    if outcome.exit_code == WORK_NEEDED:  # only after a dry run
+        summary = f"Would back up etcd from {snapshot_node} to {', '.join(urls)}{perform.suffix(app)}."
+        perform.finish(app, outcome, common.output, "backed up", table=summary)
+        return
+    if not outcome.run:  # no step had anything to do
+        perform.finish(app, outcome, common.output, "backed up")
+        return
+    result = backups.result_of_run(app, urls, outcome.run, snapshot_node)
+    if attempt:
+        monitoring.write_metrics(app, attempt, outcome.run)
+    if not quiet or not common.output.for_people:
+        document = report.list_document(result.catalogues, failed=(), now=app.clock.wall())
+        show(common.output, document, report.format_backup(result.record, result.copies, elapsed(outcome.took_s)))
+
+
+def _run_backup(
+    app: App, request: BackupRequest, attempt: monitoring.Attempt | None, *, lock_wait_s: float | None, quiet: bool
+) -> RunOutcome:
+    """Plan and run the backup. With an `attempt`, record a failure in its metrics file."""
 
     def plan_and_run() -> RunOutcome:
         began = app.clock.wall()
@@ -149,23 +170,11 @@ def backup(
 
     try:
         with interrupted_by_sigterm():  # so that the metrics record the failure
-            outcome = when_unlocked(app, None if is_dry_run else wait, plan_and_run, needs_api=False)
+            return when_unlocked(app, lock_wait_s, plan_and_run, needs_api=False)
     except (OrchestratorError, KeyboardInterrupt) as err:
         if attempt:
             monitoring.write_failure(app, attempt, err)
         raise
-    snapshot_node = outcome.plan.nodes()[0]
-    dry_run_found_work = outcome.exit_code != 0
-    if dry_run_found_work or not outcome.run:
-        summary = f"Would back up etcd from {snapshot_node} to {', '.join(urls)}{perform.suffix(app)}."
-        perform.finish(app, outcome, common.output, "backed up", table=summary if dry_run_found_work else "")
-        return
-    result = backups.result_of_run(app, urls, outcome.run, snapshot_node)
-    if attempt:
-        monitoring.write_metrics(app, attempt, outcome.run)
-    if not quiet or not common.output.for_people:
-        document = report.list_document(result.catalogues, failed=(), now=app.clock.wall())
-        show(common.output, document, report.format_backup(result.record, result.copies, elapsed(outcome.took_s)))
 
 
 @command(
@@ -223,7 +232,7 @@ def verify(
     snapshot: Snapshot,
     source: From = None,
     identity: Identity = None,
-    trailer: HashCheck = True,
+    check_hash: HashCheck = True,
     deep: Annotated[bool, typer.Option("--deep", help="Also show the contents by kind.")] = False,
     *,
     common: Common,
@@ -232,12 +241,12 @@ def verify(
 
     The command checks the copy and the recovery set at every destination. It also accepts snapshots from other tools.
     """
-    repository = _repository(source, common, identities=identity or (), trailer=trailer)
+    repository = _repository(source, common, identities=identity or (), trailer=check_hash)
     if deep:
         with open_verified(repository, snapshot) as verified:
             counted = contents.count_objects(verified.path, trailer=verified.trailer)
-        counts_document = snapshots.contents_document(verified.where, verified.snapshot, counted)
-        show(common.output, counts_document, snapshots.format_contents(counts_document, wide=common.wide))
+        counts_document = contents_output.contents_document(verified.where, verified.snapshot, counted)
+        show(common.output, counts_document, contents_output.format_contents(counts_document, wide=common.wide))
         return
     result = verify_copies(repository, snapshot)
     for url, err in result.failed_updates:
@@ -279,8 +288,8 @@ def prune(
     repository = _repository(source, common)
     now = repository.now()
     is_dry_run = dry_run is not DryRunChoice.NONE
-    # The automatic snapshots, from before upgrades and restores, are spared only if the user typed --from.
-    results = backups.prune(repository, policy, now, dry_run=is_dry_run, automatic=not _is_on_command_line("--from"))
+    include_automatic = not _is_on_command_line("--from")  # the snapshots from before upgrades and restores
+    results = backups.prune(repository, policy, now, dry_run=is_dry_run, automatic=include_automatic)
     text = "\n\n".join(
         report.format_pruned(url, decisions, now, dry_run=is_dry_run, wide=common.wide) for url, decisions in results
     )

@@ -65,21 +65,25 @@ class Metrics(msgspec.Struct, frozen=True, kw_only=True):
     copies: tuple[CopyMetrics, ...] = ()
 
 
-def label(destination: str) -> str:
+def redacted_destination(destination: str) -> str:
     """Remove possible secrets from a destination: a URL's user, password, query and fragment, or an scp-style user.
 
     A password may contain `/`, `?` or `@`. Then everything before the last `@` is removed, even a part of the path.
     """
     scheme, separator, rest = destination.partition("://")
-    if not separator:
+    if not separator:  # me@nas:/a@b -> nas:/a@b
         head, slash, tail = destination.partition("/")
         return _after_last_at(head) + slash + tail
     authority = re.split(r"[/?#]", rest, maxsplit=1)[0]
-    # A colon may start a password, which may reach beyond what looks like the authority.
-    credentials_end = len(rest) if ":" in authority else len(authority)
-    without_credentials = _after_last_at(rest[:credentials_end]) + rest[credentials_end:]
-    without_query = re.split(r"[?#]", without_credentials, maxsplit=1)[0]
-    return _after_last_at(scheme) + separator + without_query
+    may_have_password = ":" in authority
+    if may_have_password:  # key:sec/ret@backups/prod -> backups/prod
+        location = _after_last_at(rest)
+    else:  # me@nas/a@b -> nas/a@b
+        path = rest.removeprefix(authority)
+        location = _after_last_at(authority) + path
+    without_query = re.split(r"[?#]", location, maxsplit=1)[0]
+    bare_scheme = _after_last_at(scheme)  # in the scp-style me@nas://dir, the user comes before the separator
+    return bare_scheme + separator + without_query
 
 
 def _after_last_at(text: str) -> str:
@@ -103,7 +107,7 @@ def render(backups: Metrics) -> str:
 def _merge_by_label(copies: Iterable[CopyMetrics]) -> Iterator[CopyMetrics]:
     by_label: dict[str, list[CopyMetrics]] = {}
     for copy in copies:
-        by_label.setdefault(label(copy.destination), []).append(copy)
+        by_label.setdefault(redacted_destination(copy.destination), []).append(copy)
     for name, group in sorted(by_label.items()):
         results = [copy.ok for copy in group if copy.ok is not None]
         times = [copy.success_at for copy in group if copy.success_at is not None]
@@ -131,8 +135,8 @@ def merge(previous: str, new: Metrics) -> str:
     those that are unknown for the new one. Other clusters are kept, and so are destinations that are missing from
     `new`, so that a forgotten destination triggers an age alert. To drop them, delete the file.
     """
-    of_snapshot = [f'{PREFIX}{name}{{cluster="{escaped(new.cluster)}"}}' for name in _SNAPSHOT_METRICS]
-    outdated_series = of_snapshot if new.attempt_ok else []
+    snapshot_series = [f'{PREFIX}{name}{{cluster="{escaped(new.cluster)}"}}' for name in _SNAPSHOT_METRICS]
+    outdated_series = snapshot_series if new.attempt_ok else []
     return prometheus.merge(previous, render(new), without=outdated_series)
 
 
@@ -141,10 +145,14 @@ def _without_placeholder_failure(previous: str, placeholder: str, new: Metrics) 
     is_real_cluster = placeholder in clusters_with_success(previous)
     if is_real_cluster:
         return previous
-    failed_copies = tuple(CopyMetrics(destination=copy.destination, ok=False) for copy in new.copies)
-    sample_failure = Metrics(cluster=placeholder, attempt_at=0.0, attempt_ok=False, copies=failed_copies)
-    failure_series = series_in(render(sample_failure))
-    return prometheus.merge(previous, "", without=failure_series)
+    return prometheus.merge(previous, "", without=_failure_series(placeholder, new.copies))
+
+
+def _failure_series(cluster: str, copies: Iterable[CopyMetrics]) -> set[str]:
+    """Return the series, without their values, that a failed attempt to make these copies writes."""
+    failed_copies = tuple(CopyMetrics(destination=copy.destination, ok=False) for copy in copies)
+    failure = Metrics(cluster=cluster, attempt_at=0.0, attempt_ok=False, copies=failed_copies)
+    return series_in(render(failure))
 
 
 def update(path: Path, new: Metrics, *, placeholder: str = "") -> None:

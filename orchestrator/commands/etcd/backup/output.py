@@ -1,7 +1,7 @@
 """The results of the snapshot commands, as documents and as text.
 
 A `Record` is the metadata that is stored next to a snapshot. A `Catalogue` lists one destination: its snapshots, its
-invalid records, its data files without a record, and snapshots from other tools.
+invalid records, its data files without a record, and foreign snapshots, which other tools took.
 """
 
 from __future__ import annotations
@@ -106,21 +106,28 @@ def format_backup(record: Record, copies: Sequence[StoredSnapshot], took: str) -
         f"Backed up etcd in {took}: revision {record.revision}, {count(record.keys, 'key')}, verified.",
         f"Name:    {record.name}",
         f"Size:    {size(record.size_bytes)} ({size(record.data.size_bytes)} stored, {kind}{recovery})",
-        *(f"File:    {subdirectory(_url(copy), copy.record.data.file)}" for copy in copies),
+        *(f"File:    {_file_url(copy)}" for copy in copies),
         f"Restore: {_restore_command(copies[0])}",
     ]
     return "\n".join(lines)
 
 
 def _url(copy: StoredSnapshot) -> str:
-    """Return the destination as later commands accept it: `node:/DIR` gets the name of the snapshot's node."""
-    return copy.record.node + copy.url.removeprefix("node") if copy.url.startswith("node:/") else copy.url
+    """Return the destination as later commands accept it: `node:/backups` becomes, say, `cp-1:/backups`."""
+    if copy.url.startswith("node:/"):
+        directory = copy.url.removeprefix("node:")
+        return f"{copy.record.node}:{directory}"
+    return copy.url
+
+
+def _file_url(copy: StoredSnapshot) -> str:
+    return subdirectory(_url(copy), copy.record.data.file)
 
 
 def _restore_command(copy: StoredSnapshot) -> suggest.Suggestion:
     record = copy.record
     if not record.data.file.startswith(record.name):  # a plain file that the user named
-        arguments = [subdirectory(_url(copy), record.data.file)]
+        arguments = [_file_url(copy)]
     elif copy.url == str(default_directory()):
         arguments = [record.name]
     else:
@@ -252,12 +259,12 @@ def _verified_at(copies: Mapping[str, StoredSnapshot]) -> float:
 
 def list_document(catalogues: Sequence[Catalogue], failed: Sequence[tuple[str, str]], now: float) -> SnapshotList:
     unreadable = [UnreadableShape(url, why) for url, why in failed]
-    strays = []
-    unrecorded = []
+    files_without_record = []
+    foreign_snapshots = []
     for catalogue in catalogues:
         unreadable += [UnreadableShape(f"{catalogue.url}/{name}", why) for name, why in catalogue.invalid_records]
-        strays += [f"{catalogue.url}/{name}" for name in catalogue.files_without_record]
-        unrecorded += [
+        files_without_record += [f"{catalogue.url}/{name}" for name in catalogue.files_without_record]
+        foreign_snapshots += [
             UnrecordedShape(file.name, catalogue.url, file.size_bytes, iso(file.modified) or "")
             for file in catalogue.foreign_snapshots
         ]
@@ -266,8 +273,8 @@ def list_document(catalogues: Sequence[Catalogue], failed: Sequence[tuple[str, s
         read_at=iso(now) or "",
         snapshots=[_snapshot(record, copies) for record, copies in _by_snapshot(catalogues)],
         unreadable=unreadable,
-        strays=strays,
-        unrecorded=unrecorded,
+        strays=files_without_record,
+        unrecorded=foreign_snapshots,
     )
 
 
@@ -336,9 +343,11 @@ def format_verified(result: SnapshotVerified) -> str:
         f"  members       {', '.join(result.members) or 'unknown'}",
     ]
     lines += [f"  ALARM         {alarm}" for alarm in result.alarms]
-    several = len(result.copies) > 1
-    label = "copy" if several else "recovery set"
-    lines += [f"  {label:12}  {_describe_copy(copy, several=several)}" for copy in result.copies]
+    if len(result.copies) == 1:  # the first line has already named this copy
+        only_copy = result.copies[0]
+        lines.append(f"  recovery set  {_copy_problem(only_copy) or _recovery_status(only_copy.recovery_set)}")
+    else:
+        lines += [f"  copy          {_describe_copy(copy)}" for copy in result.copies]
     key_counts = result.prefixes
     largest = sorted(key_counts, key=lambda prefix: (-key_counts[prefix], prefix))
     lines += ["", *columns(("PREFIX", "KEYS"), [(name, str(key_counts[name])) for name in largest[:_MAX_PREFIXES]])]
@@ -347,20 +356,20 @@ def format_verified(result: SnapshotVerified) -> str:
     return "\n".join(lines)
 
 
-def _describe_copy(copy: Copy, *, several: bool) -> str:
-    """Describe a copy. The only copy is already named in the first line, so only its recovery set is described."""
+def _describe_copy(copy: Copy) -> str:
+    return _copy_problem(copy) or f"{copy.url}: intact; recovery set: {_recovery_status(copy.recovery_set)}"
+
+
+def _copy_problem(copy: Copy) -> str:
     if not copy.there:
         return f"{copy.url}: no copy there"
-    if copy.wrong:
-        return f"{copy.url}: DAMAGED, {copy.wrong}"
-    recovery_problem = copy.recovery_set
-    if recovery_problem is None:  # there is no recovery set
-        recovery = "none"
-    elif recovery_problem:
-        recovery = f"UNUSABLE FOR A REBUILD, {recovery_problem}"
-    else:
-        recovery = "complete"
-    return f"{copy.url}: intact; recovery set: {recovery}" if several else recovery
+    return f"{copy.url}: DAMAGED, {copy.wrong}" if copy.wrong else ""
+
+
+def _recovery_status(problem: str | None) -> str:
+    if problem is None:  # there is no recovery set
+        return "none"
+    return f"UNUSABLE FOR A REBUILD, {problem}" if problem else "complete"
 
 
 # ---- prune ------------------------------------------------------------------------------------------------------

@@ -257,16 +257,16 @@ def test_an_optional_permission_is_only_a_warning(api, tmp_path):
 
 
 def test_permissions_are_those_of_the_commands_that_are_listed():
-    assert doctor.chosen(["drain", "drain"]) == ("drain",)
-    assert doctor.chosen(None) == tuple(permissions())
+    assert doctor.permission_sets(["drain", "drain"]) == ("drain",)
+    assert doctor.permission_sets(None) == tuple(permissions())
     with pytest.raises(BadUsage, match="dance") as caught:
-        doctor.chosen(["dance"])
+        doctor.permission_sets(["dance"])
     assert "uncordon" in caught.value.remedy
     assert "undo" in caught.value.remedy
 
 
 def test_undo_and_release_are_the_same_permissions_and_roles():
-    assert doctor.chosen(["undo"]) == doctor.chosen(["release"]) == ("release",)
+    assert doctor.permission_sets(["undo"]) == doctor.permission_sets(["release"]) == ("release",)
     assert doctor.roles(["undo"]) == doctor.roles(["release"])
     assert doctor.roles(["undo"])[0]["metadata"]["name"] == "orchestrator-release"
 

@@ -150,8 +150,8 @@ def test_non_utf8_path_is_still_written():
     ],
 )
 def test_destination_label_has_no_secrets(destination, shown):
-    assert metrics.label(destination) == shown
-    assert metrics.label(shown) == shown
+    assert metrics.redacted_destination(destination) == shown
+    assert metrics.redacted_destination(shown) == shown
 
 
 SECRET = st.text(st.sampled_from("qQ/@:?#%+7"), min_size=1).map(lambda text: f"{text}SECRET{text}")
