@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable, Mapping
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Any, NoReturn
@@ -52,6 +52,8 @@ from orchestrator.output.text import columns, count
 _WHEN_SUFFIXES = {"ok": "", "always": ", even after a failure", "failed": ", only after a failure"}
 #: Exit codes of a dry run that found no problem.
 _DRY_RUN_OK = (0, WORK_NEEDED)
+#: The commands that revert the contents of etcd, including the run lock.
+_REVERTS_ETCD = (("etcd", "restore"), ("etcd", "rebuild"))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -179,25 +181,38 @@ def play(
         raise typer.Exit(roll_out(request, common, RolloutPorts()))
     if rollout.approve or rollout.accept or rollout.retry or rollout.label or rollout.on:
         raise BadUsage("--approve, --accept, --retry, --rollout and --on need a fleet file", remedy="add --fleet FILE")
-    path = playbooks.playbook_path(playbook)
+    _play_on_one_cluster(playbooks.playbook_path(playbook), variables, common, metrics_file, wait=wait, quiet=quiet)
+
+
+def _play_on_one_cluster(
+    path: Path, variables: dict[str, str], common: Common, metrics_file: Path | None, *, wait: float | None, quiet: bool
+) -> None:
+    """Run the playbook, either on its own or as one cluster's part of a rollout."""
     metadata = run_metrics.begin(metrics_file, common, command="play", playbook=path.stem)
     rollout_key, _ = runs.rollout_member()  # "" unless a rollout started this process
+    if not rollout_key:
+        _start_new_run(path, variables, common, metadata, wait=wait, quiet=quiet)
+        return
     # As the first process of a pod, it would otherwise ignore SIGTERM until its run has started.
-    with interrupted_by_sigterm() if rollout_key else nullcontext():
-        # A rollout may start this command repeatedly for a cluster, but the playbook must run only once.
-        if common.dry_run is DryRunChoice.NONE and (earlier := member.earlier_run()):
-            app = application(common, quiet=quiet, live=False)
-            say(
-                f"Run {earlier.id} had already finished."
-                if earlier.state == "finished"
-                else f"Resuming run {earlier.id}"
-            )
-            resume(app, earlier.id, app.resume)
+    with interrupted_by_sigterm():
+        earlier = member.earlier_run() if common.dry_run is DryRunChoice.NONE else None
+        if earlier:
+            _continue_earlier_run(earlier, common, quiet=quiet)
         else:
-            _play(path, variables, common, metadata, wait=wait, quiet=quiet)
+            _start_new_run(path, variables, common, metadata, wait=wait, quiet=quiet)
 
 
-def _play(
+def _continue_earlier_run(earlier: runs.RunSummary, common: Common, *, quiet: bool) -> None:
+    """Keep the playbook from running twice when a rollout starts this command again for the same cluster."""
+    app = application(common, quiet=quiet, live=False)
+    if earlier.state == "finished":
+        say(f"Run {earlier.id} had already finished.")
+    else:
+        say(f"Resuming run {earlier.id}")
+    resume(app, earlier.id, app.resume)  # for a finished run, this only reads the journal
+
+
+def _start_new_run(
     path: Path,
     variables: dict[str, str],
     common: Common,
@@ -208,9 +223,11 @@ def _play(
 ) -> None:
     """Check the playbook, give its steps a dry run, and start its run."""
     playbook, step_args = playbooks.read_playbook(path, variables)
-    line = command_line.process.line
-    if line and line.settings_file:  # the commands must have the same health checks and hooks
-        playbook = replace(playbook, variables={**playbook.variables, "ORCHESTRATOR_CONFIG": str(line.settings_file)})
+    invocation = command_line.process.line
+    if invocation and invocation.settings_file:  # the commands must have the same health checks and hooks
+        playbook = replace(
+            playbook, variables={**playbook.variables, "ORCHESTRATOR_CONFIG": str(invocation.settings_file)}
+        )
     if not common.window:
         common = replace(common, window=playbook.window)
     app = application(common, quiet=quiet, live=False)
@@ -272,23 +289,25 @@ def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     if all(isinstance(preview.decision, Done) for preview in outcome.previews):
         summary = f"Nothing {verb} undone"
     else:
-        step_name = outcome.previews[0].step.node  # a playbook's lanes are named after its steps
+        # Only the command that started last is undone. In a playbook's plan, `node` holds the name of the step.
+        step_name = outcome.previews[0].step.node
         summary = f"{step_name} {verb} undone; installed packages stay"
     cordoned = cordoned_by_commands(app, outcome.plan.of_run)
-    lines = [f"{summary}. Still cordoned:", *cordoned] if cordoned else [f"{summary}. Finished steps are not reverted."]
-    return json_outcome, "\n  ".join(lines)
+    if cordoned:
+        return json_outcome, "\n  ".join([f"{summary}. Still cordoned:", *cordoned])
+    return json_outcome, f"{summary}. Finished steps are not reverted."
 
 
 def cordoned_by_commands(app: App, playbook_run: str) -> list[str]:
     """List the nodes that a playbook's commands left cordoned, each with the command that uncordons it."""
-    commands = {run.id: run for run in runs.listing() if run.playbook == playbook_run}
+    step_runs = {run.id: run for run in runs.listing() if run.playbook == playbook_run}
     cordoned = []
     with suppress(ApiError):
         for node in app.reader.nodes():
-            command = commands.get(node.cordon.run) if node.cordon and node.unschedulable else None
-            if command:
-                is_unfinished = command.open
-                undo = suggest.orchestrator("undo", playbook_run if is_unfinished else command.id)
+            step_run = step_runs.get(node.cordon.run) if node.cordon and node.unschedulable else None
+            if step_run:
+                # Undoing the playbook covers its unfinished step. A finished step needs its own undo.
+                undo = suggest.orchestrator("undo", playbook_run if step_run.open else step_run.id)
                 cordoned.append(f"{node.name}: {undo}")
     return cordoned
 
@@ -306,21 +325,24 @@ def _command(app: App, playbook: Playbook, task: Task, args: tuple[str, ...]) ->
     """Return a step's command, which goes to the same cluster as this one."""
     supported_flags = options_of(args)
     settings = app.settings
-    flags = {"--kubeconfig": settings.kubeconfig, "--context": settings.context, "--owner": settings.owner}
-    flags["--window"] = settings.window
-    connection = [f"{flag}={value}" for flag, value in flags.items() if value and flag in supported_flags]
+    flags = {
+        "--kubeconfig": settings.kubeconfig,
+        "--context": settings.context,
+        "--owner": settings.owner,
+        "--window": settings.window,
+    }
+    inherited_flags = [f"{flag}={value}" for flag, value in flags.items() if value and flag in supported_flags]
     switches = {"--ssh": settings.ssh, "--verbose": settings.verbose}
-    connection += [flag for flag, given in switches.items() if given and flag in supported_flags]
+    inherited_flags += [flag for flag, given in switches.items() if given and flag in supported_flags]
     return PlayCommand.Params(
         name=task.name,
         when=task.when,
         variables=playbook.environment,
         args=args,
-        connection=tuple(connection),
+        connection=tuple(inherited_flags),
         asks="--yes" in supported_flags,
         can_be_quiet="--quiet" in supported_flags,
-        reverts_etcd=args[:2]
-        in (("etcd", "restore"), ("etcd", "rebuild")),  # these revert etcd, including the run lock
+        reverts_etcd=args[:2] in _REVERTS_ETCD,
     )
 
 
@@ -333,16 +355,21 @@ def _dry_run_steps(app: App, playbook: Playbook, commands: Mapping[int, PlayComm
         if task.shell and task.name != task.shell.strip():  # the name does not show the script already
             log("\n".join(f"  {line}" for line in task.shell.strip().splitlines()))
         elif task.command and task.when != "failed" and "--dry-run" in options_of(commands[number].args):
-            argv = own_command(*commands[number].line("--dry-run"))
             try:
-                with program_output(quiet=quiet) as output:
-                    env = {**os.environ, **playbook.environment, STEP_POSITION: f"step{number}"}
-                    code = child_process.run(argv, start=app.start_process, env=env, **output).returncode
-                    if code not in _DRY_RUN_OK:
-                        raise CommandFailed(f"{task.name}: its dry run exited with code {code}", remedy="", rc=code)
+                _dry_run_step(app, playbook, number, commands[number], quiet=quiet)
             except CommandFailed as err:
                 problems.append(str(err))
                 if err.rc == ApiError.exit_code:  # each later step would wait for the API again
                     break
     if problems:
         raise Refused("\n".join(problems), remedy="see the output above; nothing was changed")
+
+
+def _dry_run_step(app: App, playbook: Playbook, number: int, step: PlayCommand.Params, *, quiet: bool) -> None:
+    """Give one command a dry run. Raise CommandFailed if that finds a problem."""
+    argv = own_command(*step.line("--dry-run"))
+    env = {**os.environ, **playbook.environment, STEP_POSITION: f"step{number}"}
+    with program_output(quiet=quiet) as output:  # with `quiet`, the output is only shown if this block raises
+        code = child_process.run(argv, start=app.start_process, env=env, **output).returncode
+        if code not in _DRY_RUN_OK:
+            raise CommandFailed(f"{step.name}: its dry run exited with code {code}", remedy="", rc=code)

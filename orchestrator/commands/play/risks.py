@@ -12,6 +12,7 @@ _RISKS = {
         "upgrade finish",
         "upgrade rollback",
         "etcd restore",
+        "etcd rebuild",
         "certificates renew",
         "certificates replace-ca",
     },

@@ -56,7 +56,9 @@ def lost(
     for unmanaged in prepared.unmanaged_pods:  # pods that no controller will recreate
         consequence = unmanaged.lost.text
         warn(f"warning: {unmanaged.pod.key}: {unmanaged.why}: {consequence}")
+
     outcome = perform.run_plan(app, prepared.plan, summary=losses.summary(name, app.cluster_label))
+
     member = losses.etcd_member(app, name)
     json_fields = {
         "lost": {"unmanaged": [each.pod.key for each in prepared.unmanaged_pods], "etcdMember": member or None}
@@ -68,8 +70,10 @@ def lost(
         f"Moved the pods and volumes off {name} in {elapsed(outcome.took_s)}.",
         f"If the machine comes back: {suggest.orchestrator('node found', name)}",
     ]
-    table = "\n".join(result_lines) if outcome.run else ""
-    perform.finish(app, outcome, common.output, "evacuated", more=json_fields, table=table, text="\n".join(advice))
+    result_text = "\n".join(result_lines) if outcome.run else ""
+    perform.finish(
+        app, outcome, common.output, "evacuated", more=json_fields, table=result_text, text="\n".join(advice)
+    )
 
 
 @command("orchestrator node found node-3 --dry-run", "orchestrator node found node-3", ssh=True, changes=True)

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from orchestrator.kube.model import Answer, LeaseRenewal, Node, Pod, Workload
-from orchestrator.kube.workloads import Owners
+from orchestrator.kube.workloads import ApplicationKey, Owners
 from orchestrator.text import elapsed
 
-#: A kubelet renews its lease every 10 s. Source: `--node-monitor-grace-period` of kube-controller-manager: 50 s since
-#: Kubernetes 1.32, 40 s before.
-LEASE_S = 40.0
+#: A kubelet renews its lease every 10 s. It counts as silent after the shorter of Kubernetes' default grace periods.
+#: Source: `--node-monitor-grace-period` of kube-controller-manager: 50 s since Kubernetes 1.32, 40 s before.
+LEASE_STALE_AFTER_S = 40.0
 
 
 def signs_of_life(node: Node, lease: LeaseRenewal | None, answers: Iterable[Answer]) -> tuple[str, ...]:
     """Return evidence that the machine may still be running; empty if there is none."""
     signs = [answer.text for answer in answers if answer.alive]
-    if lease is not None and lease.age_s < LEASE_S:
+    if lease is not None and lease.age_s < LEASE_STALE_AFTER_S:
         signs.append(f"its kubelet renewed its lease {elapsed(lease.age_s)} ago")
     kubelet_reports = not node.lost
     if kubelet_reports:
@@ -25,11 +25,11 @@ def signs_of_life(node: Node, lease: LeaseRenewal | None, answers: Iterable[Answ
     return tuple(signs)
 
 
-def absences(node: Node, lease: LeaseRenewal | None) -> tuple[str, ...]:
+def why_not_returned(node: Node, lease: LeaseRenewal | None) -> tuple[str, ...]:
     """Return evidence that the node has not returned; empty if it has."""
     if not node.ready:
         return (f"it is not Ready ({node.why_not_ready})",)
-    if lease is None or lease.age_s > LEASE_S:
+    if lease is None or lease.age_s > LEASE_STALE_AFTER_S:
         how_long = "yet" if lease is None else f"for {elapsed(lease.age_s)}"
         return (f"its kubelet has not renewed its lease {how_long}",)
     return ()
@@ -39,8 +39,8 @@ def applications(pods: Iterable[Pod], workloads: Sequence[Workload]) -> tuple[st
     """Return the controllers that replace these pods elsewhere, as `Kind namespace/name`."""
     owners = Owners(workloads)
     replacing = {_name(w) for w in workloads if w.wanted is not None and w.kind not in ("DaemonSet", "Job")}
-    pod_owners = (owners.identity(pod) for pod in pods)
-    return tuple(sorted({f"{owner.kind} {owner.namespace}/{owner.name}" for owner in pod_owners} & replacing))
+    owner_names = {_name(owners.identity(pod)) for pod in pods}
+    return tuple(sorted(owner_names & replacing))
 
 
 def unready(names: Collection[str], workloads: Sequence[Workload], pods: Iterable[Pod]) -> Iterator[str]:
@@ -51,9 +51,9 @@ def unready(names: Collection[str], workloads: Sequence[Workload], pods: Iterabl
     for pod in pods:
         owner = owners.identity(pod)
         if not pod.ready and pod.deleting_since is None and pod.waiting_reason:
-            reasons[f"{owner.kind} {owner.namespace}/{owner.name}"] = f" ({pod.waiting_why})"
+            reasons[_name(owner)] = f" ({pod.waiting_why})"
     return (f"{name} has {degraded[name]}{reasons.get(name, '')}" for name in names if name in degraded)
 
 
-def _name(workload: Workload) -> str:
+def _name(workload: Workload | ApplicationKey) -> str:
     return f"{workload.kind} {workload.namespace}/{workload.name}"

@@ -6,7 +6,7 @@ import msgspec
 
 from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.commands.node.lost.facts import absences, signs_of_life, unready
+from orchestrator.commands.node.lost.facts import signs_of_life, unready, why_not_returned
 from orchestrator.engine.actions import Converge, StepContext, Wait
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import (
@@ -54,7 +54,8 @@ class SetOutOfService(Converge):
         node = reader.node(step.node)
         if out_of_service(node):
             return self.Facts(tainted=True, signs=[], connection_errors=[])
-        answers = run_all((reader.ask_whether_up, reader.ask_kubelet), lambda ask: ask(step.node)).values()
+        liveness_checks = (reader.ask_whether_up, reader.ask_kubelet)  # SSH and the kubelet, in parallel
+        answers = run_all(liveness_checks, lambda check: check(step.node)).values()
         signs = signs_of_life(node, reader.kubelet_lease(step.node), answers)
         return self.Facts(
             tainted=False, signs=list(signs), connection_errors=[answer.text for answer in answers if not answer.alive]
@@ -153,56 +154,57 @@ class ClearOutOfService(Converge):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         tainted: bool = msgspec.field(name="out")
-        absent: list[str]  # why the node does not count as back
+        why_absent: list[str] = msgspec.field(name="absent")  # why the node does not count as back
         starting: bool  # it is not back yet, but its machine is up
-        old: list[str]  # pods that its kubelet runs, although they were deleted
+        old_pods: list[str] = msgspec.field(name="old")  # pods that its kubelet runs, although they were deleted
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         node = reader.node(step.node)
         tainted = out_of_service(node)
-        absent = _absences(reader, node)
+        why_absent = _why_absent(reader, node)
         kubelet_reports = not node.lost
         return self.Facts(
             tainted=tainted,
-            absent=list(absent),
-            starting=bool(absent) and (kubelet_reports or reader.ask_whether_up(step.node).alive),
-            old=_old_pods(reader, step.node) if tainted and not absent else [],
+            why_absent=list(why_absent),
+            starting=bool(why_absent) and (kubelet_reports or reader.ask_whether_up(step.node).alive),
+            old_pods=_old_pods(reader, step.node) if tainted and not why_absent else [],
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the machine is down. An undo has nothing to do if somebody has removed the taint."""
-        has_returned = not facts.absent
+        has_returned = not facts.why_absent
         if not facts.tainted and (has_returned or step.params.is_undo):
             return Done("the taint is not set")
         if facts.starting:
-            return Needed(f"once the node is Ready: {'; '.join(facts.absent)}", again=True)
+            return Needed(f"once the node is Ready: {'; '.join(facts.why_absent)}", again=True)
         if not has_returned:
             return Blocked(
-                f"{step.node} has not returned: {'; '.join(facts.absent)}",
+                f"{step.node} has not returned: {'; '.join(facts.why_absent)}",
                 "start the machine, wait until the node is Ready, and try again\n"
                 f"or remove the node: {suggest.orchestrator('node remove', step.node, '--accept', 'NodeUnreachable')}",
             )
-        if facts.old:
-            return Needed(f"once the old pods have stopped: {', '.join(facts.old[:MAX_NAMES])}", again=True)
+        if facts.old_pods:
+            return Needed(f"once the old pods have stopped: {', '.join(facts.old_pods[:MAX_NAMES])}", again=True)
         return Needed("the node has returned, and runs no old pods", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         def remaining() -> str:
-            absent = _absences(writer, writer.node(step.node))
-            return "; ".join(absent) or ", ".join(_old_pods(writer, step.node))
+            why_absent = _why_absent(writer, writer.node(step.node))
+            return "; ".join(why_absent) or ", ".join(_old_pods(writer, step.node))
 
         problem = problem_after_polling(run, remaining, step.timeout_s or float("inf"))
-        if not problem:
-            run.guard()
-            writer.remove_taint(writer.node(step.node), OUT_OF_SERVICE)
+        if problem:
+            return  # the runner probes again, and reports what is still wrong
+        run.guard()
+        writer.remove_taint(writer.node(step.node), OUT_OF_SERVICE)
 
 
-def _absences(reader: ClusterReader, node: Node) -> tuple[str, ...]:
+def _why_absent(reader: ClusterReader, node: Node) -> tuple[str, ...]:
     """Return evidence that the node has not returned, or that a firewall blocks the API server from its kubelet."""
-    problems = absences(node, reader.kubelet_lease(node.name))
+    problems = why_not_returned(node, reader.kubelet_lease(node.name))
     if problems:
         return problems
-    if not out_of_service(node):  # only the kubelet of a tainted node is asked for its old pods
+    if not out_of_service(node):  # `_old_pods` needs a reachable kubelet, but only while the node is tainted
         return ()
     return tuple(kubelet_problems(node.name, read_kubelet(reader, node.name), before=None))
 

@@ -92,12 +92,7 @@ def remove(
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None
     request = RemoveRequest(app.owner, drain_params(drains), timeout_s, node_hooks)
     if not unreachable:  # removing a dead node takes nothing down, and is often what storage is waiting for
-        request = replace(
-            request,
-            safeguards=read_safeguards(app.reader, roll_settings(), app.reader.nodes()),
-            # Cordon all nodes at the start, unless a descheduler would then evict their pods out of turn.
-            cordon_first=len(names) < 2 or not has_descheduler(app.reader, say),
-        )
+        request = _with_safeguards(app, request, names)
     prepared = removals.prepare(app, names, request, say, unreachable=unreachable)
     all_findings = (*request.safeguards.findings, *prepared.findings)
     refuse_unaccepted(all_findings, accepted, "the removal")
@@ -108,6 +103,14 @@ def remove(
     outcome = perform.run_plan(app, prepared.plan, summary=removals.summary(prepared.plan, app.cluster_label))
     table = _last_lines(prepared.plan.nodes(), f" in {elapsed(outcome.took_s)}") if outcome.run else ""
     perform.finish(app, outcome, common.output, "removed", table=table)
+
+
+def _with_safeguards(app: App, request: RemoveRequest, names: Sequence[str]) -> RemoveRequest:
+    """Add the health checks, and decide whether to cordon all nodes at the start."""
+    safeguards = read_safeguards(app.reader, roll_settings(), app.reader.nodes())
+    # A descheduler would evict the pods of cordoned nodes that are still waiting for their turn.
+    evicts_out_of_turn = len(names) > 1 and has_descheduler(app.reader, say)
+    return replace(request, safeguards=safeguards, cordon_first=not evicts_out_of_turn)
 
 
 def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:

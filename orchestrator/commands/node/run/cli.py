@@ -15,7 +15,7 @@ from orchestrator.cli.host_maintenance import MaintenanceFlags, WorkerStrategy, 
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Common
 from orchestrator.cluster.user_commands import Variables, used_variables
-from orchestrator.commands.node.run.files import files_of, on_host, read_command
+from orchestrator.commands.node.run.files import ParsedCommand, files_of, on_host, read_command
 from orchestrator.errors import BadUsage
 from orchestrator.kube import versions
 from orchestrator.kube.durations import duration
@@ -78,39 +78,37 @@ def run(
     connection breaks, and `resume` does not repeat it where it has succeeded. The next node starts once the cluster is
     healthy again.
     """
-    variables = used_variables(f"{text} {prepare or ''}")
-    local_argv, host_argv = _read(text, variables, if_empty="put it at the end, after --, as in: -- ./install.sh")
-    hint = "pass one to --prepare, or omit that flag"
-    local_prepare_argv: tuple[str, ...] = ()
-    host_prepare_argv: tuple[str, ...] = ()
+    playbook_variables = used_variables(f"{text} {prepare or ''}")
+    main = _read(text, playbook_variables, if_empty="put it at the end, after --, as in: -- ./install.sh")
+    preparation = ParsedCommand()
     if prepare is not None:
-        local_prepare_argv, host_prepare_argv = _read(prepare, variables, if_empty=hint)
-    local_files = files_of([local_argv, local_prepare_argv], files or ())
+        preparation = _read(prepare, playbook_variables, if_empty="pass one to --prepare, or omit that flag")
+    local_files = files_of([main.local_argv, preparation.local_argv], files or ())
     timeout_s = duration(timeout, "--timeout")
     if timeout_s < 1:
         raise BadUsage(f'--timeout "{timeout}" is too short', remedy="pass a duration such as 30m")
     host_command = HostCommand(
-        host_argv,
+        main.host_argv,
         timeout_s,
         files=local_files,
         kubelet_version=_version(kubelet_version),
-        prepare=host_prepare_argv,
-        variables=variables,
-        program=on_host(local_argv)[0],
+        prepare=preparation.host_argv,
+        variables=playbook_variables,
+        program=on_host(main.local_argv)[0],  # `host_argv` may start with a shell instead
     )
     hosts = HostOptions(policy=reboot, command=host_command)
     maintain_hosts(selection, hosts, WorkerStrategy("rolling"), flags=flags, drains=drains, hooks=hooks, common=common)
 
 
-def _read(text: str, variables: Variables, *, if_empty: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return a command's arguments with this machine's paths, and as the host runs them. Raise BadUsage if invalid."""
+def _read(text: str, variables: Variables, *, if_empty: str) -> ParsedCommand:
+    """Parse a command. Raise BadUsage if it is invalid or empty."""
     try:
-        local_argv, host_argv = read_command(text, variables)
+        parsed = read_command(text, variables)
     except ValueError as err:
         raise BadUsage(f"invalid command: {err}", remedy="quote it as you would in a shell") from err
-    if not local_argv or not local_argv[0]:
+    if not parsed.local_argv or not parsed.local_argv[0]:
         raise BadUsage("no command is given", remedy=if_empty)
-    return local_argv, host_argv
+    return parsed
 
 
 def _version(text: str) -> versions.Version | None:

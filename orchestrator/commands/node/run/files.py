@@ -7,6 +7,7 @@ import re
 import shlex
 from collections.abc import Iterable, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from orchestrator.cluster.user_commands import FIRST_WORD, Variables, command_argv, needs_shell
 from orchestrator.errors import BadUsage
@@ -21,22 +22,39 @@ _MASK = "\0"
 _RELATIVE = re.compile(r"(?<![\w./])\./([\w.-]+)")
 
 
-def read_command(text: str, variables: Variables) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return a command's arguments twice: with this machine's paths for `files_of`, and as the host runs them.
+class ParsedCommand(NamedTuple):
+    """The arguments of a command, on this machine and on the host."""
+
+    local_argv: tuple[str, ...] = ()  # with this machine's paths; never run, only searched for files to copy
+    host_argv: tuple[str, ...] = ()  # what the host runs; may start with a shell
+
+
+def read_command(text: str, variables: Variables) -> ParsedCommand:
+    """Parse a command. If it is a step of a playbook, it may use the playbook's `variables`.
 
     Raise ValueError if a quote is not closed.
     """
     argv = command_argv(text)
+    return _parse_program_with_variables(text, variables) or ParsedCommand(argv, on_host(argv))
+
+
+def _parse_program_with_variables(text: str, variables: Variables) -> ParsedCommand | None:
+    """Parse a command that needs a shell only for the variables in its arguments. Return None for any other.
+
+    As `sh -ec TEXT`, `bin/install.sh $version` would hide the script that has to be copied. With its variables masked,
+    it splits into plain words. The host's shell then gets `./install.sh $version`.
+    """
     masked = _mask_variables(text, variables)
-    only_variables_need_shell = masked != text and not needs_shell(masked)
-    if only_variables_need_shell:
-        # In `bin/install.sh $version`, the script is still copied. The host's shell gets `./install.sh $version`.
-        masked_argv = command_argv(masked)
-        if _MASK not in masked_argv[0]:
-            executable = shlex.quote(on_host(masked_argv)[0])
-            arguments = FIRST_WORD.sub("", text, count=1)
-            return masked_argv, command_argv(executable + arguments)
-    return argv, on_host(argv)
+    has_variables = masked != text
+    if not has_variables or needs_shell(masked):
+        return None
+    masked_argv = command_argv(masked)
+    program_is_variable = _MASK in masked_argv[0]
+    if program_is_variable:
+        return None
+    host_program = shlex.quote(on_host(masked_argv)[0])
+    arguments = FIRST_WORD.sub("", text, count=1)
+    return ParsedCommand(local_argv=masked_argv, host_argv=command_argv(host_program + arguments))
 
 
 def _mask_variables(text: str, variables: Variables) -> str:
@@ -46,13 +64,14 @@ def _mask_variables(text: str, variables: Variables) -> str:
     return text
 
 
-def files_of(commands: Sequence[Sequence[str]], others: Iterable[Path]) -> tuple[LocalFile, ...]:
+def files_of(commands: Sequence[Sequence[str]], extra_files: Iterable[Path]) -> tuple[LocalFile, ...]:
     """Return the files to copy for these command lines. A program with a relative path is one of them."""
     executables = [Path(argv[0]) for argv in commands if _is_local(argv)]
     arguments = [arg for argv in commands for arg in argv[1:]]
     files: dict[str, LocalFile] = {}
-    for file in map(_read, [*executables, *others]):
-        if files.setdefault(file.name, file).sha256 != file.sha256:
+    for file in map(_read, [*executables, *extra_files]):
+        first_with_name = files.setdefault(file.name, file)
+        if first_with_name.sha256 != file.sha256:
             raise BadUsage(f"two files are named {file.name}", remedy="rename one: they go to the same directory")
     for name in _RELATIVE.findall(" ".join(arguments)):
         if name not in files and Path(name).is_file():

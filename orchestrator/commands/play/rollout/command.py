@@ -1,8 +1,7 @@
 """One call of `play --fleet`, from its plan to its result.
 
-A rollout takes many calls of the same command. Between them, each cluster's progress is kept in a "record": in a
-local file, and in the cluster itself (`shared`). The "standing" is what one round through the stages has found.
-A cluster's "identity" is the UID of its kube-system namespace.
+A rollout takes many calls of the same command. Between them, each cluster's progress is kept in a `ClusterRecord`: in
+a local file, and in the cluster itself, where other machines find it.
 """
 
 from __future__ import annotations
@@ -29,12 +28,18 @@ from orchestrator.commands.play.rollout import intake, notifications, output, pr
 from orchestrator.commands.play.rollout.model import ClusterRun, FleetRollout, RunExecutor, RunState, rollout_key
 from orchestrator.commands.play.rollout.own_journal import open_journal
 from orchestrator.commands.play.rollout.ports import RolloutPorts, inherited_flags
-from orchestrator.commands.play.rollout.proof import for_run
-from orchestrator.commands.play.rollout.record import ClusterRecord, RecordFile, journal_location, locked_record
+from orchestrator.commands.play.rollout.proof import with_attempt_and_version
+from orchestrator.commands.play.rollout.record import (
+    ClusterRecord,
+    RecordFile,
+    RolloutRecord,
+    journal_location,
+    locked_record,
+)
 from orchestrator.commands.play.rollout.schema import RolloutResult, RolloutRow
 from orchestrator.commands.play.rollout.sharing import SharedRecords, find_key
 from orchestrator.commands.play.rollout.stages import StageRunner
-from orchestrator.commands.play.rollout.standing import Standing
+from orchestrator.commands.play.rollout.status import RolloutStatus
 from orchestrator.engine import journal, runs
 from orchestrator.engine.events import Event
 from orchestrator.engine.json_lines import JsonLines
@@ -54,7 +59,8 @@ _MIN_PAUSE_S = 1.0
 _MAX_PAUSE_S = 60.0
 #: How often a pause checks for a request to stop.
 _STOP_POLL_S = 0.2
-#: Recorded as the last error if the previous call was refused before it could open the record.
+#: Stands in for the digest of an error that ended the previous call before it could open the record. Any non-empty
+#: text makes the `on-end` hook report the recovery.
 _EARLY_REFUSAL = "input"
 
 
@@ -87,16 +93,24 @@ def roll_out(request: RolloutRequest, common: Common, ports: RolloutPorts) -> in
     if line := command_line.process.line:
         line.reports_own_result = True  # a rollout runs the `on-end` hook and writes its metrics itself
     with locked_record(rollout.key) as file:
-        was_refused_last_time = line and forget_refusal(line)
-        if was_refused_last_time:
-            file.record.refusal = _EARLY_REFUSAL  # so that the `on-end` hook is notified of the recovery
+        if line:
+            _move_early_refusal(line, file.record)
         call = _RolloutCall(rollout, fleet, file, request, common, ports)
         try:
+            call.load_records()
             call.plan_new_clusters(risks)
+            call.store_flags()
             return call.carry_out()
         except OrchestratorError as err:
             call.report_refusal(err)
             raise
+
+
+def _move_early_refusal(line: command_line.CommandLine, rollout_record: RolloutRecord) -> None:
+    """If the previous call was refused before it could open the record, move that fact into the record."""
+    was_refused = forget_refusal(line)
+    if was_refused:
+        rollout_record.refusal = _EARLY_REFUSAL
 
 
 def _check_request(fleet: Fleet, request: RolloutRequest) -> None:
@@ -106,10 +120,12 @@ def _check_request(fleet: Fleet, request: RolloutRequest) -> None:
     if request.metrics_file:
         check_output_file(request.metrics_file)
     gated = [stage.name for stage in fleet.stages if stage.approval]
-    for name in set(request.approve) - set(gated):
+    if unknown := set(request.approve) - set(gated):
+        name = min(unknown)
         remedy = f"the stages with `approval: true` are: {', '.join(gated) or 'none'}"
         raise BadUsage(f'invalid --approve "{name}"{near(name, gated)}', remedy=remedy)
-    for name in set(request.retry) - fleet.clusters.keys():
+    if unknown := set(request.retry) - fleet.clusters.keys():
+        name = min(unknown)
         raise BadUsage(f'invalid --retry "{name}"{near(name, fleet.clusters)}', remedy="pass the name of a cluster")
 
 
@@ -123,35 +139,42 @@ def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tupl
     is_built_in = playbook in playbooks.built_in_playbooks() and not Path(playbook).is_file()
     name = playbook if is_built_in else str(path)
     clusters, commands = prepare.read_clusters(path, fleet, variables, request.on)
-    assignments = playbooks.as_assignments(variables)
-    line = command_line.process.line
-    options = {
-        "--fleet": fleet_file,
-        "--rollout": request.label,
-        "--on": request.on,
-        "--kubeconfig": common.kubeconfig and common.kubeconfig.absolute(),
-        "--config": line and line.settings_file,
-        "--window": common.window,
-        "--metrics-file": request.metrics_file and request.metrics_file.absolute(),
-    }
-    args = ["play", name, *(f"--var={text}" for text in assignments), *inherited_flags(common)]
-    args += [f"{option}={value}" for option, value in options.items() if value]
-    details = ", ".join(filter(None, (request.label, *assignments)))
-    title = f"roll out {path.stem}" + (f" ({without_passwords(details)})" if details else "")
-    key = rollout_key(name, fleet_file, variables, request.label)
     rollout = FleetRollout(
-        key=key,
-        title=title,
+        key=rollout_key(name, fleet_file, variables, request.label),
+        title=_title(path, request),
         playbook=path,
         clusters=clusters,
         stages=fleet.stages,
-        command=tuple(args),
+        command=_continue_command(name, fleet_file, request, common),
         management_context=request.on,
         # Without directories, so that it is the same in every checkout.
         portable_key=rollout_key(path.name, Path(fleet_file.name), variables, request.label),
         is_built_in=is_built_in,
     )
     return rollout, describe_risks(commands)
+
+
+def _title(playbook: Path, request: RolloutRequest) -> str:
+    title = f"roll out {playbook.stem}"
+    details = ", ".join(filter(None, (request.label, *playbooks.as_assignments(request.variables))))
+    return f"{title} ({without_passwords(details)})" if details else title
+
+
+def _continue_command(playbook: str, fleet_file: Path, request: RolloutRequest, common: Common) -> tuple[str, ...]:
+    """Return the command line with which `resume` continues the rollout."""
+    line = command_line.process.line
+    options = {
+        "--fleet": fleet_file,
+        "--rollout": request.label,
+        "--on": request.on,
+        "--kubeconfig": common.kubeconfig.absolute() if common.kubeconfig else None,
+        "--config": line.settings_file if line else None,
+        "--window": common.window,
+        "--metrics-file": request.metrics_file.absolute() if request.metrics_file else None,
+    }
+    variable_flags = [f"--var={text}" for text in playbooks.as_assignments(request.variables)]
+    option_flags = [f"{option}={value}" for option, value in options.items() if value]
+    return ("play", playbook, *variable_flags, *inherited_flags(common), *option_flags)
 
 
 def _announce_stop(stop: Stop) -> None:
@@ -180,59 +203,75 @@ class _RolloutCall:
     def preview(self, risks: str) -> int:
         """Give each cluster that has not started a dry run, and show the stages."""
         self.shared.read()
-        records = self.file.record.clusters
+        cluster_records = self.file.record.clusters
         reported_runs = self.executor.states()
-        standing = Standing(runs={})
+        status = RolloutStatus(runs={})
         for name, cluster in self.rollout.clusters.items():
-            record = records.get(name) or ClusterRecord(identity="")
-            unfinished = reported_runs.get(for_run(cluster, record).run_name, ClusterRun(RunState.PENDING))
-            standing.runs[name] = ClusterRun(RunState.FINISHED, record.run) if record.finished else unfinished
-        pending = [name for name, run in standing.runs.items() if run.state is RunState.PENDING]
+            cluster_record = cluster_records.get(name) or ClusterRecord(identity="")
+            if cluster_record.finished:
+                status.runs[name] = ClusterRun(RunState.FINISHED, cluster_record.run)
+            else:
+                run_name = with_attempt_and_version(cluster, cluster_record).run_name
+                status.runs[name] = reported_runs.get(run_name, ClusterRun(RunState.PENDING))
+        pending = [name for name, run in status.runs.items() if run.state is RunState.PENDING]
         prepare.refuse_duplicates(self._dry_run_clusters(pending, verbose=True))
         say(output.plan_text(self.rollout, risks))
         if (hold := self.shared.hold()) and hold.blocks_work:  # it has not been lifted
             say(f"The rollout was {hold}")
-        self._show(standing, run=None, state="finished" if self._is_finished() else "needed")
+        self._show(status, run=None, state="finished" if self._is_finished() else "needed")
         return 0 if self._is_finished() else WORK_NEEDED
 
-    def plan_new_clusters(self, risks: str) -> None:
-        """Plan the clusters that the rollout does not know yet or that have changed, and store the operator's flags."""
-        record = self.file.record
+    def load_records(self) -> None:
+        """Bring the local records up to date, and refuse flags that contradict them."""
         rollout = self.rollout
         self._refuse_other_executor()
-        intake.migrate(record, rollout, journal_location(rollout), self._owner)
+        intake.migrate(self.file.record, rollout, journal_location(rollout), self._owner)
         if not self._is_finished():
             self.shared.read()
-        if self.request.approve and not record.clusters:
+        if self.request.approve and not self.file.record.clusters:
             raise Refused(
                 f"{rollout.title}: there is no such rollout to approve, here or in the clusters that could be read",
                 remedy="use the same file names, -e and --rollout as its first call; to start it, leave out --approve",
             )
-        retried_unreadable = self.shared.errors.keys() & self.request.retry
-        planned = intake.planned_identities(record, rollout, retried_unreadable)
-        if new := [name for name in rollout.clusters if name not in planned]:
-            intake.record_plans(record, rollout, self._dry_run_and_confirm(new, planned, risks))
-        record.on = rollout.management_context
-        intake.approve(record, rollout, self.request.approve, self._owner)
-        intake.accept(record, rollout, intake.parse_accepted(self.request.accept))
+
+    def plan_new_clusters(self, risks: str) -> None:
+        """Plan the clusters that the rollout does not know yet or that have changed, and ask for confirmation."""
+        # A rebuilt cluster has a new kube-system UID, so reading its records fails. `--retry` plans it again.
+        to_replan = self.shared.errors.keys() & self.request.retry
+        planned = intake.planned_identities(self.file.record, self.rollout, to_replan)
+        if new := [name for name in self.rollout.clusters if name not in planned]:
+            identities = self._dry_run_and_confirm(new, planned, risks)
+            intake.record_plans(self.file.record, self.rollout, identities)
+
+    def store_flags(self) -> None:
+        """Save `--on`, `--approve` and `--accept` for later calls."""
+        rollout_record = self.file.record
+        rollout_record.management_context = self.rollout.management_context
+        intake.approve(rollout_record, self.rollout, self.request.approve, self._owner)
+        intake.accept(rollout_record, self.rollout, intake.parse_accepted(self.request.accept))
         self.file.save()
 
     def _is_finished(self) -> bool:
-        records = self.file.record.clusters
-        return all(name in records and records[name].soaked for name in self.rollout.clusters)
+        cluster_records = self.file.record.clusters
+        return all(name in cluster_records and cluster_records[name].soaked for name in self.rollout.clusters)
 
     def _refuse_other_executor(self) -> None:
-        record = self.file.record
-        in_progress = [name for name, each in record.clusters.items() if each.start_attempted and not each.finished]
-        ran_on_this_machine = bool(record.run)
-        if record.on != self.rollout.management_context and in_progress and ran_on_this_machine:
-            how = f"with --on {record.on}" if record.on else "without --on"
+        """Refuse a change of `--on` while a run is in progress, because its journal cannot follow."""
+        rollout_record = self.file.record
+        if not rollout_record.run:  # the rollout has not run on this machine, so there is no `--on` to compare with
+            return
+        previous_context = rollout_record.management_context
+        in_progress = [
+            name for name, each in rollout_record.clusters.items() if each.start_attempted and not each.finished
+        ]
+        if in_progress and previous_context != self.rollout.management_context:
+            how = f"with --on {previous_context}" if previous_context else "without --on"
             raise Refused(
                 f"the run of {in_progress[0]} was started {how}, and its journal is there", remedy=f"continue {how}"
             )
 
     def _dry_run_and_confirm(self, new: list[str], planned: dict[str, str], risks: str) -> dict[str, str]:
-        """Return the identities of the `new` clusters, once confirmed. `planned` has those of the other clusters."""
+        """Return the kube-system UIDs of the `new` clusters, once confirmed. `planned` has those of the others."""
         if not self.common.yes and not has_terminal():
             raise Refused(
                 f"{self.rollout.title}: confirmation is required, but there is no terminal to ask on",
@@ -241,7 +280,8 @@ class _RolloutCall:
         identities = self._dry_run_clusters(new, verbose=self.common.verbose)
         prepare.refuse_duplicates(planned | identities)
         # With no record here and an unreadable one there, another machine may already have run the playbook.
-        for name in self.shared.errors.keys() - self.file.record.clusters.keys():
+        if unreadable := self.shared.errors.keys() - self.file.record.clusters.keys():
+            name = min(unreadable)
             raise Refused(f"cannot read the records in {name}: {self.shared.errors[name]}", remedy="try again")
         if not (self.request.quiet and self.common.yes):
             say(output.plan_text(self.rollout, risks))
@@ -264,14 +304,14 @@ class _RolloutCall:
         ):
             detach(rollout_journal.run, self.common.output)  # does nothing without --detach
             began = clock.now()
-            standing, result = self._advance(rollout_journal, stop, self.request.retry)
+            status, result = self._advance(rollout_journal, stop, self.request.retry)
             while result.state in ("waiting", "unhealthy"):
                 waited_s = clock.now() - began
                 if waited_s >= self.request.wait_s:
                     break
                 self._pause(waited_s, stop)
-                standing, result = self._advance(rollout_journal, stop, retried=())
-        self._show_result(standing, result, rollout_journal.run)
+                status, result = self._advance(rollout_journal, stop, retried=())
+        self._show_result(status, result, rollout_journal.run)
         return result.exit_code
 
     def _pause(self, waited_s: float, stop: Stop) -> None:
@@ -283,10 +323,10 @@ class _RolloutCall:
         while clock.now() < end and not stop.soft:
             clock.sleep(_STOP_POLL_S)
 
-    def _show_result(self, standing: Standing, result: output.RolloutVerdict, run: str) -> None:
+    def _show_result(self, status: RolloutStatus, result: output.RolloutVerdict, run: str) -> None:
         has_failed = result.exit_code not in (0, Paused.exit_code)
         if has_failed or not self.request.quiet or not self.common.output.for_people:
-            self._show(standing, run, result.state)
+            self._show(status, run, result.state)
             if forbidden := sorted(self.shared.forbidden):
                 roles = suggest.orchestrator("doctor --for hold --roles").plain()
                 warn(
@@ -296,9 +336,9 @@ class _RolloutCall:
 
     def _advance(
         self, rollout_journal: journal.Journal, stop: Stop, retried: Sequence[str]
-    ) -> tuple[Standing, output.RolloutVerdict]:
+    ) -> tuple[RolloutStatus, output.RolloutVerdict]:
         """Do what is due, and record and announce the result."""
-        standing = StageRunner(
+        status = StageRunner(
             rollout=self.rollout,
             executor=self.executor,
             file=self.file,
@@ -309,35 +349,39 @@ class _RolloutCall:
             stop=stop,
             retried=retried,
             log=self._logger(quiet=self.request.quiet),
-            home=journal_location(self.rollout),
+            journal_location=journal_location(self.rollout),
             owner=self._owner,
         ).advance()
-        result = output.verdict(self.rollout, standing, stopped=stop.soft)
-        records = self.file.record
-        rows = output.rows_of(self.rollout, standing, records.clusters)
-        for row in rows:
-            record = records.clusters[row.name]
-            record.rollout_state = result.state
-            if row.name not in standing.owned_elsewhere:  # otherwise, the process that owns the run records its state
-                record.state = row.state
-                # Records never contain the error of a run, because it may quote a secret.
-                record.why = "" if standing.runs[row.name].why else row.why
+        result = output.verdict(self.rollout, status, stopped=stop.soft)
+        rows = output.rows_of(self.rollout, status, self.file.record.clusters)
+        self._record_states(status, rows, result.state)
         _record_end(rollout_journal, result, rows)
         self._write_metrics(result.state)
-        notifications.notify_state(self.rollout, records, result, rows, standing.held)
+        notifications.notify_state(self.rollout, self.file.record, result, rows, status.held_clusters)
         self.shared.publish()
-        return standing, result
+        return status, result
+
+    def _record_states(self, status: RolloutStatus, rows: Sequence[RolloutRow], rollout_state: str) -> None:
+        for row in rows:
+            cluster_record = self.file.record.clusters[row.name]
+            cluster_record.rollout_state = rollout_state
+            if row.name in status.owned_elsewhere:  # the process that owns the run records its state
+                continue
+            cluster_record.state = row.state
+            has_run_error = bool(status.runs[row.name].why)
+            cluster_record.why = "" if has_run_error else row.why  # the error of a run may quote a secret
 
     def report_refusal(self, err: OrchestratorError) -> None:
-        """Announce an error that ended the call. Somebody at a terminal has just seen it."""
+        """Report an error that ended the call to the metrics file and the `on-end` hook."""
         self._write_metrics("refused")
-        if not has_terminal():
-            notifications.notify_refusal(
-                self.rollout, self.file.record, output.RolloutVerdict("refused", err.exit_code, str(err))
-            )
-            with suppress(OrchestratorError):  # it must not hide `err`
-                readable_with_record = self.shared.seen.keys() & self.file.record.last_synced.keys()
-                self.shared.exchange(readable_with_record)
+        if has_terminal():  # skip the hook: the operator sees the error
+            return
+        verdict = output.RolloutVerdict("refused", err.exit_code, str(err))
+        notifications.notify_refusal(self.rollout, self.file.record, verdict)
+        # Tell other machines that the hook knows about this error. A failure to do so must not hide `err`.
+        with suppress(OrchestratorError):
+            readable_with_record = self.shared.seen.keys() & self.file.record.last_synced.keys()
+            self.shared.exchange(readable_with_record)
 
     def _write_metrics(self, state: str) -> None:
         if path := self.request.metrics_file:
@@ -366,24 +410,24 @@ class _RolloutCall:
         width = max(map(len, self.rollout.clusters))
         return lambda cluster, line: say(f"{cluster:<{width}} | {line}".rstrip())
 
-    def _show(self, standing: Standing, run: str | None, state: str) -> None:
-        records = self.file.record.clusters
-        rows = output.rows_of(self.rollout, standing, records)
+    def _show(self, status: RolloutStatus, run: str | None, state: str) -> None:
+        cluster_records = self.file.record.clusters
+        rows = output.rows_of(self.rollout, status, cluster_records)
         outcome = output.OUTCOMES.get(state, state)
         document = build(RolloutResult, run=run, outcome=outcome, clusters=rows, name=self.rollout.key, state=state)
-        show(self.common.output, document, output.table(rows, records, wide=self.common.wide))
+        show(self.common.output, document, output.table(rows, cluster_records, wide=self.common.wide))
 
 
 def _record_end(rollout_journal: journal.Journal, result: output.RolloutVerdict, rows: Sequence[RolloutRow]) -> None:
     """Record where the rollout is, for `runs show`."""
     if result.state in ("finished", "abandoned") and journal.read(runs.directory(rollout_journal.run)).ended:
-        return
+        return  # an earlier call has recorded the end
     if result.state == "finished":
         rollout_journal.mark("ended", outcome="finished")
         return
     details = (f"  {row.name}: {row.why}" for row in rows if row.why)
     fields = {"message": "\n".join([result.message, *details]), "remedy": result.hint, "exit_code": result.exit_code}
-    if result.outcome in ("waiting", "stopped"):
+    if result.is_paused:
         rollout_journal.mark("stopped", **fields)
     else:
         rollout_journal.mark("failed", step=None, error=result.outcome, **fields)

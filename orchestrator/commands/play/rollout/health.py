@@ -1,8 +1,4 @@
-"""Decide whether a cluster of a rollout is healthy.
-
-A problem is "known" if it existed before the cluster's run. Watchdog is the alert that always fires, to show that
-alerting works.
-"""
+"""Decide whether a cluster of a rollout is healthy, compared with how it was before its run."""
 
 from __future__ import annotations
 
@@ -26,7 +22,7 @@ from orchestrator.text import names
 #: Long enough for a restart of the API server, which should not restart a soak of several days.
 RETRY_TIMEOUT_S = 60.0
 #: A node may take this long to become Ready after an autoscaler has added it.
-_JOINING_S = 900.0
+_JOIN_GRACE_S = 900.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +32,8 @@ class HealthSample:
     problems: Mapping[str, str] = field(default_factory=dict)  # `node/NAME` or `CHECK: SUBJECT` -> the problem
     errors: tuple[str, ...] = ()  # what could not be checked
     health: ClusterHealth | None = None  # None if the user may not read pods and workloads
-    watchdogs: Mapping[str, bool] = field(default_factory=dict)  # each alert check -> whether Watchdog is firing
+    #: Each alert check -> whether Watchdog is firing. That alert always fires, to show that alerting works.
+    watchdogs: Mapping[str, bool] = field(default_factory=dict)
     renamed: Mapping[str, str] = field(default_factory=dict)  # an alert's key in older releases -> its key now
     identity: str = ""  # "" if the cluster could not be read
     version: str = ""  # of the API server
@@ -46,9 +43,9 @@ class HealthSample:
         """Return what to record before the cluster's run: its problems, and the Watchdogs that must keep firing."""
         return [*self.problems, *(_watchdog_key(check) for check, firing in self.watchdogs.items() if firing)]
 
-    def still_known(self, known: Collection[str]) -> list[str]:
-        """Return `known` without what has recovered. Alerts stay: they disappear for a while if an exporter moves."""
-        keys = (self.renamed.get(key, key) for key in known)
+    def without_recovered(self, keys_before_run: Collection[str]) -> list[str]:
+        """Drop the keys of problems that are gone. Alerts stay: they disappear for a while if an exporter moves."""
+        keys = (self.renamed.get(key, key) for key in keys_before_run)
         return [key for key in keys if key in self.problems or self._is_alert(key)]
 
     def _is_alert(self, key: str) -> bool:
@@ -56,36 +53,45 @@ class HealthSample:
         return check in self.watchdogs
 
     def regressions(self, baseline: ClusterHealth | None, accepted: Collection[str] = ()) -> list[str]:
-        """Compare with the cluster before its run. A changed spec is no excuse, as it may be the playbook's work."""
+        """Describe what has become worse since the `baseline` from before the run, unless it is `accepted`."""
         if baseline is None or self.health is None:
             return []
-        expected = RunScope(changed_nodes=baseline.nodes, accepted=accepted, excuses_spec_changes=False)
-        return [each.text for each in compare(baseline, self.health, expected) if not each.excuse]
+        # The playbook may have touched any node, and changed any workload's spec.
+        scope = RunScope(changed_nodes=baseline.nodes, accepted=accepted, excuses_spec_changes=False)
+        return [each.text for each in compare(baseline, self.health, scope) if not each.excuse]
 
-    def failure(self, known: Collection[str], accepted: Collection[str], *, ignores_known: bool) -> str:
-        """Return which nodes and checks are failing; "" if none is.
-
-        A check that was failing before the run (`known`) cannot show that the run did no harm. So it counts too, unless
-        it is `accepted` or `ignores_known` is set. A new alert counts even if its check is accepted.
-        """
-        failing_before = set(self.still_known(known))
+    def failure(self, keys_before_run: Collection[str], accepted: Collection[str], *, ignores_preexisting: bool) -> str:
+        """Return which nodes and checks are failing; "" if none is."""
+        recorded = set(self.without_recovered(keys_before_run))
         failures = []
         for key, text in self.problems.items():
-            node_or_check = key.removeprefix("node/").partition(": ")[0]
-            is_new = key not in failing_before
-            if node_or_check in accepted:
-                is_alert = node_or_check in self.watchdogs
-                if is_new and is_alert:
+            source = _source_of(key)
+            if key not in recorded:
+                if self._counts_new_problem(source, accepted):
                     failures.append(text)
-            elif is_new:
-                failures.append(text)
-            elif not ignores_known and not key.startswith("node/"):
-                flag = accept_flag(UNHEALTHY, node_or_check)
-                failures.append(f"{text} (already before its run; to ignore that: {flag})")
-        for check, firing in self.watchdogs.items():
-            if not firing and _watchdog_key(check) in failing_before:
-                failures.append(f"{check}: {NO_WATCHDOG}")
-        return names([*self.errors, *failures], MAX_PROBLEMS)
+            elif not ignores_preexisting and _counts_preexisting_problem(key, accepted):
+                failures.append(f"{text} (already before its run; to ignore that: {accept_flag(UNHEALTHY, source)})")
+        return names([*self.errors, *failures, *self._silent_watchdogs(recorded)], MAX_PROBLEMS)
+
+    def _counts_new_problem(self, source: str, accepted: Collection[str]) -> bool:
+        """Accepting an alert check only covers the alerts from before the run. Other sources are accepted entirely."""
+        is_alert_check = source in self.watchdogs
+        return is_alert_check or source not in accepted
+
+    def _silent_watchdogs(self, keys_before_run: Collection[str]) -> list[str]:
+        """Describe each check whose Watchdog fired before the run, and no longer does."""
+        fired_before = [check for check in self.watchdogs if _watchdog_key(check) in keys_before_run]
+        return [f"{check}: {NO_WATCHDOG}" for check in fired_before if not self.watchdogs[check]]
+
+
+def _counts_preexisting_problem(key: str, accepted: Collection[str]) -> bool:
+    """Excuse a node that was already down. A check that was already failing cannot show that the run did no harm."""
+    return not key.startswith("node/") and _source_of(key) not in accepted
+
+
+def _source_of(key: str) -> str:
+    """Return the name of the node or check in a key of `HealthSample.problems`."""
+    return key.removeprefix("node/").partition(": ")[0]
 
 
 def _watchdog_key(check: str) -> str:
@@ -96,7 +102,7 @@ def sample_health(cluster: RolloutCluster) -> HealthSample:
     """Read the nodes, and run the cluster's health checks."""
     try:
         with connected(cluster.entry, RETRY_TIMEOUT_S, tuple(cluster.environment.items())) as connection:
-            joined_by = connection.clock.wall() - _JOINING_S
+            grace_cutoff = connection.clock.wall() - _JOIN_GRACE_S
             identity = identity_of(connection)
             version = connection.server_info().version()
             nodes = connection.read_only.nodes()
@@ -109,7 +115,7 @@ def sample_health(cluster: RolloutCluster) -> HealthSample:
     problems = {
         f"node/{node.name}": f"{node.name} is not Ready"
         for node in nodes
-        if not node.ready and node.created < joined_by
+        if not node.ready and node.created < grace_cutoff
     }
     # Newest first, so that the oldest node of each version overwrites the others.
     kubelets = {node.kubelet_version: node.created for node in sorted(nodes, key=lambda node: -node.created)}

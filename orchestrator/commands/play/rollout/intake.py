@@ -1,4 +1,8 @@
-"""Bring the records of a rollout in line with its files, and with the operator's flags."""
+"""Bring the records of a rollout in line with its files, and with the operator's flags.
+
+Edits are detected by digests. If `dry_run_digest` changes, a cluster that has not started is planned again. If
+`steps_digest` changes, a cluster that has started no longer proves the playbook to later stages.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +21,14 @@ from orchestrator.commands.play.rollout.proof import requested_version, variable
 from orchestrator.commands.play.rollout.record import ClusterRecord, RolloutRecord
 from orchestrator.errors import BadUsage
 
+_UNKNOWN_DIGEST = "unknown"  # matches no playbook, so the playbook counts as edited
+
 
 def parse_accepted(values: Sequence[str]) -> list[str]:
     """Return the values of `--accept` in their standard spelling."""
-    limited = (UNHEALTHY, VARIABLE_CHANGED)
-    accepted = list(accepted_names(values, (PLAYBOOK_CHANGED, UNPROVEN_VERSION), limited=limited))
-    for name in limited:
+    names_with_subject = (UNHEALTHY, VARIABLE_CHANGED)
+    accepted = list(accepted_names(values, (PLAYBOOK_CHANGED, UNPROVEN_VERSION), limited=names_with_subject))
+    for name in names_with_subject:
         for subject in accepted_subjects(values, name):
             if not subject:
                 raise BadUsage(f"--accept {name} needs a name", remedy=f"use --accept {name}=NAME")
@@ -35,28 +41,30 @@ def validate_accepted(values: Sequence[str]) -> None:
     parse_accepted(values)
 
 
-def migrate(records: RolloutRecord, rollout: FleetRollout, home: str, owner: str) -> None:
-    """Fill in the fields that earlier releases did not record. `home` identifies where the journals are."""
+def migrate(rollout_record: RolloutRecord, rollout: FleetRollout, journal_location: str, owner: str) -> None:
+    """Fill in the fields that older releases of orchestrator did not record."""
     for name, cluster in rollout.clusters.items():
-        record = records.clusters.get(name)
+        record = rollout_record.clusters.get(name)
         if record is None or record.steps_digest:  # only records without `steps_digest` can be that old
             continue
         record.first_variables = record.first_variables or variable_digests(cluster, rollout.key)
         if record.start_attempted:
             # The text of a built-in playbook changes with the release, which is not an edit.
             is_unchanged = record.dry_run_digest == cluster.dry_run_digest or rollout.is_built_in
-            record.steps_digest = cluster.steps_digest if is_unchanged else "unknown"
+            record.steps_digest = cluster.steps_digest if is_unchanged else _UNKNOWN_DIGEST
             record.target_version = requested_version(cluster) if is_unchanged else ""
-            record.journal_location = home
+            record.journal_location = journal_location
             record.started_by = owner
             record.ignores_preexisting = True  # those releases ignored checks that were failing before the run
 
 
-def planned_identities(records: RolloutRecord, rollout: FleetRollout, to_replan: Collection[str]) -> dict[str, str]:
+def planned_identities(
+    rollout_record: RolloutRecord, rollout: FleetRollout, to_replan: Collection[str]
+) -> dict[str, str]:
     """Return the clusters that need no new dry run, with their identities."""
     identities = {}
     for name, cluster in rollout.clusters.items():
-        record = records.clusters.get(name)
+        record = rollout_record.clusters.get(name)
         if record is None:
             continue
         is_plan_current = record.dry_run_digest == cluster.dry_run_digest and name not in to_replan
@@ -65,34 +73,35 @@ def planned_identities(records: RolloutRecord, rollout: FleetRollout, to_replan:
     return identities
 
 
-def record_plans(records: RolloutRecord, rollout: FleetRollout, identities: Mapping[str, str]) -> None:
+def record_plans(rollout_record: RolloutRecord, rollout: FleetRollout, identities: Mapping[str, str]) -> None:
     """Record the clusters that have just had a dry run. They need a new approval."""
-    has_begun = any(record.start_attempted or record.attempt > 0 for record in records.clusters.values())
+    has_begun = any(record.start_attempted or record.attempt > 0 for record in rollout_record.clusters.values())
     for name, identity in identities.items():
         cluster = rollout.clusters[name]
-        is_new = name not in records.clusters
-        record = records.clusters.setdefault(name, ClusterRecord(identity=identity))
+        is_new = name not in rollout_record.clusters
+        record = rollout_record.clusters.setdefault(name, ClusterRecord(identity=identity))
         record.identity = identity
         record.dry_run_digest = cluster.dry_run_digest
         record.approved_by = ""
-        record.refused = ""
+        record.why_refused = ""
+        # The initial values are frozen once any cluster has started, so that later edits can be detected.
         if is_new or not has_begun:
             record.first_variables = variable_digests(cluster, rollout.key)
 
 
-def approve(records: RolloutRecord, rollout: FleetRollout, stages: Sequence[str], owner: str) -> None:
+def approve(rollout_record: RolloutRecord, rollout: FleetRollout, stages: Sequence[str], owner: str) -> None:
     """Record who has approved these stages."""
     for stage in rollout.stages:
         if stage.name in stages:
             for name in stage.clusters:
-                record = records.clusters[name]
+                record = rollout_record.clusters[name]
                 record.approved_by = record.approved_by or owner
 
 
-def accept(records: RolloutRecord, rollout: FleetRollout, accepted: Sequence[str]) -> None:
+def accept(rollout_record: RolloutRecord, rollout: FleetRollout, accepted: Sequence[str]) -> None:
     """Store `--accept` for later calls. `PlaybookChanged` only covers the edits so far."""
     for name, cluster in rollout.clusters.items():
-        record = records.clusters[name]
+        record = rollout_record.clusters[name]
         record.accepted = sorted({*record.accepted, *accepted} - {PLAYBOOK_CHANGED})
         if PLAYBOOK_CHANGED in accepted and record.start_attempted:
             record.steps_digest = cluster.steps_digest

@@ -40,11 +40,10 @@ class LocalExecutor:
     def states(self) -> Mapping[str, ClusterRun]:
         """Read the journals."""
         oldest_first = runs.listing()[::-1]
-        newest = {run.cluster: run for run in oldest_first if run.rollout == self._rollout.key and run.cluster}
-        # Each command of a playbook has its own run, whose `playbook` is the ID of the playbook's run.
-        commands = {run.step: run for run in oldest_first if run.step}
-        partly_undone = {run.playbook for run in commands.values() if run.state == _UNDONE}
-        states = {cluster: _state_of(run) for cluster, run in newest.items()}
+        own_runs = [run for run in oldest_first if run.rollout == self._rollout.key and run.cluster]
+        newest_by_cluster = {run.cluster: run for run in own_runs}  # later runs overwrite earlier ones
+        states = {cluster: _state_of(run) for cluster, run in newest_by_cluster.items()}
+        partly_undone = _partly_undone_playbooks(oldest_first)
         for cluster, run in states.items():
             if run.state is RunState.FINISHED and run.id in partly_undone:
                 states[cluster] = replace(run, undone=True)
@@ -59,14 +58,14 @@ class LocalExecutor:
         code = self._play(cluster, identity, "--yes", show, stop)
         cluster_runs = (run for run in runs.of_rollout(self._rollout.key) if run.cluster == cluster.run_name)
         newest = next(cluster_runs, None)
-        state = state_after(code)
+        exit_state = state_after(code)
         if newest is None:
-            return ClusterRun(state)
-        recorded = _state_of(newest)
-        if recorded.state in (RunState.RUNNING, RunState.FINISHED):  # perhaps in another process
-            return recorded
-        # If they disagree, the exit code wins: the journal may be from an earlier start.
-        return recorded if recorded.state is state else ClusterRun(state, recorded.id)
+            return ClusterRun(exit_state)
+        journal_run = _state_of(newest)
+        if journal_run.state in (RunState.RUNNING, RunState.FINISHED):  # perhaps in another process
+            return journal_run
+        # Otherwise, the exit code wins: the journal may be from an earlier start.
+        return journal_run if journal_run.state is exit_state else ClusterRun(exit_state, journal_run.id)
 
     def _play(self, cluster: RolloutCluster, identity: str, mode: str, show: Show, stop: Stop) -> int:
         window = [f"--window={cluster.window}"] if cluster.window else []
@@ -81,15 +80,22 @@ class LocalExecutor:
             child: ChildProcess[Any]
             with ChildProcess(argv, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as child:
                 # The terminal sends Ctrl-C to the child too. Forward only an earlier request, or SIGTERM.
-                missed_signal = stop.soft
+                stopped_before_child_started = stop.soft
                 while child.returncode is None:
-                    if (missed_signal or stop.terminated) and not stop_forwarded:
+                    if (stopped_before_child_started or stop.terminated) and not stop_forwarded:
                         child.stop()
                         stop_forwarded = True
                     with suppress(subprocess.TimeoutExpired):
                         child.wait(_POLL_S)
                     lines.show_new()
+            lines.show_unterminated()
             return child.returncode
+
+
+def _partly_undone_playbooks(oldest_first: Sequence[runs.RunSummary]) -> set[str]:
+    """Return the IDs of the playbook runs with an undone step. Each step has its own runs, and the newest counts."""
+    newest_by_step = {run.step: run for run in oldest_first if run.step}
+    return {run.playbook for run in newest_by_step.values() if run.state == _UNDONE}
 
 
 def _state_of(run: runs.RunSummary) -> ClusterRun:
@@ -117,3 +123,8 @@ class _LineReader:
             *lines, self._partial_line = (self._partial_line + chunk).split(b"\n")
             for line in lines:
                 self._show(line.decode(errors="replace"))
+
+    def show_unterminated(self) -> None:
+        """Show a last line that has no newline, once the process has exited."""
+        if self._partial_line:
+            self._show(self._partial_line.decode(errors="replace"))

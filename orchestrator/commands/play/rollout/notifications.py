@@ -17,34 +17,42 @@ _PREFIX = "orchestrator_rollout_"
 
 def notify_state(
     rollout: FleetRollout,
-    records: RolloutRecord,
+    rollout_record: RolloutRecord,
     result: RolloutVerdict,
     rows: Sequence[RolloutRow],
     held: Collection[str],
 ) -> None:
     """Run the hook unless it knows this state already. If it fails, the next call tries again."""
-    first = records.clusters[rows[0].name]  # the first cluster's record stores what the hook was last sent
-    stored = [(name, records.clusters[name].state, records.clusters[name].attempt) for name in rollout.clusters]
-    state = digest_of(result.state, stored, sorted(held))
-    was_refused = records.refusal or any(records.clusters[name].notified_refusal for name in rollout.clusters)
-    has_news = first.notified_state != state or was_refused
-    if has_news and _run_hook(rollout, records.run, result, rows):
-        first.notified_state = state
-        _remember_refusal(records, refusal="")
+    cluster_records = {name: rollout_record.clusters[name] for name in rollout.clusters}
+    cluster_states = [(name, record.state, record.attempt) for name, record in cluster_records.items()]
+    state_digest = digest_of(result.state, cluster_states, sorted(held))
+    first_record = rollout_record.clusters[rows[0].name]  # it stores what the hook was last sent
+    was_refused = rollout_record.refusal or any(record.notified_refusal for record in cluster_records.values())
+    if first_record.notified_state == state_digest and not was_refused:
+        return
+    delivered = _run_hook(rollout, rollout_record.run, result, rows)
+    if delivered:
+        first_record.notified_state = state_digest
+        _set_notified_refusal(rollout_record, refusal="")
 
 
-def notify_refusal(rollout: FleetRollout, records: RolloutRecord, result: RolloutVerdict) -> None:
+def notify_refusal(rollout: FleetRollout, rollout_record: RolloutRecord, result: RolloutVerdict) -> None:
     """Run the hook for a call that could not do its work, unless the call before had the same error."""
     refusal = digest_of(result.message.partition("\n")[0])
-    # A fresh machine only has the copies in the clusters' records.
-    known = {records.refusal} if records.refusal else {record.notified_refusal for record in records.clusters.values()}
-    if refusal not in known and _run_hook(rollout, run="", result=result, rows=()):
-        _remember_refusal(records, refusal)
+    if rollout_record.refusal:
+        already_notified = rollout_record.refusal == refusal
+    else:  # a fresh machine only has the copies from the clusters
+        already_notified = any(record.notified_refusal == refusal for record in rollout_record.clusters.values())
+    if already_notified:
+        return
+    delivered = _run_hook(rollout, run="", result=result, rows=())
+    if delivered:
+        _set_notified_refusal(rollout_record, refusal)
 
 
-def _remember_refusal(records: RolloutRecord, refusal: str) -> None:
-    records.refusal = refusal
-    for record in records.clusters.values():  # any of them may be the only one that a fresh machine can read
+def _set_notified_refusal(rollout_record: RolloutRecord, refusal: str) -> None:
+    rollout_record.refusal = refusal
+    for record in rollout_record.clusters.values():  # any of them may be the only one that a fresh machine can read
         record.notified_refusal = refusal
 
 
@@ -65,10 +73,10 @@ def _run_hook(rollout: FleetRollout, run: str, result: RolloutVerdict, rows: Seq
     return on_end.notify(line.settings if line else {}, notification)
 
 
-def write_metrics(path: Path, rollout: FleetRollout, records: RolloutRecord, state: str, now: float) -> None:
+def write_metrics(path: Path, rollout: FleetRollout, rollout_record: RolloutRecord, state: str, now: float) -> None:
     """Write the state of the rollout, and how far it is."""
     labels = {"rollout": rollout.key}
-    finished = sum(record.finished for name, record in records.clusters.items() if name in rollout.clusters)
+    finished = sum(record.finished for name, record in rollout_record.clusters.items() if name in rollout.clusters)
     states = [({**labels, "state": each}, each == state) for each in OUTCOMES]
     metrics = (
         gauge(f"{_PREFIX}state", "1 for the state after the last call.", states),

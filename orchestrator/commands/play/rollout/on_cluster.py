@@ -38,8 +38,10 @@ _DRY_RUN_S = 1800
 class JobExecutor:
     """A `RunExecutor`. A cluster's PVC outlives its Jobs, so that a new Job resumes the run of an earlier one."""
 
-    def __init__(self, rollout: FleetRollout, management: Connection, settings: JobSettings, *, quiet: bool) -> None:
-        if not settings.image:
+    def __init__(
+        self, rollout: FleetRollout, management: Connection, job_settings: JobSettings, *, quiet: bool
+    ) -> None:
+        if not job_settings.image:
             remedy = f"add `image:` below `jobs:` in the fleet file; see {suggest.orchestrator('help fleet-jobs')}"
             raise BadUsage("--on needs the image for the Jobs", remedy=remedy)
         for cluster in rollout.clusters.values():
@@ -49,9 +51,9 @@ class JobExecutor:
                     remedy=f'add one, as in "{window.EXAMPLE}"',
                 )
         self._rollout = rollout
-        self._settings = settings
+        self._job_settings = job_settings
         self._quiet = quiet
-        self._jobs = Jobs(management, settings.namespace)
+        self._jobs = Jobs(management, job_settings.namespace)
         self._management_identity = identity_of(management)
         self._rollout_digest = rollout.key.rpartition("-")[2]  # the key is `PLAYBOOK-DIGEST`
         self._warnings: set[str] = set()
@@ -70,15 +72,15 @@ class JobExecutor:
         name = f"{self._job_name(cluster.name)}-plan"
         if old_job := self._jobs.read(name):
             self._jobs.remove(old_job)
-        local = LocalSettings.read(cluster.entry.config)
+        local_settings = LocalSettings.read(cluster.entry.config)
         if not self._quiet:
-            for warning in local.warnings():
+            for warning in local_settings.warnings():
                 self._warn_once(warning)
-        self._create(name, cluster, identity, local, dry_run=True)
+        self._create(name, cluster, identity, local_settings, dry_run=True)
         result = self._jobs.follow(name, show, lambda: stop.soft)
         if job := self._jobs.read(name):
             self._jobs.remove(job)
-        self._remove_files(name)
+        self._remove_config_map_and_secret(name)
         if result and result.why:
             show(f"error: {result.why}")
         return result.exit_code if result else Interrupted.exit_code
@@ -91,11 +93,11 @@ class JobExecutor:
             self._jobs.remove(job)
             job = None
         if job is None:
-            local = LocalSettings.read(cluster.entry.config)
-            self._create(name, cluster, identity, local, dry_run=False)
-            if local.sources:
-                show(f"settings: {', '.join(local.sources)}")
-        show(f"runs as Job {self._settings.namespace}/{name}")
+            local_settings = LocalSettings.read(cluster.entry.config)
+            self._create(name, cluster, identity, local_settings, dry_run=False)
+            if local_settings.sources:
+                show(f"settings: {', '.join(local_settings.sources)}")
+        show(f"runs as Job {self._job_settings.namespace}/{name}")
         return _state_of(name, self._jobs.follow(name, show, lambda: stop.soft))
 
     def _job_name(self, cluster: str) -> str:
@@ -111,13 +113,13 @@ class JobExecutor:
         if manifest := self._jobs.objects.get_or_none(path):
             self._jobs.objects.remove(path, manifest["metadata"]["uid"])
 
-    def _remove_files(self, name: str) -> None:
+    def _remove_config_map_and_secret(self, name: str) -> None:
         self._remove("configmaps", name)
         with suppress(ApiForbidden):
             self._remove("secrets", name)
 
     def _create(
-        self, name: str, cluster: RolloutCluster, identity: str, local: LocalSettings, *, dry_run: bool
+        self, name: str, cluster: RolloutCluster, identity: str, local_settings: LocalSettings, *, dry_run: bool
     ) -> None:
         if identity == self._management_identity:
             raise Refused(
@@ -126,65 +128,68 @@ class JobExecutor:
             )
         objects = self._jobs.objects
         core = self._jobs.core  # the namespace's path in the core API
-        claim = _pvc_name(cluster)
+        pvc_name = _pvc_name(cluster)
         cluster_labels = {CLUSTER_LABEL: cluster.name}
         metadata = {"name": name, "labels": {**cluster_labels, ROLLOUT_LABEL: self._rollout_digest}}
-        pvc = {"metadata": {"name": claim, "labels": cluster_labels}, "spec": claim_spec(self._settings.storage_class)}
-        # `created` creates an object, unless it exists already.
+        pvc = {
+            "metadata": {"name": pvc_name, "labels": cluster_labels},
+            "spec": claim_spec(self._job_settings.storage_class),
+        }
         objects.create_if_missing(f"{core}/persistentvolumeclaims", pvc)
-        settings = self._store_settings(metadata, local)
+        pod_settings = self._store_settings(metadata, local_settings)
         files = {"playbook.yaml": read_text(self._rollout.playbook, kind="playbook", remedy="check its path")}
-        if not settings.secret:  # without a Secret, the settings files go into the ConfigMap
-            files.update(settings.files)
+        if not pod_settings.secret:  # without a Secret, the settings files go into the ConfigMap
+            files.update(pod_settings.files)
         self._remove("configmaps", name)
         objects.create_if_missing(f"{core}/configmaps", {"metadata": metadata, "data": files})
-        spec = job_spec(self._pod(name, cluster, identity, settings, "--dry-run" if dry_run else "--yes"))
+        spec = job_spec(self._pod(name, cluster, identity, pod_settings, "--dry-run" if dry_run else "--yes"))
         if dry_run:
             spec["activeDeadlineSeconds"] = _DRY_RUN_S
         annotations = {CONNECTION_ANNOTATION: _connection_flags(cluster)}
         objects.create_if_missing(self._jobs.path, {"metadata": {**metadata, "annotations": annotations}, "spec": spec})
 
-    def _store_settings(self, metadata: Mapping[str, Any], local: LocalSettings) -> PodSettings:
+    def _store_settings(self, metadata: Mapping[str, Any], local_settings: LocalSettings) -> PodSettings:
         """Put the settings into a Secret. Without permission for that, return those that need no Secret."""
-        settings = local.complete()
-        data = {**settings.files, **settings.variables}
+        pod_settings = local_settings.complete()
+        data = {**pod_settings.files, **pod_settings.variables}
         if not data:
-            return settings
+            return pod_settings
         try:
             self._remove("secrets", metadata["name"])
             self._jobs.objects.create_if_missing(
                 f"{self._jobs.core}/secrets", {"metadata": metadata, "stringData": data}
             )
         except ApiForbidden:
-            if local.confidential:  # even with --quiet: the run goes ahead without the user's hooks
+            if local_settings.confidential:  # even with --quiet: the run goes ahead without the user's hooks
                 self._warn_once(
-                    f"Jobs do not get {', '.join(local.confidential)}: you cannot get, create and delete Secrets in "
-                    f"namespace {self._settings.namespace}; see {suggest.orchestrator('help fleet-jobs')}"
+                    f"Jobs do not get {', '.join(local_settings.confidential)}: "
+                    "you cannot get, create and delete Secrets in "
+                    f"namespace {self._job_settings.namespace}; see {suggest.orchestrator('help fleet-jobs')}"
                 )
-            return local.without_secrets()
-        return replace(settings, secret=metadata["name"])
+            return local_settings.without_secrets()
+        return replace(pod_settings, secret=metadata["name"])
 
     def _pod(
-        self, name: str, cluster: RolloutCluster, identity: str, settings: PodSettings, mode: str
+        self, name: str, cluster: RolloutCluster, identity: str, pod_settings: PodSettings, mode: str
     ) -> dict[str, Any]:
-        claim = _pvc_name(cluster)
+        pvc_name = _pvc_name(cluster)
         flags = [f"--kubeconfig={KUBECONFIG}", *cluster.play_flags, mode]
         if cluster.window:
             flags.append(f"--window={window.parse(cluster.window)}")
         environment = {
             **member_environment(self._rollout.key, cluster.run_name, identity),
-            "ORCHESTRATOR_OWNER": f"{self._settings.namespace}/{claim}",  # each pod has a new host name
+            "ORCHESTRATOR_OWNER": f"{self._job_settings.namespace}/{pvc_name}",  # each pod has a new host name
         }
         pod = PlaybookPod(
-            image=self._settings.image,
+            image=self._job_settings.image,
             arguments=["play", f"{FILES}/playbook.yaml", *flags],
             config_map=name,
-            claim=claim,
+            claim=pvc_name,
             environment=environment,
             ssh_secret=cluster.entry.secret,
-            secrets=(*self._settings.env_secrets, *cluster.entry.env_secrets),
+            secrets=(*self._job_settings.env_secrets, *cluster.entry.env_secrets),
             waits_for_secrets=True,  # the command shows which one is missing
-            settings=settings,
+            settings=pod_settings,
         )
         return {"automountServiceAccountToken": False, "enableServiceLinks": False, **pod_spec(pod)}
 

@@ -1,8 +1,4 @@
-"""The plan and the result of a rollout.
-
-The "standing" is what this call has found out about each cluster. A cluster is "unproven" if its run does not vouch
-for the current playbook: it was undone, for example, or the playbook was edited since.
-"""
+"""The plan and the result of a rollout."""
 
 from __future__ import annotations
 
@@ -18,7 +14,7 @@ from orchestrator.commands.play.rollout.proof import OUTDATED
 from orchestrator.commands.play.rollout.record import ClusterRecord
 from orchestrator.commands.play.rollout.schema import RolloutRow
 from orchestrator.commands.play.rollout.soak import describe_samples
-from orchestrator.commands.play.rollout.standing import Standing
+from orchestrator.commands.play.rollout.status import RolloutStatus
 from orchestrator.engine import window
 from orchestrator.errors import CommandFailed, Interrupted, Paused, Refused
 from orchestrator.maintenance.holds.model import HoldState
@@ -56,6 +52,11 @@ class RolloutVerdict:
         """The state as scripts for earlier releases know it."""
         return OUTCOMES[self.state]
 
+    @property
+    def is_paused(self) -> bool:
+        """Whether the rollout is unfinished although nothing has gone wrong."""
+        return self.outcome in ("waiting", "stopped")
+
 
 def plan_text(rollout: FleetRollout, risks: str) -> str:
     """Return the stages, for the confirmation."""
@@ -76,39 +77,41 @@ def plan_text(rollout: FleetRollout, risks: str) -> str:
 
 def _safeguards(rollout: FleetRollout) -> Iterator[str]:
     """Yield the window, checks and hooks of each cluster. Clusters with the same ones share their lines."""
-    groups = defaultdict(list)
+    clusters_by_lines = defaultdict(list)
     for name, cluster in rollout.clusters.items():
         checks = ", ".join(f"{each.name} (if installed)" if each.optional else each.name for each in cluster.checks)
         hours = str(window.parse(cluster.window)) if cluster.window else "none, so it starts at any time"
-        groups[hours, checks or "none", ", ".join(cluster.hooks) or "none"].append(name)
-    for texts, clusters in groups.items():
+        hooks = ", ".join(cluster.hooks)
+        lines = (f"window: {hours}", f"checks: {checks or 'none'}", f"hooks: {hooks or 'none'}")
+        clusters_by_lines[lines].append(name)
+    for lines, clusters in clusters_by_lines.items():
         yield from wrapped(f"{', '.join(clusters)}:", 0)
-        yield from bullets(f"{label}: {text}" for label, text in zip(("window", "checks", "hooks"), texts, strict=True))
+        yield from bullets(lines)
 
 
-def rows_of(rollout: FleetRollout, standing: Standing, records: Mapping[str, ClusterRecord]) -> list[RolloutRow]:
+def rows_of(rollout: FleetRollout, status: RolloutStatus, records: Mapping[str, ClusterRecord]) -> list[RolloutRow]:
     """Return a row for each cluster."""
     rows = []
     for stage in rollout.stages:
         for name in stage.clusters:
-            run = standing.runs[name]
+            run = status.runs[name]
             edit_note = _edit_note(rollout, name, run, records.get(name))
-            if name in standing.lacking_change:
-                state, why = "unproven", standing.lacking_change[name]
-            elif name in standing.unhealthy:
-                state, why = "unhealthy", standing.unhealthy[name]
-            elif name in standing.blocked:
-                state, why = "refused", standing.blocked[name]
+            if name in status.lacking_change:
+                state, why = "unproven", status.lacking_change[name]
+            elif name in status.unhealthy:
+                state, why = "unhealthy", status.unhealthy[name]
+            elif name in status.blocked:
+                state, why = "refused", status.blocked[name]
             else:
                 state = run.state.value
-                why = "; ".join(filter(None, (run.why, standing.waiting.get(name), edit_note)))
+                why = "; ".join(filter(None, (run.why, status.waiting.get(name), edit_note)))
             fields = {"name": name, "stage": stage.name, "state": state, "why": printable_line(why), "run": run.id}
             rows.append(build(RolloutRow, records.get(name), **fields))
     return rows
 
 
 def _edit_note(rollout: FleetRollout, name: str, run: ClusterRun, record: ClusterRecord | None) -> str:
-    """Say how a failed run gets a fix in the playbook, which `--retry` alone would not use."""
+    """Explain how to use a playbook that was edited after the run failed: `--retry` resumes the old one."""
     cluster = rollout.clusters[name]
     can_be_retried = run.state is RunState.FAILED and not run.undone
     was_edited = record is not None and record.steps_digest != cluster.steps_digest
@@ -133,15 +136,19 @@ def table(rows: list[RolloutRow], records: Mapping[str, ClusterRecord], *, wide:
     return "\n".join(lines)
 
 
-def verdict(rollout: FleetRollout, standing: Standing, *, stopped: bool) -> RolloutVerdict:
+def verdict(rollout: FleetRollout, status: RolloutStatus, *, stopped: bool) -> RolloutVerdict:
     """Say why the rollout is not finished, and what continues it."""
-    if standing.finished:
+    if status.finished:
         return RolloutVerdict("finished", 0, "The rollout is finished.")
-    return _held(standing) or _unproven(standing) or _failed(standing, stopped=stopped) or _waiting(rollout, standing)
+    if obstacle := _held_or_abandoned(status) or _unproven(status) or _failed(status):
+        return obstacle
+    if stopped:
+        return _stopped(status)
+    return _refused(status) or _unhealthy(status) or _waiting(rollout, status)
 
 
-def _held(standing: Standing) -> RolloutVerdict | None:
-    if (hold := standing.hold) is None:
+def _held_or_abandoned(status: RolloutStatus) -> RolloutVerdict | None:
+    if (hold := status.rollout_hold) is None:
         return None
     if hold.state is HoldState.HELD:
         return RolloutVerdict(
@@ -155,41 +162,54 @@ def _retry_hint(clusters: Iterable[str]) -> str:
     return f"{_AGAIN} with " + " ".join(f"--retry {name}" for name in clusters)
 
 
-def _unproven(standing: Standing) -> RolloutVerdict | None:
-    if not standing.lacking_change:
+def _unproven(status: RolloutStatus) -> RolloutVerdict | None:
+    """Report the clusters whose runs do not vouch for the current playbook, as after an undo or an edit."""
+    if not status.lacking_change:
         return None
-    hints = [f"to run the playbook there again, {_retry_hint(standing.lacking_change)}"]
-    if OUTDATED in standing.lacking_change.values():  # the playbook was edited
+    hints = [f"to run the playbook there again, {_retry_hint(status.lacking_change)}"]
+    if OUTDATED in status.lacking_change.values():  # the playbook was edited
         hints.append(f"or revert the edit; if it is harmless, add {accept_flag(PLAYBOOK_CHANGED)}")
-    message = f"no further cluster starts, because the change is not on {names(list(standing.lacking_change))}"
+    message = f"no further cluster starts, because the change is not on {names(list(status.lacking_change))}"
     return RolloutVerdict("unproven", Refused.exit_code, message, "\n".join(hints))
 
 
-def _failed(standing: Standing, *, stopped: bool) -> RolloutVerdict | None:
-    if failed := [name for name, run in standing.runs.items() if run.state is RunState.FAILED]:
+def _failed(status: RolloutStatus) -> RolloutVerdict | None:
+    if failed := [name for name, run in status.runs.items() if run.state is RunState.FAILED]:
         hint = f"fix the cause, then {_retry_hint(failed)}"
         return RolloutVerdict("failed", CommandFailed.exit_code, f"the run of {names(failed)} failed", hint)
-    if stopped:
-        jobs = [run.id for run in standing.runs.values() if run.state is RunState.RUNNING]
-        message = "stopped on request" + (f"; still running: {names(jobs)}" if jobs else "")
-        hint = f"the next call continues it; to prevent that: {suggest.orchestrator('hold rollout').plain()}"
-        return RolloutVerdict("stopped", Interrupted.exit_code, message, hint)
-    # `blocked` clusters were not allowed to start. By now, `standing.unsuccessful` only has refused and killed runs.
-    refused = list(standing.blocked) or [name for name in standing.unsuccessful if name not in standing.held]
-    if refused:
-        message = f"the run of {names(refused)} was refused{'' if standing.blocked else ' or killed'}"
-        return RolloutVerdict("failed", Refused.exit_code, message, f"fix the cause, then {_AGAIN}")
-    if standing.unhealthy:
-        hint = f"repair it, then {_AGAIN}; an unfinished soak starts over"
-        return RolloutVerdict("unhealthy", Refused.exit_code, f"not healthy: {names(list(standing.unhealthy))}", hint)
     return None
 
 
-def _waiting(rollout: FleetRollout, standing: Standing) -> RolloutVerdict:
-    if stage := standing.to_approve:
+def _stopped(status: RolloutStatus) -> RolloutVerdict:
+    jobs = [run.id for run in status.runs.values() if run.state is RunState.RUNNING]
+    message = "stopped on request" + (f"; still running: {names(jobs)}" if jobs else "")
+    hint = f"the next call continues it; to prevent that: {suggest.orchestrator('hold rollout').plain()}"
+    return RolloutVerdict("stopped", Interrupted.exit_code, message, hint)
+
+
+def _refused(status: RolloutStatus) -> RolloutVerdict | None:
+    """Report the clusters that were not allowed to start, or else the runs that ended without a failed step."""
+    if status.blocked:
+        message = f"the run of {names(list(status.blocked))} was refused"
+    elif ended_early := [name for name in status.unsuccessful if name not in status.held_clusters]:
+        message = f"the run of {names(ended_early)} was refused or killed"
+    else:
+        return None
+    return RolloutVerdict("failed", Refused.exit_code, message, f"fix the cause, then {_AGAIN}")
+
+
+def _unhealthy(status: RolloutStatus) -> RolloutVerdict | None:
+    if status.unhealthy:
+        hint = f"repair it, then {_AGAIN}; an unfinished soak starts over"
+        return RolloutVerdict("unhealthy", Refused.exit_code, f"not healthy: {names(list(status.unhealthy))}", hint)
+    return None
+
+
+def _waiting(rollout: FleetRollout, status: RolloutStatus) -> RolloutVerdict:
+    if stage := status.to_approve:
         hint = f"to approve it, {_AGAIN} with --approve {shlex.quote(stage)}"
         return RolloutVerdict("approval", Paused.exit_code, f"stage {stage} needs approval", hint)
-    if held := sorted(standing.held):
+    if held := sorted(status.held_clusters):
         commands = (suggest.orchestrator("continue", *rollout.clusters[name].entry.flags).plain() for name in held)
         hint = "\n".join(f"to lift the hold: {command}" for command in commands)
         return RolloutVerdict("waiting", Paused.exit_code, f"maintenance of {names(held)} is on hold", hint)

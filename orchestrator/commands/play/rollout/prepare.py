@@ -1,7 +1,4 @@
-"""Check the playbook for each cluster of a fleet, and give each cluster a dry run.
-
-A cluster's "identity" is the UID of its kube-system namespace.
-"""
+"""Check the playbook for each cluster of a fleet, and give each cluster a dry run."""
 
 from __future__ import annotations
 
@@ -24,7 +21,7 @@ from orchestrator.engine.stopping import Stop
 from orchestrator.errors import BadUsage, Interrupted, Refused
 from orchestrator.maintenance.fleet.model import Fleet
 from orchestrator.maintenance.in_cluster.jobs import POD_NOTE
-from orchestrator.maintenance.playbooks.file import parse
+from orchestrator.maintenance.playbooks.file import Playbook, parse
 from orchestrator.operations import WORK_NEEDED
 from orchestrator.text import names
 from orchestrator.yaml_file import near, read_text
@@ -33,20 +30,13 @@ CommandLines = list[tuple[str, ...]]
 
 
 def read_clusters(
-    path: Path, fleet: Fleet, given: Mapping[str, str], on: str
+    path: Path, fleet: Fleet, cli_variables: Mapping[str, str], management_context: str
 ) -> tuple[dict[str, RolloutCluster], CommandLines]:
-    """Read the playbook with each cluster's variables. Return the clusters, and the command lines of all steps.
-
-    `given` has the values of `--var`, and `on` is the context of the management cluster, or "".
-    """
+    """Read the playbook with each cluster's variables. Return the clusters, and the command lines of all steps."""
     text = read_text(path, kind="playbook", remedy="check its path")
-    with_defaults, _mistakes = parse(text, given={}, path=path)
+    with_defaults, _mistakes = parse(text, given={}, path=path)  # `read_playbook` reports the mistakes below
     declared = with_defaults.variables
-    # One fleet file serves several playbooks, so this is not an error.
-    fleet_variables = {name for cluster in fleet.clusters.values() for name in cluster.variables}
-    for name in sorted(fleet_variables - declared.keys()):
-        if similar := near(name, declared):
-            warn(f"warning: the playbook has no variable `{name}`{similar}")
+    _warn_about_misspelled_variables(fleet, declared)
     # Most clusters share a settings file.
     roll_settings = cache(roll_settings_of)
     settings_values = cache(_settings_values)
@@ -54,7 +44,7 @@ def read_clusters(
     commands = set[tuple[str, ...]]()
     for name, entry in fleet.clusters.items():
         variables = {key: value for key, value in entry.variables.items() if key in declared}
-        variables.update(given)
+        variables.update(cli_variables)
         try:
             playbook, step_args = playbooks.read_playbook(path, variables)
         except BadUsage as err:
@@ -62,26 +52,47 @@ def read_clusters(
             raise
         commands.update(step_args.values())
         checks = roll_settings(entry.config).overridden_by(playbook.settings).enabled_checks
-        planned = json.dumps([text, variables, entry.context, on], sort_keys=True)
-        digest = hashlib.sha256(planned.encode()).hexdigest()
-        steps = [(step_args.get(number), task.shell, task.when) for number, task in enumerate(playbook.tasks, start=1)]
         clusters[name] = RolloutCluster(
             entry=entry,
             variables=variables,
             window=entry.window or playbook.window,
             checks=checks,
-            dry_run_digest=digest,
-            steps_digest=digest_of(steps, dict(playbook.variables)),
+            dry_run_digest=_dry_run_digest(text, variables, entry.context, management_context),
+            steps_digest=_steps_digest(playbook, step_args),
             environment=playbook.variables,
             upgrade_to_by_step=_upgrades(step_args),
             hooks=_hooks(settings_values(entry.config), step_args.values()),
         )
+    _refuse_pause_after(path, commands)
+    return clusters, sorted(commands)
+
+
+def _warn_about_misspelled_variables(fleet: Fleet, declared: Mapping[str, str]) -> None:
+    """Warn only about near misses. An undeclared variable is not an error: one fleet file serves several playbooks."""
+    fleet_variables = {name for cluster in fleet.clusters.values() for name in cluster.variables}
+    for name in sorted(fleet_variables - declared.keys()):
+        if similar := near(name, declared):
+            warn(f"warning: the playbook has no variable `{name}`{similar}")
+
+
+def _dry_run_digest(playbook_text: str, variables: Mapping[str, str], context: str, management_context: str) -> str:
+    """Return a digest of the inputs of a dry run. Any edit of the playbook changes it."""
+    inputs = json.dumps([playbook_text, variables, context, management_context], sort_keys=True)
+    return hashlib.sha256(inputs.encode()).hexdigest()
+
+
+def _steps_digest(playbook: Playbook, step_args: Mapping[int, Sequence[str]]) -> str:
+    """Return a digest of what the steps do. Edits of comments, checks and windows do not change it."""
+    steps = [(step_args.get(number), task.shell, task.when) for number, task in enumerate(playbook.tasks, start=1)]
+    return digest_of(steps, dict(playbook.variables))
+
+
+def _refuse_pause_after(path: Path, commands: Collection[Sequence[str]]) -> None:
     if any(arg.startswith("--pause-after") for args in commands for arg in args):
         raise BadUsage(
             f"{path}: a rollout cannot use `pause-after`, because its next call would resume the run",
             remedy="remove it, and give a stage `approval: true` instead",
         )
-    return clusters, sorted(commands)
 
 
 def _upgrades(step_args: Mapping[int, Sequence[str]]) -> dict[int, str]:
@@ -120,7 +131,7 @@ def plan_clusters(
     *,
     verbose: bool,
 ) -> dict[str, str]:
-    """Give each cluster a dry run, and return its identity. Raise Refused if any cluster has a problem.
+    """Give each cluster a dry run, and return its kube-system UID. Raise Refused if any cluster has a problem.
 
     The output of a dry run is shown in one piece: with `verbose`, or if it fails.
     """

@@ -34,36 +34,36 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
     start_attempted: bool = msgspec.field(default=False, name="started")  # a start was attempted, so its run may exist
     #: Its run is known to exist, which ends the soak of the earlier stages.
     run_exists: bool = msgspec.field(default=False, name="begun")
-    #: What was unhealthy before it started, and has not recovered since.
+    #: What was unhealthy before the run and has not recovered since; see `HealthSample.keys_before_run`.
     preexisting_problems: list[str] = msgspec.field(default_factory=list, name="known")
-    baseline: ClusterHealth | None = None  # from before it started; None if an earlier release started it
-    refused: str = ""  # not empty if its last start was refused
+    baseline: ClusterHealth | None = None  # from before the run; older releases of orchestrator recorded none
+    has_baseline: bool = False  # one was recorded, even if it was too large to store in the cluster
+    why_refused: str = msgspec.field(default="", name="refused")  # "" unless the last start was refused
     finished: bool = False
     run: str = ""  # the ID of its run, or `job/NAME`
     healthy_since: float | None = None
     soaked: bool = False  # its soak is over, and its samples no longer count
 
-    attempt: int = 0  # how often it was started over
+    attempt: int = 0  # how often the cluster was started over
     #: Where the journal of its run is; see `journal_location`.
     journal_location: str = msgspec.field(default="", name="home")
     started_by: str = ""
     started_at: float = 0.0
     accepted: list[str] = []  # values of `--accept`
-    #: An earlier release started it, which needed no `--accept` for `preexisting_problems`.
+    #: The run was started by an older release of orchestrator, which needed no `--accept` for `preexisting_problems`.
     ignores_preexisting: bool = msgspec.field(default=False, name="ignores_known")
 
-    # What it received, and later stages may therefore receive too.
-    steps_digest: str = msgspec.field(default="", name="change")  # `RolloutCluster.steps_digest` when it started
-    #: Each cluster of the earlier stages -> its `playbook_and_version` at that time.
+    # What the cluster received. Later stages may only receive the same.
+    steps_digest: str = msgspec.field(default="", name="change")  # `RolloutCluster.steps_digest` at the start
+    #: Each cluster of the earlier stages -> its `playbook_and_version` when this run started.
     earlier_stages_at_start: dict[str, str] = msgspec.field(default_factory=dict, name="proven_by")
     first_variables: dict[str, str] = {}  # name -> a digest of its value when the rollout began
     #: The version that its run was to install, if that was known.
     target_version: str = msgspec.field(default="", name="target")
     version: str = ""  # of its API server after the run
-    kubelet: str = ""  # the oldest one after the run
-    version_at: float | None = None
-    has_baseline: bool = False  # one was recorded, even if it was too large to store in the cluster
-    why_reverted: str = msgspec.field(default="", name="lost")  # why it no longer has the change
+    kubelet: str = ""  # the lowest kubelet version after the run
+    version_sampled_at: float | None = msgspec.field(default=None, name="version_at")  # of `version` and `kubelet`
+    why_reverted: str = msgspec.field(default="", name="lost")  # why the cluster no longer has the change
 
     # The soak since `healthy_since`.
     samples: int = 0
@@ -90,7 +90,7 @@ class RolloutRecord(msgspec.Struct, kw_only=True):
     """The contents of the file."""
 
     run: str = ""  # the ID of the rollout's own run
-    on: str = ""  # the context of the management cluster; "" if the runs are local
+    management_context: str = msgspec.field(default="", name="on")  # "" if the runs are local
     clusters: dict[str, ClusterRecord] = {}
     #: What each cluster had stored when it was last asked.
     last_synced: dict[str, ClusterRecord] = msgspec.field(default_factory=dict, name="shared")
@@ -113,7 +113,7 @@ class RecordFile:
 
     def save(self) -> None:
         """Write the record to disk. Thread-safe."""
-        with self._mutex, writable():
+        with self._mutex, _refuse_on_write_error():
             replace_file(self._path, msgspec.json.encode(self.record))
 
 
@@ -123,7 +123,7 @@ def rollout_directory(key: str) -> Path:
 
 
 @contextmanager
-def writable() -> Iterator[None]:
+def _refuse_on_write_error() -> Iterator[None]:
     """Turn an OSError in the block into Refused."""
     try:
         yield
@@ -135,10 +135,11 @@ def writable() -> Iterator[None]:
 
 @contextmanager
 def locked_record(key: str) -> Iterator[RecordFile]:
-    """Open the record for this process alone. After a kill, this waits until the earlier runs have exited too."""
-    with writable():
+    """Open the record for this process alone. Raise Locked if another process keeps it open."""
+    with _refuse_on_write_error():
         rollout_directory(key).mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
+            # If the previous owner was killed, this call gives its child processes time to exit.
             descriptor = journal.lock(rollout_directory(key))
         except Locked as err:
             raise Locked("another process is working on this rollout", remedy=err.remedy) from err
@@ -153,7 +154,7 @@ def journal_location(rollout: FleetRollout) -> str:
     if rollout.management_context:
         return "jobs"
     path = rollout_directory(rollout.key) / "home"
-    with writable():
+    with _refuse_on_write_error():
         if not path.exists():
             replace_file(path, secrets.token_hex(8).encode())
         return path.read_text(encoding="ascii")

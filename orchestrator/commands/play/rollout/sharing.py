@@ -2,7 +2,7 @@
 
 Each side writes only the fields that it has changed, so an approval on one machine survives a sample on another.
 
-A cluster's `Records` contain operators' holds, and one "mark" for each rollout: a summary plus the compressed
+A cluster stores named entries: operators' holds, and one `RolloutMark` for each rollout, which carries the compressed
 `ClusterRecord`. A mark only counts if it has the cluster's `identity`, the UID of kube-system.
 """
 
@@ -31,7 +31,7 @@ from orchestrator.maintenance.holds.local import local_hold
 from orchestrator.maintenance.holds.model import Hold, blocking_decision, hold_of, latest, with_hold
 from orchestrator.maintenance.verification.facts import ClusterHealth
 
-#: Connects to a cluster, and yields its identity and its records.
+#: Connects to a cluster, and yields its identity and the store of its entries.
 OpenCluster = Callable[[FleetCluster], AbstractContextManager[tuple[str, RecordStore]]]
 #: A compressed record that is larger than this is shared without its baseline.
 _MAX_RECORD_BYTES = 90_000
@@ -52,23 +52,20 @@ def find_key(rollout: FleetRollout, open_cluster: OpenCluster) -> str:
     def read(name: str) -> list[RolloutMark]:
         cluster = rollout.clusters[name]
         with open_cluster(cluster.entry) as (identity, store):
-            # Unlike the key, `portable_key` is the same in every checkout.
-            marks = [
-                mark
-                for mark in marks_in(store.read())
-                if (mark.request, mark.identity) == (rollout.portable_key, identity)
-            ]
-        # Other steps under the same file name are a new rollout, once the earlier one is finished.
-        return [
-            mark
-            for mark in marks
-            if mark.rollout_state != "finished" or record_in(mark).steps_digest == cluster.steps_digest
-        ]
+            marks = [mark for mark in marks_in(store.read()) if mark.identity == identity]
+        return [mark for mark in marks if _is_same_rollout(mark, rollout.portable_key, cluster.steps_digest)]
 
     for outcome in attempt_all(rollout.clusters, read):
         if outcome.value:
             return outcome.value[0].key
     return rollout.key
+
+
+def _is_same_rollout(mark: RolloutMark, portable_key: str, steps_digest: str) -> bool:
+    """Match an unfinished rollout even after an edit of the playbook, but a finished one only with the same steps."""
+    if mark.request != portable_key:
+        return False
+    return mark.rollout_state != "finished" or record_in(mark).steps_digest == steps_digest
 
 
 def _playbook_of(key: str) -> str:
@@ -83,28 +80,43 @@ def _changes(before: ClusterRecord, after: ClusterRecord) -> dict[str, object]:
 def merge(base: ClusterRecord | None, ours: ClusterRecord, theirs: ClusterRecord | None) -> ClusterRecord:
     """Do a three-way merge of this machine's record (`ours`) and the cluster's (`theirs`).
 
-    `base` is what the cluster had stored at the last exchange.
+    `base` is what the cluster had stored at the last exchange. A later attempt wins as a whole, and so does the
+    machine that claimed the run first. If the cluster has lost progress, ours wins. Otherwise, merge field by field.
     """
     base = base or ClusterRecord(identity=ours.identity)
-    marked_as_lost = replace(ours, why_reverted="its record has gone back in time, as after a restore of etcd")
     if theirs is None:
         # A record may only disappear after the rollout has finished, to make room for others.
         must_exist = base.finished and ours.finished and base.rollout_state != "finished"
-        return marked_as_lost if must_exist else ours
+        return _as_reverted(ours) if must_exist else ours
     if ours.attempt != theirs.attempt:  # one side has started the cluster over
         return max(ours, theirs, key=lambda record: record.attempt)
-    went_back = (base.run_exists and not theirs.run_exists) or (base.finished and not theirs.finished)
-    if base.attempt == theirs.attempt and went_back:
-        return marked_as_lost if base.finished else ours
-    changed = _changes(base, ours)
+    if _has_lost_progress(base, theirs):
+        return _as_reverted(ours) if base.finished else ours
+    if _was_claimed_elsewhere_first(base, ours, theirs):
+        return theirs
+    return _merge_fields(base, ours, theirs)
+
+
+def _as_reverted(record: ClusterRecord) -> ClusterRecord:
+    return replace(record, why_reverted="its record has gone back in time, as after a restore of etcd")
+
+
+def _has_lost_progress(base: ClusterRecord, theirs: ClusterRecord) -> bool:
+    if base.attempt != theirs.attempt:
+        return False
+    return (base.run_exists and not theirs.run_exists) or (base.finished and not theirs.finished)
+
+
+def _was_claimed_elsewhere_first(base: ClusterRecord, ours: ClusterRecord, theirs: ClusterRecord) -> bool:
     started_elsewhere = theirs.start_attempted and theirs.journal_location != ours.journal_location
-    claimed_here = bool(changed.keys() & {"start_attempted", "journal_location", "attempt"})
-    if started_elsewhere and claimed_here:
-        return theirs  # another machine was faster
-    merged = replace(theirs, **changed)
-    if (
-        merged.baseline is None and merged.journal_location == ours.journal_location
-    ):  # it may have been too large to share
+    claimed_here = bool(_changes(base, ours).keys() & {"start_attempted", "journal_location", "attempt"})
+    return started_elsewhere and claimed_here
+
+
+def _merge_fields(base: ClusterRecord, ours: ClusterRecord, theirs: ClusterRecord) -> ClusterRecord:
+    merged = replace(theirs, **_changes(base, ours))
+    if merged.baseline is None and merged.journal_location == ours.journal_location:
+        # A baseline that is too large to share exists only on this machine.
         return replace(merged, baseline=ours.baseline)
     return merged
 
@@ -112,7 +124,7 @@ def merge(base: ClusterRecord | None, ours: ClusterRecord, theirs: ClusterRecord
 class _MergeResult(NamedTuple):
     theirs: ClusterRecord | None  # what the cluster had stored
     merged: ClusterRecord | None  # None if neither side has a record
-    to_store: Records  # all of the cluster's records, with `merged` and the latest hold
+    to_store: Records  # all of the cluster's entries, with `merged` and the latest hold
 
 
 class SharedRecords:
@@ -126,33 +138,36 @@ class SharedRecords:
         self._open_cluster = open_cluster
         self._wall = wall
         self._mutex = threading.Lock()
-        self.seen: dict[str, Records] = {}  # cluster -> all of its records, as last read
+        self.seen: dict[str, Records] = {}  # cluster -> all of its entries, as last read
         self.errors: dict[str, str] = {}  # cluster -> why the last exchange failed
         self.forbidden: set[str] = set()  # the clusters whose records RBAC has never let us use; not errors
 
     def hold(self) -> Hold | None:
         """Return the latest `hold`, `continue` or `abandon` of the rollout."""
         key = self._rollout.key
-        return latest([local_hold(key), *(hold_of(records, key) for records in list(self.seen.values()))])
+        return latest([local_hold(key), *(hold_of(entries, key) for entries in list(self.seen.values()))])
 
     def unrepaired_baseline(self, name: str) -> ClusterHealth | None:
-        """Return the cluster's health before the previous rollout, if that one left it unhealthy."""
-        previous = next((mark for mark in self._other_marks(name) if mark.state != "pending"), None)
-        return record_in(previous).baseline if previous and previous.rollout_state != "finished" else None
+        """Return the cluster's health before the previous rollout, if that never finished and may have left damage."""
+        newest_first = self._other_marks(name)
+        previous = next((mark for mark in newest_first if mark.state != "pending"), None)
+        if previous is None or previous.rollout_state == "finished":
+            return None
+        return record_in(previous).baseline
 
     def why_reverted(self, name: str) -> str:
         """Return why a finished cluster no longer has the change, according to its records; "" if it has."""
-        record = self._file.record.clusters[name]
+        cluster_record = self._file.record.clusters[name]
         playbook = _playbook_of(self._rollout.key)
-        if hold := blocking_decision(self.seen.get(name, {}), record.run):
-            return f"its run was {hold}"
+        if abandonment := blocking_decision(self.seen.get(name, {}), cluster_record.run):
+            return f"its run was {abandonment}"
         for mark in self._other_marks(name):
             if _playbook_of(mark.key) == playbook:
                 other = record_in(mark)
                 if (
                     other.start_attempted
-                    and other.started_at > record.started_at
-                    and other.steps_digest != record.steps_digest
+                    and other.started_at > cluster_record.started_at
+                    and other.steps_digest != cluster_record.steps_digest
                 ):
                     return f"rollout {mark.key} has changed it since"
         return ""
@@ -176,10 +191,14 @@ class SharedRecords:
 
     def publish(self) -> None:
         """Write the records that have changed, and pass on a hold that only some clusters know about."""
-        record = self._file.record
+        rollout_record = self._file.record
         hold = self.hold()
-        changed = [name for name in self._rollout.clusters if record.clusters.get(name) != record.last_synced.get(name)]
-        unaware = [name for name, records in list(self.seen.items()) if hold_of(records, self._rollout.key) != hold]
+        changed = [
+            name
+            for name in self._rollout.clusters
+            if rollout_record.clusters.get(name) != rollout_record.last_synced.get(name)
+        ]
+        unaware = [name for name, entries in list(self.seen.items()) if hold_of(entries, self._rollout.key) != hold]
         self.exchange({*changed, *unaware} - self.forbidden - self.errors.keys())
 
     def _exchange_all(self, names: Iterable[str], *, writes: bool) -> None:
@@ -194,8 +213,8 @@ class SharedRecords:
 
     def _exchange(self, name: str, *, writes: bool) -> None:
         """Merge this machine's record of a cluster (`ours`) with the one that the cluster stores (`theirs`)."""
-        record = self._file.record
-        ours = copy.copy(record.clusters.get(name))
+        # A snapshot: `merge` may return `ours` itself, and `last_synced` must not follow later changes of the record.
+        ours = copy.copy(self._file.record.clusters.get(name))
         with self._open_cluster(self._rollout.clusters[name].entry) as (identity, store):
             if ours and ours.identity != identity:
                 why = "its context leads to another cluster than at the start"
@@ -206,46 +225,46 @@ class SharedRecords:
             if writes:
                 result = self._merge_and_store(name, identity, ours, store)
             else:
-                self.seen[name] = store.read()
-                result = self._merge_with_seen(name, identity, ours)
-        merged = result.merged
-        if merged is None:
+                result = self._merge_entries(name, identity, ours, store.read())
+        if result.merged is None:
             return
-        # Update it in place, because callers hold references to it.
-        live = record.clusters.setdefault(name, copy.copy(merged))
+        self._update_local_record(name, ours, result.merged)
+        now_in_cluster = result.merged if writes else result.theirs
+        if now_in_cluster:
+            self._file.record.last_synced[name] = now_in_cluster
+
+    def _update_local_record(self, name: str, ours: ClusterRecord | None, merged: ClusterRecord) -> None:
+        """Apply what the merge has changed in place, because callers hold references to the record."""
+        cluster_record = self._file.record.clusters.setdefault(name, copy.copy(merged))
         if ours:
             for field, value in _changes(ours, merged).items():
-                setattr(live, field, value)
-        now_in_cluster = merged if writes else result.theirs
-        if now_in_cluster:
-            record.last_synced[name] = now_in_cluster
+                setattr(cluster_record, field, value)
 
     def _merge_and_store(
         self, name: str, identity: str, ours: ClusterRecord | None, store: RecordStore
     ) -> _MergeResult:
-        attempts: list[_MergeResult] = []  # the store tries again after a conflict
+        results: list[_MergeResult] = []  # after a conflict, the store calls `merge_into` again
 
-        def attempt(current: Records) -> Records:
-            self.seen[name] = current
-            result = self._merge_with_seen(name, identity, ours)
-            attempts.append(result)
+        def merge_into(entries: Records) -> Records:
+            result = self._merge_entries(name, identity, ours, entries)
+            results.append(result)
             return result.to_store
 
-        self.seen[name] = store.update(attempt)
-        return attempts[-1]
+        self.seen[name] = store.update(merge_into)
+        return results[-1]
 
-    def _merge_with_seen(self, name: str, identity: str, ours: ClusterRecord | None) -> _MergeResult:
-        """Return the merge of `ours` with what was last read from the cluster."""
-        records = self.seen[name]
-        marks = (mark for mark in marks_in(records) if mark.key == self._rollout.key and mark.identity == identity)
+    def _merge_entries(self, name: str, identity: str, ours: ClusterRecord | None, entries: Records) -> _MergeResult:
+        """Remember the `entries` that were just read from the cluster, and merge `ours` with them."""
+        self.seen[name] = entries  # first, so that `self.hold()` includes this cluster's hold
+        marks = (mark for mark in marks_in(entries) if mark.key == self._rollout.key and mark.identity == identity)
         theirs = next(map(record_in, marks), None)
         base = self._file.record.last_synced.get(name)
         merged = merge(base, ours, theirs) if ours else theirs
         if hold := self.hold():
-            records = with_hold(hold, records)
+            entries = with_hold(hold, entries)
         if merged and merged != theirs:
-            records = with_mark(self._mark(merged), records)
-        return _MergeResult(theirs, merged, to_store=records)
+            entries = with_mark(self._mark(merged), entries)
+        return _MergeResult(theirs, merged, to_store=entries)
 
     def _mark(self, record: ClusterRecord) -> RolloutMark:
         packed = zlib.compress(msgspec.json.encode(record))

@@ -4,7 +4,7 @@ A stage is due once all earlier ones are complete: their clusters have finished 
 and have stayed healthy for the stage's soak time.
 
 Each cluster's record outlives this process, and is synced with a copy in that cluster. What only this round has found,
-such as why a cluster has to wait, is noted in a `Standing`.
+such as why a cluster has to wait, is noted in a `RolloutStatus`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from orchestrator.commands.play.rollout.own_journal import write_progress
 from orchestrator.commands.play.rollout.record import ClusterRecord, RecordFile
 from orchestrator.commands.play.rollout.sharing import SharedRecords
 from orchestrator.commands.play.rollout.soak import SoakWatch, has_soaked
-from orchestrator.commands.play.rollout.standing import FAILURES, Standing
+from orchestrator.commands.play.rollout.status import FAILURES, RolloutStatus
 from orchestrator.engine import window
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.journal import Journal
@@ -53,19 +53,19 @@ class StageRunner:
     clock: Clock
     stop: Stop
     log: Callable[[str, str], None]  # shows a line about a cluster
-    home: str  # identifies where this process keeps its journals; see `ClusterRecord.journal_location`
+    journal_location: str  # identifies where this process keeps its journals
     owner: str
     retried: Collection[str] = ()  # the clusters of `--retry`
-    _standing: Standing = field(default_factory=lambda: Standing(runs={}))
+    _status: RolloutStatus = field(default_factory=lambda: RolloutStatus(runs={}))
     _mutex: threading.Lock = field(default_factory=threading.Lock)
 
-    def advance(self) -> Standing:
+    def advance(self) -> RolloutStatus:
         """Run what is due in each stage."""
-        standing = self._standing
+        status = self._status
         self._refresh()
-        if standing.hold and standing.hold.state is HoldState.ABANDONED:
-            return standing
-        if not standing.hold:
+        if status.rollout_hold and status.rollout_hold.state is HoldState.ABANDONED:
+            return status
+        if not status.rollout_hold:
             for name in self.retried:
                 self._start_over_if_needed(name)
         # Visit every stage: after an edit of the fleet file, a run that has begun may follow a stage that waits.
@@ -74,16 +74,16 @@ class StageRunner:
         if not self.stop.soft:
             for stage in self.rollout.stages:
                 self._soak.sample_stage(stage)
-            standing.finished = all(self._soak.is_complete(stage) for stage in self.rollout.stages)
-        if standing.finished:
+            status.finished = all(self._soak.is_complete(stage) for stage in self.rollout.stages)
+        if status.finished:
             for name in self.rollout.clusters:
                 self._record(name).soaked = True
         self._save()
-        return standing
+        return status
 
     @cached_property
     def _soak(self) -> SoakWatch:
-        return SoakWatch(self.rollout, self.file.record, self._standing, self.sample_health, self.clock)
+        return SoakWatch(self.rollout, self.file.record, self._status, self.sample_health, self.clock)
 
     def _record(self, name: str) -> ClusterRecord:
         return self.file.record.clusters[name]
@@ -103,7 +103,7 @@ class StageRunner:
 
     def _refresh(self) -> None:
         """Find out what the runs and other operators have done."""
-        standing = self._standing
+        status = self._status
         clusters = self.rollout.clusters
         if not all(self._record(name).soaked for name in clusters):
             self.shared.exchange(clusters)
@@ -112,52 +112,68 @@ class StageRunner:
         reported_runs = self.executor.states()
         for name, cluster in clusters.items():
             # An unfinished run that this round has tried keeps the result that it returned.
-            if name not in standing.executed_this_round or self._record(name).finished:
-                run_name = proof.for_run(cluster, self._record(name)).run_name
-                standing.runs[name] = self._reconcile_run(name, reported_runs.get(run_name))
+            if name not in status.executed_this_round or self._record(name).finished:
+                run_name = proof.with_attempt_and_version(cluster, self._record(name)).run_name
+                status.runs[name] = self._reconcile_run(name, reported_runs.get(run_name))
         self._save()
 
     def _refresh_hold(self) -> None:
         hold = self.shared.hold()
-        self._standing.hold = hold if hold and hold.blocks_work else None  # a lifted hold stops nothing
+        self._status.rollout_hold = hold if hold and hold.blocks_work else None  # a lifted hold stops nothing
 
     def _reconcile_run(self, name: str, reported: ClusterRun | None) -> ClusterRun:
         """Update the cluster's record with what the executor has `reported`, and return the state of its run."""
         record = self._record(name)
-        self._standing.owned_elsewhere.discard(name)
-        started_elsewhere = record.start_attempted and record.journal_location != self.home
+        self._status.owned_elsewhere.discard(name)
+        started_elsewhere = record.start_attempted and record.journal_location != self.journal_location
         if started_elsewhere and not record.finished:
-            self._standing.owned_elsewhere.add(name)
-            self._standing.waiting[name] = f"{record.started_by} has its journal; if that is gone: --retry {name}"
-            return ClusterRun(RunState.FAILED if record.state in FAILURES else RunState.RUNNING, record.run, record.why)
+            return self._reconcile_run_owned_elsewhere(name)
         if reported and reported.state is RunState.FINISHED and not record.finished:
             self._record_result(name, reported)
         if record.finished:
-            undone = "its run was undone" if reported and reported.undone else ""
-            record.why_reverted = record.why_reverted or self.shared.why_reverted(name) or undone
-            return ClusterRun(RunState.FINISHED, record.run)
-        if abandoned := self._find_abandonment(name, reported):
-            return ClusterRun(RunState.FAILED, id=abandoned.subject, why=f"its run was {abandoned}", undone=True)
+            return self._reconcile_finished_run(name, reported)
+        return self._reconcile_unfinished_run(name, reported)
+
+    def _reconcile_run_owned_elsewhere(self, name: str) -> ClusterRun:
+        """Wait for a run whose journal is on another machine. Only the shared record says how it is going."""
+        record = self._record(name)
+        self._status.owned_elsewhere.add(name)
+        self._status.waiting[name] = f"{record.started_by} has its journal; if that is gone: --retry {name}"
+        state = RunState.FAILED if record.state in FAILURES else RunState.RUNNING
+        return ClusterRun(state, record.run, record.why)
+
+    def _reconcile_finished_run(self, name: str, reported: ClusterRun | None) -> ClusterRun:
+        """Record whether the run's change has been reverted since. The run counts as finished either way."""
+        record = self._record(name)
+        why_undone = "its run was undone" if reported and reported.undone else ""
+        record.why_reverted = record.why_reverted or self.shared.why_reverted(name) or why_undone
+        return ClusterRun(RunState.FINISHED, record.run)
+
+    def _reconcile_unfinished_run(self, name: str, reported: ClusterRun | None) -> ClusterRun:
+        record = self._record(name)
+        if abandonment := self._find_abandonment(name, reported):
+            return ClusterRun(RunState.FAILED, id=abandonment.subject, why=f"its run was {abandonment}", undone=True)
         if reported is None and record.state == RunState.FAILED:
             return ClusterRun(RunState.FAILED, record.run, "its Job or its journal no longer exists")
-        if record.refused and (reported is None or reported.state is RunState.REFUSED):
-            run = ClusterRun(RunState.REFUSED, record.run, record.refused)
+        if record.why_refused and (reported is None or reported.state is RunState.REFUSED):
+            run = ClusterRun(RunState.REFUSED, record.run, record.why_refused)
         else:
             run = reported or ClusterRun(RunState.PENDING)
-        self._record_start(name, run)
+        self._record_start_outcome(name, run)
         return run
 
     def _find_abandonment(self, name: str, reported: ClusterRun | None) -> Hold | None:
         """Return the entry in the cluster that says that an operator has given up its run."""
         record = self._record(name)
         in_cluster = self.shared.seen.get(name, {})
-        by_run_id = blocking_decision(in_cluster, reported.id if reported else record.run)
-        is_refused_job = self.rollout.management_context and reported and reported.state is RunState.REFUSED
-        # A Job does not report the ID of its run, so search by the time of its start.
-        return abandoned_playbook(in_cluster, record.started_at) if is_refused_job else by_run_id
+        runs_as_job = bool(self.rollout.management_context)
+        if runs_as_job and reported and reported.state is RunState.REFUSED:
+            # A Job refuses to resume an abandoned run, but does not report the run's ID. So search by start time.
+            return abandoned_playbook(in_cluster, record.started_at)
+        return blocking_decision(in_cluster, reported.id if reported else record.run)
 
-    def _record_start(self, name: str, run: ClusterRun) -> None:
-        """End the soak of the earlier stages once a cluster really has a run. A refused start does not count."""
+    def _record_start_outcome(self, name: str, run: ClusterRun) -> None:
+        """Record whether the attempt to start the cluster was refused, or has created a run."""
         record = self._record(name)
         if record.run_exists:
             return
@@ -166,45 +182,51 @@ class StageRunner:
         elif run.id:
             record.run_exists = True
             record.start_attempted = True
-            for stage in self._stages_before(name):
-                for earlier in map(self._record, stage.clusters):
-                    earlier.soaked = has_soaked(earlier, stage)
+            self._end_earlier_soaks(name)
+
+    def _end_earlier_soaks(self, name: str) -> None:
+        """Make the completed soaks of the earlier stages final, so that a later sample cannot restart them."""
+        for stage in self._stages_before(name):
+            for other in stage.clusters:
+                record = self._record(other)
+                record.soaked = has_soaked(record, stage)
 
     def _record_result(self, name: str, run: ClusterRun) -> None:
         record = self._record(name)
-        self._record_start(name, run)
+        self._record_start_outcome(name, run)
         record.run = run.id or record.run
         record.finished = run.state is RunState.FINISHED
-        record.refused = "its last start was refused" if run.state is RunState.REFUSED else ""
+        record.why_refused = "its last start was refused" if run.state is RunState.REFUSED else ""
         record.state = run.state.value
         record.why = ""
 
     def _start_over_if_needed(self, name: str) -> None:
-        """Make a cluster pending again, if it lacks the change and has no run that could be resumed."""
-        standing = self._standing
+        """Make a retried cluster pending again if it lacks the change, or its run is owned elsewhere or was undone."""
+        status = self._status
+        # Bring `lacking_change` up to date: a finished run by its own sample, an unfinished one by the earlier stages.
         self._soak.take_samples([name])
         if self._record(name).run_exists and not self._record(name).finished:
-            self._resample_earlier_stages(name)
-        if name in standing.lacking_change or name in standing.owned_elsewhere or standing.runs[name].undone:
+            self._check_earlier_stages_for_resume(name)
+        if name in status.lacking_change or name in status.owned_elsewhere or status.runs[name].undone:
             self.file.record.clusters[name] = next_attempt(self._record(name), self.rollout.clusters[name])
-            for reasons in (standing.lacking_change, standing.unhealthy, standing.waiting):
+            for reasons in (status.lacking_change, status.unhealthy, status.waiting):
                 reasons.pop(name, None)
-            standing.owned_elsewhere.discard(name)
-            standing.runs[name] = ClusterRun(RunState.PENDING)
+            status.owned_elsewhere.discard(name)
+            status.runs[name] = ClusterRun(RunState.PENDING)
 
     # ---- which runs may start -----------------------------------------------------------------------------------
 
     def _run_stage(self, stage: FleetStage) -> None:
-        standing = self._standing
+        status = self._status
 
-        # Again after each round: meanwhile, a window may have opened, or a failure may have been resolved.
+        # Repeat until a pass runs nothing: during a run, a window may open, or a failure may be resolved.
         while True:
-            tried_before = len(standing.executed_this_round)
-            untried = [name for name in stage.clusters if name not in standing.executed_this_round]
+            tried_before = len(status.executed_this_round)
+            untried = [name for name in stage.clusters if name not in status.executed_this_round]
             # Existing runs go before pending ones.
-            untried.sort(key=lambda name: standing.runs[name].state is RunState.PENDING)
+            untried.sort(key=lambda name: status.runs[name].state is RunState.PENDING)
             run_all(untried, lambda name: self._run_if_allowed(stage, name), at_once=stage.parallel)
-            if len(standing.executed_this_round) == tried_before:
+            if len(status.executed_this_round) == tried_before:
                 return
 
     def _run_if_allowed(self, stage: FleetStage, name: str) -> None:
@@ -214,45 +236,45 @@ class StageRunner:
                 return
             attempt = self._record(name).attempt
         run = self._run(name)
-        self._standing.runs[name] = run
+        self._status.runs[name] = run
         with self._mutex:
             if run.state is RunState.RUNNING:  # it continues in a Job, or in another process
-                self._standing.owned_elsewhere.add(name)
+                self._status.owned_elsewhere.add(name)
             if self._record(name).attempt == attempt:  # nobody has started the cluster over meanwhile
                 self._record_result(name, run)
             self._refresh()
 
     def _admit_resume(self, name: str) -> bool:
         """Let an interrupted run continue, or note why not. It skips the queue, as a node may be out of service."""
-        run = self._standing.runs[name]
+        run = self._status.runs[name]
         self._note_cluster_hold(name)
-        if self._is_stopped_by_operator(name) or name in self._standing.owned_elsewhere or run.undone:
+        if self._is_stopped_by_operator(name) or name in self._status.owned_elsewhere or run.undone:
             return False
         if run.state is RunState.STOPPED or (run.state is RunState.FAILED and name in self.retried):
-            return self._resample_earlier_stages(name)
+            return self._check_earlier_stages_for_resume(name)
         return run.state is RunState.RUNNING
 
-    def _resample_earlier_stages(self, name: str) -> bool:
+    def _check_earlier_stages_for_resume(self, name: str) -> bool:
         """Sample the stages before an existing run. If it must not continue, note why and return False.
 
         A run keeps its playbook, so they must still have the playbook and the version that they had at its start.
         """
-        standing = self._standing
+        status = self._status
         for stage in self._stages_before(name):
             self._soak.take_samples(stage.clusters)
             for other in stage.clusters:
                 record = self._record(other)
                 if not record.finished and record.attempt == 0:  # it was added to the fleet file later
                     continue
-                if not has_soaked(record, stage) or other in standing.unhealthy:
-                    standing.waiting[name] = f"waits for {other}"
+                if not has_soaked(record, stage) or other in status.unhealthy:
+                    status.waiting[name] = f"waits for {other}"
                     return False
-                received_at_start = self._record(name).earlier_stages_at_start.get(other, record.playbook_and_version)
-                if received_at_start != record.playbook_and_version:
-                    standing.lacking_change[name] = f"its run has another playbook or version than {other} has now"
+                received_at_start = self._record(name).earlier_stages_at_start.get(other)
+                if received_at_start is not None and received_at_start != record.playbook_and_version:
+                    status.lacking_change[name] = f"its run has another playbook or version than {other} has now"
                     return False
         if why := self._why_earlier_records_unreadable(name):
-            standing.blocked[name] = why
+            status.blocked[name] = why
             return False
         return True
 
@@ -265,31 +287,46 @@ class StageRunner:
 
     def _admit_start(self, stage: FleetStage, name: str) -> bool:
         """Prepare the start of the cluster's run. If it must not start now, note why and return False."""
-        standing = self._standing
-        record = self._record(name)
-        cluster = self.rollout.clusters[name]
-        if standing.runs[name].state not in (RunState.PENDING, RunState.PAUSED, RunState.REFUSED):
+        status = self._status
+        if status.runs[name].state not in (RunState.PENDING, RunState.PAUSED, RunState.REFUSED):
             return False
-        standing.waiting.pop(name, None)
-        standing.blocked.pop(name, None)
+        status.waiting.pop(name, None)
+        status.blocked.pop(name, None)
         self._note_cluster_hold(name)
         if self._is_stopped_by_operator(name) or self._is_blocked_by_other_run(stage, name):
             return False
-        if not self._sample_predecessors(stage, name):
+        if not self._check_earlier_stages_for_start(stage, name):
             return False
+        if not self._check_approval_and_window(stage, name):
+            return False
+        if not self._settle_target(stage, name):
+            return False
+        return not self._is_blocked_by_other_run(stage, name)  # again: one may have failed during the samples
+
+    def _check_approval_and_window(self, stage: FleetStage, name: str) -> bool:
+        """If the cluster has to wait for approval or for its maintenance window, note that and return False."""
+        if stage.approval and not self._record(name).approved_by:
+            self._status.waiting[name] = "waits for approval"
+            self._status.to_approve = stage.name
+            return False
+        if why_closed := self._why_window_closed(self.rollout.clusters[name]):
+            self._status.waiting[name] = why_closed
+            return False
+        return True
+
+    def _settle_target(self, stage: FleetStage, name: str) -> bool:
+        """Decide what the cluster is to get. If that is unproven or depends on a peer, note why and return False."""
+        record = self._record(name)
+        if not record.run_exists:  # an existing run keeps its target
+            problem = self._prepare_new_run(stage, name)
+            if problem:
+                self._status.blocked[name] = problem
+                return False
         peers = {peer: self._record(peer) for peer in stage.clusters}
-        if stage.approval and not record.approved_by:
-            standing.waiting[name] = "waits for approval"
-            standing.to_approve = stage.name
-        elif closed := self._why_window_closed(cluster):
-            standing.waiting[name] = closed
-        elif not record.run_exists and (why := self._prepare_start(stage, name)):
-            standing.blocked[name] = why
-        elif chooser := proof.peer_choosing_patch(cluster, record, peers):
-            standing.waiting[name] = f"waits for {chooser}, to get the same patch release"
-        else:
-            return not self._is_blocked_by_other_run(stage, name)  # again: one may have failed during the samples
-        return False
+        if chooser := proof.peer_choosing_patch(self.rollout.clusters[name], record, peers):
+            self._status.waiting[name] = f"waits for {chooser}, to get the same patch release"
+            return False
+        return True
 
     def _cluster_hold(self, name: str) -> Hold | None:
         return blocking_decision(self.shared.seen.get(name, {}), CLUSTER)
@@ -297,26 +334,28 @@ class StageRunner:
     def _note_cluster_hold(self, name: str) -> None:
         hold = self._cluster_hold(name)
         if hold and not self._record(name).finished:
-            self._standing.waiting[name] = f"its maintenance was {hold}"
-            self._standing.held.add(name)
+            self._status.waiting[name] = f"its maintenance was {hold}"
+            self._status.held_clusters.add(name)
 
     def _is_stopped_by_operator(self, name: str) -> bool:
         """Return whether the cluster or the rollout is on hold, or this process was asked to stop."""
-        return bool(self._cluster_hold(name)) or self.stop.soft or self._standing.hold is not None
+        return bool(self._cluster_hold(name)) or self.stop.soft or self._status.rollout_hold is not None
 
     def _is_blocked_by_other_run(self, stage: FleetStage, name: str) -> bool:
         """Return whether the run of another cluster keeps this one from starting."""
-        standing = self._standing
-        runs = self._standing.runs
+        status = self._status
+        runs = self._status.runs
         # A cluster that starts over must not wait for the later stages, which are waiting for it.
         starts_over = self._record(name).attempt > 0
-        others = set(stage.clusters if starts_over else runs)
-        if standing.owned_elsewhere & others or any(runs[other].state is RunState.FAILED for other in others):
+        relevant_clusters = set(stage.clusters if starts_over else runs)
+        if status.owned_elsewhere & relevant_clusters:
             return True
-        # `standing.unsuccessful` includes refused and stopped runs, which only block new runs in their own stage.
-        return runs[name].state is RunState.PENDING and any(other in stage.clusters for other in standing.unsuccessful)
+        if any(runs[other].state is RunState.FAILED for other in relevant_clusters):
+            return True
+        # `status.unsuccessful` includes refused and stopped runs, which only block new runs in their own stage.
+        return runs[name].state is RunState.PENDING and any(other in stage.clusters for other in status.unsuccessful)
 
-    def _sample_predecessors(self, stage: FleetStage, name: str) -> bool:
+    def _check_earlier_stages_for_start(self, stage: FleetStage, name: str) -> bool:
         """Sample the earlier stages, and the finished clusters of this one. Return False at the first obstacle."""
         for earlier in self._stages_before(name):
             self._soak.sample_stage(earlier)
@@ -326,9 +365,9 @@ class StageRunner:
         if self._soak.has_problems(stage):
             return False
         if self._record(name).run_exists:
-            return self._resample_earlier_stages(name)
+            return self._check_earlier_stages_for_resume(name)
         if why := self._why_earlier_records_unreadable(name):
-            self._standing.blocked[name] = why
+            self._status.blocked[name] = why
             return False
         return True
 
@@ -342,13 +381,11 @@ class StageRunner:
             return ""
         return f"its window opens on {hours.moment(hours.opens_at(now)):%a %Y-%m-%d %H:%M %Z}"
 
-    def _prepare_start(self, stage: FleetStage, name: str) -> str:
+    def _prepare_new_run(self, stage: FleetStage, name: str) -> str:
         """Record the cluster's baseline, and what it is to get. Return why it must not get that, or ""."""
         record = self._record(name)
         cluster = self.rollout.clusters[name]
-        clusters = self.rollout.clusters
-        earlier = [(clusters[other], self._record(other)) for other in self._clusters_before(name)]
-        peers = [(clusters[peer], self._record(peer)) for peer in stage.clusters if self._record(peer).finished]
+        earlier = [self._finished_cluster(other) for other in self._clusters_before(name)]
         if why := proof.why_variable_unproven(cluster, record, earlier, self.rollout.key):
             return why
         sample = self.sample_health(cluster)
@@ -356,40 +393,37 @@ class StageRunner:
             return sample.errors[0]
         if why := proof.why_version_unproven(cluster, record, sample.version, earlier):
             return why
-        exact = proof.proven_version(cluster, sample.version, earlier)
-        if exact is None:
-            exact = proof.proven_version(cluster, sample.version, peers)
-        record.target_version = str(exact).removeprefix("v") if exact else proof.requested_version(cluster)
+        peers = [self._finished_cluster(peer) for peer in stage.clusters if self._record(peer).finished]
+        record.target_version = proof.target_version(cluster, sample.version, earlier, peers)
         record.steps_digest = cluster.steps_digest
-        record.earlier_stages_at_start = {
-            other.name: other_record.playbook_and_version for other, other_record in earlier
-        }
+        record.earlier_stages_at_start = {other.cluster.name: other.record.playbook_and_version for other in earlier}
         record.started_at = self.clock.wall()
         self._record_baseline(name, sample)
         return ""
 
+    def _finished_cluster(self, name: str) -> proof.FinishedCluster:
+        return proof.FinishedCluster(self.rollout.clusters[name], self._record(name))
+
     def _record_baseline(self, name: str, sample: HealthSample) -> None:
         """Record the cluster's health before its run, for comparison during the soak."""
         record = self._record(name)
-        if record.attempt == 0:  # otherwise, what the first attempt broke still counts
+        baseline = record.baseline  # after a start over, what the first attempt broke still counts
+        if record.attempt == 0:
             record.preexisting_problems = sample.keys_before_run()
-            record.baseline = self.shared.unrepaired_baseline(name)
+            baseline = self.shared.unrepaired_baseline(name)  # and so does what the previous rollout broke
         if sample.health:
-            health = with_earlier(sample.health, record.baseline) if record.baseline else sample.health
-            record.baseline = msgspec.structs.replace(health, restarts={})
+            combined = with_earlier(sample.health, baseline) if baseline else sample.health
+            baseline = msgspec.structs.replace(combined, restarts={})  # the soak does not compare restart counts
+        record.baseline = baseline
         record.has_baseline = sample.health is not None
 
     def _claim(self, name: str) -> bool:
         """Record in the cluster that this machine carries out its run. Return False if it must not after all."""
-        standing = self._standing
+        status = self._status
         record = self._record(name)
         attempt = record.attempt
-        record.start_attempted = True
-        record.journal_location = self.home
-        record.started_by = self.owner
-        record.state = record.rollout_state = RunState.RUNNING.value
-        record.why = ""
-        self.file.save()
+        self._write_claim(record)
+
         # During the health samples, somebody may have held the rollout, undone a run, or claimed this cluster.
         earlier = self._clusters_before(name)
         had_finished = [other for other in earlier if self._record(other).finished]
@@ -398,27 +432,39 @@ class StageRunner:
         is_earlier_reverted = any(
             not self._record(other).finished or self.shared.why_reverted(other) for other in had_finished
         )
-        is_claimed_elsewhere = (record.journal_location, record.attempt) != (self.home, attempt)
+        is_claimed_elsewhere = (record.journal_location, record.attempt) != (self.journal_location, attempt)
         if is_claimed_elsewhere:
-            standing.runs[name] = self._reconcile_run(name, reported=None)
+            status.runs[name] = self._reconcile_run(name, reported=None)
             return False
-        if name in self.shared.errors and not record.run_exists:  # a run that has begun may be what repairs the API
-            standing.blocked[name] = self.shared.errors[name]
-        if is_earlier_reverted or not self._confirm_claim(name):
+        if not self._confirm_claim(name, is_earlier_reverted=is_earlier_reverted):
             record.start_attempted = record.run_exists  # withdraw the claim, unless a run exists
             return False
-        standing.executed_this_round.add(name)
-        standing.waiting.pop(name, None)
-        if standing.runs[name].state is RunState.STOPPED:  # no longer a reason to hold up the others
-            standing.runs[name] = ClusterRun(RunState.RUNNING)
+
+        status.executed_this_round.add(name)
+        status.waiting.pop(name, None)
+        if status.runs[name].state is RunState.STOPPED:  # no longer a reason to hold up the others
+            status.runs[name] = ClusterRun(RunState.RUNNING)
         self._save()
         return True
 
-    def _confirm_claim(self, name: str) -> bool:
-        """Look for errors and holds in the records that were just read. If there is one, note it and return False."""
+    def _write_claim(self, record: ClusterRecord) -> None:
+        record.start_attempted = True
+        record.journal_location = self.journal_location
+        record.started_by = self.owner
+        record.state = record.rollout_state = RunState.RUNNING.value
+        record.why = ""
+        self.file.save()
+
+    def _confirm_claim(self, name: str, *, is_earlier_reverted: bool) -> bool:
+        """Return whether the run may go ahead after the exchange of records. Note the errors and holds that stop it."""
+        # An existing run continues even if its claim could not be stored: it may be what repairs the API.
+        if name in self.shared.errors and not self._record(name).run_exists:
+            self._status.blocked[name] = self.shared.errors[name]
+        if is_earlier_reverted:
+            return False
         if why := self._why_earlier_records_unreadable(name):
-            self._standing.blocked[name] = why
-        if name in self._standing.blocked:
+            self._status.blocked[name] = why
+        if name in self._status.blocked:
             return False
         self._note_cluster_hold(name)
         return not self._is_stopped_by_operator(name)
@@ -434,7 +480,7 @@ class StageRunner:
 
         try:
             run = self.executor.run(
-                proof.for_run(self.rollout.clusters[name], record), record.identity, show, self.stop
+                proof.with_attempt_and_version(self.rollout.clusters[name], record), record.identity, show, self.stop
             )
         except OrchestratorError as err:
             show(f"error: {err}")

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.commands.node.lost.facts import absences, applications, signs_of_life, unready
+from orchestrator.commands.node.lost.facts import applications, signs_of_life, unready, why_not_returned
 from orchestrator.kube.model import Answer, LeaseRenewal, Node, OwnerRef, Pod, Taint, Toleration, Workload
 from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE, leaving, out_of_service
 
@@ -58,7 +58,7 @@ def test_anything_that_answers_is_a_sign_of_life(facts, sign):
     ],
 )
 def test_a_node_has_returned_when_it_is_ready_and_its_lease_is_fresh(facts, absence):
-    assert all(word in text for word, text in zip(absence, absences(*facts), strict=True))
+    assert all(word in text for word, text in zip(absence, why_not_returned(*facts), strict=True))
 
 
 def test_a_node_is_out_of_service_whatever_the_value_of_its_taint():

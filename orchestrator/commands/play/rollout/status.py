@@ -12,15 +12,16 @@ FAILURES = (RunState.FAILED, RunState.REFUSED, RunState.STOPPED)
 
 
 @dataclass(slots=True)
-class Standing:
+class RolloutStatus:
     """Where a rollout is, as far as this process has seen."""
 
     runs: dict[str, ClusterRun]  # by cluster
     unhealthy: dict[str, str] = field(default_factory=dict)  # cluster -> why
-    lacking_change: dict[str, str] = field(default_factory=dict)  # finished cluster -> why it lacks the current change
+    #: Cluster -> why it lacks what the playbook does now: its run was undone, for example, or the playbook was edited.
+    lacking_change: dict[str, str] = field(default_factory=dict)
     blocked: dict[str, str] = field(default_factory=dict)  # cluster -> why it must not start
-    hold: Hold | None = None  # if the rollout is held or abandoned
-    held: set[str] = field(default_factory=set)  # the clusters whose own maintenance is on hold
+    rollout_hold: Hold | None = None  # if the rollout is held or abandoned
+    held_clusters: set[str] = field(default_factory=set)  # the clusters whose own maintenance is on hold
     waiting: dict[str, str] = field(default_factory=dict)  # cluster -> for what
     to_approve: str = ""  # the stage that only waits for approval
     finished: bool = False
