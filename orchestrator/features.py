@@ -1,7 +1,6 @@
 """What each command declares about itself in the `feature.py` of its directory.
 
-Every start reads the declarations, so they import nothing heavy. They name functions as `module:function`, with the
-module below `orchestrator`.
+Every start reads the declarations, so they import nothing heavy, and refer to functions by name.
 """
 
 from __future__ import annotations
@@ -17,13 +16,16 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
+#: A function for `load` to import, relative to `orchestrator`, such as `maintenance.drain.plan:undo`; "" for none.
+FunctionName = str
+
 
 class Command(NamedTuple):
     """A command, or a group of commands."""
 
     name: str  # as it is typed, such as `etcd backup`
     summary: str
-    function: str = ""  # "" for a group that only has subcommands
+    function: FunctionName = ""  # "" for a group that only has subcommands
     group: bool = False
     hidden: bool = False  # an old name, which still works
 
@@ -49,13 +51,13 @@ class Rule:
 
 
 class Verification(Enum):
-    """When a run checks the whole cluster."""
+    """When a run compares the cluster's health with its baseline: the health that was recorded before any change."""
 
     EACH_NODE = auto()
     AT_THE_END = auto()
-    #: At the end too, but no probe runs beforehand: the cluster may be broken, and the operator in a hurry.
+    #: Like AT_THE_END, but without probe pods before the run: the cluster may be broken, and the operator in a hurry.
     AFTER_A_REPAIR = auto()
-    #: The run leaves the cluster stopped, so it only records the baseline.
+    #: The run only records the baseline, as `cluster stop` does for `cluster start`.
     BY_A_LATER_RUN = auto()
 
 
@@ -63,34 +65,40 @@ class Holding(Enum):
     """When the `hold` command pauses a run."""
 
     NEVER = auto()  # backups, repairs and short runs
-    BY_NAME = auto()  # only if it is the run that was held
+    BY_NAME = auto()  # only if `hold` was issued for this run
     WITH_CLUSTER = auto()  # also if it starts while the cluster is on hold
 
 
 class Run(NamedTuple):
-    """What is special about the runs of one kind.
+    """How one kind of run, such as `drain` or `upgrade`, is confirmed, verified, resumed and undone."""
 
-    A field whose comment reads `(arguments) -> result` names a function with that signature, for `load`.
-    """
-
-    #: (run, plan, previous) -> the plan that undoes the run; "" if there is none.
-    undo: str = "maintenance.drain.plan:undo"
-    maintenance: bool = False  # takes nodes out of service one after another, so workloads are watched
     verification: Verification | None = None  # None unless the run changes hosts
     holding: Holding = Holding.NEVER
-    reverses: str = ""  # (plan, server) -> the journal of the run whose baseline this one has to reach again, or None
-    undoes_hosts: bool = False  # undoing such maintenance also reverts what was installed on hosts
-    knows_all_nodes: bool = False  # such a run recorded the hosts of all nodes
-    changes_ca: bool = False  # the run replaces the CA in the kubeconfig
+    maintenance: bool = False  # takes nodes out of service one after another, so workloads are watched
+    undoes_hosts: bool = False  # an undo also reverts what the run installed on hosts
+    knows_all_nodes: bool = False  # records the hosts of all nodes, so later commands can look them up
+    changes_ca: bool = False  # replaces the CA in the kubeconfig
     shows_progress: bool = True  # False if its steps are commands, which show their own
-    precheck: str = ""  # (app, plan) -> decisions that can block the run before its first step; reports warnings too
-    question: str = ""  # follows the title in a confirmation that has no summary
-    rollback_hint: str = ""  # (plan, previous, error) -> a hint on how to roll back a failed run, or ""
-    resume: str = ""  # (app, run, resume) -> the outcome of `resume(run)`, plus the feature's own handling
-    #: (app, outcome, shown) -> what a run adds to its result when it was resumed: as JSON, as text, and the exit code.
-    #: `shown` is False if the result is not printed.
-    result: str = ""
-    undo_result: str = ""  # (app, outcome) -> the result of an undo: the JSON outcome, and the text
+    #: Appended to the plan's title in the one-line confirmation prompt, such as " permanently" for `node remove`.
+    question: str = ""
+
+    # ---- hooks, in the order of a run's life ----
+
+    #: `(app, plan)`: report warnings, and return decisions that can block the run before its first step.
+    precheck: FunctionName = ""
+    #: `(plan, server)`: return the journal of the run that this one reverses, or None. For example, `cluster start`
+    #: finds the last `cluster stop`, and has to restore the health from before it.
+    reverses: FunctionName = ""
+    #: `(plan, previous, error)`: return a hint on how to roll back a failed run, or "".
+    rollback_hint: FunctionName = ""
+    #: `(app, run, default_resume)`: wrap `default_resume(run)`, and return its outcome.
+    resume: FunctionName = ""
+    #: `(app, outcome, is_printed)`: return the JSON fields, the text and the exit code for the result of a resumed run.
+    result: FunctionName = ""
+    #: `(run, plan, previous)`: return the plan that undoes the run. Without this hook, it cannot be undone.
+    undo: FunctionName = "maintenance.drain.plan:undo"
+    #: `(app, outcome)`: return the JSON outcome and the text for the result of an undo.
+    undo_result: FunctionName = ""
 
     @property
     def keeps_versions(self) -> bool:
@@ -104,7 +112,7 @@ class Feature:
 
     commands: tuple[Command, ...] = ()
     permissions: Mapping[str, tuple[Rule, ...]] = field(default_factory=dict)  # first word of a command -> its needs
-    runs: Mapping[str, Run] = field(default_factory=dict)  # kind of run -> what is special about it
+    runs: Mapping[str, Run] = field(default_factory=dict)  # by `Plan.kind`
 
 
 def features() -> Iterator[Feature]:
@@ -113,14 +121,14 @@ def features() -> Iterator[Feature]:
         yield import_module(f"orchestrator.commands.{directory}.feature").FEATURE
 
 
-def load(name: str) -> Any:
+def load(name: FunctionName) -> Any:
     """Import a function that a declaration names."""
     module, _, function = name.partition(":")
     return getattr(import_module(f"orchestrator.{module}"), function)
 
 
 def run_kind(kind: str) -> Run:
-    """Return what is special about the runs of a kind."""
+    """Return the declaration for a `Plan.kind`, or the defaults if it has none."""
     return next((feature.runs[kind] for feature in features() if kind in feature.runs), Run())
 
 

@@ -46,7 +46,7 @@ class Refusal:
         """Whether a controller's new pod may still be refused once the pod that it replaces is gone."""
         if self.by is RefusedBy.QUOTA:
             return _is_over_quota(self.message)
-        return self.by is not RefusedBy.RBAC
+        return self.by is not RefusedBy.RBAC  # the controller has its own permissions
 
 
 def _is_over_quota(message: str) -> bool:
@@ -55,8 +55,14 @@ def _is_over_quota(message: str) -> bool:
     match = re.search(r"used: (\S+), limited: (\S+)", message)
     if match is None:
         return False
-    used, limits = (dict(re.findall(r"([^,=]+)=([^,]+)", amounts)) for amounts in match.groups())
+    used = _parse_amounts(match[1])
+    limits = _parse_amounts(match[2])
     return any(quantity(amount) > quantity(limits.get(resource, amount)) for resource, amount in used.items())
+
+
+def _parse_amounts(text: str) -> dict[str, str]:
+    """Parse a list such as `cpu=2,pods=3`."""
+    return dict(re.findall(r"([^,=]+)=([^,]+)", text))
 
 
 def read_refusal(message: str) -> Refusal:
@@ -66,5 +72,5 @@ def read_refusal(message: str) -> Refusal:
 
 
 def is_refusal(err: ApiError) -> bool:
-    """Return whether a change of a pod is refused. A webhook that is down refuses it, but does not stop an eviction."""
+    """Return whether to give up on changing a pod: the error is permanent, or admission has an outage."""
     return not err.retryable or read_refusal(str(err)).by is RefusedBy.OUTAGE

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
 
@@ -27,23 +27,32 @@ class Cause:
 
 
 def find_causes(reader: KubeReader, unready: Iterable[Pod], waiting: Iterable[Pod]) -> tuple[Cause, ...]:
-    """Return why pods are not ready, or why their controllers create none. Each message appears once.
+    """Return why the `unready` pods are not ready. Each message appears once.
 
-    `unready` are pods that should be ready. `waiting` are pods that wait for other pods of their workload. If no pod is
-    unready, those other pods are missing, so their controllers are inspected. Each object without a message in its
-    status costs one request for events. A user who cannot read events gets only the messages of conditions.
+    `waiting` are old pods that await a replacement. If no pod is starting, their replacements were never created, so
+    return the warnings of their controllers instead.
     """
-    by_message: dict[str, Cause] = {}
     starting = [pod for pod in unready if pod.deleting_since is None]
-    for pod in starting[:MAX_CAUSES]:
-        if message := pod.waiting_message or newest_warning(reader, pod.namespace, pod.uid):
-            by_message.setdefault(message, Cause(pod.name, message))
-    if not starting:
-        owners = {(pod.namespace, pod.controller) for pod in waiting if pod.controller}
-        for namespace, owner in islice(sorted(owners, key=lambda each: each[1].name), MAX_CAUSES):
-            if message := newest_warning(reader, namespace, owner.uid):
-                by_message.setdefault(message, Cause(f"{owner.kind} {owner.name}", message))
+    causes = _pod_causes(reader, starting) if starting else _controller_causes(reader, waiting)
+    by_message: dict[str, Cause] = {}
+    for cause in causes:
+        by_message.setdefault(cause.says, cause)
     return tuple(by_message.values())
+
+
+def _pod_causes(reader: KubeReader, pods: list[Pod]) -> Iterator[Cause]:
+    for pod in pods[:MAX_CAUSES]:
+        # The status comes first, because events cost a request and need a permission.
+        if message := pod.waiting_message or newest_warning(reader, pod.namespace, pod.uid):
+            yield Cause(pod.name, message)
+
+
+def _controller_causes(reader: KubeReader, pods: Iterable[Pod]) -> Iterator[Cause]:
+    owners = {(pod.namespace, pod.controller) for pod in pods if pod.controller}
+    sorted_by_name = sorted(owners, key=lambda each: each[1].name)
+    for namespace, owner in sorted_by_name[:MAX_CAUSES]:
+        if message := newest_warning(reader, namespace, owner.uid):
+            yield Cause(f"{owner.kind} {owner.name}", message)
 
 
 def why_short_of_pods(reader: KubeReader, workload: Workload) -> str:

@@ -31,6 +31,8 @@ BACKGROUND_S = 10
 BOOKMARK_S = 3
 #: A watch that ends this much earlier or later than requested counts as broken.
 EARLY_S, LATE_S = 0.5, 5.0
+#: The errors that count as a gap. ValueError means that a resource version is not a number.
+_GAP_ERRORS = (OrchestratorError, Expired, ValueError)
 
 
 class ChangeFeed(Generic[T]):
@@ -45,10 +47,8 @@ class ChangeFeed(Generic[T]):
         self._resource = resource
         self._changes: dict[str, T | None] = {}
         self._lock = threading.Lock()
-        self._note_watch_start()
-        self._background = contextlib.ExitStack()
-        versions = self._background.enter_context(Watch(self._watch_repeatedly, session))
-        threading.Thread(target=self._follow, args=(versions,), name=f"view-{resource.plural}", daemon=True).start()
+        self._background = contextlib.ExitStack()  # keeps the background watch open until `close`
+        self._start_background_watch()
 
     def close(self) -> None:
         """Stop watching."""
@@ -68,15 +68,17 @@ class ChangeFeed(Generic[T]):
 
         `read_version` returns the resource version of a consistent list. No further watch starts after `wait_limit_s`.
         """
-        reached = False
-        with self._closing_on_failure():
-            version_before = self.version
+        version_before = self.version
+        try:
             target = int(read_version())
             if target < version_before:  # etcd was restored
                 self.close()
+                return False
             self._wait_for_version(target, deadline=self._clock.now() + wait_limit_s)
-            reached = self.version >= target
-        if not reached:
+        except _GAP_ERRORS as err:
+            self._close_after_error(err)
+            return False
+        if self.version < target:
             return False
         self._close_if_watch_overdue()
         return not self.closed
@@ -107,11 +109,20 @@ class ChangeFeed(Generic[T]):
                 if version >= target:
                     return
 
-    def _follow(self, versions: Iterator[int]) -> None:
-        """Drive the background watch. However it ends, nothing would notice a gap afterward, so the feed closes."""
-        with contextlib.closing(self), self._closing_on_failure():
+    def _start_background_watch(self) -> None:
+        self._note_watch_start()
+        versions = self._background.enter_context(Watch(self._watch_repeatedly, self._session))
+        name = f"view-{self._resource.plural}"
+        threading.Thread(target=self._drive_background_watch, args=(versions,), name=name, daemon=True).start()
+
+    def _drive_background_watch(self, versions: Iterator[int]) -> None:
+        try:
             for _ in versions:
-                pass
+                pass  # iterating runs `_receive`, which records the changes
+        except _GAP_ERRORS as err:
+            self._close_after_error(err)
+        finally:
+            self.close()  # without the background watch, nothing would notice a gap
 
     def _watch_repeatedly(self, watch: Watch[int]) -> Iterator[int]:
         while True:
@@ -140,11 +151,8 @@ class ChangeFeed(Generic[T]):
         if self._clock.now() - began < timeout_s - EARLY_S:  # as when the server shuts down
             self.close()
 
-    @contextlib.contextmanager
-    def _closing_on_failure(self) -> Iterator[None]:
-        """Treat any failure as a gap. If it lasts, the list that follows reports it."""
-        try:
-            yield
-        except (OrchestratorError, Expired, ValueError) as err:  # ValueError: a version is not a number
-            self.forbidden |= isinstance(err, ApiForbidden)
-            self.close()
+    def _close_after_error(self, err: Exception) -> None:
+        """Close without reporting the error. If it persists, the list that replaces this feed raises it."""
+        if isinstance(err, ApiForbidden):
+            self.forbidden = True
+        self.close()

@@ -55,8 +55,9 @@ def selectors(policies: Iterable[CiliumPolicy]) -> tuple[PolicySelector, ...] | 
     for policy in policies:
         name = f"{policy.metadata.namespace}/{policy.metadata.name}".removeprefix("/")
         for part in _mappings([policy.spec, policy.specs]):
-            if not _OPAQUE_RULES.isdisjoint(part):
+            if any(rule in part for rule in _OPAQUE_RULES):
                 return None
+            # A mapping that is not a selector has neither key, and so adds no conditions.
             selector = SelectorObject(part.get("matchLabels"), part.get("matchExpressions")).fact()
             conditions += (
                 PolicySelector(name, namespace="", selector=each, kind="Cilium's policy")
@@ -76,7 +77,10 @@ def _mappings(value: object) -> Iterator[dict[str, Any]]:
 
 
 def _conditions(selector: Selector) -> Iterator[Selector]:
-    """Split a selector, because it may also ask for labels that only Cilium adds. Drop sources, such as `k8s:`."""
+    """Yield one selector for each requirement.
+
+    The whole selector may require labels that only Cilium adds, and would then never match a pod's own labels.
+    """
     for key, value in selector.labels.items():
         yield Selector({_without_source(key): value})
     for each in selector.expressions:
@@ -84,4 +88,5 @@ def _conditions(selector: Selector) -> Iterator[Selector]:
 
 
 def _without_source(label_key: str) -> str:
+    """Remove Cilium's source prefix: `k8s:app` becomes `app`."""
     return label_key.rpartition(":")[2]

@@ -1,8 +1,6 @@
 """Read and change a cluster through its API server. `kube.protocols` documents the methods.
 
-- Responses are decoded into `wire` types, whose `fact()` returns the matching type of `kube.model`.
-- `what` is a request in words, for errors: "cannot {what}".
-- The "view" answers a run's reads of a large cluster from watches instead of lists.
+Responses are decoded into `wire` types, whose `fact()` returns the matching type of `kube.model`.
 """
 
 from __future__ import annotations
@@ -10,16 +8,16 @@ from __future__ import annotations
 import contextlib
 import copy
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar
 from urllib.parse import quote
 
 import msgspec
 
 from orchestrator.decoding import decoder
 from orchestrator.engine import retry
-from orchestrator.engine.events import Sink, report_retries
+from orchestrator.engine.events import Sink
 from orchestrator.errors import ApiConflict, ApiError, ApiForbidden, ApiNotFound
 from orchestrator.kube import (
     cilium,
@@ -62,9 +60,10 @@ from orchestrator.kube.model import (
 from orchestrator.kube.policy_engines import CILIUM, CILIUM_SOCKET_LB, ISTIO, identity_engine, is_foreign_policy
 from orchestrator.kube.protocols import Denied, EvictionAnswer, TryLater
 from orchestrator.kube.recent import NODES, RecentReads
+from orchestrator.kube.requester import REQUEST_TIMEOUT_S, ApiRequester
 from orchestrator.kube.resources import Resource
 from orchestrator.kube.selectors import Selector
-from orchestrator.kube.startup import STARTING, StartupDetector
+from orchestrator.kube.startup import STARTING
 from orchestrator.kube.view import ClusterView, ViewLimits
 from orchestrator.kube.wirepods import PodObject
 
@@ -73,12 +72,7 @@ if TYPE_CHECKING:
     from orchestrator.kube.session import Response, Session
 
 T = TypeVar("T")
-F = TypeVar("F")
 
-#: The timeout of one request. An eviction can take 11 s when many pods share a PDB.
-REQUEST_TIMEOUT_S = 30.0
-#: The largest share of the retry period that one attempt may take.
-_ATTEMPT_SHARE = 0.8
 #: Results are reused for this long, unless this process has changed something since.
 FRESH_S = 1.0
 #: The same for PDBs, which this process never changes. Where their numbers matter, they come from a watch.
@@ -96,14 +90,26 @@ _REFUSED = (400, 403, INVALID)
 CHECK_TIMEOUT_S = 3.0
 
 _ALL_NAMESPACES = ""
-_NOT_CACHED = (0.0, None)
 
 _NODE = decoder(wire.NodeObject)
 _POD = decoder(PodObject)
 
 
-class ApiReader:
-    """Reads a cluster. It has no way to change anything."""
+class _CacheEntry(NamedTuple, Generic[T]):
+    read_at: float
+    value: T
+
+
+class ApiReader(ApiRequester):
+    """Reads a cluster. It has no way to change anything.
+
+    It avoids repeated requests in four ways:
+
+    - `_cache` keeps single nodes and most lists for `FRESH_S`. A write drops the entries that it may affect.
+    - `_cached_budgets` keeps the PDBs for `FRESH_BUDGETS_S`, regardless of writes.
+    - `_recent_reads` keeps cluster-wide results that callers share, until they expire or pods or cordons change.
+    - `_view` serves a large cluster's lists from watches during a run. It is never stale, so writes leave it alone.
+    """
 
     def __init__(
         self,
@@ -114,27 +120,22 @@ class ApiReader:
         retry_timeout_s: float = retry.API_READ.give_up_s,  # how long temporary failures are retried
         chunk_size: int = CHUNK_SIZE,  # objects in a page of a list; 0 for all at once
     ) -> None:
-        self._session = session
-        self._clock = clock
-        self._sink = sink
-        self._retry_timeout_s = retry_timeout_s
-        self._chunk_size = chunk_size
-        self._cache: dict[str, tuple[float, Any]] = {}  # key -> when it was read, and the result
-        self._cached_budgets: tuple[float, tuple[Budget, ...] | None] = _NOT_CACHED
-        self._recent_reads = RecentReads(clock.now)  # results that the callers store for each other
+        super().__init__(session, clock, sink, retry_timeout_s=retry_timeout_s, chunk_size=chunk_size)
+        self._cache: dict[str, _CacheEntry[Any]] = {}
+        self._cached_budgets: _CacheEntry[tuple[Budget, ...]] | None = None
+        self._recent_reads = RecentReads(clock.now)
         self._recent_reads_lock = threading.Lock()
-        self._startup = StartupDetector(session, clock)
         self._run_view: ClusterView | None = None
-        self._longest_list = 0
-        #: Set on the copy that `as_of_now` returns. Its reads must contain every change from before this moment of the
-        #: view, so they skip cached lists, which may be older.
-        self._view_moment: int | None = None
+        self._largest_list_size = 0
+        #: Only on a reader from `as_of_now`: the view's logical time at that call. Such a reader must see every
+        #: earlier change, so it skips cached cluster-wide lists.
+        self._as_of_tick: int | None = None
 
     @contextlib.contextmanager
     def viewing(self, limits: ViewLimits) -> Iterator[None]:
         """Keep a view of the cluster in this block, so that repeated reads of a large one transfer only changes."""
         view = self._run_view = ClusterView(self._session, self._clock, self, limits)
-        self.recent_reads()  # frees the preview's copy of the cluster if it has expired
+        self._drop_expired_recent_reads()  # frees the preview's copy of the cluster
         try:
             yield
         finally:
@@ -145,20 +146,21 @@ class ApiReader:
     def _view(self) -> ClusterView | None:
         """The run's view, once a list has shown that the cluster is large."""
         view = self._run_view
-        return view if view and self._longest_list >= view.limits.cluster else None
+        return view if view and view.limits.is_large_cluster(self._largest_list_size) else None
 
     def as_of_now(self) -> Self:
         view = self._view
         if view is None:
-            self._cached_budgets = _NOT_CACHED
+            self._cached_budgets = None  # PDBs may be seconds old, while `_cache` expires after `FRESH_S`
             return self
+        # Only this batch of reads may use the tick. The shallow copy shares the session and the view.
         reader = copy.copy(self)
-        reader._view_moment = view.catch_up()  # noqa: SLF001  of this class
+        reader._as_of_tick = view.catch_up()  # noqa: SLF001  of this class
         return reader
 
     def list_resource(self, resource: Resource[Any], convert: Callable[[Any], T]) -> tuple[list[T], str]:
         """Return all objects, converted, and the list's resource version."""
-        return self._list_as(convert, resource.path, resource.wire_type, {}, f"list {resource.plural}")
+        return self._list_converted(convert, resource.path, resource.wire_type, {}, f"list {resource.plural}")
 
     def current_version(self, resource: Resource[Any]) -> str:
         """Return the resource version that a list would have now. A failure is not retried."""
@@ -167,27 +169,29 @@ class ApiReader:
         answer = self._attempt("GET", resource.path, what, query={"limit": "1"})
         return self._parse(decoder(wire.ListObject[wirescheduling.NamedObject]), answer, what).metadata.resource_version
 
-    def _read_all(self, *kinds: Resource[T]) -> tuple[T, ...]:
-        objects, _ = self._read_all_with_version(*kinds)
+    def _read_all(self, *wanted: Resource[T]) -> tuple[T, ...]:
+        """Read resources in all namespaces, through the view if there is one."""
+        objects, _ = self._read_all_with_version(*wanted)
         return objects
 
-    def _read_all_with_version(self, *kinds: Resource[T]) -> tuple[tuple[T, ...], str]:
-        """Read resources in all namespaces, through the view if there is one."""
+    def _read_all_with_version(self, *wanted: Resource[T]) -> tuple[tuple[T, ...], str]:
+        """Like `_read_all`, but also return the resource version of the last list."""
         if view := self._view:
-            return view.read(kinds, self._view_moment)
+            return view.read(wanted, self._as_of_tick)
         objects: list[T] = []
-        for kind in kinds:
-            facts, version = self.list_resource(kind, kind.convert)
-            self._longest_list = max(self._longest_list, len(facts))
+        last_version = ""
+        for resource in wanted:
+            facts, last_version = self.list_resource(resource, resource.convert)
+            self._largest_list_size = max(self._largest_list_size, len(facts))
             objects += (fact for fact in facts if fact is not None)
-        return tuple(objects), version
+        return tuple(objects), last_version
 
-    def _read_all_cached(self, kind: Resource[T]) -> tuple[T, ...]:
+    def _read_all_cached(self, resource: Resource[T]) -> tuple[T, ...]:
         """Like `_read_all`, but reuse a result for `FRESH_S`."""
-        if self._view_moment is not None:
-            return self._read_all(kind)
-        fresh = self._cached(kind.plural, tuple)
-        return self._remember(kind.plural, self._read_all(kind)) if fresh is None else fresh
+        if self._as_of_tick is not None:
+            return self._read_all(resource)
+        fresh = self._cached(resource.plural, tuple)
+        return self._remember(resource.plural, self._read_all(resource)) if fresh is None else fresh
 
     def node(self, name: str) -> Node:
         if fresh := self._cached(f"node/{name}", Node):
@@ -199,8 +203,8 @@ class ApiReader:
     def nodes(self, selector: str = "") -> tuple[Node, ...]:
         if self._view and not selector:
             return self._read_all(resources.NODES)
-        kind = wire.NodeObject
-        nodes, _ = self._list_as(kind.fact, "/api/v1/nodes", kind, _label_query(selector), "list nodes")
+        query = _label_query(selector)
+        nodes, _ = self._list_converted(wire.NodeObject.fact, "/api/v1/nodes", wire.NodeObject, query, "list nodes")
         return tuple(sorted(nodes, key=lambda n: n.name))
 
     def schedulable(self, most: int) -> tuple[Node, ...]:
@@ -222,11 +226,11 @@ class ApiReader:
         return self._read_all(resources.PODS)
 
     def budgets(self) -> tuple[Budget, ...]:
-        read_at, known = self._cached_budgets
-        if known is not None and self._view_moment is None and self._clock.now() - read_at < FRESH_BUDGETS_S:
-            return known
+        cached = self._cached_budgets
+        if cached and self._as_of_tick is None and self._clock.now() - cached.read_at < FRESH_BUDGETS_S:
+            return cached.value
         budgets = self._read_all(resources.BUDGETS)
-        self._cached_budgets = (self._clock.now(), budgets)
+        self._cached_budgets = _CacheEntry(self._clock.now(), budgets)
         return budgets
 
     def workloads(self) -> tuple[Workload, ...]:
@@ -259,30 +263,39 @@ class ApiReader:
                 return None
             policies = [
                 each
-                for kind in cilium.POLICIES
-                for each in self._list_cached(_ALL_NAMESPACES, cilium.API, kind, cilium.CiliumPolicy)
+                for plural in cilium.POLICIES
+                for each in self._list_cached(_ALL_NAMESPACES, cilium.API, plural, cilium.CiliumPolicy)
             ]
         except (ApiForbidden, ApiNotFound):
             return None
         return cilium.selectors(policies)
 
     def policy_engines(self) -> tuple[str, ...]:
+        """List what may make relabeling a pod unsafe: meshes and network plugins, then kinds of policies in use."""
         served = discovery.discover(self, roots=("/apis",)).types
-        engines = sorted({identity_engine(kind.group) for kind in served} - {""})
-        # Cilium is listed under another name if its settings allow a decision for each pod.
-        if CILIUM in engines and self._cilium_selectors() is not None:
-            engines[engines.index(CILIUM)] = CILIUM_SOCKET_LB
-        # Any other engine already rules out relabeling every pod, so more kinds of policies would make no difference.
+        engines = self._identity_engines(served)
+        # Any other engine already rules out relabeling every pod, so policies would make no difference.
         may_relabel_some_pods = set(engines) <= {ISTIO, CILIUM_SOCKET_LB}
-        if may_relabel_some_pods:
-            engines += [k.full_name for k in served if is_foreign_policy(k.group, k.name) and self._may_exist(k)]
-        return tuple(engines)
+        policy_kinds = self._unevaluated_policy_kinds(served) if may_relabel_some_pods else []
+        return (*engines, *policy_kinds)
 
-    def _may_exist(self, kind: discovery.ResourceType) -> bool:
-        """Return False only if the cluster is known to have no object of this kind."""
-        what = f"list {kind.full_name}"
+    def _identity_engines(self, served: Iterable[discovery.ResourceType]) -> list[str]:
+        """Return the installed meshes and network plugins that derive a pod's identity from its labels."""
+        engines = sorted({identity_engine(resource.group) for resource in served} - {""})
+        cilium_allows_relabeling = CILIUM in engines and self._cilium_selectors() is not None
+        if cilium_allows_relabeling:
+            engines[engines.index(CILIUM)] = CILIUM_SOCKET_LB
+        return engines
+
+    def _unevaluated_policy_kinds(self, served: Iterable[discovery.ResourceType]) -> list[str]:
+        policies = (resource for resource in served if is_foreign_policy(resource.group, resource.name))
+        return [resource.full_name for resource in policies if self._may_exist(resource)]
+
+    def _may_exist(self, resource: discovery.ResourceType) -> bool:
+        """Return False only if the cluster is known to have no object of this resource."""
+        what = f"list {resource.full_name}"
         try:
-            answer = self._attempt("GET", kind.path(), what, query={"limit": "1"}, timeout_s=CHECK_TIMEOUT_S)
+            answer = self._attempt("GET", resource.path(), what, query={"limit": "1"}, timeout_s=CHECK_TIMEOUT_S)
         except ApiError:
             return True
         return bool(self._parse(decoder(wire.ListObject[wirescheduling.NamedObject]), answer, what).items)
@@ -335,7 +348,7 @@ class ApiReader:
 
     def autoscaled(self) -> bool:
         path = f"/api/v1/namespaces/kube-system/configmaps/{AUTOSCALER_STATUS}"
-        return self._get(path, {}, f"read the ConfigMap {AUTOSCALER_STATUS}", accepted=404).status != 404
+        return self._get(path, {}, f"read the ConfigMap {AUTOSCALER_STATUS}", allow_status=404).status != 404
 
     def check_relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord) -> Refusal | None:
         body = {"metadata": _relabel_patch(pod, labels, record)}
@@ -362,43 +375,42 @@ class ApiReader:
         return matches[0] if matches else None
 
     def _dry_run(self, method: str, path: str, body: object, content_type: str) -> Refusal | None:
-        """Send a change once, with `dryRun=All`: the API server runs admission, and stores nothing."""
+        """Send a change once, with `dryRun=All`: the API server runs admission, and stores nothing.
+
+        Return the refusal, or None if the change is accepted or the result is inconclusive.
+        """
         try:
             answer = self._session.send(
                 method, path, query={"dryRun": "All"}, body=body, content_type=content_type, timeout_s=CHECK_TIMEOUT_S
             )
         except ApiError:
             return None
-        status = wire.read_status(answer.body) if answer.status >= 400 else None
-        if status is None:
-            return None
-        if "metadata.uid" in status.message:  # another pod has taken its name
-            return None
-        refusal = read_refusal(status.message)
-        is_admission_outage = refusal.by is RefusedBy.OUTAGE  # such as a webhook that does not respond
-        return refusal if answer.status in _REFUSED or is_admission_outage else None
+        return _refusal_in(answer) if answer.status >= 400 else None
 
     def recent_reads(self) -> RecentReads:
+        self._drop_expired_recent_reads()
+        return self._recent_reads
+
+    def _drop_expired_recent_reads(self) -> None:
         with self._recent_reads_lock:
             if self._recent_reads.expired:
                 self._forget_recent_reads()
-            return self._recent_reads
 
     def _forget_recent_reads(self) -> None:
         self._recent_reads = RecentReads(self._clock.now)
 
-    def document(self, path: str, kind: msgspec.json.Decoder[T], *, accept: str) -> T:
+    def document(self, path: str, body_decoder: msgspec.json.Decoder[T], *, accept: str) -> T:
         """Read a document that is not an API object, such as the list of API groups."""
         what = f"read {path}"
-        return self._parse(kind, self._get(path, {}, what, accept=accept), what)
+        return self._parse(body_decoder, self._get(path, {}, what, accept=accept), what)
 
-    def _list_cached(self, namespace: str, api: str, resource: str, kind: type[T]) -> list[T]:
+    def _list_cached(self, namespace: str, api: str, plural: str, wire_type: type[T]) -> list[T]:
         """List the objects of a namespace; "" for all."""
-        path = f"{api}/namespaces/{quote(namespace)}/{resource}" if namespace else f"{api}/{resource}"
+        path = f"{api}/namespaces/{quote(namespace)}/{plural}" if namespace else f"{api}/{plural}"
         if (fresh := self._cached(path, list)) is not None:
             return fresh
-        what = f"list {resource} in {namespace}" if namespace else f"list {resource}"
-        items, _ = self._list(path, kind, {}, what)
+        what = f"list {plural} in {namespace}" if namespace else f"list {plural}"
+        items, _ = self._list(path, wire_type, {}, what)
         return self._remember(path, items)
 
     def warning(self, namespace: str, uid: str) -> str:
@@ -433,17 +445,18 @@ class ApiReader:
         view = self._view
         if view is None or not view.is_watched(resources.PODS):
             return False
-        return len(_pods_covered_by(budget, view.last_read((resources.PODS,)))) >= view.limits.namespace
+        covered = _pods_covered_by(budget, view.last_read((resources.PODS,)))
+        return view.limits.is_large_pod_list(len(covered))
 
     def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:
         api = wireevictions.API
-        kind = wireevictions.EvictionObject
+        wire_type = wireevictions.EvictionObject
         only_ours = _label_query(wireevictions.REQUESTER)
         try:
-            requests, _ = self._list(f"{api}/evictionrequests", kind, only_ours, "list eviction requests")
+            requests, _ = self._list(f"{api}/evictionrequests", wire_type, only_ours, "list eviction requests")
         except ApiNotFound:
             return None
-        evicting, _ = self._list(f"{api}/evictions", kind, only_ours, "list evictions")
+        evicting, _ = self._list(f"{api}/evictions", wire_type, only_ours, "list evictions")
         return tuple(wireevictions.facts(requests, evicting, node))
 
     def watch_pods(self, node: str, since: PodList, selector: str = "") -> AbstractContextManager[Iterator[PodChange]]:
@@ -455,86 +468,42 @@ class ApiReader:
         return watch.budgets(self._session, lambda: self._read_all_with_version(resources.BUDGETS))
 
     def watch_objects(
-        self, path: str, kind: type[watch.O], selector: str = ""
+        self, path: str, wire_type: type[watch.O], selector: str = ""
     ) -> AbstractContextManager[Iterator[watch.Change[watch.O]]]:
         """List and watch all objects of a kind. Unlike the other watches, this one reports its gaps."""
         query = _label_query(selector)
-        return watch.objects(
-            self._session, path, query, kind, lambda: self._list(path, kind, query, f"list {path.rpartition('/')[2]}")
-        )
+        what = f"list {path.rpartition('/')[2]}"
+        return watch.objects(self._session, path, query, wire_type, lambda: self._list(path, wire_type, query, what))
 
-    def _cached(self, key: str, kind: type[T]) -> T | None:
-        read_at, value = self._cache.get(key, _NOT_CACHED)
-        return value if isinstance(value, kind) and self._clock.now() - read_at < FRESH_S else None
+    def _cached(self, key: str, expected_type: type[T]) -> T | None:
+        entry = self._cache.get(key)
+        if entry and isinstance(entry.value, expected_type) and self._clock.now() - entry.read_at < FRESH_S:
+            return entry.value
+        return None
 
     def _remember(self, key: str, value: T) -> T:
-        self._cache[key] = (self._clock.now(), value)
+        self._cache[key] = _CacheEntry(self._clock.now(), value)
         return value
-
-    def _get(self, path: str, query: dict[str, str], what: str, **request: Any) -> Response:
-        return self._retried(retry.API_READ, lambda: self._attempt("GET", path, what, query=query, **request))
-
-    def _list(self, path: str, kind: type[T], query: dict[str, str], what: str, **request: Any) -> tuple[list[T], str]:
-        """Return all items, read page by page, and the resource version of the list."""
-        return self._list_as(lambda item: item, path, kind, query, what, **request)
-
-    def _list_as(
-        self, convert: Callable[[T], F], path: str, kind: type[T], query: dict[str, str], what: str, **request: Any
-    ) -> tuple[list[F], str]:
-        """Like `_list`, but convert each page before reading the next one, which needs less memory."""
-        # Source: API concepts, "Retrieving large results sets in chunks": 410 on a later page means that the list has
-        # expired; it then starts again, without pages.
-        pages = decoder(wire.ListObject[kind])  # type: ignore[valid-type]
-        items: list[F] = []
-        paging = {"limit": str(self._chunk_size)} if self._chunk_size else {}
-        while True:
-            try:
-                page = self._parse(pages, self._get(path, {**query, **paging}, what, **request), what)
-            except ApiError as err:
-                list_expired = err.status == watch.GONE and "continue" in paging
-                if not list_expired:
-                    raise
-                items = []
-                paging = {}
-                continue
-            items += map(convert, page.items or ())
-            if not page.metadata.continue_:
-                return items, page.metadata.resource_version
-            paging["continue"] = page.metadata.continue_
-
-    def _retried(self, policy: retry.Policy, attempt: Callable[[], T]) -> T:
-        return self._session.with_retries(
-            policy,
-            attempt,
-            clock=self._clock,
-            retry_timeout_s=self._retry_timeout_s,
-            scheduled=report_retries(self._sink),
-        )
-
-    def _attempt(self, method: str, path: str, what: str, **request: Any) -> Response:
-        """Send one request, and raise an error unless it succeeds, or has the status `accepted`."""
-        accepted = request.pop("accepted", None)
-        # If one of several API servers hangs, this leaves time to try another one.
-        timeout_s = min(request.pop("timeout_s", REQUEST_TIMEOUT_S), _ATTEMPT_SHARE * self._retry_timeout_s)
-        answer = self._session.send(method, path, timeout_s=timeout_s, **request)
-        if answer.status < 300 or answer.status == accepted:
-            self._startup.record_success()
-            return answer
-        raise self._startup.failure(answer, what)
-
-    def _parse(self, kind: msgspec.json.Decoder[T], answer: Response, what: str) -> T:
-        return wire.decode_answer(kind, answer.body, what, self._session.server)
 
 
 class _ChangeRequests(ApiReader):
     """The requests of `ApiWriter` and `ApiDryRun`."""
 
+    def _forget_pods(self) -> None:
+        """Drop the cached results that a change to a pod may affect."""
+        self._cache.clear()
+        self._forget_recent_reads()
+
+    def _forget_node(self, node: Node) -> None:
+        self._cache.pop(f"node/{node.name}", None)
+
     def _remove_pod(
         self, pod: Pod, *, grace_s: int | None, timeout_s: float, evict: bool, dry_run: bool
     ) -> EvictionAnswer:
-        self._cache.clear()
-        if not dry_run:
-            self._forget_recent_reads()
+        if dry_run:
+            self._cache.clear()
+        else:
+            self._forget_pods()
         method, path, body = evictions.request(pod, grace_s=grace_s, evict=evict, dry_run=dry_run)
         try:
             answer = self._session.send(method, path, body=body, timeout_s=min(timeout_s, REQUEST_TIMEOUT_S))
@@ -548,7 +517,7 @@ class _ChangeRequests(ApiReader):
     def would_evict(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
         return self._remove_pod(pod, grace_s=grace_s, timeout_s=timeout_s, evict=True, dry_run=True)
 
-    def _patch_node(self, node: Node, *, cordon: bool, record: str | None, dry_run: bool) -> Response:
+    def _patch_cordon(self, node: Node, *, cordon: bool, record: str | None, dry_run: bool) -> Response:
         """Cordon or uncordon a node, unless it has changed since it was read.
 
         Raise ApiConflict if it has: the caller has to read it again.
@@ -560,17 +529,23 @@ class _ChangeRequests(ApiReader):
             request["query"] = {"dryRun": "All"}
         path = f"/api/v1/nodes/{quote(node.name)}"
         verb = "cordon" if cordon else "uncordon"
+        return self._retried_unless(
+            lambda err: isinstance(err, ApiConflict),  # the same outdated patch would conflict again
+            retry.API_WRITE,
+            lambda: self._attempt("PATCH", path, f"{verb} node {node.name}", **request),
+        )
 
-        def attempt() -> Response | ApiConflict:
-            try:
-                return self._attempt("PATCH", path, f"{verb} node {node.name}", **request)
-            except ApiConflict as err:
-                return err  # raising it here would retry the same outdated patch
 
-        answer = self._retried(retry.API_WRITE, attempt)
-        if isinstance(answer, ApiConflict):
-            raise answer
-        return answer
+class _CordonState(NamedTuple):
+    """Whether a node is cordoned, and by which run."""
+
+    node_uid: str
+    unschedulable: bool
+    record: CordonRecord | None
+
+    @classmethod
+    def of(cls, node: Node) -> _CordonState:
+        return cls(node.uid, node.unschedulable, node.cordon)
 
 
 class ApiWriter(_ChangeRequests):
@@ -602,9 +577,9 @@ class ApiWriter(_ChangeRequests):
         }
         path = f"/api/v1/nodes/{quote(node.name)}"
         what = f"change the labels of node {node.name}"
-        request = {"body": {"metadata": metadata}, "content_type": MERGE_PATCH}
-        self._retried(retry.API_WRITE, lambda: self._attempt("PATCH", path, what, **request))
-        self._cache.pop(f"node/{node.name}", None)
+        body = {"metadata": metadata}
+        self._retried(retry.API_WRITE, lambda: self._attempt("PATCH", path, what, body=body, content_type=MERGE_PATCH))
+        self._forget_node(node)
 
     def add_taint(self, node: Node, taint: Taint) -> None:
         self._replace_taints(node, old=taint, new=[taint])
@@ -638,7 +613,7 @@ class ApiWriter(_ChangeRequests):
             retry.API_WRITE,
             lambda: self._attempt("PATCH", path, what, body=body, content_type=STRATEGIC_MERGE_PATCH),
         )
-        self._cache.pop(f"node/{node.name}", None)
+        self._forget_node(node)
 
     def relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord | None) -> Pod | None:
         return self._patch_pod(pod, _relabel_patch(pod, labels, record))
@@ -668,41 +643,34 @@ class ApiWriter(_ChangeRequests):
                     return None
                 raise
 
-        self._cache.clear()
-        self._forget_recent_reads()
+        self._forget_pods()
         answer = self._retried(retry.API_WRITE, attempt)
         return self._parse(_POD, answer, what).fact() if answer else None
 
     def _set_scheduling(self, node: Node, *, cordon: bool, record: str | None) -> Node:
-        """Patch the node, with the resource version that was read.
+        """Cordon or uncordon a node. Raise ApiConflict if someone else has done either since `node` was read.
 
-        Kubelets update their node every few minutes. After a conflict, read the node and patch it again, unless someone
-        else has cordoned or uncordoned it. If the node is already in the desired state, an earlier patch succeeded and
-        its response was lost.
+        Other conflicts are retried, because kubelets update their node every few minutes.
         """
+        desired = _CordonState(node.uid, cordon, wire.read_cordon(record))
         latest = node
-        original = (node.uid, node.unschedulable, node.cordon)
-        desired = (node.uid, cordon, wire.read_cordon(record))
 
-        def attempt() -> Node | ApiConflict:
+        def patch_latest() -> Node:
             nonlocal latest
             try:
-                answer = self._patch_node(latest, cordon=cordon, record=record, dry_run=False)
-            except ApiConflict as err:
+                answer = self._patch_cordon(latest, cordon=cordon, record=record, dry_run=False)
+            except ApiConflict:
                 self._cache.clear()
-                current = self.node(node.name)
-                actual = (current.uid, current.unschedulable, current.cordon)
-                if actual == desired:
-                    return current
-                if actual != original:
-                    return err  # raised below, so that it is not retried
-                latest = current
-                raise  # retried with the new resource version
+                latest = self.node(node.name)
+                if _CordonState.of(latest) == desired:  # an earlier patch succeeded, but its response was lost
+                    return latest
+                raise
             return self._parse(_NODE, answer, f"patch node {node.name}").fact()
 
-        after = self._retried(retry.API_WRITE, attempt)
-        if isinstance(after, ApiConflict):
-            raise after
+        def changed_by_someone_else(_: ApiError) -> bool:
+            return _CordonState.of(latest) != _CordonState.of(node)
+
+        after = self._retried_unless(changed_by_someone_else, retry.API_WRITE, patch_latest)
         self._forget_scheduling(after)
         return self._remember(f"node/{node.name}", after)
 
@@ -724,28 +692,39 @@ class ApiWriter(_ChangeRequests):
         path = wireevictions.path(pod.namespace)
         body = wireevictions.body(pod)
         what = f"request the eviction of pod {pod.key}"
-        self._cache.clear()
-        self._forget_recent_reads()
-        self._retried(retry.API_WRITE, lambda: self._attempt("POST", path, what, body=body, accepted=409))
+        self._forget_pods()
+        self._retried(retry.API_WRITE, lambda: self._attempt("POST", path, what, body=body, allow_status=409))
 
     def withdraw(self, request: EvictionRequest) -> None:
         path = wireevictions.path(request.namespace, request.name)
         what = f"withdraw eviction request {request.namespace}/{request.name}"
         self._cache.clear()
-        self._retried(retry.API_WRITE, lambda: self._attempt("DELETE", path, what, accepted=404))
+        self._retried(retry.API_WRITE, lambda: self._attempt("DELETE", path, what, allow_status=404))
 
 
 class ApiDryRun(_ChangeRequests):
     """Reads a cluster, and sends changes as server-side dry runs."""
 
     def would_cordon(self, node: Node) -> None:
-        self._patch_node(node, cordon=True, record=None, dry_run=True)
+        self._patch_cordon(node, cordon=True, record=None, dry_run=True)
 
     def would_uncordon(self, node: Node) -> None:
-        self._patch_node(node, cordon=False, record=None, dry_run=True)
+        self._patch_cordon(node, cordon=False, record=None, dry_run=True)
 
     def would_delete(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
         return self._remove_pod(pod, grace_s=grace_s, timeout_s=timeout_s, evict=False, dry_run=True)
+
+
+def _refusal_in(failure: Response) -> Refusal | None:
+    """Return why RBAC or admission has refused a pod; None if the request failed for another reason."""
+    status = wire.read_status(failure.body)
+    if status is None:
+        return None
+    if "metadata.uid" in status.message:  # another pod has taken its name
+        return None
+    refusal = read_refusal(status.message)
+    is_admission_outage = refusal.by is RefusedBy.OUTAGE  # such as a webhook that does not respond
+    return refusal if failure.status in _REFUSED or is_admission_outage else None
 
 
 def _relabel_patch(pod: Pod, labels: Mapping[str, str | None], record: MoveRecord | None) -> dict[str, Any]:

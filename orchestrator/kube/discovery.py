@@ -112,7 +112,7 @@ class _Groups(Wire):
 class DocumentReader(Protocol):
     """What discovery needs of an API client."""
 
-    def document(self, path: str, kind: msgspec.json.Decoder[T], *, accept: str) -> T:
+    def document(self, path: str, body_decoder: msgspec.json.Decoder[T], *, accept: str) -> T:
         """Read and decode one document."""
 
 

@@ -12,11 +12,10 @@ from orchestrator.kube.products import known_content
 #: Lists a pod's emptyDir volumes that hold data, separated by commas. All others are scratch space.
 DATA_ANNOTATION = "kube-orchestrator.io/data-volumes"
 _TEMPORARY = re.compile(r"\b(tmp|tmpfs|temp|scratch|shm|run|sockets?|istio)\b")
-_DATA = re.compile(r"(data|db|database|storage|uploads|wal)$")
-#: What programs and init containers write at each start, or fetch again. `NAME.d` is a directory of drop-in files.
-_GENERATED = re.compile(
-    r"\b(bin|cache|certs?|conf|config|etc|logs?|plugins?|sigstore|static|tls|token|working)\b| /home/[^/]+$|\.d$"
-)
+_DATA_SUFFIX = re.compile(r"(data|db|database|storage|uploads|wal)$")
+#: What programs and init containers write at each start, or fetch again.
+_GENERATED = re.compile(r"\b(bin|cache|certs?|conf|config|etc|logs?|plugins?|sigstore|static|tls|token|working)\b")
+_HOME_DIRECTORY = re.compile(r"/home/[^/]+")
 #: Many images, such as Home Assistant's, keep all their state here, including databases.
 _STATE_DIRECTORY = "/config"
 
@@ -33,13 +32,38 @@ def content_of(
 
 @lru_cache(maxsize=4096)
 def _guess(volume: str, path: str, *, shared: bool) -> EmptyDirContent:
-    name_and_path = f"{volume} {path}".lower().replace("_", "-")
-    if _TEMPORARY.search(name_and_path):
+    """Guess from the volume's name and mount path. Signs of data override signs of generated files."""
+    if _is_temporary(volume, path):
         return EmptyDirContent.SCRATCH
-    is_named_as_data = _DATA.search(volume) and not _GENERATED.search(volume) and volume != "metadata"
-    # If a second container mounts such a volume, it usually generates the content.
-    is_own_state = not shared and (is_named_as_data or path == _STATE_DIRECTORY)
-    is_mounted_as_data = _DATA.search(name_and_path)  # the pattern matches only at the end
-    if is_own_state or is_mounted_as_data:
-        return EmptyDirContent.DATA
-    return EmptyDirContent.SCRATCH if _GENERATED.search(name_and_path) else EmptyDirContent.DATA
+    if _is_generated(volume, path) and not _is_data(volume, path, shared=shared):
+        return EmptyDirContent.SCRATCH
+    return EmptyDirContent.DATA
+
+
+def _is_temporary(volume: str, path: str) -> bool:
+    return _matches(_TEMPORARY, volume) or _matches(_TEMPORARY, path)
+
+
+def _is_generated(volume: str, path: str) -> bool:
+    if _matches(_GENERATED, volume) or _matches(_GENERATED, path):  # such as `nginx-cache` or /var/log
+        return True
+    if _HOME_DIRECTORY.fullmatch(path.lower()):
+        return True
+    return path.lower().endswith(".d")  # drop-in files, such as /docker-entrypoint.d
+
+
+def _is_data(volume: str, path: str, *, shared: bool) -> bool:
+    if _matches(_DATA_SUFFIX, path):  # such as /etc/app/data
+        return True
+    if shared:  # one of the containers usually generates the content for the other
+        return False
+    if path == _STATE_DIRECTORY:
+        return True
+    if volume == "metadata":  # ends in "data", but is not data
+        return False
+    return _matches(_DATA_SUFFIX, volume) and not _matches(_GENERATED, volume)  # `app-data`, but not `cache-data`
+
+
+def _matches(pattern: re.Pattern[str], text: str) -> bool:
+    """Search without regard to case, and with underscores as word boundaries."""
+    return bool(pattern.search(text.lower().replace("_", "-")))

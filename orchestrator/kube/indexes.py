@@ -1,4 +1,4 @@
-"""The objects of one kind at one moment, with indexes that the next snapshot inherits. Pure."""
+"""Group objects by a key, with indexes that are updated incrementally as the objects change. Pure."""
 
 from __future__ import annotations
 
@@ -19,27 +19,27 @@ class _Index(Generic[K, T]):
 
     def __init__(self, key: Callable[[T], K | None]) -> None:
         self._key = key
-        self._members: dict[K, dict[str, T]] = {}
-        self.groups: dict[K, tuple[T, ...]] = {}
+        self._members: dict[K, dict[str, T]] = {}  # group -> object name -> object
+        self.groups: dict[K, tuple[T, ...]] = {}  # the same objects as tuples, for callers
 
     def updated(self, before: Mapping[str, T], changes: Mapping[str, T | None]) -> _Index[K, T]:
         """Return the next index. Both mappings are by object name; None stands for a deleted object."""
-        changed: dict[K, dict[str, T]] = {}
+        copied_groups: dict[K, dict[str, T]] = {}
 
-        def members_of(group: K) -> dict[str, T]:
-            if group not in changed:
-                changed[group] = self._members.get(group, {}).copy()
-            return changed[group]
+        def editable_members(group: K) -> dict[str, T]:
+            if group not in copied_groups:
+                copied_groups[group] = self._members.get(group, {}).copy()
+            return copied_groups[group]
 
         for name, new in changes.items():
-            if name in before and (group := self._key(before[name])) is not None:
-                del members_of(group)[name]
-            if new is not None and (group := self._key(new)) is not None:
-                members_of(group)[name] = new
+            if name in before and (old_group := self._key(before[name])) is not None:
+                del editable_members(old_group)[name]
+            if new is not None and (new_group := self._key(new)) is not None:
+                editable_members(new_group)[name] = new
         index = _Index(self._key)
-        index._members = self._members | changed
+        index._members = self._members | copied_groups
         index.groups = self.groups.copy()
-        for group, members in changed.items():
+        for group, members in copied_groups.items():
             if members:
                 index.groups[group] = tuple(members.values())
             else:
@@ -48,7 +48,7 @@ class _Index(Generic[K, T]):
 
 
 class IndexedObjects(tuple[T, ...]):  # noqa: SLOT001  a tuple cannot have slots
-    """A tuple for which `grouped` does not have to look at every object."""
+    """An immutable snapshot of objects that caches its group-by indexes, and passes them on to the next snapshot."""
 
     by_name: dict[str, T]
     _indexes: dict[Hashable, _Index[Any, T]]
@@ -101,13 +101,16 @@ def grouped(objects: Iterable[T], key: Callable[[T], K | None]) -> Mapping[K, Co
 
 def having(objects: Iterable[T], predicate: Callable[[T], bool]) -> Collection[T]:
     """Return the objects for which a module-level function returns True."""
-    return grouped(objects, _only_if(predicate)).get(True, ())
+    return grouped(objects, _predicate_as_key(predicate)).get(True, ())
 
 
 @cache
-def _only_if(predicate: Callable[[T], bool]) -> Callable[[T], bool | None]:
-    """Return a key with one group, True. It is cached, because a snapshot finds its index by the key function."""
-    return lambda each: predicate(each) or None
+def _predicate_as_key(predicate: Callable[[T], bool]) -> Callable[[T], bool | None]:
+    """Return a key function that puts matching objects into the group True, and leaves out the others.
+
+    A snapshot finds its index by the key function, so the same predicate must always get the same function.
+    """
+    return lambda each: True if predicate(each) else None
 
 
 def by_namespace(objects: Iterable[T]) -> Mapping[str, Collection[T]]:

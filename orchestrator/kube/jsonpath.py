@@ -1,4 +1,4 @@
-r"""kubectl's JSONPath, as far as it can select a single value. Pure.
+r"""The subset of kubectl's JSONPath without `range` and unions. Pure.
 
 Source: client-go, `util/jsonpath`. Its dialect is not RFC 9535: names may contain `-` and `/`, and `\.` is a dot.
 """
@@ -33,8 +33,8 @@ _PART = re.compile(
     re.VERBOSE,
 )
 #: A filter: `@.path`, optionally followed by an operator and an operand.
-_COMPARISON = re.compile(r"\s*@(?P<left>[^!<>=]*?)\s*(?:(?P<sign>[!<>=]+)\s*(?P<right>.+?)\s*)?")
-_SIGNS: Mapping[str, Callable[[Any, Any], bool]] = {
+_COMPARISON = re.compile(r"\s*@(?P<left>[^!<>=]*?)\s*(?:(?P<operator>[!<>=]+)\s*(?P<right>.+?)\s*)?")
+_OPERATORS: Mapping[str, Callable[[Any, Any], bool]] = {
     "==": operator.eq,
     "!=": operator.ne,
     "<": operator.lt,
@@ -49,6 +49,7 @@ class PathPart:
     """One step of an expression: a field, some items of a list, `*` or `..`."""
 
     select: _Selector
+    # The other fields describe the step, so that `kube.openapi` can check a path against a schema.
     name: str = ""  # of a field
     needs_list: bool = False
     is_recursive: bool = False
@@ -87,8 +88,10 @@ def _parse_path(text: str) -> JsonPath:
         match = _PART.match(text, position)
         if match is None:
             raise ValueError(f"invalid JSONPath at `{text[position:]}`")
-        # As in kubectl, the dots in a quoted name separate names.
-        parts += _parse_path(f".{match['quoted']}").parts if match["quoted"] else [_parse_part(match)]
+        if match["quoted"]:  # as in kubectl, `['a.b']` means `.a.b`
+            parts.extend(_parse_path(f".{match['quoted']}").parts)
+        else:
+            parts.append(_parse_part(match))
         position = match.end()
     return JsonPath(text, tuple(parts))
 
@@ -133,22 +136,26 @@ def _descendants(value: Any) -> Iterator[Any]:
 
 def _parse_filter(text: str) -> PathPart:
     match = _COMPARISON.fullmatch(text)
-    if match is None or (match["sign"] and match["sign"] not in _SIGNS):
+    if match is None or (match["operator"] and match["operator"] not in _OPERATORS):
         raise ValueError(f'invalid JSONPath filter `{text}`: write one such as `@.type=="Ready"`')
     left = _parse_path(match["left"])
-    if not match["sign"]:  # `[?(@.field)]` selects the items that have the field
-        return _filter(left.find, left)
-    compare = _SIGNS[match["sign"]]
+    if not match["operator"]:  # `[?(@.field)]` selects the items that have the field
+        return _filter(lambda item: bool(left.find(item)), operands=(left,))
+    compare = _OPERATORS[match["operator"]]
     right = _parse_operand(match["right"])
 
     def matches(item: Any) -> bool:
         pairs = ((a, b) for a in left.find(item) for b in right.find(item))
-        return any(type(a) is type(b) and isinstance(a, str | int | float) and compare(a, b) for a, b in pairs)
+        return any(_are_comparable(a, b) and compare(a, b) for a, b in pairs)
 
-    return _filter(matches, left, right)
+    return _filter(matches, operands=(left, right))
 
 
-def _filter(matches: Callable[[Any], object], *operands: JsonPath) -> PathPart:
+def _are_comparable(left: object, right: object) -> bool:
+    return type(left) is type(right) and isinstance(left, str | int | float)
+
+
+def _filter(matches: Callable[[Any], bool], *, operands: tuple[JsonPath, ...]) -> PathPart:
     whole_list = slice(None)
     return PathPart(lambda value: filter(matches, _items(whole_list, value)), needs_list=True, operands=operands)
 

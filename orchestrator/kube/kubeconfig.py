@@ -39,15 +39,19 @@ class Choice:
 
 def files(kubeconfig: str | None) -> tuple[Path, ...]:
     """Return the paths of the kubeconfig files by precedence, whether or not they exist."""
-    # Source: kubectl: `--kubeconfig` is one file; else `$KUBECONFIG` is a list of paths, in which `~` is not expanded:
-    # a file that kubectl ignores could select another cluster; else `~/.kube/config`.
-    # The exception: a hook may run `--kubeconfig "$KUBECONFIG"`, which is a list that starts with CONTEXT_FILE.
-    is_list_from_hook = f"/{CONTEXT_FILE}{os.pathsep}" in (kubeconfig or "")
-    if kubeconfig and not is_list_from_hook:
-        return (Path(kubeconfig).expanduser(),)
-    if path_list := kubeconfig or os.environ.get("KUBECONFIG"):
-        return tuple(Path(p) for p in dict.fromkeys(path_list.split(os.pathsep)) if p)
+    # Source: kubectl uses the first of: `--kubeconfig` (one file), `$KUBECONFIG` (a list of files), `~/.kube/config`.
+    if kubeconfig:
+        # A hook may pass `--kubeconfig "$KUBECONFIG"`, which is a list that starts with CONTEXT_FILE.
+        is_list_from_hook = f"/{CONTEXT_FILE}{os.pathsep}" in kubeconfig
+        return _split_paths(kubeconfig) if is_list_from_hook else (Path(kubeconfig).expanduser(),)
+    if path_list := os.environ.get("KUBECONFIG"):
+        return _split_paths(path_list)
     return (Path.home() / ".kube" / "config",)
+
+
+def _split_paths(path_list: str) -> tuple[Path, ...]:
+    # Like kubectl, do not expand `~`. Otherwise a file that kubectl ignores could select a different cluster.
+    return tuple(Path(path) for path in dict.fromkeys(path_list.split(os.pathsep)) if path)
 
 
 def contexts(kubeconfig: str | None) -> tuple[str, ...]:
@@ -60,13 +64,19 @@ def choose(kubeconfig: str | None, context: str | None) -> Choice:
     # Source: client-go `clientcmd`: of several files, the first that sets a value wins. This includes
     # `current-context`.
     search_paths = files(kubeconfig)
-    existing = _read(search_paths)
-    if kubeconfig and not existing:
+    files_by_path = _read(search_paths)
+    if kubeconfig and not files_by_path:
         raise BadUsage(f"kubeconfig {search_paths[0]} does not exist", remedy="pass an existing file to --kubeconfig")
-    if not any(file.current_context or _has_entries(file) for file in existing.values()):
-        return _in_cluster_choice(search_paths, existing)
-    contexts_by_name = _contexts(existing.values())
-    name = context or next((file.current_context for file in existing.values() if file.current_context), "")
+    if not any(file.current_context or _has_entries(file) for file in files_by_path.values()):
+        in_cluster = _in_cluster_choice(search_paths, existing_paths=list(files_by_path))
+        if context and context != in_cluster.cluster:
+            raise BadUsage(
+                f"context {context!r} not found: this pod has no kubeconfig",
+                remedy="pass --kubeconfig, or omit --context to use the cluster of this pod",
+            )
+        return in_cluster
+    contexts_by_name = _contexts(files_by_path.values())
+    name = context or next((file.current_context for file in files_by_path.values() if file.current_context), "")
     if not name:
         raise BadUsage(
             "the kubeconfig has no current context", remedy=f"pass --context, one of: {_format_names(contexts_by_name)}"
@@ -74,23 +84,23 @@ def choose(kubeconfig: str | None, context: str | None) -> Choice:
     if name not in contexts_by_name:
         similar = closest(name, contexts_by_name)
         hint = f"did you mean {similar}? " if similar else ""
-        searched = ", ".join(str(p) for p in existing)
+        searched = ", ".join(str(p) for p in files_by_path)
         raise BadUsage(
             f"context {name!r} not found in {searched}",
             remedy=f"{hint}pass --context, one of: {_format_names(contexts_by_name)}",
         )
     # Journals, schedules and hints must not name the temporary file, unless a script has added entries to it.
-    permanent = {path: file for path, file in existing.items() if path.name != CONTEXT_FILE or _has_entries(file)}
+    permanent = {path: file for path, file in files_by_path.items() if path.name != CONTEXT_FILE or _has_entries(file)}
     choice = _resolve_context(permanent, name, contexts_by_name[name])
-    _refuse_shadowed_cluster(existing, choice)
+    _refuse_shadowed_cluster(files_by_path, choice)
     return choice
 
 
 def reload(choice: Choice) -> Choice:
     """Read the context from its files again: the user may have logged in since."""
-    existing = _read(choice.files)
-    context = _contexts(existing.values()).get(choice.context)
-    return choice if context is None else _resolve_context(existing, choice.context, context)
+    files_by_path = _read(choice.files)
+    context = _contexts(files_by_path.values()).get(choice.context)
+    return choice if context is None else _resolve_context(files_by_path, choice.context, context)
 
 
 def is_only_context(choice: Choice) -> bool:
@@ -98,10 +108,10 @@ def is_only_context(choice: Choice) -> bool:
     if len(choice.files) != 1 or not choice.files[0].is_file():
         return False
     try:
-        existing = _read(choice.files).values()
+        parsed_files = _read(choice.files).values()
     except OrchestratorError:  # it was damaged during the run; a notification must still be sent
         return False
-    return any(file.current_context == choice.context and len(file.contexts) == 1 for file in existing)
+    return any(file.current_context == choice.context and len(file.contexts) == 1 for file in parsed_files)
 
 
 def context_override(choice: Choice, file: Path) -> tuple[str, str]:
@@ -117,43 +127,46 @@ def selection_hint(files: Sequence[str], context: str) -> str:
     """Return the hint on how to select this context of these files. Both are empty inside a pod."""
     if not files:
         return "run it where the run was started, in a pod of that cluster"
-    where = f"pass --kubeconfig {files[0]}" if len(files) == 1 else f"set KUBECONFIG={':'.join(files)} and pass"
-    return f"{where} --context {context}"
+    if len(files) == 1:
+        return f"pass --kubeconfig {files[0]} --context {context}"
+    return f"set KUBECONFIG={':'.join(files)} and pass --context {context}"
 
 
 def _has_entries(file: KubeconfigFile) -> bool:
     return bool(file.clusters or file.users or file.contexts)
 
 
-def _resolve_context(existing: dict[Path, KubeconfigFile], name: str, context: Context) -> Choice:
-    clusters = (entry for file in existing.values() for entry in file.clusters)
-    users = (entry for file in existing.values() for entry in file.users)
-    server = next((entry.cluster for entry in clusters if entry.name == context.cluster), None)
-    login = next((entry.user for entry in users if entry.name == context.user), None)
-    renews = bool(login and login.plugin)
+def _resolve_context(files_by_path: dict[Path, KubeconfigFile], name: str, context: Context) -> Choice:
+    clusters = (entry for file in files_by_path.values() for entry in file.clusters)
+    users = (entry for file in files_by_path.values() for entry in file.users)
+    cluster_entry = next((entry.cluster for entry in clusters if entry.name == context.cluster), None)
+    user_entry = next((entry.user for entry in users if entry.name == context.user), None)
+    renews = bool(user_entry and user_entry.plugin)
     return Choice(
-        files=tuple(existing),
+        files=tuple(files_by_path),
         context=name,
         cluster=context.cluster,
         user=context.user,
         auto_renews_credentials=renews,
-        cluster_entry=server,
-        user_entry=login,
+        cluster_entry=cluster_entry,
+        user_entry=user_entry,
         namespace=context.namespace,
     )
 
 
-def _refuse_shadowed_cluster(existing: dict[Path, KubeconfigFile], choice: Choice) -> None:
+def _refuse_shadowed_cluster(files_by_path: dict[Path, KubeconfigFile], choice: Choice) -> None:
     """Raise BadUsage if an earlier file shadows the context's cluster with a different cluster of the same name."""
     # Source: kubeadm, `kubeconfig.go`: each cluster is called `kubernetes`, each context `kubernetes-admin@kubernetes`.
     # kubectl silently uses the first file's cluster for all of them.
-    defining_files = [path for path, file in existing.items() if any(c.name == choice.context for c in file.contexts)]
+    defining_files = [
+        path for path, file in files_by_path.items() if any(c.name == choice.context for c in file.contexts)
+    ]
     for path in defining_files:
-        only_this_file = {path: existing[path]}
+        only_this_file = {path: files_by_path[path]}
         context = _contexts(only_this_file.values())[choice.context]
         intended = _resolve_context(only_this_file, choice.context, context).cluster_entry
         if intended and choice.cluster_entry and not _same_cluster(intended, choice.cluster_entry):
-            first = next(p for p, file in existing.items() if any(c.name == choice.cluster for c in file.clusters))
+            first = next(p for p, file in files_by_path.items() if any(c.name == choice.cluster for c in file.clusters))
             raise BadUsage(
                 f"context {choice.context} is ambiguous: its cluster is {intended.server} in {path}, but {first} comes "
                 f"first in KUBECONFIG and defines cluster {choice.cluster} as {choice.cluster_entry.server}",
@@ -176,14 +189,14 @@ def _read_ca(cluster: Cluster) -> bytes:
     return b""
 
 
-def _in_cluster_choice(search_paths: Iterable[Path], existing: Iterable[Path]) -> Choice:
+def _in_cluster_choice(search_paths: Iterable[Path], existing_paths: Sequence[Path]) -> Choice:
     """Return the cluster of this pod, if there is no kubeconfig."""
     from orchestrator.kube.kubeconfig_file import Cluster, User  # noqa: PLC0415  YAML is slow to import
 
     if host := os.environ.get("KUBERNETES_SERVICE_HOST"):
         address = join_host_port(host, os.environ.get("KUBERNETES_SERVICE_PORT", "443"))
         cluster = Cluster(server=f"https://{address}", certificate_authority=str(SERVICE_ACCOUNT / "ca.crt"))
-        login = User(token_file=str(SERVICE_ACCOUNT / "token"))
+        user_entry = User(token_file=str(SERVICE_ACCOUNT / "token"))
         return Choice(
             files=(),
             context="",
@@ -191,13 +204,13 @@ def _in_cluster_choice(search_paths: Iterable[Path], existing: Iterable[Path]) -
             user="service account",
             auto_renews_credentials=True,
             cluster_entry=cluster,
-            user_entry=login,
+            user_entry=user_entry,
         )
-    empty = f"the kubeconfig {', '.join(map(str, existing))} is empty"
+    empty = f"the kubeconfig {', '.join(map(str, existing_paths))} is empty"
     missing = f"no kubeconfig found ({', '.join(map(str, search_paths)) or 'KUBECONFIG lists no file'})"
     hint = "; use $HOME instead of ~ in KUBECONFIG" if any(str(path).startswith("~") for path in search_paths) else ""
     raise ApiUnreachable(
-        f"no cluster: {empty if existing else missing}",
+        f"no cluster: {empty if existing_paths else missing}",
         remedy=f"set KUBECONFIG or pass --kubeconfig{hint}",
     )
 
@@ -212,8 +225,8 @@ def _read(paths: Iterable[Path]) -> dict[Path, KubeconfigFile]:
     return {path: file for path in paths if (file := kubeconfig_file.read(path))}
 
 
-def _contexts(existing: Iterable[KubeconfigFile]) -> dict[str, Context]:
+def _contexts(parsed_files: Iterable[KubeconfigFile]) -> dict[str, Context]:
     contexts_by_name: dict[str, Context] = {}
-    for entry in (entry for file in existing for entry in file.contexts):
+    for entry in (entry for file in parsed_files for entry in file.contexts):
         contexts_by_name.setdefault(entry.name, entry.context)
     return contexts_by_name

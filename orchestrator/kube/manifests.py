@@ -46,16 +46,16 @@ _OWNER_FIELDS = ("apiVersion", "kind", "name")
 _RETAIN = "Retain"
 #: Kinds that hold what a controller cannot recreate: random passwords, and data.
 _IRREPLACEABLE = {("v1", "Secret"), ("v1", "PersistentVolumeClaim")}
-#: Fields in the `spec` of custom resources with the state of one pod, node or container. The value is its name.
+#: Keys in the `spec` of custom resources whose value identifies a pod, node or container, a sign of runtime state.
 _STATE_FIELD = re.compile("handleID|container(id|ID)|(node|ownerNode)(Name|ID)?|pod(Name|Ref|ref)?")
-#: Kinds with such state and no such field. Source: `cilium.io/v2` and `v2alpha1`.
+#: Kinds that hold runtime state without such a key. Source: `cilium.io/v2` and `v2alpha1`.
 _STATE_KINDS = {"CiliumEndpointSlice", "CiliumIdentity"}
 _RANCHER_SECRET_NAME = re.compile(r".+\.node-password\.(k3s|rke2)|(k3s|rke2)-serving")
 _APPLY_ORDER = ("Namespace", "ServiceAccount", "Secret", "ConfigMap", "PersistentVolumeClaim", "Role", "RoleBinding")
 
 
 @dataclass(frozen=True, slots=True)
-class Applicable:
+class RestorableManifest:
     """A manifest that can be applied, and what the user or a restore needs to know about the object."""
 
     manifest: Mapping[str, Any]
@@ -65,7 +65,7 @@ class Applicable:
     notes: tuple[str, ...]
 
 
-def applicable(stored: Mapping[str, Any]) -> Applicable:
+def applicable(stored: Mapping[str, Any]) -> RestorableManifest:
     """Remove the fields that the server, controllers and the scheduler wrote.
 
     Fields that a user may have written are kept: finalizers, node ports, a PVC's volume name. Owner references are
@@ -82,7 +82,7 @@ def applicable(stored: Mapping[str, Any]) -> Applicable:
     if owners:
         names = ", ".join(f"{owner.get('kind')} {owner.get('name')}" for owner in owners)
         notes.append(f"its owner reference was removed; {names} may recreate it")
-    facts = {
+    restore_metadata = {
         "ownerReferences": [_without_uid(owner) for owner in owners],
         "managedFields": _server_side_apply_entries(stored_metadata),
         "lastApplied": (metadata.get("annotations") or {}).get(LAST_APPLIED),
@@ -91,14 +91,16 @@ def applicable(stored: Mapping[str, Any]) -> Applicable:
     kind = (_group(manifest), manifest.get("kind"))
     if kind in _CLEANERS:
         cleaned = _CLEANERS[kind](manifest, stored)
-        facts.update(cleaned.facts)
-        notes += [cleaned.note] if cleaned.note else []
+        restore_metadata.update(cleaned.restore_metadata)
+        if cleaned.note:
+            notes.append(cleaned.note)
     if metadata.get("finalizers"):
         notes.append(f"it has finalizers ({', '.join(metadata['finalizers'])}), so their controllers must be running")
     template = _map_at(manifest, "spec", "template", "metadata")
     if "creationTimestamp" in template and template["creationTimestamp"] is None:
         del template["creationTimestamp"]
-    return Applicable(manifest, {name: value for name, value in facts.items() if value}, tuple(notes))
+    non_empty_metadata = {name: value for name, value in restore_metadata.items() if value}
+    return RestorableManifest(manifest, non_empty_metadata, tuple(notes))
 
 
 def is_recreated_by_kubernetes(stored: Mapping[str, Any]) -> bool:
@@ -118,7 +120,7 @@ def is_runtime_state(manifest: Mapping[str, Any], owners: Sequence[Mapping[str, 
     Nothing marks such objects. They belong to a pod or a node, or a field of their `spec` refers to one, as in Calico's
     IPAMBlock and IPAMHandle, Whereabouts' IPPool, TopoLVM's LogicalVolume and Longhorn's Replica.
     """
-    spec = _map_at(dict(manifest), "spec")
+    spec = _map_at(manifest, "spec")
     has_state_field = any(
         isinstance(value, str) and value and _STATE_FIELD.fullmatch(key) for key, value in spec.items()
     )
@@ -130,8 +132,10 @@ def is_runtime_state(manifest: Mapping[str, Any], owners: Sequence[Mapping[str, 
 
 def in_order(objects: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
     """Sort objects so that dependencies come first: namespace, accounts, configuration and volumes. Pods are last."""
-    positions = {kind: number for number, kind in enumerate(_APPLY_ORDER)} | {"Pod": len(_APPLY_ORDER) + 1}
-    return sorted(objects, key=lambda stored: positions.get(stored["kind"], len(_APPLY_ORDER)))
+    ranks = {kind: rank for rank, kind in enumerate(_APPLY_ORDER)}
+    other_kinds_rank = len(ranks)
+    ranks["Pod"] = other_kinds_rank + 1
+    return sorted(objects, key=lambda stored: ranks.get(stored["kind"], other_kinds_rank))
 
 
 def _copy(value: Any) -> Any:
@@ -164,8 +168,8 @@ def _server_side_apply_entries(metadata: Mapping[str, Any]) -> list[dict[str, An
 
 
 def _is_set_by_client(stored: Mapping[str, Any], field: str) -> bool:
-    """Whether a client has set a field of the `spec`. The server owns no fields."""
-    entries = _map_at(dict(stored), "metadata").get("managedFields") or ()
+    """Whether a client has set a field of the `spec`. Values that the server assigns are not in `managedFields`."""
+    entries = _map_at(stored, "metadata").get("managedFields") or ()
     return any(f"f:{field}" in _map_at(entry, "fieldsV1", "f:spec") for entry in entries)
 
 
@@ -185,10 +189,10 @@ def _remove(parent: dict[str, Any], key: str, names: tuple[str, ...]) -> None:
         del parent[key]
 
 
-def _map_at(manifest: dict[str, Any], *path: str) -> dict[str, Any]:
-    """Return the map at a path, or an empty one."""
-    value: Any = manifest
-    for key in path:
+def _map_at(parent: Mapping[str, Any], first_key: str, *nested_keys: str) -> dict[str, Any]:
+    """Return the map under these keys, or an empty one."""
+    value = parent.get(first_key)
+    for key in nested_keys:
         value = value.get(key) if isinstance(value, dict) else None
     return value if isinstance(value, dict) else {}
 
@@ -199,7 +203,7 @@ def _map_at(manifest: dict[str, Any], *path: str) -> dict[str, Any]:
 class _Cleaned(NamedTuple):
     """What a cleaner adds to the result of `applicable`."""
 
-    facts: Mapping[str, Any] = {}
+    restore_metadata: Mapping[str, Any] = {}
     note: str = ""
 
 
@@ -216,7 +220,7 @@ def _clean_service(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _Clea
     """
     spec = _map_at(manifest, "spec")
     address = spec.get("clusterIP")
-    is_already_manifest = "uid" not in _map_at(dict(stored), "metadata")  # so its address is intended
+    is_already_manifest = "uid" not in _map_at(stored, "metadata")  # so its address is intended
     is_headless = address == "None"
     if is_already_manifest or is_headless or address is None:
         return _Cleaned()
@@ -235,9 +239,9 @@ def _clean_job(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _Cleaned:
         spec.pop("selector", None)
         for metadata in (_map_at(manifest, "metadata"), _map_at(manifest, "spec", "template", "metadata")):
             _remove(metadata, "labels", _JOB_LABELS)
-    conditions = _map_at(dict(stored), "status").get("conditions") or ()
+    conditions = _map_at(stored, "status").get("conditions") or ()
     final = [each for each in conditions if each["type"] in ("Complete", "Failed") and each["status"] == "True"]
-    return _Cleaned(facts={"finished": bool(final)}, note="it runs again when it is applied")
+    return _Cleaned(restore_metadata={"finished": bool(final)}, note="it runs again when it is applied")
 
 
 def _clean_pod(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _Cleaned:
@@ -245,7 +249,7 @@ def _clean_pod(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _Cleaned:
     # Source: Kubernetes 1.36, `pkg/apis/core/validation`, ValidatePodCreate.
     for name in ("nodeName", "ephemeralContainers"):
         _map_at(manifest, "spec").pop(name, None)
-    return _Cleaned(facts={"finished": _map_at(dict(stored), "status").get("phase") in ("Succeeded", "Failed")})
+    return _Cleaned(restore_metadata={"finished": _map_at(stored, "status").get("phase") in ("Succeeded", "Failed")})
 
 
 def _clean_claim(manifest: dict[str, Any], _: Mapping[str, Any]) -> _Cleaned:
@@ -269,7 +273,7 @@ def _clean_volume(manifest: dict[str, Any], _: Mapping[str, Any]) -> _Cleaned:
         return _Cleaned()
     spec["persistentVolumeReclaimPolicy"] = _RETAIN
     return _Cleaned(
-        facts={"reclaimPolicy": policy},
+        restore_metadata={"reclaimPolicy": policy},
         note=f"its reclaim policy was changed from {policy} to Retain, to keep the disk",
     )
 
@@ -361,14 +365,15 @@ def _is_generated_endpoints(stored: Mapping[str, Any]) -> bool:
         for address in subset.get(key) or ()
     ]
     labelled = _match_metadata("labels", "endpoints.kubernetes.io/managed-by", "endpoint-controller")(stored)
-    of_pods = all((address.get("targetRef") or {}).get("kind") == "Pod" for address in addresses)
-    return labelled or of_pods or _is_api_server_service(stored)
+    # This includes Endpoints without any address, like those of a Service whose selector matches no pod.
+    only_targets_pods = all((address.get("targetRef") or {}).get("kind") == "Pod" for address in addresses)
+    return labelled or only_targets_pods or _is_api_server_service(stored)
 
 
 def _is_api_server_bundle(stored: Mapping[str, Any]) -> bool:
     """Recognize the API server's CA."""
     # Source: Kubernetes, `pkg/controller/certificates/clustertrustbundlepublisher`.
-    return str(_map_at(dict(stored), "spec").get("signerName")) == "kubernetes.io/kube-apiserver-serving"
+    return str(_map_at(stored, "spec").get("signerName")) == "kubernetes.io/kube-apiserver-serving"
 
 
 def _is_generated_slice(stored: Mapping[str, Any]) -> bool:

@@ -49,7 +49,7 @@ class ApiObjects(ApiReader):
             paging = {"limit": str(limit)}
             if token:
                 paging["continue"] = token
-            answer = self._get(path, {**query, **paging}, what, accepted=GONE if token else None)
+            answer = self._get(path, {**query, **paging}, what, allow_status=GONE if token else None)
             page = self._parse(_PAGES, answer, what)
             items = page.items or []
             expired = answer.status == GONE

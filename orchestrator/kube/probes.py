@@ -67,7 +67,7 @@ class ApiProbes(ApiObjects):
     def _require_delete_permission(self, path: str, kind: str) -> None:
         """Raise ApiForbidden if the probe would be left behind: some roles may create pods only for dry runs."""
         nonexistent = f"{path}/orchestrator-probe"
-        self._attempt("DELETE", nonexistent, f"delete a probe {kind}", accepted=404)
+        self._attempt("DELETE", nonexistent, f"delete a probe {kind}", allow_status=404)
 
     def delete(self, owner: str) -> None:
         for path in (_PODS, _SERVICES):

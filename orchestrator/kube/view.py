@@ -37,11 +37,23 @@ _NEVER = 0
 
 @dataclass(frozen=True, slots=True)
 class ViewLimits:
-    """From how many objects a watch is better than a list. Waiting for a bookmark takes a second or two."""
+    """The minimum object counts at which watching beats listing. Each read from a watch waits a second or two."""
 
-    cluster: int = 10_000  # nothing is watched until one list is this long
-    resource: int = 50  # even then, shorter lists are repeated
-    namespace: int = 1_000  # the same for lists of pods in one namespace
+    cluster: int = 10_000
+    resource: int = 50
+    namespace: int = 1_000
+
+    def is_large_cluster(self, largest_list_size: int) -> bool:
+        """Return whether to use the view at all."""
+        return largest_list_size >= self.cluster
+
+    def is_large_resource(self, object_count: int) -> bool:
+        """Return whether to watch a resource. Smaller ones are listed on every read."""
+        return object_count >= self.resource
+
+    def is_large_pod_list(self, pod_count: int) -> bool:
+        """Return whether to read some pods of one namespace from the view, instead of listing only them."""
+        return pod_count >= self.namespace
 
 
 class Lister(Protocol):
