@@ -1,13 +1,13 @@
 """Read the manual edits of a cluster before an upgrade: static pods, kubelet configurations and addons.
 
 A manual edit is a setting that differs from what kubeadm would write. It is keepable if a kubeadm patch can carry it
-over. A `queries.Kubeadm` is the kubeadm of one node, which is asked what it would write.
+over.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
 
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, disables, load_configuration
@@ -17,7 +17,7 @@ from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.preflight.facts import ADDON_SECTIONS, ClusterEdits, Situation
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import FactUnreadable, HostError
-from orchestrator.kube.versions import UpgradePath
+from orchestrator.kube.versions import UpgradePath, Version, parse
 from orchestrator.maintenance.edits import queries, survey
 from orchestrator.maintenance.edits.patches import PatchFiles
 from orchestrator.maintenance.edits.settings import as_manifest
@@ -31,31 +31,39 @@ _IMAGE_REPOSITORY = "registry.k8s.io"
 
 
 @dataclass(frozen=True, slots=True)
-class _ComparedNode:
-    """The edits of a node. A control plane node also has what the comparison of the addons needs."""
+class _AddonReference:
+    """A control plane node whose kubeadm can be asked which addons it would install."""
 
+    host: HostFacts
+    kubeadm: queries.Kubeadm
+    kubeadm_version: Version
+    user_patches: PatchFiles
+
+
+@dataclass(frozen=True, slots=True)
+class _ComparedNode:
     edits: FoundEdits
-    kubeadm: queries.Kubeadm | None = None
-    patches: PatchFiles = field(default_factory=dict)
+    reference: _AddonReference | None = None  # only for a control plane node that was compared without problems
 
 
 def read_edits(
-    reader: ClusterReader, hosts: Sequence[HostFacts], configuration: str, path: UpgradePath, patches: str
+    reader: ClusterReader, hosts: Sequence[HostFacts], configuration: str, path: UpgradePath, patches_dir: str
 ) -> ClusterEdits:
     """Compare the hosts that are upgraded, and the addons if a control plane node is among them."""
-    kubelet = reader.component_configuration("kubelet")
+    kubelet_config = reader.component_configuration("kubelet")
     by_name = {host.node: host for host in hosts}
-    nodes = run_all(by_name, lambda name: _compare_node(reader, by_name[name], kubelet or "", patches))
-    edits = ClusterEdits({name: node.edits for name, node in nodes.items()}, kubelets_compared=kubelet is not None)
-    usable = [node.kubeadm for node in nodes.values() if node.kubeadm and not node.edits.problem]
-    if not usable:
+    nodes = run_all(by_name, lambda name: _compare_node(reader, by_name[name], kubelet_config or "", patches_dir))
+    edits = ClusterEdits(
+        nodes={name: node.edits for name, node in nodes.items()}, kubelets_compared=kubelet_config is not None
+    )
+
+    references = [node.reference for node in nodes.values() if node.reference]
+    if not references:
         return edits
-    kubeadm = min(usable, key=lambda each: by_name[each.node].kubeadm or ())  # the closest to the addons' version
-    host = by_name[kubeadm.node]
-    user_patches = nodes[kubeadm.node].patches
-    skips_disabled = all(hop.to.major_minor >= _SKIPS_DISABLED_SINCE for hop in path)
+    oldest = min(references, key=lambda each: each.kubeadm_version)  # the closest to the addons' version
     try:
-        return _with_addons(edits, kubeadm, host, configuration, user_patches, skips_disabled=skips_disabled)
+        with_addons = _with_addons(reader, edits, oldest, configuration, path)
+        return replace(with_addons, rejected_job=_try_health_check_job(reader, oldest.host, configuration))
     except (FactUnreadable, HostError) as err:
         return replace(edits, addons=FoundEdits(problem=str(err)))
 
@@ -63,44 +71,57 @@ def read_edits(
 def _compare_node(reader: ClusterReader, host: HostFacts, kubelet_config: str, patches_dir: str) -> _ComparedNode:
     try:
         files = queries.read_files(reader, host.node, patches_dir)
-        edits = survey.compare_kubelet(files, kubelet_config)
+        kubelet_edits = survey.compare_kubelet(files, kubelet_config)
         if not host.control_plane:
-            return _ComparedNode(edits)
-        if host.kubeadm is None or (
-            host.api_server_version and host.kubeadm.major_minor < host.api_server_version.major_minor
-        ):
-            problem = f"kubeadm is {host.kubeadm or 'not installed'}, but the API server is {host.api_server_version}"
-            remedy = f"install kubeadm {host.api_server_version} on {host.node}"
-            return _ComparedNode(edits | FoundEdits(problem=problem, remedy=remedy))
-        kubeadm = survey.kubeadm_of(reader, host.node, str(host.kubeadm), files)
-        return _ComparedNode(survey.compare_static_pods(kubeadm, files) | edits, kubeadm, files.user_patches)
+            return _ComparedNode(kubelet_edits)
+        kubeadm_version = host.kubeadm
+        if kubeadm_version is None or _is_older_than_api_server(kubeadm_version, host):
+            return _ComparedNode(kubelet_edits | _unusable_kubeadm(host))
+        kubeadm = survey.kubeadm_of(reader, host.node, str(kubeadm_version), files)
+        pod_edits = survey.compare_static_pods(kubeadm, files)
     except (FactUnreadable, HostError) as err:
         return _ComparedNode(FoundEdits(problem=str(err), remedy=err.remedy))
+    edits = pod_edits | kubelet_edits  # in the order in which they are listed
+    if edits.problem:
+        return _ComparedNode(edits)
+    return _ComparedNode(edits, _AddonReference(host, kubeadm, kubeadm_version, files.user_patches))
+
+
+def _is_older_than_api_server(version: Version, host: HostFacts) -> bool:
+    return host.api_server_version is not None and version.major_minor < host.api_server_version.major_minor
+
+
+def _unusable_kubeadm(host: HostFacts) -> FoundEdits:
+    return FoundEdits(
+        problem=f"kubeadm is {host.kubeadm or 'not installed'}, but the API server is {host.api_server_version}",
+        remedy=f"install kubeadm {host.api_server_version} on {host.node}",
+    )
 
 
 def _with_addons(
-    edits: ClusterEdits,
-    kubeadm: queries.Kubeadm,
-    host: HostFacts,
-    configuration: str,
-    patches: PatchFiles,
-    *,
-    skips_disabled: bool,
+    reader: ClusterReader, edits: ClusterEdits, reference: _AddonReference, configuration: str, path: UpgradePath
 ) -> ClusterEdits:
-    addons = queries.read_addons(kubeadm.reader, host.node)
+    """Add how CoreDNS and kube-proxy differ from what kubeadm would install."""
+    node = reference.host.node
+    addons = queries.read_addons(reader, node)
+    installed = {name: addon for name, addon in addons.items() if addon}
+    absent = [name for name, addon in addons.items() if addon is None]
+    unreadable = sorted(ADDON_SECTIONS.keys() - addons.keys())
+
+    # An addon that is disabled for kubeadm may still be installed: Kubespray brings its own CoreDNS.
     disabled = {name for name, section in ADDON_SECTIONS.items() if disables(configuration, section)}
-    # Somebody else has installed a disabled addon, as Kubespray does with CoreDNS.
-    skipped = disabled if skips_disabled else set()
-    current = {name: addon for name, addon in addons.items() if addon and name not in skipped}
-    comparison, rejected = survey.compare_addons(kubeadm, current, patches)
-    if unread := sorted(ADDON_SECTIONS.keys() - addons.keys()):
-        comparison = replace(comparison, problem=f"kubectl on {host.node} cannot read {' and '.join(unread)}")
+    kubeadm_skips_disabled = all(hop.to.major_minor >= _SKIPS_DISABLED_SINCE for hop in path)
+    skipped = disabled if kubeadm_skips_disabled else set()
+    overwritten = {name: addon for name, addon in installed.items() if name not in skipped}
+
+    comparison, rejected = survey.compare_addons(reference.kubeadm, overwritten, reference.user_patches)
+    if unreadable:
+        comparison = replace(comparison, problem=f"kubectl on {node} cannot read {' and '.join(unreadable)}")
     return replace(
         edits,
         addons=comparison,
-        absent_addons=tuple(name for name, addon in addons.items() if addon is None and name not in disabled),
+        absent_addons=tuple(name for name in absent if name not in disabled),
         rejected_addons=rejected,
-        rejected_job=_try_health_check_job(kubeadm.reader, host, configuration),
     )
 
 
@@ -108,7 +129,7 @@ def _try_health_check_job(reader: ClusterReader, host: HostFacts, configuration:
     """Return why the API server would reject the Job that kubeadm uses as a health check; "" if it accepts it."""
     # Source: kubeadm 1.37, `phases/upgrade/health.go`, `createJob`. The Job controller creates the pod.
     repository = (load_configuration(configuration) or {}).get("imageRepository") or _IMAGE_REPOSITORY
-    tag = max((image.rpartition(":")[2] for image in host.images if "/pause:" in image), default="latest")
+    tag = newest_pause_tag(host.images)
     name = "upgrade-health-check"
     metadata = {"name": f"{name}-0", "namespace": "kube-system"}
     spec = {
@@ -127,7 +148,13 @@ def _try_health_check_job(reader: ClusterReader, host: HostFacts, configuration:
     return error
 
 
-# ---- what follows from them ------------------------------------------------------------------------------------------
+def newest_pause_tag(images: Iterable[str]) -> str:
+    """Return the tag of the newest pause image. A tag that is not a version counts as the oldest."""
+    tags = sorted(image.rpartition(":")[2] for image in images if "/pause:" in image)
+    return max(tags, key=lambda tag: parse(tag) or Version(0, 0, 0), default="latest")
+
+
+# ---- apply the edits to the plan ------------------------------------------------------------------------------------
 
 
 def with_edits(node: UpgradeNode, edits: ClusterEdits) -> UpgradeNode:
@@ -152,5 +179,6 @@ def kept_flags(edits: ClusterEdits) -> dict[str, tuple[str, ...]]:
     for comparison in edits.nodes.values():
         for edit in comparison.keepable:
             if edit.target in CONTROL_PLANE and edit.flag and edit.value:
-                flags.setdefault(edit.target, set()).update(f"{edit.flag}={value}" for value in edit.value)
+                values: list[str] = edit.value  # a flag may be repeated
+                flags.setdefault(edit.target, set()).update(f"{edit.flag}={value}" for value in values)
     return {component: tuple(sorted(added)) for component, added in flags.items()}

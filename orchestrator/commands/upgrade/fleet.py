@@ -19,10 +19,10 @@ def show_fleet(clusters: Sequence[FleetCluster], common: Common) -> None:
 
 
 def _read_row(cluster: FleetCluster) -> FleetUpgradeRow:
-    result = fleet.repeat_for(cluster)
+    result = fleet.repeat_for(cluster)  # runs the same command line in a child process
     plan = result.document(UpgradePlan)
     if plan is None:
-        return build(FleetUpgradeRow, cluster, result)
+        return build(FleetUpgradeRow, cluster, exit_code=result.exit_code, error=result.error)
 
     def unaccepted_checks(*severities: Severity) -> list[str]:
         return sorted({each.check for each in plan.findings if each.severity in severities and not each.accepted})
@@ -30,9 +30,10 @@ def _read_row(cluster: FleetCluster) -> FleetUpgradeRow:
     return build(
         FleetUpgradeRow,
         cluster,
-        result,
-        plan,
-        error="",
+        exit_code=result.exit_code,
+        error="",  # a blocked upgrade is reported in `blocking`
+        current=plan.current,
+        managed_by=plan.managed_by,
         target=plan.hops[-1].to if plan.hops else "",
         blocking=unaccepted_checks(Severity.FORBIDDEN, Severity.ERROR) if result.exit_code else [],
         warnings=unaccepted_checks(Severity.WARNING),

@@ -15,16 +15,21 @@ from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
 def with_checked_flags(reader: ClusterReader, upgrade: PreparedUpgrade, accept: Collection[str]) -> PreparedUpgrade:
     """Report each flag that a new version does not know. The preflight only has a list of the usual ones."""
-    # The data check (`--try-data`) has one result for each new version, with the node that it ran on.
-    data_checks = upgrade.tried_data if upgrade.kept_flags else ()
+    findings = _check_all_versions(reader, upgrade) if upgrade.kept_flags else []
+    return upgrade.with_findings(findings, accept)
+
+
+def _check_all_versions(reader: ClusterReader, upgrade: PreparedUpgrade) -> list[Finding]:
+    # The data check (`--try-data`) has one result for each new version, with the node that pulled its images.
+    outcomes = attempt_all(
+        upgrade.tried_data, lambda tried: list(_check_on_node(reader, upgrade, tried.node, tried.version))
+    )
     findings: list[Finding] = []
-    for outcome in attempt_all(
-        data_checks, lambda tried: list(_check_on_node(reader, upgrade, tried.node, tried.version))
-    ):
+    for outcome in outcomes:
         findings += outcome.value or ()
         if outcome.error:
             findings.append(_not_checked(", ".join(upgrade.kept_flags), outcome.item.version, str(outcome.error)))
-    return upgrade.with_findings(findings, accept)
+    return findings
 
 
 def _not_checked(component: str, version: str, why: str) -> Finding:
@@ -38,8 +43,7 @@ def _check_on_node(reader: ClusterReader, upgrade: PreparedUpgrade, node: str, v
     api_server_image = parts.text("wanted")
     host_images = parts.text("there").split()
     for component, flags in upgrade.kept_flags.items():
-        # The images of all components differ only in the last part of their name.
-        image = component.join(api_server_image.rsplit("kube-apiserver", 1))
+        image = _image_of(component, api_server_image)
         if image not in host_images:
             yield _not_checked(component, version, f"{node} does not have its image")
             continue
@@ -50,3 +54,9 @@ def _check_on_node(reader: ClusterReader, upgrade: PreparedUpgrade, node: str, v
             text = f"{component} {version} does not know {setting}, which you have added to its manifest"
             remedy = f"remove {setting} from /etc/kubernetes/manifests/{component}.yaml on each control plane node"
             yield Finding("RemovedFlags", Severity.ERROR, CLUSTER, text, remedy)
+
+
+def _image_of(component: str, api_server_image: str) -> str:
+    """Return a component's image, which has the same repository and tag as the API server's."""
+    prefix, found, suffix = api_server_image.rpartition("kube-apiserver")
+    return f"{prefix}{component}{suffix}" if found else api_server_image

@@ -61,6 +61,14 @@ class KubeadmCluster:
         return [self.hosts[name] for name in self.control_planes if name in self.hosts]
 
 
+@dataclass(frozen=True, slots=True)
+class OfferedPath:
+    """The upgrade path that the repositories or `--files` allow."""
+
+    path: UpgradePath = ()
+    missing_minor: str = ""  # the next minor version, if it is not offered
+
+
 # ---- the cluster and its hosts --------------------------------------------------------------------------------------
 
 
@@ -72,7 +80,7 @@ def read_cluster(
     hosts = survey.hosts
     unreachable = survey.unreachable
 
-    control_planes = tuple(node.name for node in nodes if (hosts.get(node.name) or node).control_plane)
+    control_planes = tuple(node.name for node in nodes if _is_control_plane(node, hosts))
     for needed in (control_planes, selected):
         _check_any_reachable(needed, unreachable)
     _check_supported(hosts, cluster_services)
@@ -87,6 +95,11 @@ def read_cluster(
         etcd=read_members(app.reader, reachable),
         configuration=app.reader.kubeadm_configuration(),
     )
+
+
+def _is_control_plane(node: Node, hosts: Mapping[str, HostFacts]) -> bool:
+    """Go by the host's facts, or by the Node object if the host is unreachable."""
+    return hosts[node.name].control_plane if node.name in hosts else node.control_plane
 
 
 def _check_any_reachable(needed: Sequence[str], unreachable: Mapping[str, OrchestratorError]) -> None:
@@ -129,29 +142,40 @@ def read_packages(
     return {name: offered.get(name, {}) for name in nodes}
 
 
-def find_path(
-    cluster: KubeadmCluster, options: UpgradeOptions, wanted: Version, packages: NodePackages
-) -> tuple[UpgradePath, str]:
-    """Return the upgrade path, and the next minor version if no repository offers it."""
+def find_path(cluster: KubeadmCluster, options: UpgradeOptions, wanted: Version, packages: NodePackages) -> OfferedPath:
+    """Find the path to `wanted`, which is `--to`, or else the next minor version."""
     offered = _offered_versions(packages, wanted)
     missing_minor = ""
     if not options.to and wanted.major_minor not in {version.major_minor for version in offered}:
         missing_minor = minor(wanted)
         wanted = cluster.current  # upgrade to the newest patch of the current minor version
-    # The current version is a valid target even if it is no longer offered.
-    candidates = offered | {wanted} if wanted == cluster.current else offered
-    requested = options.to or minor(wanted)
+    release = _choose_release(cluster.current, wanted, offered, options, packages)
+    kubelet = _oldest_kubelet(cluster)
+    path = upgrade_path(cluster.current, release, offered | {release}, workers=options.workers, kubelet=kubelet)
+    return OfferedPath(path, missing_minor)
+
+
+def _choose_release(
+    current: Version, wanted: Version, offered: set[Version], options: UpgradeOptions, packages: NodePackages
+) -> Version:
+    """Return the exact version to install, or raise an error that explains why it is not offered."""
+    candidates = set(offered)
+    if wanted == current:  # a valid target even if it is no longer offered
+        candidates.add(wanted)
+    version_text = options.to or minor(wanted)  # without a patch number, it selects the newest patch
     try:
-        to = target(requested, candidates)
+        return target(version_text, candidates)
     except Refused as err:
         if options.files:
-            raise _not_in_files(options.files, requested, offered) from err
-        errors = (offer.error for by_minor in packages.values() for offer in by_minor.values())
-        for text in dict.fromkeys(filter(None, errors)):
+            raise _not_in_files(options.files, version_text, offered) from err
+        for text in _distinct_repository_errors(packages):
             err.add_note(f"the package manager reported: {text}")
         raise
-    path = upgrade_path(cluster.current, to, offered | {to}, workers=options.workers, kubelet=_oldest_kubelet(cluster))
-    return path, missing_minor
+
+
+def _distinct_repository_errors(packages: NodePackages) -> list[str]:
+    errors = [offer.error for by_minor in packages.values() for offer in by_minor.values() if offer.error]
+    return list(dict.fromkeys(errors))
 
 
 def _not_in_files(locations: Sequence[str], requested: str, offered: set[Version]) -> Refused:
@@ -201,7 +225,7 @@ def older_nodes(cluster: KubeadmCluster) -> tuple[str, ...]:
 # ---- preflight ------------------------------------------------------------------------------------------------------
 
 
-def situation(
+def read_kubeadm_situation(
     app: Connection,
     plan: Plan,
     survey: HostSurvey,
@@ -226,21 +250,22 @@ def situation(
     for step in plan.steps_of(StageFiles.Params):
         for archive in step.params.images:
             imported |= archive.names
+    general_facts = read_situation(app, survey, plan, control_planes, current, path)
     facts = replace(
-        read_situation(app, survey, plan, control_planes, current, path),
+        general_facts,
         etcd=cluster.etcd,
         available=packages,
         kubeadm_checks={name: (result.errors, result.problem) for name, result in checks.items()},
         needed_images={name: result.images for name, result in checks.items() if result.images},
         imported_images=frozenset(imported),
-        importing=frozenset(step.node for step in plan.steps_of(StageFiles.Params) if step.params.images),
+        nodes_importing_images=frozenset(step.node for step in plan.steps_of(StageFiles.Params) if step.params.images),
         unlisted_images={name: result.images_problem for name, result in checks.items() if result.images_problem},
         misplaced_data=find_misplaced_data(
             reader, {name: hosts[name] for name in control_planes}, cluster.configuration
         ),
         configuration=cluster.configuration,
-        kubelet=reader.component_configuration("kubelet") if has_new_version else "",
-        proxy=reader.component_configuration("kube-proxy") if has_new_version else "",
+        kubelet_config=reader.component_configuration("kubelet") if has_new_version else "",
+        proxy_config=reader.component_configuration("kube-proxy") if has_new_version else "",
         upgrading=cluster.selected,
     )
     serving = [name for name in control_planes if not facts.api_problems[name]]  # the others are already findings

@@ -11,7 +11,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.services import ETCD
 from orchestrator.commands.upgrade import kubeadm_cluster, offers
 from orchestrator.commands.upgrade.inputs import UpgradeInputs
-from orchestrator.commands.upgrade.kubeadm_cluster import KubeadmCluster
+from orchestrator.commands.upgrade.kubeadm_cluster import KubeadmCluster, OfferedPath
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.services import command as services
 from orchestrator.commands.upgrade.signing_key import command as signing_key
@@ -21,6 +21,7 @@ from orchestrator.errors import Refused
 from orchestrator.kube.versions import (
     Stage,
     UpgradePath,
+    Version,
     downgrade_error,
     minor,
 )
@@ -41,59 +42,84 @@ class UpgradeScope:
     path: UpgradePath  # empty if Kubernetes stays at its version
     missing_minor: str  # the next minor version, if no repository offers it
     files: ReleaseFiles
-    keys: signing_key.KeyRenewals
-    etcd: services.ServiceUpgrade
-    addons: OutdatedAddons | None
-    replacements: tuple[Replacement, ...]
+    key_renewals: signing_key.KeyRenewals
+    etcd_service: services.ServiceUpgrade  # without services if etcd is a static pod
+    outdated_addons: OutdatedAddons | None
+    replacements: tuple[Replacement, ...] = ()
 
 
 def find_scope(inputs: UpgradeInputs, options: UpgradeOptions, cluster: KubeadmCluster) -> UpgradeScope:
     """Read the repositories or `--files`, and choose the upgrade path."""
-    app = inputs.app
     inputs.log("Reading --files" if options.files else "Checking the package repositories")
     wanted = parse_target(options.to, cluster.current)
     if wanted.major_minor < cluster.current.major_minor:
         raise downgrade_error(cluster.current, wanted)
 
+    scope = _read_offered_scope(inputs, options, cluster, wanted)
+    if options.trial is TrialPhase.BEGIN:
+        scope = _for_trial(scope)
+    elif options.trial is TrialPhase.FINISH and not scope.path:  # the emulation still has to end
+        scope = replace(scope, path=(Stage(cluster.current, workers=True),))
+    elif scope.outdated_addons and not scope.path:
+        scope = _for_addons_only(scope)
+    if options.strategy == "replace":
+        scope = _with_replaced_workers(inputs.app, options, scope)
+    return scope
+
+
+def _read_offered_scope(
+    inputs: UpgradeInputs, options: UpgradeOptions, cluster: KubeadmCluster, wanted: Version
+) -> UpgradeScope:
+    """Return the scope of an ordinary upgrade to what the repositories or `--files` offer."""
+    app = inputs.app
     # New workers get the same packages as the control plane nodes, so the old workers' repositories do not matter.
-    replaces_workers = options.strategy == "replace"
-    installing = cluster.control_planes if replaces_workers else cluster.selected
-    hosts = [cluster.hosts[name] for name in installing if name in cluster.hosts]
+    nodes_needing_packages = cluster.control_planes if options.strategy == "replace" else cluster.selected
+    hosts = [cluster.hosts[name] for name in nodes_needing_packages if name in cluster.hosts]
+
     # If all nodes use packages, `--files` can only be meant for an etcd that runs as a systemd service.
+    # Errors about the Kubernetes version must then not blame `--files`.
     files_are_for_etcd = inputs.services.of(ETCD) and all(host.install_method != FILES.name for host in hosts)
     kubernetes_options = replace(options, files=()) if files_are_for_etcd else options
     offers.check_files_given(hosts, kubernetes_options.files)
-    files = ReleaseFiles(options.files, inputs.log)
-    etcd = services.read_services(app.reader, inputs.services, options, files)
-    packages = kubeadm_cluster.read_packages(app.reader, cluster, files, options.to, installing)
-    keys = signing_key.find_renewals(app.reader, packages, options.trusted_keys, inputs.confirm_key, app.clock.wall())
 
-    path: UpgradePath = ()
-    missing_minor = ""
-    if cluster.selected:
-        path, missing_minor = kubeadm_cluster.find_path(cluster, kubernetes_options, wanted, keys.packages)
-    outdated_addons = None if options.trial else kubeadm_cluster.find_outdated_addons(app.reader, cluster)
-    if options.trial is TrialPhase.BEGIN:
-        path = trials.remaining_path(path, cluster.control_plane_hosts, cluster.configuration)
-        etcd = replace(etcd, path=())  # etcd keeps its version during a trial
-    elif options.trial is TrialPhase.FINISH and not path:  # the emulation still has to end
-        path = (Stage(cluster.current, workers=True),)
-    elif outdated_addons and not path:  # `kubeadm upgrade apply` on one node brings them up to date
-        path = (Stage(cluster.current, workers=False),)
-        cluster = replace(cluster, selected=_selected_control_planes(cluster)[:1])
-
-    replacements = _find_replacements(app, options, cluster, path, files) if replaces_workers and path else ()
-    upgraded_in_place = _selected_control_planes(cluster) if replaces_workers else cluster.selected
-    return UpgradeScope(
-        cluster=replace(cluster, selected=upgraded_in_place),
-        path=path,
-        missing_minor=missing_minor,
-        files=files,
-        keys=keys,
-        etcd=etcd,
-        addons=outdated_addons,
-        replacements=replacements,
+    files = ReleaseFiles(options.files, inputs.log)  # for etcd, and for any hosts without packages
+    etcd_service = services.read_services(app.reader, inputs.services, options, files)
+    packages = kubeadm_cluster.read_packages(app.reader, cluster, files, options.to, nodes_needing_packages)
+    key_renewals = signing_key.find_renewals(
+        app.reader, packages, options.trusted_keys, inputs.confirm_key, app.clock.wall()
     )
+
+    offered = OfferedPath()
+    if cluster.selected:
+        offered = kubeadm_cluster.find_path(cluster, kubernetes_options, wanted, key_renewals.packages)
+    return UpgradeScope(
+        cluster=cluster,
+        path=offered.path,
+        missing_minor=offered.missing_minor,
+        files=files,
+        key_renewals=key_renewals,
+        etcd_service=etcd_service,
+        outdated_addons=None if options.trial else kubeadm_cluster.find_outdated_addons(app.reader, cluster),
+    )
+
+
+def _for_trial(scope: UpgradeScope) -> UpgradeScope:
+    """Keep what remains to be done to start the trial. etcd stays at its version."""
+    path = trials.remaining_path(scope.path, scope.cluster.control_plane_hosts, scope.cluster.configuration)
+    return replace(scope, path=path, etcd_service=replace(scope.etcd_service, path=()))
+
+
+def _for_addons_only(scope: UpgradeScope) -> UpgradeScope:
+    """Repeat `kubeadm upgrade apply` with the current version on one node, which brings the addons up to date."""
+    cluster = replace(scope.cluster, selected=_selected_control_planes(scope.cluster)[:1])
+    return replace(scope, cluster=cluster, path=(Stage(cluster.current, workers=False),))
+
+
+def _with_replaced_workers(app: Connection, options: UpgradeOptions, scope: UpgradeScope) -> UpgradeScope:
+    """Upgrade only the control plane nodes in place, and find new machines for the workers."""
+    replacements = _find_replacements(app, options, scope.cluster, scope.path, scope.files) if scope.path else ()
+    cluster = replace(scope.cluster, selected=_selected_control_planes(scope.cluster))
+    return replace(scope, cluster=cluster, replacements=replacements)
 
 
 def _selected_control_planes(cluster: KubeadmCluster) -> tuple[str, ...]:
@@ -110,6 +136,7 @@ def _find_replacements(
         version = cluster.hosts[name].installed_version if name in cluster.hosts else None
         return version is None or version < to
 
+    # Workers are replaced once, at the end. An earlier hop includes them only if the version skew policy requires it.
     if intermediate := next((hop.to for hop in path[:-1] if hop.workers), None):
         raise Refused(
             f"the workers are too old for a control plane at {to}",

@@ -38,7 +38,7 @@ class UpgradeMethod(ABC):
     def __init__(self, build: PlanBuilder, control_planes: Sequence[str], options: UpgradeOptions) -> None:
         self.build = build
         self.options = options
-        self.steps = MaintenanceSteps(build, tuple(control_planes), options, reason="Kubernetes upgrade")
+        self.maintenance = MaintenanceSteps(build, tuple(control_planes), options, reason="Kubernetes upgrade")
         self.pause_after = options.pause_after  # "" once the pause is in the plan
 
     def title(self, path: Sequence[Stage]) -> str:
@@ -89,14 +89,14 @@ class UpgradeMethod(ABC):
     def soak(self, canaries: Sequence[str]) -> None:
         """Add the soak of the canaries, if the user asked for one."""
         if canaries and self.options.soak_s:
-            self.build.wave(*([self.steps.soak(node)] for node in canaries))
+            self.build.wave(*([self.maintenance.soak(node)] for node in canaries))
 
     def soak_control_plane(self) -> None:
         """Add a soak before the first worker, while the control plane can still be rolled back."""
         # The plan records a health baseline for each node that it upgrades.
-        upgraded = [host for host in self.steps.control_planes if self.build.latest(host, NoteBaseline.Params)]
+        upgraded = [host for host in self.maintenance.control_planes if self.build.latest(host, NoteBaseline.Params)]
         if upgraded and self.options.soak_s:
-            self.build.wave([self.steps.soak_control_plane(upgraded[0])])
+            self.build.wave([self.maintenance.soak_control_plane(upgraded[0])])
 
     def pause_if_requested(self, after: str, node: str) -> None:
         """Add the pause that the user asked for, if this is its stage and the plan has none yet."""

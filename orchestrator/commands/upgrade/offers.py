@@ -52,7 +52,9 @@ def read_offers(
     reader: ClusterReader, hosts: Sequence[HostFacts], files: ReleaseFiles, minors: Sequence[str], to: str
 ) -> NodePackages:
     """Find the patches of these minor versions that each host can get. `to` is the version that the user asked for."""
-    versions_in_files = files.versions("kubelet", [*minors, to] if to else minors)
+    # A mirror cannot be listed, so it is asked for the newest patch of each minor version, and for `--to` itself.
+    versions_to_look_for = [*minors, to] if to else minors
+    versions_in_files = files.versions("kubelet", versions_to_look_for)  # the kubelet stands for the whole release
 
     by_name = {host.node: host for host in hosts}
 
@@ -84,8 +86,9 @@ def files_to_send(
         return {}
     staged = {}
     for hop in path:
-        needed = KUBERNETES if upgraded and (host.control_plane or hop.workers) else ()
-        binaries = tuple(files.binary(name, hop.to, host.architecture) for name in needed)
+        installs_hop = upgraded and (host.control_plane or hop.workers)
+        binary_names = KUBERNETES if installs_hop else ()
+        binaries = tuple(files.binary(name, hop.to, host.architecture) for name in binary_names)
         images = files.images_of_node(hop.to, host.architecture, control_plane=host.control_plane)
         if binaries or images:
             staged[hop.to] = StageFiles.Params(programs=binaries, images=images)
@@ -100,12 +103,12 @@ def run_kubeadm_checks(
     if offer is None or to not in offer.versions:
         return KubeadmChecks()  # the finding PackageVersion covers that
     source = SOURCES[host.install_method]
-    args = (minor(to), offer.versions[to], str(to))
-    # This check is expected to fail on a node that is a container.
-    ignored = kubeadm.SYSTEM_VERIFICATION if host.layout.container else ""
-    upload = {"stdin": Path(files.binary("kubeadm", to, host.architecture).path)} if source is FILES else {}
+    package_version = offer.versions[to]
+    ignored_check = kubeadm.SYSTEM_VERIFICATION if host.layout.container else ""  # expected to fail in a container
+    arguments = (minor(to), package_version, str(to), offer.renewed_key, ignored_check)
+    kubeadm_binary = Path(files.binary("kubeadm", to, host.architecture).path) if source is FILES else None
     try:
-        answer = reader.ask(host.node, source.preflight, *args, offer.renewed_key, ignored, **upload)
+        answer = reader.ask(host.node, source.preflight, *arguments, stdin=kubeadm_binary)
     except OrchestratorError as err:
         return KubeadmChecks(problem=str(err))
     errors, problem = kubeadm.parse_preflight(answer)

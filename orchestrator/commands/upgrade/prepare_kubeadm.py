@@ -1,4 +1,7 @@
-"""Prepare the upgrade of a cluster whose API servers are kubeadm's static pods."""
+"""Prepare the upgrade of a cluster whose API servers are kubeadm's static pods.
+
+This also begins and finishes trials, in which the control plane runs the new version but emulates the old one.
+"""
 
 from __future__ import annotations
 
@@ -48,65 +51,56 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
     cluster = kubeadm_cluster.read_cluster(app, inputs.survey, selected, inputs.services)
     known_hosts = dict.fromkeys([*(node.name for node in cluster.nodes), *inputs.services.of(ETCD)])
     select_hosts(tuple(known_hosts), requested.nodes)  # refuses an unknown name
-    trial = trials.find_trial(cluster.configuration, cluster.control_plane_hosts)
-    if trial and not requested.trial:
-        return _held_by_trial(cluster, trial, requested)
-    options, strategy_why = _complete_options(inputs, requested, cluster, trial)
+    running_trial = trials.find_trial(cluster.configuration, cluster.control_plane_hosts)
+    if running_trial and requested.trial is TrialPhase.NONE:
+        return _held_by_trial(cluster, running_trial, requested)
+    options, strategy_why = _complete_options(inputs, requested, cluster, running_trial)
     scope = find_scope(inputs, options, cluster)
 
     inputs.log("Running kubeadm's preflight checks")
     edits, work = _read_hosts(app, options, scope)
-    plan = _build_plan(app, options, scope, edits, work, trial)
-    situation = replace(
-        kubeadm_cluster.situation(
-            app, plan, inputs.survey, scope.cluster, scope.keys.packages, scope.files, scope.path
-        ),
-        host_findings=inputs.host_findings,
-        missing_minor=scope.missing_minor,
-        at_once=options.strategy == "all-at-once",
-        renews_certificates=options.renews_certificates,
-        skips_etcd=options.trial is TrialPhase.BEGIN,
-        edits=edits,
-        keeps_edits=options.keeps_edits,
-    )
-    found = [*_findings(situation, options.trial), *scope.keys.notes, *options.safeguards.findings_for(plan)]
-    findings = scope.etcd.with_findings(app.reader, plan, worst_first(found), inputs.log)
+    plan = _build_plan(app, options, scope, edits, work, running_trial)
+    situation = _read_situation(inputs, options, scope, plan, edits)
+    findings = _run_preflight(inputs, options, scope, plan, situation)
+    has_new_version = bool(scope.path or scope.etcd_service.path)
     return PreparedUpgrade(
         current=cluster.current,
         hops=scope.path,
         findings=findings,
-        blocking_findings=all_checks.blocking(findings, options.accept, upgrades=bool(scope.path or scope.etcd.path)),
+        blocking_findings=all_checks.blocking(findings, options.accept, upgrades=has_new_version),
         accepted=all_checks.waived(findings, options.accept),
         strategy=options.strategy,
         strategy_reason=strategy_why,
         plan=plan,
         behind=() if scope.path else kubeadm_cluster.older_nodes(scope.cluster),
         host_updates=work,
-        services=scope.etcd.layout.services,
-        etcd=scope.etcd.path,
-        trial=trial,
+        services=scope.etcd_service.layout.services,
+        etcd=scope.etcd_service.path,
+        trial=running_trial,
         phase=options.trial,
         api_address=options.api_address,
-        addons=scope.addons,
+        addons=scope.outdated_addons,
         next_server_flags=next_server_flags(situation),
         kept_flags=kept_flags(edits) if options.keeps_edits else {},
     )
 
 
 def _complete_options(
-    inputs: UpgradeInputs, options: UpgradeOptions, cluster: KubeadmCluster, trial: Trial | None
+    inputs: UpgradeInputs, options: UpgradeOptions, cluster: KubeadmCluster, running_trial: Trial | None
 ) -> tuple[UpgradeOptions, str]:
     """Fill in the options that depend on the cluster. Also return why `--strategy auto` chose its strategy."""
     app = inputs.app
-    if trial:
-        stored = record.read_options(app.reader, (host.node for host in cluster.control_plane_hosts), trial)
+    if running_trial:
+        stored = record.read_options(app.reader, (host.node for host in cluster.control_plane_hosts), running_trial)
         options, reused = record.with_trial_options(options, stored)
         if reused:
             inputs.log(f"Using the trial's options: {' '.join(reused)}")
     address = options.api_address
     if len(cluster.control_planes) > 1:
         address = find_address(app.reader, cluster.control_planes, app.session.server)
-    to = trials.target(options.trial, trial, cluster.control_plane_hosts, options.to) if options.trial else options.to
+    to = options.to
+    if options.trial is not TrialPhase.NONE:
+        to = trials.target(options.trial, running_trial, cluster.control_plane_hosts, options.to)
     workers = [name for name in cluster.selected if name not in cluster.control_planes]
     resolved, why = resolve_strategy(options, cluster.nodes, len(workers))
     order = WorkerOrder.LAST if resolved.strategy == "replace" else resolved.workers
@@ -134,11 +128,11 @@ def _build_plan(
     scope: UpgradeScope,
     edits: ClusterEdits,
     work: HostWork,
-    trial: Trial | None,
+    running_trial: Trial | None,
 ) -> Plan:
     def add_first_steps(build: PlanBuilder) -> None:
-        scope.keys.add_steps(build)
-        scope.etcd.add_steps(options, scope.path, build)
+        scope.key_renewals.add_steps(build)
+        scope.etcd_service.add_steps(options, scope.path, build)
 
     nodes = _upgrade_nodes(options, scope.cluster, scope.path, scope.files, work.targets)
     setup = KubeadmSetup(
@@ -146,12 +140,14 @@ def _build_plan(
         configuration=scope.cluster.configuration,
         proxy_server=local_proxy_server(app.reader, scope.cluster.control_plane_hosts[0].node) if scope.path else "",
         replacements=scope.replacements,
-        trial_since=trial.since if trial else app.clock.wall(),
-        outdated_addons=scope.addons is not None,
+        trial_since=running_trial.since if running_trial else app.clock.wall(),
+        outdated_addons=scope.outdated_addons is not None,
         add_first_steps=add_first_steps,
     )
-    # kubeadm ignores check names that it does not know.
-    method = _METHODS[options.trial](setup, replace(options, accept=tuple(sorted(options.accept))))
+    # All accepted checks are passed to kubeadm, which ignores the names of ours.
+    accept = tuple(sorted(options.accept))
+    method_class = _METHODS[options.trial]
+    method = method_class(setup, replace(options, accept=accept))
     return planner.upgrade(method, scope.path)
 
 
@@ -188,9 +184,9 @@ def _upgrade_nodes(
     return nodes
 
 
-def _held_by_trial(cluster: KubeadmCluster, trial: Trial, options: UpgradeOptions) -> PreparedUpgrade:
+def _held_by_trial(cluster: KubeadmCluster, running_trial: Trial, options: UpgradeOptions) -> PreparedUpgrade:
     """Return an upgrade without steps: a trial has to end first."""
-    text = f"cannot start another upgrade while the control plane emulates {minor(trial.emulated)}"
+    text = f"cannot start another upgrade while the control plane emulates {minor(running_trial.emulated)}"
     found = (Finding("TrialOn", Severity.FORBIDDEN, CLUSTER, text, ways_to_end()),)
     plan = Plan("upgrade", "upgrade", ())
     return PreparedUpgrade(
@@ -202,10 +198,34 @@ def _held_by_trial(cluster: KubeadmCluster, trial: Trial, options: UpgradeOption
         strategy=options.strategy,
         strategy_reason="",
         plan=plan,
-        trial=trial,
+        trial=running_trial,
     )
 
 
-def _findings(situation: Situation, phase: TrialPhase) -> tuple[Finding, ...]:
-    found = all_checks.findings(situation)
-    return worst_first(trials.findings(phase, situation, found)) if phase else found
+def _read_situation(
+    inputs: UpgradeInputs, options: UpgradeOptions, scope: UpgradeScope, plan: Plan, edits: ClusterEdits
+) -> Situation:
+    packages = scope.key_renewals.packages
+    situation = kubeadm_cluster.read_kubeadm_situation(
+        inputs.app, plan, inputs.survey, scope.cluster, packages, scope.files, scope.path
+    )
+    return replace(
+        situation,
+        host_findings=inputs.host_findings,
+        missing_minor=scope.missing_minor,
+        at_once=options.strategy == "all-at-once",
+        renews_certificates=options.renews_certificates,
+        skips_etcd=options.trial is TrialPhase.BEGIN,
+        edits=edits,
+        keeps_edits=options.keeps_edits,
+    )
+
+
+def _run_preflight(
+    inputs: UpgradeInputs, options: UpgradeOptions, scope: UpgradeScope, plan: Plan, situation: Situation
+) -> tuple[Finding, ...]:
+    findings = all_checks.findings(situation)
+    if options.trial is not TrialPhase.NONE:
+        findings = worst_first(trials.findings(options.trial, situation, findings))
+    findings = worst_first([*findings, *scope.key_renewals.notes, *options.safeguards.findings_for(plan)])
+    return scope.etcd_service.merge_findings(inputs.app.reader, plan, findings, inputs.log)

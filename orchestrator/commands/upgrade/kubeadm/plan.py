@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 import msgspec
 
@@ -126,29 +127,33 @@ class KubeadmMethod(UpgradeMethod):
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
         """Upgrade the static pods and the kubelet of each control plane node."""
         early_workers = self._workers_to_prepare_early(first_workers)
-        deferred_nodes = []
         for node in self.control_planes:
-            lane = [*self.begin_node(node, to), *self.install_kubeadm(node, to)]
-            worker_lanes = []
-            if early_workers and node is self.control_planes[-1]:
-                # Split the wave: first kubeadm has to install here. While it runs, the first workers install it too.
-                self.build.wave(lane)
-                lane = []
-                worker_lanes = [self.install_kubeadm(worker, to) for worker in early_workers]
-            lane += self.run_kubeadm(node, to)
-            lane += self._wait_for_control_plane(node, to)
-            if self._defers_kubelets() and behind(node, to):
-                deferred_nodes.append(node)
-                lane += self.steps.take_back(node.name)  # the API's virtual IP, which `run_kubeadm` moved away
-                lane += self.options.hooks.after_steps(self.build, node.name)
-            else:
-                lane += self._finish_node(node, to)
-            self.build.wave(lane, *worker_lanes)
+            is_last = node is self.control_planes[-1]
+            self._upgrade_control_plane_node(node, to, early_workers if is_last else ())
             self.pause_if_requested("first-control-plane", node.name)
-        for node in deferred_nodes:
-            self.build.wave(self._upgrade_deferred_kubelet(node, to))
+        for node in self.control_planes:
+            if self._has_deferred_kubelet(node, to):
+                self.build.wave(self._upgrade_deferred_kubelet(node, to))
         if self.control_planes:
             self.pause_if_requested("control-planes", self.control_planes[-1].name)
+
+    def _upgrade_control_plane_node(self, node: UpgradeNode, to: Version, early_workers: Sequence[UpgradeNode]) -> None:
+        """Add the waves of one node. To save time, `early_workers` install kubeadm during its `kubeadm upgrade`."""
+        preparation = [*self.begin_node(node, to), *self.install_kubeadm(node, to)]
+        if not early_workers:
+            self.build.wave([*preparation, *self._upgrade_components(node, to)])
+            return
+        # In a wave of its own, so that the workers start only after this node's checks and installation succeeded.
+        self.build.wave(preparation)
+        worker_lanes = [self.install_kubeadm(worker, to) for worker in early_workers]
+        self.build.wave(self._upgrade_components(node, to), *worker_lanes)
+
+    def _upgrade_components(self, node: UpgradeNode, to: Version) -> Steps:
+        """Upgrade the static pods of a control plane node, and then its kubelet, unless that is deferred."""
+        steps = [*self.run_kubeadm(node, to), *self._wait_for_control_plane(node, to)]
+        if self._has_deferred_kubelet(node, to):
+            return steps + self._end_without_drain(node)
+        return steps + self._finish_node(node, to)
 
     def upgrade_workers(self, to: Version, workers: Sequence[str], next_workers: Sequence[str]) -> None:
         """Upgrade the workers. Meanwhile, the next ones do everything that needs no drain."""
@@ -157,7 +162,7 @@ class KubeadmMethod(UpgradeMethod):
             lane = self.begin_node(node, to)
             lane += self.install_kubeadm(node, to)
             lane += self.run_kubeadm(node, to)
-            lane.append(self.steps.gate(node.name, "api-ready", "api"))
+            lane.append(self._gate(node, "api-ready", checks=("api",)))
             lane += self._finish_node(node, to)
             lanes.append(lane)
         early_workers = self._workers_to_prepare_early(next_workers)
@@ -166,10 +171,10 @@ class KubeadmMethod(UpgradeMethod):
 
     def end(self, path: Sequence[Stage]) -> None:
         """Update the OS of the nodes that the upgrade did not drain, then replace workers."""
-        steps = replace(self.steps, reason="operating system updates")
+        maintenance = replace(self.maintenance, reason="operating system updates")
         hosts = os_updates.in_order(self._unplanned_os_work.values())
-        os_updates.download(steps, hosts, hosts)
-        os_updates.maintain(steps, hosts)
+        os_updates.download(maintenance, hosts, order=hosts)
+        os_updates.maintain(maintenance, hosts)
         if self.setup.replacements:  # kubelets must not be newer than API servers, so this comes last
             self._replace_workers(path[-1].to)
 
@@ -177,10 +182,10 @@ class KubeadmMethod(UpgradeMethod):
 
     def begin_node(self, node: UpgradeNode, to: Version) -> Steps:
         """Record the cluster's health, which later checks compare with, and run the user's hook."""
-        steps: Steps = [self.steps.baseline(node.name)]
+        steps: Steps = [self.maintenance.baseline(node.name)]
         if node.control_plane:
-            steps.append(self.steps.gate(node.name, "before", "api", "etcd", version=str(to)))
-        return steps + self.steps.begin_node(node.name)
+            steps.append(self._gate(node, "before", checks=("api", "etcd"), version=str(to)))
+        return steps + self.maintenance.begin_node(node.name)
 
     def install_kubeadm(self, node: UpgradeNode, to: Version) -> Steps:
         """Install the new kubeadm, unless an earlier wave does."""
@@ -212,7 +217,7 @@ class KubeadmMethod(UpgradeMethod):
                 etcd_flags=self.etcd_flags(node),
             )
             steps.append(self.build.step(node.name, write, FILE_S))
-        steps += self.steps.hand_over(node.name)  # moves the API's virtual IP to another node
+        steps += self.maintenance.hand_over(node.name)  # moves the API's virtual IP to another node
         timeout_s = self.options.kubeadm_timeout_s + KUBEADM_EXTRA_S
         steps.append(self.build.step(node.name, self.kubeadm_params(node, to), timeout_s))
         if node.control_plane:
@@ -225,31 +230,33 @@ class KubeadmMethod(UpgradeMethod):
         """Return the flags that the node's etcd needs in addition to kubeadm's."""
         # An upgrade lists only the member itself in `--initial-cluster`. Without this flag, a member that loses its
         # disk would start a new, empty cluster, and its API server would accept writes. Source: kubeadm 1.34,
-        # `getEtcdCommand`; seen.
+        # `getEtcdCommand`; also observed on a real cluster.
         members = sum(1 for each in self.setup.nodes if each.control_plane and each.etcd)
         return ("--initial-cluster-state=existing",) if node.control_plane and node.etcd and members > 1 else ()
 
     def _writes_patches(self, node: UpgradeNode) -> bool:
-        # The last upgrade's patches were made for its version, and may not fit the next one.
-        return bool(node.edits or self.etcd_flags(node)) or self.options.patches == patches.DIRECTORY
+        # Patches that an earlier upgrade generated were made for its version, so they have to be written again.
+        reuses_generated_patches = self.options.patches == patches.DIRECTORY
+        return bool(node.edits or self.etcd_flags(node)) or reuses_generated_patches
 
     def kubeadm_params(self, node: UpgradeNode, to: Version) -> UpgradeWithKubeadm.Params:
         """Return how kubeadm upgrades the node. The first control plane node gets `apply`, all others `node`."""
         accept = self.options.accept
         if node.container and SYSTEM_VERIFICATION not in accept:
             accept = (*accept, SYSTEM_VERIFICATION)
-        is_first = node.control_plane and not self._kubeadm_step_ids and not self._earlier_run_applied(to)
+        is_first_control_plane = node.control_plane and node is self.control_planes[0]
+        runs_apply = is_first_control_plane and not self._earlier_run_applied(to)
         flags = [] if self.options.renews_certificates else ["--certificate-renewal=false"]
         directory = patches.DIRECTORY if self._writes_patches(node) else self.options.patches
         if directory:
             flags.append(f"--patches={directory}")
         return UpgradeWithKubeadm.Params(
             version=str(to),
-            mode="apply" if is_first else "node",
+            mode="apply" if runs_apply else "node",
             accept=accept,
             options=tuple(flags),
-            control_planes=self.steps.control_planes,
-            after=dict(self._kubeadm_step_ids),
+            control_planes=self.maintenance.control_planes,
+            after=dict(self._kubeadm_step_ids),  # the control plane nodes that must be upgraded before this step
             install_step_id=self.build.latest(node.name, InstallPackages.Params),
             close_connections=self.options.close_connections,
             limit_s=self.options.kubeadm_timeout_s,
@@ -269,7 +276,7 @@ class KubeadmMethod(UpgradeMethod):
             params = PrefetchPackages.Params(version=str(to), packages=ALL_PACKAGES, images=node.control_plane)
             steps.append(self.build.step(node.name, params, FETCH_S))
         if behind(node, to) and node.name in self._unplanned_os_work:
-            steps += os_updates.fetch(self.steps, self._unplanned_os_work[node.name])
+            steps += os_updates.fetch(self.maintenance, self._unplanned_os_work[node.name])
         return steps
 
     def _wait_for_control_plane(self, node: UpgradeNode, to: Version) -> Steps:
@@ -278,20 +285,20 @@ class KubeadmMethod(UpgradeMethod):
         steps: Steps = []
         if self.setup.proxy_server:
             steps.append(self.build.step(name, KeepProxyServer.Params(server=self.setup.proxy_server), FILE_S))
-        if self._defers_kubelets():
+        if self._defers_kubelets():  # otherwise, `_check_new_kubelet` has these checks before the next node starts
             checks = ("components", "api", "etcd")
-            steps.append(self.steps.gate(name, "static-pods", *checks, version=version, lasting=True))
+            steps.append(self._gate(node, "static-pods", checks=checks, version=version, api_must_stay_up=True))
         # A kubelet that lost its watch with the API server's restart terminates no pods: a drain would hang.
         drain = msgspec.to_builtins(self.options.flags)
-        steps.append(self.steps.gate(name, "followed", "api", "leaders", "watches", version=version, drain=drain))
+        steps.append(self._gate(node, "followed", checks=("api", "leaders", "watches"), version=version, drain=drain))
         return steps
 
     def _upgrade_deferred_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
         """Return to a control plane node once all API servers are upgraded."""
         return [
-            self.steps.baseline(node.name),
-            *self.steps.begin_node(node.name),
-            *self.steps.hand_over(node.name),
+            self.maintenance.baseline(node.name),
+            *self.maintenance.begin_node(node.name),
+            *self.maintenance.hand_over(node.name),
             *self._finish_node(node, to),
         ]
 
@@ -301,45 +308,58 @@ class KubeadmMethod(UpgradeMethod):
         if behind(node, to):
             return [*self._upgrade_kubelet(node, to), tidy]
         # No later health check would see the pods of the new addons.
-        gates = [self.steps.gate(node.name, "addons", "daemons", "api")] if self.setup.outdated_addons else []
-        return [*gates, *self.steps.take_back(node.name), tidy]
+        gates = [self._gate(node, "addons", checks=("daemons", "api"))] if self.setup.outdated_addons else []
+        return [*gates, *self._end_without_drain(node), tidy]
+
+    def _end_without_drain(self, node: UpgradeNode) -> Steps:
+        """Let the node hold the API's virtual IP again, and run the user's `--after-node` hook."""
+        return [*self.maintenance.take_back(node.name), *self.options.hooks.after_steps(self.build, node.name)]
 
     def _upgrade_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
         """Drain the node, upgrade its kubelet and its OS, and put it back into service."""
-        name, version, steps = node.name, str(to), self.steps
+        name, version = node.name, str(to)
+        maintenance = self.maintenance
         os_work = self._unplanned_os_work.pop(name, HostTask(name, reboot=False))
 
         def while_drained(drain: Step[DrainParams]) -> Steps:
             kubelet = UpgradeKubelet.Params(
                 version=version,
                 packages=KUBELET_PACKAGES,
-                control_planes=steps.control_planes,
+                control_planes=maintenance.control_planes,
                 after=dict(self._kubeadm_step_ids),
                 drain=drain.params,
                 drain_step_id=drain.id,
                 close_connections=self.options.close_connections,
             )
             return [
-                *os_updates.install(steps, os_work),
+                *os_updates.install(maintenance, os_work),
                 self.build.step(name, kubelet, PACKAGE_S),
-                *os_updates.reboot(steps, os_work),
+                *os_updates.reboot(maintenance, os_work),
                 self._check_new_kubelet(node, version),
-                *steps.take_back(name),
+                *maintenance.take_back(name),
             ]
 
         return [
-            *os_updates.install_in_service(steps, os_work),
-            *steps.out_of_service(name, while_drained),
-            *steps.end_node(name, steps.gate(name, "settled", *steps.pod_checks(name), version=version)),
+            *os_updates.install_in_service(maintenance, os_work),
+            *maintenance.out_of_service(name, while_drained),
+            *maintenance.end_node(
+                name, self._gate(node, "settled", checks=maintenance.pod_checks(name), version=version)
+            ),
         ]
 
     def _check_new_kubelet(self, node: UpgradeNode, version: str) -> Step[HealthGate.Params]:
-        checks = self.steps.node_checks(node.name)
+        checks = self.maintenance.node_checks(node.name)
         if not node.control_plane:
-            return self.steps.gate(node.name, "upgraded", *checks, version=version)
+            return self._gate(node, "upgraded", checks=checks, version=version)
         # The first start of a new kubelet restarts the static pods again, with the same manifests. Their mirror pods
         # get the new hashes up to 90 s later. Only the next `kubeadm upgrade` reads those, and its step waits for them.
-        return self.steps.gate(node.name, "upgraded", *checks, version=version, lasting=True, mirrors_may_lag=True)
+        return self._gate(node, "upgraded", checks=checks, version=version, api_must_stay_up=True, mirrors_may_lag=True)
+
+    def _gate(
+        self, node: UpgradeNode, label: str, *, checks: Sequence[str], api_must_stay_up: bool = False, **params: Any
+    ) -> Step[HealthGate.Params]:
+        """Wait until the health checks pass. The label becomes part of the step's ID."""
+        return self.maintenance.gate(node.name, label, *checks, lasting=api_must_stay_up, **params)
 
     # ---- the order of the nodes ---------------------------------------------------------------------------------
 
@@ -347,6 +367,9 @@ class KubeadmMethod(UpgradeMethod):
         """Return whether the control plane's kubelets wait for all API servers, because they may use any of them."""
         # Source: "Version Skew Policy", kubelet.
         return not all(node.uses_own_api_server for node in self.control_planes)
+
+    def _has_deferred_kubelet(self, node: UpgradeNode, to: Version) -> bool:
+        return self._defers_kubelets() and behind(node, to)
 
     def _workers_to_prepare_early(self, workers: Sequence[str]) -> list[UpgradeNode]:
         """Return the workers that get kubeadm while other nodes are upgraded: none if a pause or a hook comes first."""
@@ -360,17 +383,20 @@ class KubeadmMethod(UpgradeMethod):
         # one control plane node has to be fully upgraded, too. Source: kubeadm 1.36, `cmd/upgrade/apply.go`, the
         # order of phases.
         configuration = self.setup.configuration
-        has_version = bool(configuration) and with_version(configuration, str(to)) == configuration
+        upgraded_configuration = with_version(configuration, str(to))
+        has_version = bool(configuration) and configuration == upgraded_configuration
         has_upgraded_node = any(node.control_plane and not behind(node, to) for node in self.setup.nodes)
         return has_version and has_upgraded_node and not self.setup.outdated_addons
 
     def _replace_workers(self, to: Version) -> None:
         """Replace workers with new machines, `--max-unavailable` at a time."""
         replacements = {one.new.name: one for one in self.setup.replacements}
-        request = AddRequest(str(to), self.steps.control_planes, accept=self.options.accept)
+        request = AddRequest(str(to), self.maintenance.control_planes, accept=self.options.accept)
         self.soak_control_plane()
         for batch in self.batches(list(replacements)):
-            replace_batch(self.steps, [replacements[name] for name in batch.nodes], self.options.machines, request)
+            replace_batch(
+                self.maintenance, [replacements[name] for name in batch.nodes], self.options.machines, request
+            )
             self.pause_if_requested("first-worker", batch.nodes[0])
             self.soak(batch.canaries_to_soak)
 

@@ -43,13 +43,18 @@ def accepted_checks(values: Collection[str] | None) -> tuple[str, ...]:
 
     Our names may be typed in any spelling. Other names are kept as typed, because they may be kubeadm's.
     """
-    items = [item for value in values or () for item in value.split(",")]
-    typed_names = [item.strip() for item in items if "=" not in item]
     our_names = (*ACCEPTABLE, *safeguards.ACCEPTABLE, AT_RISK)
-    # We have no list of kubeadm's checks, so every typed name counts as known. Ours come last, so their spelling wins.
-    spellings = (*typed_names, *our_names)
-    names = accepted_names(values, spellings, limited=(AT_RISK,))  # rejects NAME=WORKLOAD for any other check
+    # If two known names differ only in their spelling, `accepted_names` returns the later one: ours.
+    known = (*_possible_kubeadm_checks(values or ()), *our_names)
+    checks_with_workload = (AT_RISK,)  # only these may be written as NAME=WORKLOAD
+    names = accepted_names(values, known, limited=checks_with_workload)
     return tuple(name for name in names if name != AT_RISK)
+
+
+def _possible_kubeadm_checks(values: Iterable[str]) -> list[str]:
+    """Return every plain name in `--accept`: there is no list of kubeadm's checks to validate them against."""
+    items = [item for value in values for item in value.split(",")]
+    return [item.strip() for item in items if "=" not in item]
 
 
 def findings(situation: Situation) -> tuple[Finding, ...]:

@@ -1,8 +1,4 @@
-"""Preflight checks of what the drains will do to workloads, according to the forecast. Pure.
-
-An impact is what happens to one pod: it is
-`pending` if its replacement cannot be scheduled, and `lacks` lists what suitable nodes are short of, such as CPU.
-"""
+"""Preflight checks of what the drains will do to workloads, according to the forecast. Pure."""
 
 from __future__ import annotations
 
@@ -33,10 +29,10 @@ def applications(situation: Situation) -> Iterator[Finding]:
     if blocking := [each for each in forecast.applications if each.blocks_command]:
         _, remedy = refusal(forecast)
         yield _finding(AT_RISK, Severity.FORBIDDEN, blocking, _RISK, remedy)
-    # PodsRefused reports the pods that a drain refuses. Those that only need a flag still have their downtime.
-    others = [each for each in forecast.applications if not each.blocks_command and each.is_evictable]
+    # This includes pods that the drain only evicts with --delete-emptydir-data. PodsRefused reports all refused pods.
+    evicted = [each for each in forecast.applications if not each.blocks_command and each.is_evictable]
     for check, verdicts, what, remedy in _WARNINGS:
-        if affected := [each for each in others if each.impact.verdict in verdicts and not each.impact.is_harmless]:
+        if affected := [each for each in evicted if each.impact.verdict in verdicts and not each.impact.is_harmless]:
             yield _finding(check, Severity.WARNING, affected, what, remedy)
     if losing_data := [each for each in forecast.applications if each.data_paths]:
         listed = ", ".join(f"{each.name} ({', '.join(each.data_paths)})" for each in losing_data)
@@ -45,11 +41,11 @@ def applications(situation: Situation) -> Iterator[Finding]:
         yield Finding(
             "EmptyDirData", Severity.WARNING, CLUSTER, text, remedy, workloads=tuple(each.name for each in losing_data)
         )
-    if outdated := [each for each in others if each.changes_revision]:
+    if outdated := [each for each in evicted if each.changes_revision]:
         yield _finding(
             "PendingRevision", Severity.WARNING, outdated, "restart with a newer pod template", "roll them out first"
         )
-    for each in others:
+    for each in evicted:
         if each.manual_step:
             text = f"{each.name} needs a manual step after a restart"
             yield Finding("ManualStep", Severity.WARNING, CLUSTER, text, each.manual_step, workloads=(each.name,))
@@ -74,7 +70,7 @@ def spare_capacity(situation: Situation) -> Iterator[Finding]:
     pending: defaultdict[str, list[PodImpact]] = defaultdict(list)
     for application in situation.forecast.applications:
         for impact in application.impacts:
-            if impact.pending and impact.verdict is not Verdict.STAYS and (impact.lacks or not impact.is_harmless):
+            if _has_no_place(impact):
                 pending[impact.node].append(impact)
     for node, impacts in pending.items():
         if stuck := [impact for impact in impacts if not impact.lacks]:
@@ -86,6 +82,13 @@ def spare_capacity(situation: Situation) -> Iterator[Finding]:
             text = f"{_pod_count(lacking_resources)} will not fit on any other node: {names(listed)}"
             remedy = "add a node, lower their resource requests, or reduce --max-unavailable"
             yield Finding("NoRoom", Severity.WARNING, node, text, remedy, "\n".join(listed))
+
+
+def _has_no_place(impact: PodImpact) -> bool:
+    """Return whether to report that the replacement of an evicted pod would stay Pending."""
+    stays_pending = bool(impact.pending) and impact.verdict is not Verdict.STAYS
+    nodes_lack_resources = bool(impact.lacks)  # such as CPU; NoRoom lists every pod that does not fit
+    return stays_pending and (nodes_lack_resources or not impact.is_harmless)
 
 
 def _pod_count(impacts: Sequence[PodImpact]) -> str:

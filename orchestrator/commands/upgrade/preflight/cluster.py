@@ -19,11 +19,11 @@ from orchestrator.kube.versions import POLICY, Component, Version, Violation, mi
 from orchestrator.maintenance.drain_rules.filters import EMPTY_DIR, Reason
 from orchestrator.maintenance.etcd import members
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.maintenance.forecast.facts import ClusterFacts
+from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeForecast
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.on_demand import opens_on_demand
 from orchestrator.text import NAMES, size
-from orchestrator.text import names as named
+from orchestrator.text import names as format_names
 
 #: Fractions of etcd's quota. etcd rejects writes beyond the quota, and an upgrade needs to write.
 QUOTA_WARNING = 0.8
@@ -289,12 +289,14 @@ def _violations(components: _Components) -> tuple[Violation, ...]:
     """Return violations of the policy, except components that are only newer than another node's API server."""
     # Source: kubeadm connects the kubelet, controller manager and scheduler of a control plane to its own API server,
     # and its documentation upgrades one control plane after another.
-    servers = _api_server_versions(components)
+    server_versions = _api_server_versions(components)
 
     def follows_local_server(part: Component) -> bool:
-        if part.component == "kube-apiserver" or part.node not in servers:
+        if part.component == "kube-apiserver" or part.node not in server_versions:
             return False
-        return min(servers.values()).major_minor < part.version.major_minor <= servers[part.node].major_minor
+        newer_than_oldest_server = part.version.major_minor > min(server_versions.values()).major_minor
+        newer_than_local_server = part.version.major_minor > server_versions[part.node].major_minor
+        return newer_than_oldest_server and not newer_than_local_server
 
     return tuple(each for each in violations(tuple(components.values())) if not follows_local_server(each.part))
 
@@ -325,7 +327,7 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
             remedy = f"run `systemctl restart kubelet` on {host.node}; drain it first if the minor versions differ"
             yield Finding("KubeletNotRestarted", Severity.WARNING, host.node, text, remedy)
     if len(by_minor) > 1:
-        versions = "; ".join(f"{version}: {named(names)}" for version, names in sorted(by_minor.items()))
+        versions = "; ".join(f"{version}: {format_names(names)}" for version, names in sorted(by_minor.items()))
         text = f"the kubelets have different minor versions: {versions}"
         yield Finding("MixedVersions", Severity.NOTE, CLUSTER, text, "")
 
@@ -339,7 +341,7 @@ def pods(situation: Situation) -> Iterator[Finding]:
         pod for pod in situation.pods if pod.node in situation.upgrading and not pod.finished and not pod.mirror
     ]
     if blocking := list(_blocking_pdbs(situation, affected_pods)):
-        text = f"PDBs that currently allow no evictions: {named(blocking)}"
+        text = f"PDBs that currently allow no evictions: {format_names(blocking)}"
         remedy = "add replicas or relax the PDB; otherwise the drain waits until it times out"
         if situation.at_once:
             text += "; all-at-once ignores PDBs and deletes their pods"
@@ -355,20 +357,15 @@ def pods(situation: Situation) -> Iterator[Finding]:
         if workload.wanted == 1 and workload.controller is None and workload.kind in ("Deployment", "StatefulSet")
     ]
     if single_replica and situation.hops:
-        text = f"workloads with a single replica, which may be down while it is rescheduled: {named(single_replica)}"
+        listed = format_names(single_replica)
+        text = f"workloads with a single replica, which may be down while it is rescheduled: {listed}"
         yield Finding("SingleReplica", Severity.NOTE, CLUSTER, text, "add a replica to avoid that")
 
 
 def _blocking_pdbs(situation: Situation, affected_pods: list[Pod]) -> Iterator[str]:
     """Describe each PDB that allows no evictions, and covers a pod that has to be evicted."""
     # A pod whose replacement starts first is not blocked: the extra replica makes room in its PDB.
-    harmless: set[str] = set()
-    for application in situation.forecast.applications:
-        harmless.update(impact.name for impact in application.impacts if impact.is_harmless)
-    replaced_first: set[str] = set()
-    for handlings in situation.forecast.eviction_strategies.values():
-        replaced_first.update(key for key, strategy in handlings.items() if strategy.moves_first)
-    exempt = harmless & replaced_first
+    exempt = _pods_replaced_before_eviction(situation.forecast)
     evicted = [pod for pod in affected_pods if pod.key not in exempt]
 
     lookup = Lookup(ClusterFacts(nodes=(), pods=tuple(situation.pods), workloads=tuple(situation.workloads)))
@@ -377,6 +374,17 @@ def _blocking_pdbs(situation: Situation, affected_pods: list[Pod]) -> Iterator[s
         # A PDB that opens on demand allows evictions once the node is cordoned. all-at-once does not wait for that.
         if blocks and (situation.at_once or not opens_on_demand(lookup, budget)):
             yield f"{budget.key} ({budget.healthy} ready, {budget.needed} needed)"
+
+
+def _pods_replaced_before_eviction(forecast: NodeForecast) -> set[str]:
+    """Return the pods, as NAMESPACE/NAME, whose replacement starts first, and for which no problem is forecast."""
+    harmless: set[str] = set()
+    for application in forecast.applications:
+        harmless.update(impact.name for impact in application.impacts if impact.is_harmless)
+    replaced_first: set[str] = set()
+    for strategy_by_pod in forecast.eviction_strategies.values():
+        replaced_first.update(pod for pod, strategy in strategy_by_pod.items() if strategy.moves_first)
+    return harmless & replaced_first
 
 
 def _all_at_once_downtime(situation: Situation, affected_pods: list[Pod]) -> Iterator[Finding]:
@@ -399,31 +407,30 @@ def _all_at_once_downtime(situation: Situation, affected_pods: list[Pod]) -> Ite
         workload(pod) for pod in situation.pods if pod.node not in drained_nodes and pod.node and pod.ready
     }
     down = sorted({workload(pod) for pod in deleted if pod.node in drained_nodes} - still_available)
-    effect = f"these workloads will be down: {named(down)}" if down else "every workload keeps some pods"
-    text = f"drained at the same time, ignoring PDBs: {named(sorted(drained_nodes))}; {effect}"
-    detail = "\n".join(down) if len(down) > NAMES else ""  # `named` lists only that many
+    effect = f"these workloads will be down: {format_names(down)}" if down else "every workload keeps some pods"
+    text = f"drained at the same time, ignoring PDBs: {format_names(sorted(drained_nodes))}; {effect}"
+    detail = "\n".join(down) if len(down) > NAMES else ""  # `format_names` lists only that many
     yield Finding("AllAtOnce", Severity.WARNING, CLUSTER, text, "to avoid this, use --strategy rolling", detail)
 
 
 def _refused(node: str, refused: dict[str, tuple[Reason, ...]]) -> Finding:
     """Return the finding for pods that would block a node's drain, with the flags or fixes that unblock it."""
-    listed = [f"{pod} ({'; '.join(reason.text for reason in reasons)})" for pod, reasons in refused.items()]
-    reasons = [reason for reasons in refused.values() for reason in reasons]
-    flags = sorted({reason.flag for reason in reasons if reason.flag})
-    remedies = [f"add {' '.join(flags)}"] if flags else []
-    remedies += dict.fromkeys(each.remedy or "move or delete these pods manually" for each in reasons if not each.flag)
-    if set(reasons) == {EMPTY_DIR}:  # the same text for all nodes; `EmptyDirData` lists what would be lost
+    all_reasons = [reason for reasons in refused.values() for reason in reasons]
+    if set(all_reasons) == {EMPTY_DIR}:  # the same text for all nodes; `EmptyDirData` lists what would be lost
+        text = "pods with emptyDir volumes would block the drain"
         remedy = f"add {EMPTY_DIR.flag}\nto list them: {suggest.orchestrator('forecast --all --reboot -v')}"
-        return Finding(
-            "PodsRefused",
-            Severity.FORBIDDEN,
-            node,
-            "pods with emptyDir volumes would block the drain",
-            remedy,
-            flags=(EMPTY_DIR.flag,),
-        )
-    text = f"{len(listed)} of its pods would block the drain: {named(listed)}"
-    return Finding("PodsRefused", Severity.FORBIDDEN, node, text, "\n".join(remedies), "\n".join(listed))
+        return Finding("PodsRefused", Severity.FORBIDDEN, node, text, remedy, flags=(EMPTY_DIR.flag,))
+    listed = [f"{pod} ({'; '.join(reason.text for reason in reasons)})" for pod, reasons in refused.items()]
+    text = f"{len(listed)} of its pods would block the drain: {format_names(listed)}"
+    return Finding("PodsRefused", Severity.FORBIDDEN, node, text, _drain_remedy(all_reasons), "\n".join(listed))
+
+
+def _drain_remedy(reasons: Sequence[Reason]) -> str:
+    """Return one line with the flags to add, and one for each distinct manual fix."""
+    flags = sorted({reason.flag for reason in reasons if reason.flag})
+    flag_lines = [f"add {' '.join(flags)}"] if flags else []
+    manual_fixes = [reason.remedy or "move or delete these pods manually" for reason in reasons if not reason.flag]
+    return "\n".join([*flag_lines, *dict.fromkeys(manual_fixes)])
 
 
 #: The checks of this module, for `all_checks`.

@@ -106,17 +106,20 @@ def not_compared(situation: Situation) -> Iterator[Finding]:
 
 def data_settings(situation: Situation) -> Iterator[Finding]:
     """Find settings without which the stored data would be unreadable. No `--accept` can drop them."""
-    for host in (host for host in situation.hosts_to_upgrade if host.node in situation.edits.nodes):
-        keep_edits_may_help = not situation.keeps_edits and any(situation.edits.nodes[host.node].keepable)
-        for component in (name for name in _DATA_FLAGS if name in host.manifests):
-            if lost := list(_lost_data_settings(situation, host, component)):
+    compared_hosts = [host for host in situation.hosts_to_upgrade if host.node in situation.edits.nodes]
+    for host in compared_hosts:
+        remedy = _data_remedy(situation, host.node)
+        components = [name for name in _DATA_FLAGS if name in host.manifests]
+        for component in components:
+            lost = list(_lost_data_settings(situation, host, component))
+            if lost:
                 text = f"{component} needs these settings to read the stored data, but would lose them"
-                remedy = (
-                    KEEP_HINT
-                    if keep_edits_may_help
-                    else f"give kubeadm's configuration the same values:\n{EDIT_KUBEADM_CONFIG}"
-                )
                 yield Finding("DataSettings", Severity.FORBIDDEN, host.node, text, remedy, "\n".join(lost))
+
+
+def _data_remedy(situation: Situation, node: str) -> str:
+    keep_edits_may_help = not situation.keeps_edits and any(situation.edits.nodes[node].keepable)
+    return KEEP_HINT if keep_edits_may_help else f"give kubeadm's configuration the same values:\n{EDIT_KUBEADM_CONFIG}"
 
 
 def _lost_data_settings(situation: Situation, host: HostFacts, component: str) -> Iterator[str]:
@@ -127,18 +130,23 @@ def _lost_data_settings(situation: Situation, host: HostFacts, component: str) -
         yield from (f"--{flag}" for flag in flags if current.flag(flag) and flag not in situation.configuration)
         return
     planned = as_manifest(component, document)
-    etcd_is_external = "etcd" not in host.manifests
-    if etcd_is_external and set(_etcd_servers(current)).isdisjoint(_etcd_servers(planned)):
+    uses_external_etcd = component == API_SERVER and "etcd" not in host.manifests
+    if uses_external_etcd and set(_etcd_servers(current)).isdisjoint(_etcd_servers(planned)):
         yield f"--etcd-servers={current.flag('etcd-servers')}"
     for flag in flags:
         value = current.flag(flag)
         starts_encrypting = flag == _ENCRYPTION and not value
         if value != planned.flag(flag) and not starts_encrypting:
             yield f"--{flag}={value}" if value else f"no --{flag}"
-        elif value and current.host_path(value) != planned.host_path(value):
+        elif value and _volume_changes(value, current, planned):
             yield f"the volume with {value}"
     if current.flag(_ENCRYPTION):
         yield from _possible_kms_plugins(current, planned)
+
+
+def _volume_changes(flag_value: str, current: Manifest, planned: Manifest) -> bool:
+    """Return whether a flag would refer to a different file of the host. False for a value that is in no volume."""
+    return current.host_path(flag_value) != planned.host_path(flag_value)
 
 
 def _etcd_servers(server: Manifest) -> list[str]:

@@ -55,60 +55,78 @@ class MembershipSurvey:
     failures: Mapping[str, str] = field(default_factory=dict)  # host -> why its data could not be read
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Situation:
     """The cluster and its hosts before an upgrade, and what the plan does to them."""
 
-    nodes: tuple[Node, ...]
-    hosts: Mapping[str, HostFacts]  # node -> facts of its host, if it is reachable
-    etcd: EtcdFacts
-    api_problems: Mapping[str, str]  # control plane -> what is wrong with its API server; "" if nothing is
-    #: Node -> minor version, as `1.37` -> what the repository of that version offers.
-    available: Mapping[str, Mapping[str, AvailablePackages]]
-    #: Node -> errors of kubeadm's preflight, and why it could not run; "" if it ran.
-    kubeadm_checks: Mapping[str, tuple[tuple[PreflightError, ...], str]]
-    pods: tuple[Pod, ...]
-    budgets: tuple[Budget, ...]
-    workloads: tuple[Workload, ...]
-    forecast: NodeForecast  # what the drains of the plan do to each application
-    #: Node -> pod -> why the plan's drain would refuse the pod.
-    refused_pods: Mapping[str, Mapping[str, tuple[Reason, ...]]]
-    #: `GROUP/VERSION/RESOURCE@RELEASE` that clients requested, with the release that removes it, if that is known. The
-    #: core group is empty. None if this user may not read it.
-    deprecated_requests: tuple[str, ...] | None
-    configuration: str  # kubeadm's ClusterConfiguration, as YAML
+    # ---- the upgrade and its options --------------------------------------------------------------------------------
     hops: UpgradePath  # the versions to go through; empty if Kubernetes keeps its version
     upgrading: tuple[str, ...]  # nodes to upgrade
     now: float  # seconds since the epoch
-    #: Control plane -> images that the first hop needs.
-    needed_images: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    imported_images: frozenset[str] = frozenset()  # images that the plan sends from `--files`
-    #: Control plane -> why these images could not be listed.
-    unlisted_images: Mapping[str, str] = field(default_factory=dict)
-    #: Who wrote objects in API versions that the upgrade removes. None if this user may not read it.
-    removed_api_uses: tuple[FieldManagerUse, ...] | None = ()
-    #: The cluster's kubelet configuration, as YAML; "" without one, None if this user may not read it.
-    kubelet: str | None = ""
-    proxy: str | None = ""  # the configuration of kube-proxy, likewise
-    #: Kinds of objects that the new version cannot read, and their number. None if this user may not read it.
-    unreadable_objects: tuple[tuple[RemovedFeature, int], ...] | None = ()
-    #: Node -> why its host is unreachable, and a hint.
-    unreachable: Mapping[str, tuple[str, str]] = field(default_factory=dict)
-    missing_minor: str = ""  # the next minor version, if no repository offers it; else ""
     at_once: bool = False  # all workers are out of service together, and drains ignore PDBs
-    #: Control plane -> the wrong data directory that kubeadm would start etcd on, and a hint.
-    misplaced_data: Mapping[str, tuple[str, str]] = field(default_factory=dict)
-    host_findings: tuple[Finding, ...] = ()  # what a reboot would break, and other work on the hosts
-    edits: ClusterEdits = field(default_factory=ClusterEdits)
     keeps_edits: bool = False  # patches carry manual edits over
     renews_certificates: bool = True  # kubeadm renews certificates
     skips_etcd: bool = False  # kubeadm leaves etcd alone, as at the start of a trial
-    importing: frozenset[str] = frozenset()  # nodes that get images from `--files`
-    #: Control plane node, or `CLUSTER` -> the later health checks that are already failing.
-    failing_gates: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+
+    # ---- nodes and their hosts --------------------------------------------------------------------------------------
+    nodes: tuple[Node, ...]
+    #: Node -> facts of its host, if it is reachable.
+    hosts: Mapping[str, HostFacts]
+    #: Node -> (why its host is unreachable, remedy).
+    unreachable: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     #: Node -> seconds that its clock is ahead of this machine's.
     clocks: Mapping[str, float] = field(default_factory=dict)
+    #: Node -> (errors of kubeadm's preflight, why it could not run or "").
+    kubeadm_checks: Mapping[str, tuple[tuple[PreflightError, ...], str]]
+    #: What a reboot would break, and conflicts such as a locked package manager.
+    host_findings: tuple[Finding, ...] = ()
+
+    # ---- the control plane ------------------------------------------------------------------------------------------
+    etcd: EtcdFacts
     membership: MembershipSurvey = field(default_factory=MembershipSurvey)
+    #: Node -> (the wrong data directory that kubeadm would start etcd on, remedy).
+    misplaced_data: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    #: Node -> what is wrong with its API server; "" if nothing is.
+    api_problems: Mapping[str, str]
+    #: Node, or `CLUSTER` -> the later health checks that are already failing.
+    failing_gates: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+
+    # ---- configuration ----------------------------------------------------------------------------------------------
+    configuration: str  # kubeadm's ClusterConfiguration, as YAML
+    kubelet_config: str | None = ""  # YAML from the ConfigMap; "" without one, None if this user may not read it
+    proxy_config: str | None = ""  # likewise, for kube-proxy
+    edits: ClusterEdits = field(default_factory=ClusterEdits)
+
+    # ---- packages and images ----------------------------------------------------------------------------------------
+    #: Node -> minor version, as `1.37` -> what the repository of that version offers.
+    available: Mapping[str, Mapping[str, AvailablePackages]]
+    #: The next minor version, if no repository offers it.
+    missing_minor: str = ""
+    #: Control plane node -> images that the first hop needs.
+    needed_images: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    #: Control plane node -> why its `needed_images` could not be listed.
+    unlisted_images: Mapping[str, str] = field(default_factory=dict)
+    #: Images that the plan sends from `--files`.
+    imported_images: frozenset[str] = frozenset()
+    nodes_importing_images: frozenset[str] = frozenset()
+
+    # ---- workloads --------------------------------------------------------------------------------------------------
+    pods: tuple[Pod, ...]
+    budgets: tuple[Budget, ...]
+    workloads: tuple[Workload, ...]
+    #: What the drains of the plan do to each application.
+    forecast: NodeForecast
+    #: Node -> pod -> why the plan's drain would refuse the pod.
+    refused_pods: Mapping[str, Mapping[str, tuple[Reason, ...]]]
+
+    # ---- removed APIs; each field is None if this user may not read it ----------------------------------------------
+    #: `GROUP/VERSION/RESOURCE@RELEASE` that clients requested, with the release that removes it, if that is known. The
+    #: core group is empty.
+    deprecated_requests: tuple[str, ...] | None
+    #: Who wrote objects in API versions that the upgrade removes.
+    removed_api_uses: tuple[FieldManagerUse, ...] | None = ()
+    #: Kinds of objects that the new version cannot read, and their number.
+    unreadable_objects: tuple[tuple[RemovedFeature, int], ...] | None = ()
 
     @property
     def target(self) -> Version | None:

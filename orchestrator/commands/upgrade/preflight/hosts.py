@@ -27,7 +27,7 @@ from orchestrator.kube.versions import minor
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.packages.checks import expiring_keys, unusable_repository
 from orchestrator.text import elapsed, size
-from orchestrator.text import names as named
+from orchestrator.text import names as format_names
 
 #: kubeadm's copies of manifests and of the kubelet's configuration, without the data of etcd.
 COPIES_BYTES = 200_000_000
@@ -44,7 +44,7 @@ _PACKAGE_CACHES = {"apt": "/var/cache/apt/archives", "dnf": "/var/cache/dnf"}
 _CLEAN_COMMANDS = {"apt": "apt-get clean", "dnf": "dnf clean packages"}
 _MAX_VERSIONS_SHOWN = 3
 _REPAIR_COMMANDS = {"apt": "dpkg --configure -a && apt-get --fix-broken install", "dnf": "dnf remove --duplicates"}
-_NO_REPOSITORY = AvailablePackages({}, "no Kubernetes repository is configured")
+_NO_REPOSITORY = "no Kubernetes repository is configured"
 
 
 def unreachable_hosts(situation: Situation) -> Iterator[Finding]:
@@ -77,34 +77,41 @@ def repositories(situation: Situation) -> Iterator[Finding]:
         for host in situation.hosts_to_upgrade:
             if not hop.workers and not host.control_plane:
                 continue  # the worker skips this hop
-            available = situation.available.get(host.node, {}).get(minor(hop.to), _NO_REPOSITORY)
-            if available.error and available is not _NO_REPOSITORY:  # PackageVersion reports a missing repository
+            available = _available(situation, host, minor(hop.to))
+            if available is not None and available.error:
                 yield unusable_repository(host, minor(hop.to), available, Severity.ERROR)
-            if hop.to not in available.versions:
+            if available is None or hop.to not in available.versions:
                 lacking.append(f"{host.node} ({_offered(available)})")
         if lacking:
-            text = f"Kubernetes {hop.to} is not available on {named(lacking)}"
+            text = f"Kubernetes {hop.to} is not available on {format_names(lacking)}"
             remedy = (
                 f"make https://pkgs.k8s.io/core:/stable:/v{minor(hop.to)}/, or a mirror that has {hop.to}, "
                 "reachable from these nodes; the repository is set in /etc/apt/sources.list.d or /etc/yum.repos.d"
             )
             yield Finding("PackageVersion", Severity.FORBIDDEN, CLUSTER, text, remedy)
-    # If the next minor version's repository is unreachable, "nothing newer" would be a guess.
-    if not situation.missing_minor:
+
+
+def next_minor_repository(situation: Situation) -> Iterator[Finding]:
+    """Find hosts that cannot look for the next minor version: "nothing newer" would then be a guess."""
+    next_minor = situation.missing_minor
+    if not next_minor:
         return
+    severity = Severity.WARNING if situation.hops else Severity.ERROR
     for host in situation.hosts_to_upgrade:
-        available = situation.available.get(host.node, {}).get(situation.missing_minor, _NO_REPOSITORY)
+        available = _available(situation, host, next_minor) or AvailablePackages({}, error=_NO_REPOSITORY)
         is_unreleased = available.not_released
         if available.error and not is_unreleased:
-            severity = Severity.WARNING if situation.hops else Severity.ERROR
-            yield unusable_repository(
-                host, situation.missing_minor, available, severity, "; there may be a newer version"
-            )
+            yield unusable_repository(host, next_minor, available, severity, "; there may be a newer version")
 
 
-def _offered(available: AvailablePackages) -> str:
-    if available is _NO_REPOSITORY:
-        return available.error
+def _available(situation: Situation, host: HostFacts, minor_version: str) -> AvailablePackages | None:
+    """Return what the host's repository offers; None if it has no Kubernetes repository."""
+    return situation.available.get(host.node, {}).get(minor_version)
+
+
+def _offered(available: AvailablePackages | None) -> str:
+    if available is None:
+        return _NO_REPOSITORY
     offered = [str(version) for version in sorted(available.versions)[-_MAX_VERSIONS_SHOWN:]]
     for version, missing_packages in sorted(available.lacking.items())[-_MAX_VERSIONS_SHOWN:]:
         offered.append(f"{version} without {' and '.join(missing_packages)}")
@@ -127,34 +134,41 @@ def installed(situation: Situation) -> Iterator[Finding]:
     for host in situation.hosts_to_upgrade:
         broken = [package.name for package in host.packages.values() if not package.fully_installed]
         if host.unfinished or broken:  # `unfinished` is the package manager's own report
-            what = host.unfinished.strip().partition("\n")[0] or named(broken)
-            text = f"{'rpm' if host.install_method == 'dnf' else 'dpkg'} has an unfinished installation: {what}"
+            what = host.unfinished.strip().partition("\n")[0] or format_names(broken)
+            package_tool = "rpm" if host.install_method == "dnf" else "dpkg"
+            text = f"{package_tool} has an unfinished installation: {what}"
             remedy = f"run on the node: `{_REPAIR_COMMANDS[host.install_method]}`"
             yield Finding("UnfinishedPackages", Severity.ERROR, host.node, text, remedy, host.unfinished)
         missing = [name for name in ("kubeadm", "kubelet") if name not in host.packages]
         if missing and host.install_method != "files":
             text = f"not installed from a package: {' and '.join(missing)}"
+            package_manager = "dnf" if host.install_method == "dnf" else "apt-get"
             remedy = (
-                f"run `{'dnf' if host.install_method == 'dnf' else 'apt-get'} "
-                f"install {' '.join(missing)}` for the running "
+                f"run `{package_manager} install {' '.join(missing)}` for the running "
                 "version and remove the other binaries, or disable the Kubernetes repository and use --files"
             )
-            yield Finding("NotPackaged", Severity.ERROR, host.node, text, remedy)
-        if host.read_only:
-            text = f"{named(host.read_only)} cannot be replaced: the file system is read-only"
-            remedy = "upgrade what provides it, such as Flatcar's system extension, or move the binaries to /opt/bin"
-            yield Finding("ProgramsReadOnly", Severity.FORBIDDEN, host.node, text, remedy)
-        for binary, path in sorted(host.shadowing_binaries.items()):
-            text = f"{path} is used instead of the package's /usr/bin/{binary}, and would not be upgraded"
-            remedy = f"remove {path}, check `systemctl cat kubelet` for references, then restart the kubelet"
             yield Finding("NotPackaged", Severity.ERROR, host.node, text, remedy)
         if held := [package.name for package in host.packages.values() if package.held]:
             text = f"held packages: {', '.join(held)}; they will be held again after the upgrade"
             yield Finding("HeldPackages", Severity.NOTE, host.node, text, "")
 
 
-def ready(situation: Situation) -> Iterator[Finding]:
-    """Report what a reboot would break, and other work on the hosts. `installed` reports half-installed packages."""
+def unreplaceable_binaries(situation: Situation) -> Iterator[Finding]:
+    """Find binaries that are read-only, or that are used instead of the package's."""
+    for host in situation.hosts_to_upgrade:
+        if host.read_only:
+            text = f"{format_names(host.read_only)} cannot be replaced: the file system is read-only"
+            remedy = "upgrade what provides it, such as Flatcar's system extension, or move the binaries to /opt/bin"
+            yield Finding("ProgramsReadOnly", Severity.FORBIDDEN, host.node, text, remedy)
+        for binary, path in sorted(host.shadowing_binaries.items()):
+            text = f"{path} is used instead of the package's /usr/bin/{binary}, and would not be upgraded"
+            remedy = f"remove {path}, check `systemctl cat kubelet` for references, then restart the kubelet"
+            yield Finding("NotPackaged", Severity.ERROR, host.node, text, remedy)
+
+
+def reboot_and_lock_findings(situation: Situation) -> Iterator[Finding]:
+    """Report what a reboot would break, and conflicts such as a locked package manager or a planned shutdown."""
+    # `installed` already reports half-installed packages.
     yield from (finding for finding in situation.host_findings if finding.check != "UnfinishedPackages")
 
 
@@ -173,7 +187,7 @@ def binaries(situation: Situation) -> Iterator[Finding]:
             yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
         # The finding Runtime reports a control plane node without containerd.
         pulls = upgrades_static_pods and runtimes.get(host.node, "").startswith("containerd://")
-        imports_image_files = host.node in situation.importing
+        imports_image_files = host.node in situation.nodes_importing_images
         if "ctr" in host.missing_binaries and (pulls or imports_image_files):
             text = "containerd's ctr is not installed, and the upgrade needs it to list and import images"
             remedy = f"install ctr on {host.node}, from the containerd package or archive"
@@ -310,10 +324,7 @@ def certificates(situation: Situation) -> Iterator[Finding]:
             remedy = f"run on {host.node}: `kubeadm certs check-expiration`"
             yield Finding("CertificatesUnread", Severity.ERROR, host.node, text, remedy)
         # Source: kubeadm 1.36, `upgradeComponent`: certificates are renewed only with a changed manifest.
-        # In a trial, the new version already runs, and emulates the old one. Finishing it changes the manifests.
-        on_trial = running_trial(host.manifests.values()) is not None
-        is_upgraded = host.node in situation.upgrading
-        manifests_change = is_upgraded and any(on_trial or hop.to != host.api_server_version for hop in situation.hops)
+        manifests_change = _manifests_change(situation, host)
         for certificate in host.certificates:
             # A missing certificate cannot expire: only the first control plane node has super-admin.conf.
             if not certificate.missing and certificate.expires is not None:
@@ -324,17 +335,25 @@ def certificates(situation: Situation) -> Iterator[Finding]:
                 yield from _certificate(host.node, certificate, remaining_s, renewed=renewed)
 
 
+def _manifests_change(situation: Situation, host: HostFacts) -> bool:
+    is_upgraded = bool(situation.hops) and host.node in situation.upgrading
+    version_changes = any(hop.to != host.api_server_version for hop in situation.hops)
+    # In a trial, the new version already runs, and emulates the old one. Finishing it changes the manifests.
+    finishes_trial = running_trial(host.manifests.values()) is not None
+    return is_upgraded and (version_changes or finishes_trial)
+
+
 def _certificate(node: str, certificate: Certificate, remaining_s: float, *, renewed: bool) -> Iterator[Finding]:
     """Report a certificate that has expired, or expires soon. `renewed`: kubeadm renews what it can on this node."""
     # Source: a kubeadm upgrade renews the certificates that kubeadm can renew, and no CA.
     name = certificate.name
     if certificate.is_ca:
-        check = "Authority"
+        expired_check, expiring_check = "AuthorityEnded", "AuthorityEnds"
         warning_s = CA_EXPIRY_WARNING_S
         text = f"the CA {name}"
         remedy = str(suggest.orchestrator("certificates replace-ca"))
     else:
-        check = "Certificate"
+        expired_check, expiring_check = "CertificateEnded", "CertificateEnds"
         warning_s = CERTIFICATE_EXPIRY_WARNING_S
         text = f"the certificate {name}"
         remedy = str(suggest.orchestrator("certificates renew"))
@@ -343,10 +362,10 @@ def _certificate(node: str, certificate: Certificate, remaining_s: float, *, ren
     gets_renewed = renewed and not certificate.is_ca and not certificate.external
     if remaining_s <= 0:
         text += f" expired {-remaining_s / 86400:.0f} days ago"
-        yield Finding(f"{check}Ended", Severity.FORBIDDEN, node, text, remedy)
+        yield Finding(expired_check, Severity.FORBIDDEN, node, text, remedy)
     elif remaining_s < warning_s and not gets_renewed:
         text += f" expires in {remaining_s / 86400:.0f} days, and this upgrade does not renew it"
-        yield Finding(f"{check}Ends", Severity.WARNING, node, text, remedy)
+        yield Finding(expiring_check, Severity.WARNING, node, text, remedy)
 
 
 def clocks(situation: Situation) -> Iterator[Finding]:
@@ -367,9 +386,11 @@ def clocks(situation: Situation) -> Iterator[Finding]:
 CHECKS = (
     unreachable_hosts,
     repositories,
+    next_minor_repository,
     keys,
     installed,
-    ready,
+    unreplaceable_binaries,
+    reboot_and_lock_findings,
     binaries,
     failing_health_checks,
     kubespray,

@@ -15,7 +15,6 @@ import yaml
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
 from orchestrator.cluster.facts.manifest import Manifest, parse_flags
 from orchestrator.commands.upgrade.preflight import removed_apis
 from orchestrator.commands.upgrade.preflight.facts import Situation
@@ -35,7 +34,16 @@ EDIT_KUBEADM_CONFIG = suggest.kubectl("edit configmap kubeadm-config -n kube-sys
 _SELINUX_MOUNT_SINCE = (1, 37)
 _UNIT = "the kubelet's unit (`systemctl cat kubelet`)"
 #: `--name`, `--name=value` or `--name value` in an environment file. The value may be quoted.
-_FLAG = re.compile(r"(?<![\w-])(--[a-zA-Z][\w-]*)(?:(?:=|[ \t]+)[\\\"']*(?!-)([^\s\\\"']+))?")
+_FLAG = re.compile(
+    r"""
+    (?<![\w-]) (--[a-zA-Z][\w-]*)   # the name, at the start of a word
+    (?:
+        (?: = | [ \t]+ ) [\\"']*    # the separator, and opening quotes, which may be escaped
+        (?!-) ([^\s\\"']+)          # the value, unless it is the next flag
+    )?
+    """,
+    re.VERBOSE,
+)
 #: Section of ClusterConfiguration -> component.
 _SECTIONS = {
     "apiServer": "kube-apiserver",
@@ -48,7 +56,7 @@ _SECTIONS = {
 
 
 def kubelets(situation: Situation) -> Iterator[Finding]:
-    """Find flags and feature gates that keep the new kubelet from starting, and settings that the upgrade replaces."""
+    """Find flags and feature gates that keep the new kubelet from starting."""
     target = situation.target
     if target is None:
         return
@@ -69,27 +77,33 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
 
 def _kubelet_gates(situation: Situation, host: HostFacts, target: Version) -> Iterator[Finding]:
     """Find feature gates that keep the new kubelet from starting: in its configuration, and in its flags."""
-    configured = _next_kubelet_config(situation, host).get("featureGates") or {}
-    # The next start reads the files, which may have changed since the last one.
-    in_files = {path: _gates(_flags_in(host.files.get(path, ""))) for path in host.layout.kubelet_env_files}
-    in_flags = _gates(host.arguments)
-    for gates in in_files.values():
-        in_flags |= gates
-    for removed in removed_apis.gates({**configured, **in_flags}, target):
-        if removed.name in in_flags:
-            files = [path for path, gates in in_files.items() if removed.name in gates]
-            location = f"{' and '.join(files) or _UNIT} on {host.node}"
-        elif situation.keeps_edits and removed.name not in _kubelet_configmap_gates(situation):
-            # The gate is a manual edit of this node's file, which the upgrade would carry over.
-            location = f"{host.layout.kubelet_config} on {host.node}"
-        else:
-            location = _kubelet_config_location(host)
-        remedy = f"remove {removed.name} from {location}"
+    config_gates = _next_kubelet_config(situation, host).get("featureGates") or {}
+    for removed in removed_apis.gates({**config_gates, **_kubelet_flag_gates(host)}, target):
+        remedy = f"remove {removed.name} from {_kubelet_gate_location(situation, host, removed.name)}"
         yield _removal_finding("RemovedFeatureGates", host.node, "kubelet feature gate", removed, remedy)
 
 
-def _kubelet_configmap_gates(situation: Situation) -> Mapping[str, bool]:
-    return (_parse_mapping(situation.kubelet or "") or {}).get("featureGates") or {}
+def _kubelet_flag_gates(host: HostFacts) -> dict[str, bool]:
+    gates = _gates(host.arguments)
+    # The next start reads the files, which may have changed since the last one.
+    for file_gates in _gates_by_env_file(host).values():
+        gates |= file_gates
+    return gates
+
+
+def _gates_by_env_file(host: HostFacts) -> dict[str, dict[str, bool]]:
+    return {path: _gates(_flags_in(host.files.get(path, ""))) for path in host.layout.kubelet_env_files}
+
+
+def _kubelet_gate_location(situation: Situation, host: HostFacts, gate: str) -> str:
+    """Return where the user has to remove a feature gate."""
+    if gate in _kubelet_flag_gates(host):
+        files = [path for path, gates in _gates_by_env_file(host).items() if gate in gates]
+        return f"{' and '.join(files) or _UNIT} on {host.node}"
+    if situation.keeps_edits and gate not in _section(situation.kubelet_config, "featureGates"):
+        # The gate is a manual edit of this node's file, which the upgrade would carry over.
+        return f"{host.layout.kubelet_config} on {host.node}"
+    return _kubelet_config_location(host)
 
 
 def _reads_kubeadm_config(host: HostFacts) -> bool:
@@ -113,7 +127,7 @@ def _kubeadm_removes_flag(situation: Situation, host: HostFacts, flag: str) -> b
 def proxies(situation: Situation) -> Iterator[Finding]:
     """Find feature gates with which the new kube-proxy would not start."""
     # Source: kubeadm does not change the ConfigMap; kube-proxy 1.36 exits with "unrecognized feature gate".
-    gates = (_parse_mapping(situation.proxy or "") or {}).get("featureGates") or {}
+    gates = _section(situation.proxy_config, "featureGates")
     if situation.target is None:
         return
     for removed in removed_apis.gates(gates, situation.target):
@@ -136,18 +150,25 @@ def components(situation: Situation) -> Iterator[Finding]:
         yield Finding("ClusterConfiguration", Severity.ERROR, CLUSTER, text, remedy)
     for removed in removed_apis.gates(configuration.get("featureGates") or {}, target, kubeadm=True):
         yield _removal_finding("RemovedFeatureGates", CLUSTER, "kubeadm feature gate", removed, _remove_hint(removed))
-    reported: set[tuple[str, str]] = set()
     for section, component in _SECTIONS.items():
-        arguments = _extra_args((configuration.get(section) or {}).get("extraArgs"))
-        for check, kind, removed in _removed_from(component, arguments, target):
-            reported.add((component, removed.name))
-            yield _removal_finding(check, CLUSTER, kind, removed, _remove_hint(removed))
+        extra_args = _extra_args(_section(situation.configuration, section).get("extraArgs"))
+        yield from _component_findings(situation, component, extra_args, target)
+
+
+def _component_findings(
+    situation: Situation, component: str, extra_args: list[str], target: Version
+) -> Iterator[Finding]:
+    """Report removed settings in kubeadm's `extraArgs` once, and any others for each manifest that has them."""
+    in_configuration: set[str] = set()
+    for check, kind, removed in _removed_from(component, extra_args, target):
+        in_configuration.add(removed.name)
+        yield _removal_finding(check, CLUSTER, kind, removed, _remove_hint(removed))
     for host in situation.hosts_to_upgrade:
-        for component in CONTROL_PLANE:
-            for check, kind, removed in _removed_from(component, _arguments(host.manifests.get(component)), target):
-                if (component, removed.name) not in reported:
-                    where = f"remove {removed.name} from /etc/kubernetes/manifests/{component}.yaml on {host.node}"
-                    yield _removal_finding(check, host.node, kind, removed, where)
+        manifest_args = _arguments(host.manifests.get(component))
+        for check, kind, removed in _removed_from(component, manifest_args, target):
+            if removed.name not in in_configuration:
+                remedy = f"remove {removed.name} from /etc/kubernetes/manifests/{component}.yaml on {host.node}"
+                yield _removal_finding(check, host.node, kind, removed, remedy)
 
 
 def _remove_hint(removed: RemovedFeature) -> str:
@@ -234,8 +255,16 @@ def _next_kubelet_config(situation: Situation, host: HostFacts) -> Mapping[str, 
     """Return the configuration of the new kubelet: the one that kubeadm will write, or else the host's own."""
     if KUBELET in (planned := situation.next_documents(host.node)):
         return planned[KUBELET]
-    from_configmap = _parse_mapping(situation.kubelet or "") if _reads_kubeadm_config(host) else None
+    from_configmap = _parse_mapping(situation.kubelet_config or "") if _reads_kubeadm_config(host) else None
     return from_configmap or _kubelet_config(host) or {}
+
+
+def _section(yaml_text: str | None, *keys: str) -> Mapping[str, Any]:
+    """Return the mapping under these nested keys; {} if it is missing, or the YAML is invalid."""
+    section = _parse_mapping(yaml_text or "") or {}
+    for key in keys:
+        section = section.get(key) or {}
+    return section
 
 
 @cache  # several checks read the same text, and most nodes have the same one
@@ -257,7 +286,7 @@ def etcd(situation: Situation) -> Iterator[Finding]:
     """Find flags that etcd has removed, in kubeadm's configuration and among the manual edits."""
     if situation.target is None:
         return
-    local = ((_parse_mapping(situation.configuration) or {}).get("etcd") or {}).get("local") or {}
+    local = _section(situation.configuration, "etcd", "local")
     for removed in removed_apis.flags(_extra_args(local.get("extraArgs")), situation.target, "etcd"):
         yield _removal_finding("RemovedFlags", CLUSTER, "etcd flag", removed, _remove_hint(removed))
     if not situation.keeps_edits:
@@ -381,9 +410,8 @@ def _disabled(situation: Situation, host: HostFacts, key: str, flag: str) -> boo
 
 def _cgroup_v1(situation: Situation, host: HostFacts, target: Version) -> Finding:
     remedy = "boot with systemd.unified_cgroup_hierarchy=1, on an OS that supports cgroup v2"
-    if (
-        host.install_method == "dnf"
-    ):  # Source: RHEL 8, "Managing, monitoring, and updating the kernel": it boots with v1
+    # Source: RHEL 8, "Managing, monitoring, and updating the kernel": it boots with v1.
+    if host.install_method == "dnf":
         remedy = "run `grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1`, then reboot"
     if target.major_minor < CGROUP_V1_FAILS or _disabled(situation, host, "failCgroupV1", "--fail-cgroupv1"):
         text = "the host uses cgroup v1, which Kubernetes has deprecated"

@@ -48,7 +48,14 @@ if TYPE_CHECKING:
 #: If a Lease has not been renewed for this long, its component no longer uses leader election.
 _ABANDONED_LEASE_S = 6 * LEADER_LEASE_S
 #: The checks for kubeadm clusters that also apply without kubeadm.
-_SHARED_CHECKS = (cluster.nodes, cluster.pods, hosts.clocks, hosts.ready, settings.apis, *applications.CHECKS)
+_SHARED_CHECKS = (
+    cluster.nodes,
+    cluster.pods,
+    hosts.clocks,
+    hosts.reboot_and_lock_findings,
+    settings.apis,
+    *applications.CHECKS,
+)
 #: The findings of other checks that need none of kubeadm's files.
 _SHARED_FINDINGS = ("EtcdSize", "Containerd", "CriO")
 
@@ -208,7 +215,7 @@ class ServiceUpgrade:
         """Return the method that upgrades these services."""
         return planner.ServicesMethod(build, self.layout, self.path, options, self.files_for)
 
-    def with_findings(
+    def merge_findings(
         self, reader: ClusterReader, plan: Plan, kubeadm_findings: Sequence[Finding], say: Callable[[str], None]
     ) -> tuple[Finding, ...]:
         """Replace the etcd findings of the kubeadm checks with those for an etcd service."""

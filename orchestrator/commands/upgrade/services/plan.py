@@ -128,7 +128,7 @@ class ServicesMethod(UpgradeMethod):
             self.build.wave(self._with_hooks(name, self._switches(services, to)))
         if servers and (nodes or first_workers):
             # A kubelet that lost its watch with an API server's restart stops no pods, so a drain would stall.
-            self.build.wave([self.steps.gate(servers[0].host, "followed", "api", "watches")])
+            self.build.wave([self.maintenance.gate(servers[0].host, "followed", "api", "watches")])
         for name in nodes:
             self.build.wave(self._node_steps(name, to))
         if hosts := [*(server.host for server in servers), *managers, *nodes]:
@@ -181,19 +181,19 @@ class ServicesMethod(UpgradeMethod):
         host = member.host
         if not self.layout.control_planes:  # a kubeadm cluster: no API server is a service
             return self._with_hooks(host, self._switches([member], to))
-        restart = self._with_hooks(host, [*self.steps.hand_over(host), *self._switches([member], to)])
-        return [*restart, self.steps.gate(host, "served", "api"), *self.steps.take_back(host)]
+        restart = self._with_hooks(host, [*self.maintenance.hand_over(host), *self._switches([member], to)])
+        return [*restart, self.maintenance.gate(host, "served", "api"), *self.maintenance.take_back(host)]
 
     def _server_steps(self, server: HostService, to: Version) -> Steps:
         """Restart an API server while the others serve. The next one waits until load balancers use it again."""
-        lane: Steps = [self.steps.baseline(server.host)]
+        lane: Steps = [self.maintenance.baseline(server.host)]
         if all(instance.service.runs for instance in self.layout.of(API_SERVER)):
-            lane.append(self.steps.gate(server.host, "before", "api"))
+            lane.append(self.maintenance.gate(server.host, "before", "api"))
         restart = [
-            *self.steps.hand_over(server.host),
+            *self.maintenance.hand_over(server.host),
             *self._switches([server], to),
-            self.steps.gate(server.host, "upgraded", "api", lasting=True),
-            *self.steps.take_back(server.host),
+            self.maintenance.gate(server.host, "upgraded", "api", lasting=True),
+            *self.maintenance.take_back(server.host),
         ]
         return lane + self._with_hooks(server.host, restart)
 
@@ -206,14 +206,14 @@ class ServicesMethod(UpgradeMethod):
         def work(drain: Step[DrainParams]) -> Steps:
             switches_kubelet = services[0].component == KUBELET  # it sorts before kube-proxy
             version = str(to) if switches_kubelet else _ANY_VERSION
-            upgraded = self.steps.gate(name, "upgraded", "node", "daemons", version=version)
+            upgraded = self.maintenance.gate(name, "upgraded", "node", "daemons", version=version)
             return [*self._switches(services, to, drain), upgraded]
 
         return [
-            self.steps.baseline(name),
-            *self.steps.begin_node(name),
-            *self.steps.out_of_service(name, work),
-            *self.steps.end_node(name, self.steps.gate(name, "settled", "owners", "budgets")),
+            self.maintenance.baseline(name),
+            *self.maintenance.begin_node(name),
+            *self.maintenance.out_of_service(name, work),
+            *self.maintenance.end_node(name, self.maintenance.gate(name, "settled", "owners", "budgets")),
         ]
 
     def _switches(self, services: Iterable[HostService], to: Version, drain: Step[DrainParams] | None = None) -> Steps:
@@ -234,7 +234,7 @@ class ServicesMethod(UpgradeMethod):
         return steps
 
     def _with_hooks(self, host: str, steps: Steps) -> Steps:
-        return [*self.steps.begin_node(host), *steps, *self.steps.end_node(host, disrupted=False)]
+        return [*self.maintenance.begin_node(host), *steps, *self.maintenance.end_node(host, disrupted=False)]
 
 
 def _by_host(services: Iterable[HostService]) -> Mapping[str, list[HostService]]:

@@ -427,7 +427,9 @@ def test_trial_warns_about_etcd_certificates_because_it_does_not_renew_them():
 @pytest.mark.parametrize(("importing", "nodes"), [((), ["cp1", "cp1"]), (("w1",), ["cp1", "cp1", "w1"])])
 def test_missing_binaries_block_the_upgrade_only_where_needed(importing, nodes):
     missing = frozenset({"ctr", "kubectl"})
-    made = situation(plane(missing_binaries=missing), worker(missing_binaries=missing), importing=frozenset(importing))
+    made = situation(
+        plane(missing_binaries=missing), worker(missing_binaries=missing), nodes_importing_images=frozenset(importing)
+    )
 
     assert [(f.where, f.severity) for f in found(made, "MissingBinary")] == [(n, Severity.FORBIDDEN) for n in nodes]
 

@@ -173,7 +173,7 @@ def test_locked_feature_gates_of_other_components_are_reported():
     sections = "".join(f"{name}:\n{extra}" for name in ("apiServer", "controllerManager", "scheduler"))
     to, proxy = (parse("v1.38.0"),), "featureGates: {WatchList: false}\n"
 
-    reported = found(situation(configuration=CONFIGURATION + sections, proxy=proxy, to=to), "LockedFeatureGates")
+    reported = found(situation(configuration=CONFIGURATION + sections, proxy_config=proxy, to=to), "LockedFeatureGates")
 
     components = ("kube-apiserver", "kube-controller-manager", "kube-proxy", "kube-scheduler")
     configmaps = ("kubeadm-config", "kubeadm-config", "kube-proxy", "kubeadm-config")
@@ -380,8 +380,10 @@ def test_flag_is_reported_if_the_node_skips_the_kubeadm_that_removes_it(hops, pl
 def test_a_setting_of_the_node_alone_does_not_help_the_new_kubelet():
     host = kubelet("failSwapOn: false\nfailCgroupV1: false\n", swap=True, cgroup="v1")
 
-    lost = found(situation(plane(), host, kubelet="maxPods: 110\n"), "SwapOn", "CgroupV1")
-    kept = found(situation(plane(), host, kubelet="failSwapOn: false\nfailCgroupV1: false\n"), "SwapOn", "CgroupV1")
+    lost = found(situation(plane(), host, kubelet_config="maxPods: 110\n"), "SwapOn", "CgroupV1")
+    kept = found(
+        situation(plane(), host, kubelet_config="failSwapOn: false\nfailCgroupV1: false\n"), "SwapOn", "CgroupV1"
+    )
 
     assert [(f.check, f.severity) for f in lost] == [("CgroupV1", Severity.ERROR), ("SwapOn", Severity.ERROR)]
     assert [(f.check, f.severity) for f in kept] == [("CgroupV1", Severity.WARNING)]
@@ -389,14 +391,14 @@ def test_a_setting_of_the_node_alone_does_not_help_the_new_kubelet():
 
 def test_feature_gate_in_the_kubelet_configmap_is_reported():
     made = situation(
-        plane(), kubelet("maxPods: 110\n"), kubelet="maxPods: 110\nfeatureGates: {SidecarContainers: true}\n"
+        plane(), kubelet("maxPods: 110\n"), kubelet_config="maxPods: 110\nfeatureGates: {SidecarContainers: true}\n"
     )
 
     assert {f.where for f in found(made, "RemovedFeatureGates")} == {"cp1", "w1"}
 
 
 def test_kube_proxy_feature_gates_are_checked():
-    told = only(situation(proxy="featureGates: {TopologyAwareHints: true}\n"), "RemovedFeatureGates")
+    told = only(situation(proxy_config="featureGates: {TopologyAwareHints: true}\n"), "RemovedFeatureGates")
 
     assert told.text == Mentions("kube-proxy", "TopologyAwareHints", "1.36")
     assert "configmap kube-proxy" in told.remedy
@@ -444,7 +446,9 @@ def test_kubelet_is_checked_by_the_files_that_it_reads():
     }
     host = kubelet("maxPods: 1", files=files, layout=KUBESPRAY, swap=True)
 
-    reported = found(situation(plane(), host, kubelet="featureGates: {PodDisruptionConditions: true}\nmaxPods: 110"))
+    reported = found(
+        situation(plane(), host, kubelet_config="featureGates: {PodDisruptionConditions: true}\nmaxPods: 110")
+    )
 
     assert sorted((f.check, f.remedy) for f in reported if f.where == "w1") == [
         ("RemovedFeatureGates", Mentions("APIServerTracing", environment)),

@@ -332,6 +332,14 @@ def test_node_that_gets_only_static_pods_is_checked_and_cleaned_up():
     assert [s.action for s in made.waves[2].lanes[0].steps] == ["kubeadm.upgrade", "cluster.gate", "host.tidy"]
 
 
+def test_node_that_gets_only_static_pods_runs_both_hooks():
+    hooks = NodeHooks(HookCommand(("set",), 30.0), HookCommand(("unset",), 30.0))
+
+    made = plan(planes("cp", installed_version=V137.to), hooks=hooks)
+
+    assert params(made, "hook.run", "argv") == [("cp", ("set",)), ("cp", ("unset",))]
+
+
 def test_hooks_are_around_every_node():
     made = PLANS["with hooks"]
 
