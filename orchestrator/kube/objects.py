@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from orchestrator.decoding import decoder
@@ -25,8 +26,8 @@ _PAGES = decoder(ListObject[_JsonObject])
 _FIRST_PAGE = 20
 #: The size of the other pages. Decoded, a page takes up to ten times as much memory.
 _PAGE_BYTES = 1 << 20
-#: Other conflicts of a new object are temporary, such as one about its namespace's quota.
-_EXISTS = "AlreadyExists"
+#: The reason of a 409 for a name that is taken. Other 409s, such as one about the namespace's quota, are temporary.
+_ALREADY_EXISTS = "AlreadyExists"
 
 
 class ApiObjects(ApiReader):
@@ -50,7 +51,7 @@ class ApiObjects(ApiReader):
             if token:
                 paging["continue"] = token
             answer = self._get(path, {**query, **paging}, what, allow_status=GONE if token else None)
-            page = self._parse(_PAGES, answer, what)
+            page = self._parse(_PAGES, answer, what)  # the Status of a 410 decodes as an empty page with a token
             items = page.items or []
             expired = answer.status == GONE
             has_new_token = page.metadata.continue_ not in ("", token)
@@ -77,17 +78,8 @@ class ApiObjects(ApiReader):
 
     def create_if_missing(self, path: str, body: _JsonObject) -> bool:
         """Create an object. Return False if one of that name exists."""
-
-        def attempt() -> bool:
-            try:
-                self._attempt("POST", path, f"write {path}", body=body)
-            except ApiConflict as err:
-                if err.reason != _EXISTS:
-                    raise
-                return False
-            return True
-
-        return self._retried(retry.API_WRITE, attempt)
+        post = partial(self._attempt, "POST", path, f"write {path}", body=body)
+        return self._retried(retry.API_WRITE, lambda: _try_create(post))
 
     def identity(self) -> str:
         """Return the UID of kube-system, which distinguishes clusters of the same name; "" if there is none."""
@@ -101,28 +93,23 @@ class ApiObjects(ApiReader):
     def write(
         self, path: str, manifest: Mapping[str, Any], *, manager: str, exists: bool = False, dry_run: bool = False
     ) -> None:
-        """Create an object, or set its fields if it exists. Lists are replaced, except for finalizers.
+        """Create an object, or patch it if it exists. A patch replaces whole lists, and leaves finalizers unchanged.
 
-        Server-Side Apply would reject what the API server itself stores, such as a duplicate port or variable in a
-        container, and would parse strings as YAML, which changes some. Source: apimachinery,
-        `managedfields/internal/structuredmerge.go`, Apply: "Don't allow duplicates in the applied object".
-
-        A rejection is raised immediately, even a temporary one, because the caller may have other objects to write
-        first. `manifest` may contain only the fields to set, and `manager` is the field manager. The object may exist
-        even if `exists` is false.
+        Pass `exists` to skip the attempt to create it; `manifest` then needs only the fields to set. A rejection is
+        raised immediately, even a temporary one, because the caller may have other objects to write first.
         """
+        # Server-Side Apply would reject what the API server itself stores, such as a duplicate port or variable in a
+        # container, and would parse strings as YAML, which changes some. Source: apimachinery,
+        # `managedfields/internal/structuredmerge.go`, Apply: "Don't allow duplicates in the applied object".
         query = {"fieldManager": manager, "fieldValidation": "Strict"}
         if dry_run:
             query["dryRun"] = "All"
         what = f"write {path}"
         if not exists:
             collection_path, _, _ = path.rpartition("/")
-            try:
-                self._send_until_answered("POST", collection_path, what, query=query, body=manifest)
-            except ApiConflict as err:
-                if err.reason != _EXISTS:
-                    raise
-            else:
+            if _try_create(
+                lambda: self._send_until_answered("POST", collection_path, what, query=query, body=manifest)
+            ):
                 return
         metadata = {key: value for key, value in manifest["metadata"].items() if key != "finalizers"}
         changes = {**manifest, "metadata": metadata}
@@ -137,24 +124,27 @@ class ApiObjects(ApiReader):
 
     def _send_until_answered(self, method: str, path: str, what: str, **request: Any) -> Response:
         """Retry a request until the server responds without throttling it. Raise any other error immediately."""
-
-        def attempt() -> Response | ApiError:
-            try:
-                return self._attempt(method, path, what, **request)
-            except ApiError as err:
-                if err.status is None or isinstance(err, ApiThrottled):
-                    raise
-                return err  # raising it here could cause a retry
-
-        answer = self._retried(retry.API_WRITE, attempt)
-        if isinstance(answer, ApiError):
-            raise answer
-        return answer
+        return self._retried_unless(_is_answered, retry.API_WRITE, lambda: self._attempt(method, path, what, **request))
 
     def _json(self, method: str, path: str, **request: Any) -> _JsonObject:
         what = f"{'read' if method == 'GET' else 'write'} {path}"
         answer = self._retried(retry.API_READ, lambda: self._attempt(method, path, what, **request))
         return self._parse(_DECODER, answer, what)
+
+
+def _try_create(post: Callable[[], Response]) -> bool:
+    """Send a request that creates an object. Return False if its name is taken."""
+    try:
+        post()
+    except ApiConflict as err:
+        if err.reason == _ALREADY_EXISTS:
+            return False
+        raise
+    return True
+
+
+def _is_answered(err: ApiError) -> bool:
+    return err.status is not None and not isinstance(err, ApiThrottled)
 
 
 def is_refusal(err: ApiError) -> bool:

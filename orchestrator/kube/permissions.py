@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from orchestrator.features import Rule, permissions
 
@@ -77,20 +77,20 @@ FORECAST = (
     *rules("", "configmaps", "get", namespace=NAMESPACE, name="cluster-autoscaler-status", optional=True),
 )
 _LIFECYCLE = "lifecycle.k8s.io"
-_BY_REQUESTS = "--eviction-requests=auto"
+_EVICTION_REQUESTS_FLAG = "--eviction-requests=auto"
 #: To find eviction requests, with what their responders report, and to withdraw them.
 WITHDRAWAL = (
-    *rules(_LIFECYCLE, "evictionrequests", "list delete", flag=_BY_REQUESTS),
-    *rules(_LIFECYCLE, "evictions", "list", flag=_BY_REQUESTS),
+    *rules(_LIFECYCLE, "evictionrequests", "list delete", flag=_EVICTION_REQUESTS_FLAG),
+    *rules(_LIFECYCLE, "evictions", "list", flag=_EVICTION_REQUESTS_FLAG),
 )
 #: To keep the view of a large cluster up to date, and to record the availability of workloads.
-VIEW = tuple(
-    replace(rule, verb="watch", optional=True)
-    for rule in (
-        *CONTROLLERS,
-        *(Rule("", kind, "list") for kind in ("nodes", "services", "persistentvolumes", "namespaces")),
-        Rule("networking.k8s.io", "networkpolicies", "list"),
-    )
+VIEW = (
+    *(replace(rule, verb="watch", optional=True) for rule in CONTROLLERS),
+    *rules("", "nodes", "watch", optional=True),
+    *rules("", "services", "watch", optional=True),
+    *rules("", "persistentvolumes", "watch", optional=True),
+    *rules("", "namespaces", "watch", optional=True),
+    *rules("networking.k8s.io", "networkpolicies", "watch", optional=True),
 )
 DRAIN = (
     *SCHEDULING,
@@ -99,7 +99,7 @@ DRAIN = (
     *rules("", "pods/eviction", "create"),
     *rules("", "pods", "delete", flag="--disable-eviction"),
     *rules("", "pods", "delete", flag="--interrupt"),
-    *rules(_LIFECYCLE, "evictionrequests", "create", flag=_BY_REQUESTS),
+    *rules(_LIFECYCLE, "evictionrequests", "create", flag=_EVICTION_REQUESTS_FLAG),
     *WITHDRAWAL,
     *rules("apps", "daemonsets", "get"),
     *rules("policy", "poddisruptionbudgets", "list watch"),
@@ -137,7 +137,7 @@ DESCHEDULER = rules("batch", "cronjobs", "list", optional=True)
 LEADERS = ("kube-controller-manager", "kube-scheduler")
 #: To check the leaders.
 HEALTH = tuple(rule for name in LEADERS for rule in rules(*LEASE_KIND, "get", namespace=NAMESPACE, name=name))
-#: To try nodes with a probe pod. Without these, the probe's result is "not checked".
+#: To test nodes with a probe pod. Without these, the probe's result is "not checked".
 PROBE = (
     *rules("", "pods", "list create delete", namespace=NAMESPACE, optional=True),
     *rules("", "services", "list create delete", namespace=NAMESPACE, optional=True),
@@ -184,13 +184,13 @@ def _of_command_line(args: Sequence[str]) -> list[Rule]:
 def manifests(command: str) -> list[dict[str, Any]]:
     """Return the roles that grant exactly the permissions of a command, such as `drain --disable-eviction`.
 
-    A ClusterRole comes first, then a Role for each namespace.
+    `command` may only include flags that need extra permissions. A ClusterRole comes first, then a Role for each
+    namespace.
     """
     name, *flags = command.split()
-    if flags:  # a flag that needs more permissions also changes the cluster, so it needs the run lock
-        wanted = list(dict.fromkeys((*LEASE, *_of_command_line([name, *flags]))))
-    else:
-        wanted = [rule for rule in permissions()[name] if not rule.flag]
+    wanted = _of_command_line([name, *flags])
+    if flags:  # such flags change the cluster, as `resources restore` does, so they need the run lock
+        wanted = list(dict.fromkeys((*LEASE, *wanted)))
     role = f"orchestrator-{re.sub('[^a-z]+', '-', command.lower())}"
     namespaces = sorted({rule.namespace for rule in wanted})
     return [_role(role, namespace, [r for r in wanted if r.namespace == namespace]) for namespace in namespaces]
@@ -209,22 +209,39 @@ def _role(name: str, namespace: str, wanted: Iterable[Rule]) -> dict[str, Any]:
 _VERBS = ("get", "list", "watch", "create", "update", "patch", "delete", "bind", "escalate")
 
 
+class _Target(NamedTuple):
+    """What a permission applies to."""
+
+    group: str
+    resource: str
+    object_name: str
+
+
+class _Grant(NamedTuple):
+    """What resources must have in common to share an RBAC rule."""
+
+    group: str
+    object_name: str
+    verbs: tuple[str, ...]
+
+
 def policy_rules(wanted: Iterable[Rule]) -> list[dict[str, Any]]:
     """Return RBAC rules: group the verbs of a resource, then the resources with the same verbs."""
+    verbs_by_target: dict[_Target, list[str]] = {}
+    for rule in wanted:
+        verbs_by_target.setdefault(_Target(rule.group, rule.resource, rule.name), []).append(rule.verb)
+    resources_by_grant: dict[_Grant, list[str]] = {}
+    for target, verbs in verbs_by_target.items():
+        grant = _Grant(target.group, target.object_name, tuple(verbs))
+        resources_by_grant.setdefault(grant, []).append(target.resource)
+    return [_policy_rule(grant, resources) for grant, resources in resources_by_grant.items()]
+
+
+def _policy_rule(grant: _Grant, resources: list[str]) -> dict[str, Any]:
     # Source: RBAC, "Referring to resources": `resourceNames` allows a `list` or `watch` with the field selector
     # `metadata.name`.
-    verbs: dict[tuple[str, str, str], list[str]] = {}
-    for rule in wanted:
-        verbs.setdefault((rule.group, rule.resource, rule.name), []).append(rule.verb)
-    resources: dict[tuple[str, str, tuple[str, ...]], list[str]] = {}
-    for (group, resource, name), granted in verbs.items():
-        resources.setdefault((group, name, tuple(granted)), []).append(resource)
-    return [
-        {
-            "apiGroups": [group],
-            "resources": plurals,
-            **({"resourceNames": [name]} if name else {}),
-            "verbs": sorted(granted, key=_VERBS.index),
-        }
-        for (group, name, granted), plurals in resources.items()
-    ]
+    rule = {"apiGroups": [grant.group], "resources": resources}
+    if grant.object_name:
+        rule["resourceNames"] = [grant.object_name]
+    rule["verbs"] = sorted(grant.verbs, key=_VERBS.index)
+    return rule

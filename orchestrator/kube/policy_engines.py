@@ -36,21 +36,31 @@ def identity_engine(group: str) -> str:
 
 
 def is_foreign_policy(group: str, resource: str) -> bool:
-    """Return whether the resource is a kind of network policy other than NetworkPolicy."""
-    if group == "cilium.io":  # `kube.cilium` reads its network policies
+    """Return whether the resource may select pods by label in a way that orchestrator cannot evaluate."""
+    if group == "cilium.io":  # `kube.cilium` evaluates its network policies, but not these kinds
         return resource in CILIUM_OVERRIDES
     return group != "networking.k8s.io" and bool(_POLICY_RESOURCES.search(resource))
 
 
 def why_unsafe_to_relabel(engines: Collection[str], pod: Pod, services: Iterable[Service]) -> str:
     """Return why these engines make it unsafe to remove a pod's Service labels; "" if they do not."""
+    if _cilium_may_break_connections(engines, services):
+        return "Cilium may break its connections if its labels change"
+    others = [name for name in engines if name != CILIUM_SOCKET_LB and _applies_to(name, pod)]
+    return f"{names(others, max_names=2)} may depend on its labels" if others else ""
+
+
+def _applies_to(engine: str, pod: Pod) -> bool:
+    """Return whether an engine may handle the pod. Only Istio's pods can be recognized."""
+    return pod.in_istio if engine == ISTIO else True
+
+
+def _cilium_may_break_connections(engines: Collection[str], services: Iterable[Service]) -> bool:
+    if CILIUM in engines:
+        return True
     # Source: Cilium, "Kubernetes Without kube-proxy": traffic from outside is always balanced per packet, and UDP
     # sockets are closed with their backend.
-    if CILIUM in engines or (CILIUM_SOCKET_LB in engines and not all(each.internal_tcp for each in services)):
-        return "Cilium may break its connections if its labels change"
-    harmless = (CILIUM_SOCKET_LB,) if pod.in_istio else (CILIUM_SOCKET_LB, ISTIO)
-    others = [name for name in engines if name not in harmless]
-    return f"{names(others, max_names=2)} may depend on its labels" if others else ""
+    return CILIUM_SOCKET_LB in engines and not all(service.internal_tcp for service in services)
 
 
 def is_in_istio(labels: Mapping[str, str], annotations: Mapping[str, str]) -> bool:

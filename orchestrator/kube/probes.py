@@ -66,16 +66,29 @@ class ApiProbes(ApiObjects):
 
     def _require_delete_permission(self, path: str, kind: str) -> None:
         """Raise ApiForbidden if the probe would be left behind: some roles may create pods only for dry runs."""
+        # The API server checks RBAC first, so a 404 means that deleting is allowed.
         nonexistent = f"{path}/orchestrator-probe"
         self._attempt("DELETE", nonexistent, f"delete a probe {kind}", allow_status=404)
 
     def delete(self, owner: str) -> None:
+        """Delete this owner's probes, and the expired ones of any owner."""
         for path in (_PODS, _SERVICES):
             with suppress(ApiForbidden):  # then this user has not created any
-                probes = [each["metadata"] for each in self.list_objects(path, PROBE_LABEL)]
-                created = {each["uid"]: datetime.fromisoformat(each["creationTimestamp"]) for each in probes}
-                for metadata in probes:
-                    # This machine's clock may be wrong, so the newest object tells the time.
-                    age_s = (max(created.values()) - created[metadata["uid"]]).total_seconds()
-                    if metadata["labels"][PROBE_LABEL] == owner or age_s > LIFETIME_S:
-                        self.remove(f"{path}/{metadata['name']}", metadata["uid"])
+                self._delete_probes_at(path, owner)
+
+    def _delete_probes_at(self, path: str, owner: str) -> None:
+        probes = self.list_objects(path, PROBE_LABEL)
+        if not probes:
+            return
+        # This machine's clock may be wrong, so ages are relative to the newest probe.
+        newest_created_at = max(map(_created_at, probes))
+        for probe in probes:
+            metadata = probe["metadata"]
+            is_ours = metadata["labels"][PROBE_LABEL] == owner
+            is_expired = (newest_created_at - _created_at(probe)).total_seconds() > LIFETIME_S
+            if is_ours or is_expired:
+                self.remove(f"{path}/{metadata['name']}", metadata["uid"])
+
+
+def _created_at(probe: Mapping[str, Any]) -> datetime:
+    return datetime.fromisoformat(probe["metadata"]["creationTimestamp"])

@@ -83,14 +83,15 @@ class KubeReader(Protocol):
     def as_of_now(self) -> Self:
         """Return a reader for one batch of reads, such as nodes, pods and PDBs. Get a new one for the next batch.
 
-        Its results may lack changes from after this call. In return, a large cluster's watches are awaited only once.
+        A large cluster is read from a watch cache, which takes a second or two to sync. This syncs it once for the
+        whole batch, so the results may lack changes from after this call.
         """
 
     def node(self, name: str) -> Node:
         """Read a node. Raise ApiNotFound if there is none."""
 
     def nodes(self, selector: str = "") -> tuple[Node, ...]:
-        """List nodes by name, all or by label selector."""
+        """List all nodes, or those that match a label selector, sorted by name."""
 
     def schedulable(self, most: int) -> tuple[Node, ...]:
         """List at most `most` nodes that are not cordoned, in any order."""
@@ -129,7 +130,7 @@ class KubeReader(Protocol):
         """List all PersistentVolumes."""
 
     def last_replicas(self) -> Mapping[str, tuple[str, ...]]:
-        """Return node -> the volumes for whose last replica Longhorn blocks its drain."""
+        """Return, by node, the Longhorn volumes that block its drain because their last healthy replica is there."""
 
     def webhooks(self) -> tuple[Webhook, ...]:
         """List the admission webhooks that run in the cluster and admit new pods."""

@@ -13,11 +13,13 @@ _KEY = r"[A-Za-z0-9][-A-Za-z0-9_./]*"
 _VALUE = r"[-A-Za-z0-9_.]*"
 # Source: API concepts, "Labels and selectors": requirements joined by commas.
 #: `key` or `!key`.
-_EXISTENCE = re.compile(rf"(?P<negated>!)?(?P<key>{_KEY})")
+_EXISTENCE = re.compile(rf"(?P<negated>!\s*)?(?P<key>{_KEY})")
 #: `key=value`, `key==value` or `key!=value`.
 _EQUALITY = re.compile(rf"(?P<key>{_KEY})\s*(?P<operator>==?|!=)\s*(?P<values>{_VALUE})")
 #: `key in (a,b)` or `key notin (a,b)`.
-_MEMBERSHIP = re.compile(rf"(?P<key>{_KEY})\s+(?P<operator>in|notin)\s+\((?P<values>{_VALUE}(?:\s*,\s*{_VALUE})*)\)")
+_MEMBERSHIP = re.compile(
+    rf"(?P<key>{_KEY})\s+(?P<operator>in|notin)\s*\(\s*(?P<values>{_VALUE}(?:\s*,\s*{_VALUE})*)\s*\)"
+)
 _COMMA_OUTSIDE_PARENTHESES = re.compile(r",(?![^(]*\))")
 _OPERATORS = {"=": "In", "==": "In", "in": "In", "!=": "NotIn", "notin": "NotIn"}
 _NUMBER = re.compile(r"[+-]?[0-9]+")
@@ -81,7 +83,7 @@ class Selector:
 
 
 def parse_selector(flag: str, text: str) -> Selector:
-    """Parse a flag's value as the API server would. Raise BadUsage if it is not a label selector."""
+    """Parse a flag's value as an equality-based or set-based label selector. Raise BadUsage if it is neither."""
     requirements = []
     parts = _COMMA_OUTSIDE_PARENTHESES.split(text) if text else []
     for part in parts:

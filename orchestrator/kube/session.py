@@ -99,6 +99,39 @@ class WatchStream:
             self._response.shutdown()
 
 
+class _FirstContact:
+    """Limits the wait for a server that has never responded to `FIRST_CONTACT_S`, counted from the first request."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.has_response = False  # an API server has sent a response, with any status
+        self.is_waived = False
+        self._clock = clock
+        self._deadline: float | None = None
+
+    @property
+    def applies(self) -> bool:
+        """Whether the wait is still limited."""
+        return not (self.has_response or self.is_waived)
+
+    def note_request(self) -> None:
+        """Start the countdown, unless it is already running."""
+        if self._deadline is None:
+            self._deadline = self._clock.now() + FIRST_CONTACT_S
+
+    def cap(self, timeout_s: float) -> float:
+        """Shorten the timeout of a request to its share of the remaining time."""
+        if not self.applies or self._deadline is None:
+            return timeout_s
+        share_s = _ATTEMPT_SHARE * (self._deadline - self._clock.now())
+        return min(timeout_s, max(share_s, _MIN_ATTEMPT_S))
+
+    def allows_retry_after(self, pause_s: float) -> bool:
+        """Return whether any time is left after this pause."""
+        if not self.applies or self._deadline is None:
+            return True
+        return pause_s < self._deadline - self._clock.now()
+
+
 class Session:
     """Sends requests to one API server as one user. Thread-safe."""
 
@@ -108,16 +141,23 @@ class Session:
         self.server = cluster.server.rstrip("/")
         self.proxy = cluster.proxy_url or proxies.of_environment(self.server, os.environ)
         self.choice = choice
-        #: The server is expected to be up or to come back: it has granted a request, or a run is in progress. Commands
-        #: that wait for the API set this to lift the `FIRST_CONTACT_S` limit.
-        self.expects_api = False
         self.offline_error: OrchestratorError | None = None  # the error that all requests raise
-        self._clock = clock or SystemClock()
-        self._first_request_at: float | None = None
-        self._has_seen_response = False  # an API server has sent a response, with any status
+        self._first_contact = _FirstContact(clock or SystemClock())
         self._lock = threading.Lock()
         self._tls_material: tuple[bytes, ...] = ()
         self._client: ApiClient | None = None
+
+    @property
+    def expects_api(self) -> bool:
+        """Whether the server should be up or come back: it has granted a request, or a run is in progress.
+
+        Commands that wait for the API set this to lift the `FIRST_CONTACT_S` limit.
+        """
+        return self._first_contact.is_waived
+
+    @expects_api.setter
+    def expects_api(self, expected: bool) -> None:
+        self._first_contact.is_waived = expected
 
     @property
     def ca_sha256(self) -> str:
@@ -181,7 +221,7 @@ class Session:
         response = Response(answer.status, answer.headers, answer.read())
         from_load_balancer = response.status in _GATEWAY_ERRORS and read_status(response.body) is None
         if not from_load_balancer:
-            self._has_seen_response = True
+            self._first_contact.has_response = True
         return response
 
     def with_retries(
@@ -193,28 +233,25 @@ class Session:
         retry_timeout_s: float,
         scheduled: Callable[[OrchestratorError, float], None] | None = None,
     ) -> T:
-        """Retry temporary failures of `attempt` for `retry_timeout_s`, or less if the server has never responded."""
+        """Retry temporary failures of `attempt` for `retry_timeout_s`, or less if the server has never responded.
+
+        `scheduled(error, pause_s)` is called before each retry.
+        """
 
         def before_pause(err: OrchestratorError, pause_s: float) -> None:
-            if pause_s >= self._first_contact_left_s():
+            if not self._first_contact.allows_retry_after(pause_s):
                 raise err
             if scheduled:
                 scheduled(err, pause_s)
 
         return retry.call(policy, attempt, clock=clock, deadline=clock.now() + retry_timeout_s, scheduled=before_pause)
 
-    def _first_contact_left_s(self) -> float:
-        """Return how much of `FIRST_CONTACT_S` is left; infinity if that limit does not apply."""
-        if self.expects_api or self._has_seen_response or self._first_request_at is None:
-            return math.inf
-        return self._first_request_at + FIRST_CONTACT_S - self._clock.now()
-
     def stream(self, path: str, *, query: Mapping[str, str], read_timeout_s: float) -> WatchStream:
         """Send a GET, and return the response as a stream."""
         answer = self._request("GET", path, query, headers={}, timeout_s=read_timeout_s, read_body=False)
         if answer.status != 200:
             raise self.failure(Response(answer.status, answer.headers, answer.read()), f"watch {path}")
-        self._has_seen_response = True
+        self._first_contact.has_response = True
         return WatchStream(answer.response)
 
     def failure(self, answer: Response, what: str) -> ApiError:
@@ -246,10 +283,8 @@ class Session:
         read_body: bool = True,
     ) -> RESTResponse:
         """Send a request. Without `read_body`, the caller streams the response."""
-        if self._first_request_at is None:
-            self._first_request_at = self._clock.now()
-        first_contact_timeout_s = max(_ATTEMPT_SHARE * self._first_contact_left_s(), _MIN_ATTEMPT_S)
-        timeout_s = min(timeout_s, first_contact_timeout_s)
+        self._first_contact.note_request()
+        timeout_s = self._first_contact.cap(timeout_s)
         if self.offline_error:
             raise self.offline_error
         url = f"{self.server}{path}" + (f"?{urlencode(query)}" if query else "")
@@ -264,7 +299,7 @@ class Session:
                     answer.read()
             except transport.FAILURES as err:
                 raise self._connection_error(err, method, path, timeout_s) from err
-            except ValueError as err:  # its text quotes the header
+            except ValueError as err:  # do not show its message, which contains the token
                 raise ApiUnauthorized(
                     f"context {self.choice.context}: the credentials contain characters that are invalid in a header",
                     remedy=f"get a new token for user {self.choice.user}, or fix it in the kubeconfig",
@@ -274,7 +309,7 @@ class Session:
         identity = self.identities.current()
         try:
             answer = attempt(identity)
-        except ApiUnauthorized:  # the request was not sent; the server may have a certificate from a new CA
+        except ApiUnauthorized:  # a TLS failure, not a 401: the server may have a certificate from a new CA
             if not self.identities.reload_ca():
                 raise
             answer = attempt(identity)
@@ -333,9 +368,9 @@ class Session:
                 f"the certificate of {self.server} cannot be trusted: {why}", remedy=failures.distrust_remedy(why)
             )
         if isinstance(err, urllib3.exceptions.ReadTimeoutError):
-            # The last timeout of a first contact is only what was left of the time, so it would mislead.
-            limited = self._first_contact_left_s() < math.inf
-            text = "no response" if limited else f"no response to {method} {path} within {round(timeout_s, 1):g}s"
+            text = "no response"
+            if not self._first_contact.applies:  # a timeout that it has shortened would be misleading
+                text += f" to {method} {path} within {round(timeout_s, 1):g}s"
         context = self.choice.context or "in-cluster"
         hints = [f"check that {context} is the right context, and your network or VPN", failures.outage_remedy()]
         if self.proxy:

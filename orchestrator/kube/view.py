@@ -57,7 +57,7 @@ class ViewLimits:
 
 
 class Lister(Protocol):
-    """Sends consistent lists."""
+    """Lists objects with consistent reads."""
 
     def list_resource(self, resource: Resource[Any], convert: Callable[[Any], T]) -> tuple[list[T], str]:
         """Return all objects, converted, and the list's resource version."""
@@ -71,21 +71,36 @@ class _SyncState:
     """How one resource is kept up to date."""
 
     feed: ChangeFeed[Any] | None = None
-    names: set[str] = field(default_factory=set)  # of its objects in the snapshot
-    version: str = ""  # of these objects
-    synced_at: int = _NEVER  # the list and the feed have every change from before this tick
+    #: The resource's objects in the snapshot. A relist detects deletions by comparing with these names.
+    names: set[str] = field(default_factory=set)
+    version: str = ""  # the resource version of these objects
+    synced_tick: int = _NEVER  # the list and the feed have every change from before this tick
     list_s: float = 0.0  # how long the last list took
     watch_failures: int = 0
     lock: threading.Lock = field(default_factory=threading.Lock)
 
-    def invalidate(self) -> None:
-        """Stop watching, count a forbidden watch as a failure, and make the next read list the resource."""
-        self.synced_at = _NEVER
+    def is_synced_since(self, tick: int) -> bool:
+        """Return whether a list or sync that began after `tick` has succeeded."""
+        return self.synced_tick > tick
+
+    def give_up_on_feed(self) -> None:
+        """Close a feed that works, but is too slow to catch up."""
+        self.watch_failures += 1
         if self.feed:
             self.feed.close()
-            if self.feed.forbidden:
-                self.watch_failures += 1
-            self.feed = None
+
+    def invalidate(self) -> None:
+        """Make the next read list the resource."""
+        self.synced_tick = _NEVER
+        self._discard_feed()
+
+    def _discard_feed(self) -> None:
+        if self.feed is None:
+            return
+        self.feed.close()
+        if self.feed.forbidden:  # unlike a lost connection, this is likely to happen again
+            self.watch_failures += 1
+        self.feed = None
 
 
 @dataclass(slots=True)
@@ -119,7 +134,7 @@ class ClusterView:
     def catch_up(self) -> int:
         """Bring all watched resources up to date in parallel. Return the tick to pass to `read`."""
         tick = next(self._ticks)
-        self._sync_feeds(self._sync_states.copy(), tick)
+        self._sync_feeds(list(self._sync_states), tick)
         return tick
 
     def is_watched(self, resource: Resource[Any]) -> bool:
@@ -144,31 +159,31 @@ class ClusterView:
             return cached.snapshot, self._sync_states[resources[-1]].version
 
     def _sync_feeds(self, resources: Iterable[Resource[Any]], tick: int) -> None:
-        stale = [each for each in resources if self.is_watched(each) and self._sync_states[each].synced_at < tick]
+        watched = filter(self.is_watched, resources)
+        stale = [resource for resource in watched if not self._sync_states[resource].is_synced_since(tick)]
         if stale:
             run_all(stale, lambda resource: self._sync_feed(resource, tick))
 
     def _sync_feed(self, resource: Resource[Any], tick: int) -> None:
         state = self._sync_states[resource]
         with state.lock:
-            synced_by_other_thread = state.synced_at > tick
+            synced_by_other_thread = state.is_synced_since(tick)
             if state.feed is None or state.feed.closed or synced_by_other_thread:
                 return
             sync_tick = next(self._ticks)
             # Waiting longer than a list takes would not pay off.
             if state.feed.catch_up(lambda: self._lister.current_version(resource), wait_limit_s=state.list_s):
-                state.synced_at = sync_tick
+                state.synced_tick = sync_tick
                 state.watch_failures = 0
-            elif not state.feed.closed:  # the watch works, but did not reach the version in time
-                state.watch_failures += 1
-                state.feed.close()
+            elif not state.feed.closed:
+                state.give_up_on_feed()
 
     def _update_snapshot(self, cached: _CachedSnapshot, resource: Resource[Any], tick: int) -> None:
         """Apply a resource's changes to the snapshot. The caller holds both locks."""
         state = self._sync_states[resource]
         try:
             changes = self._take_changes_or_relist(resource, cached.snapshot, tick)
-            # Names are added first and removed last, so that a list after a failure finds every deleted object.
+            # `names` must cover the snapshot even if its update fails, so add names before and remove them after.
             state.names.update(changes)
             cached.snapshot = cached.snapshot.updated(changes, sort=resource.sorted_by_name)
         except BaseException:
@@ -181,7 +196,7 @@ class ClusterView:
     ) -> dict[str, T | None]:
         """Return the objects that have changed since `known`, by name. None stands for a deleted object."""
         state = self._sync_states[resource]
-        is_synced = state.synced_at > tick
+        is_synced = state.is_synced_since(tick)
         if is_synced and state.feed is None:  # another thread has just listed it
             return {}
         if is_synced and state.feed and not state.feed.closed:
@@ -194,24 +209,42 @@ class ClusterView:
         """List a resource, and watch it from there if that pays off. Return how it differs from `known`."""
         state = self._sync_states[resource]
         state.invalidate()
-
-        def convert_or_reuse(obj: Any) -> tuple[str, T | None]:
-            name = resource.name_of(obj.metadata)
-            item = resource.convert(obj)
-            old = known.by_name.get(name)
-            return name, old if old == item else item  # so that the cluster is not in memory twice
-
         tick = next(self._ticks)
         began = self._clock.now()
-        listed, state.version = self._lister.list_resource(resource, convert_or_reuse)
-        state.synced_at = tick
+        listed, state.version = self._lister.list_resource(
+            resource, lambda obj: _convert_or_reuse(resource, obj, known)
+        )
+        state.synced_tick = tick
         state.list_s = self._clock.now() - began
-        pays_off = len(listed) >= self.limits.resource and state.watch_failures < MAX_FAILURES
+        if self.limits.is_large_resource(len(listed)) and state.watch_failures < MAX_FAILURES:
+            self._start_feed(resource)
+        return _diff(known, state.names, dict(listed))
+
+    def _start_feed(self, resource: Resource[Any]) -> None:
+        state = self._sync_states[resource]
         can_compare_versions = state.version.isdecimal()  # a sync compares them as numbers
-        if pays_off and can_compare_versions and not self._closed.is_set():
-            state.feed = ChangeFeed(self._session, self._clock, resource, int(state.version))
-            if self._closed.is_set():  # `close` ran in the meantime, and may have missed this feed
-                state.feed.close()
-        deleted = dict.fromkeys(state.names.difference(name for name, _ in listed))
-        changed = {name: item for name, item in listed if item is not known.by_name.get(name)}
-        return deleted | changed
+        if not can_compare_versions or self._closed.is_set():
+            return
+        state.feed = ChangeFeed(self._session, self._clock, resource, int(state.version))
+        if self._closed.is_set():  # `close` ran in the meantime, and may have missed this feed
+            state.feed.close()
+
+
+def _convert_or_reuse(resource: Resource[T], obj: Any, known: IndexedObjects[T]) -> tuple[str, T | None]:
+    """Return the name and the model of a listed object.
+
+    An unchanged object keeps its known instance, so the cluster is not in memory twice, and `_diff` can use `is`.
+    """
+    name = resource.name_of(obj.metadata)
+    new = resource.convert(obj)
+    old = known.by_name.get(name)
+    if old == new:
+        return name, old
+    return name, new
+
+
+def _diff(known: IndexedObjects[T], known_names: set[str], listed: dict[str, T | None]) -> dict[str, T | None]:
+    """Return the new and changed objects by name, and None for each deleted one."""
+    deleted_names = known_names.difference(listed)
+    changed = {name: item for name, item in listed.items() if item is not known.by_name.get(name)}
+    return dict.fromkeys(deleted_names) | changed

@@ -44,7 +44,7 @@ SILENCE_S = 15.0
 #: The pauses before a watch is reopened. The last one repeats.
 REOPEN_S = (0.1, 0.25, 0.5, 1.0, 2.0, 5.0)
 #: This many rejections in a row (about 19 s) are final. Until then, the server may still be loading RBAC objects.
-REFUSALS = 8
+MAX_REJECTIONS = 8
 
 GONE = 410
 BUDGETS = "/apis/policy/v1/poddisruptionbudgets"
@@ -58,7 +58,13 @@ class Expired(Exception):
 
 
 class Watch(Generic[T]):
-    """A context manager around a blocking iterator. Leaving the context, from any thread, ends the iterator."""
+    """A context manager around a blocking iterator. Leaving the context, from any thread, ends the iterator.
+
+    `follow(watch)` creates that iterator, and opens its connections with `watch.events`, so that they can be closed:
+
+        with Watch(lambda watch: watch.events(path, query), session) as events:
+            for event in events: ...
+    """
 
     def __init__(self, follow: Callable[[Watch[T]], Iterator[T]], session: Session) -> None:
         self._follow = follow
@@ -102,9 +108,9 @@ class Watch(Generic[T]):
             if line.strip():
                 yield self._decode_event(line)
 
-    def decode(self, kind: msgspec.json.Decoder[D], sent: bytes | msgspec.Raw) -> D:
+    def decode(self, body_decoder: msgspec.json.Decoder[D], sent: bytes | msgspec.Raw) -> D:
         """Decode what the server sent. Raise FactUnreadable if it is not from an API server."""
-        return decode_answer(kind, sent, "follow a watch", self._session.server)
+        return decode_answer(body_decoder, sent, "follow a watch", self._session.server)
 
     def _decode_event(self, line: bytes) -> WatchEvent:
         """Decode one line of the stream. Raise an ERROR event as an exception."""
@@ -149,10 +155,10 @@ Change = Listed[T] | Changed[T] | Gap
 
 
 def objects(
-    session: Session, path: str, query: Mapping[str, str], kind: type[O], relist: Callable[[], tuple[list[O], str]]
+    session: Session, path: str, query: Mapping[str, str], wire_type: type[O], relist: Callable[[], tuple[list[O], str]]
 ) -> Watch[Change[O]]:
     """List and watch the objects that `query` selects. After each gap, list them again."""
-    return Watch(lambda watch: _list_and_watch(watch, path, query, kind, relist), session)
+    return Watch(lambda watch: _list_and_watch(watch, path, query, wire_type, relist), session)
 
 
 def pods(
@@ -162,10 +168,14 @@ def pods(
 
     def follow(watch: Watch[PodChange]) -> Iterator[PodChange]:
         known = {pod.uid: pod for pod in since.pods}
-        for change in _list_and_watch(watch, "/api/v1/pods", query, PodObject, relist, since.resource_version):
+        version = since.resource_version
+        changes = _list_and_watch(
+            watch, "/api/v1/pods", query, PodObject, relist, start_version=version, resume_after_gap=bool(version)
+        )
+        for change in changes:
             match change:
-                case Listed(objects):
-                    current = {pod.uid: pod for pod in map(PodObject.fact, objects)}
+                case Listed(items):
+                    current = {pod.uid: pod for pod in map(PodObject.fact, items)}
                     yield from _differences(known, current)
                     known = current
                 case Changed(obj, deleted):
@@ -196,8 +206,8 @@ def budgets(session: Session, relist: Callable[[], tuple[Sequence[Budget], str]]
         known: dict[str, Budget] = {}
         for change in _list_and_watch(watch, BUDGETS, {}, BudgetObject, relist):
             match change:
-                case Listed(objects):
-                    current = {budget.key: budget for budget in objects}
+                case Listed(items):  # already converted by `relist`
+                    current = {budget.key: budget for budget in items}
                     yield from (replace(known[key], selector=None) for key in known.keys() - current.keys())
                     yield from current.values()
                     known = current
@@ -215,19 +225,20 @@ def _list_and_watch(
     watch: Watch[Any],
     path: str,
     query: Mapping[str, str],
-    kind: type[O],
+    wire_type: type[O],
     relist: Callable[[], tuple[Sequence[T], str]],
-    since: str = "",
+    *,
+    start_version: str = "",
+    resume_after_gap: bool = False,
 ) -> Iterator[Listed[T] | Changed[O] | Gap]:
     """Yield all changes until the context is left.
 
-    `since` is the resource version to start from; with it, a lost connection continues where it left off. Without it,
-    the objects are listed at the start and after each lost connection.
+    Begin with a list, unless there is a `start_version`. List again after a lost connection, unless `resume_after_gap`
+    is set. `Listed` contains whatever `relist` returns, while `Changed` always contains a `wire_type`.
     """
     # Source: API concepts, "Efficient detection of changes": after 410, list again; bookmarks update the version.
-    object_decoder = decoder(kind)
-    resumes_after_gap = bool(since)
-    version = since  # empty when a list is due
+    object_decoder = decoder(wire_type)
+    version = start_version  # empty when a list is due
     failures = 0
     while not watch.closed:
         try:
@@ -246,11 +257,11 @@ def _list_and_watch(
             watch.back_off(failures)
             failures += 1
         except ApiError as err:
-            if not resumes_after_gap:
+            if not resume_after_gap:
                 version = ""
             timed_out = isinstance(err.__cause__, ReadTimeoutError)
             yield Gap(str(err), silent_s=WATCH_S + SILENCE_S if timed_out else 0.0)
-            if not err.retryable and failures >= REFUSALS:
+            if not err.retryable and failures >= MAX_REJECTIONS:
                 raise
             watch.back_off(failures)
             failures += 1

@@ -426,7 +426,11 @@ class DeploymentSpec(Wire):
         if self.strategy.type != "RollingUpdate":
             return self.replicas
         unavailable = (self.strategy.rolling_update or RollingUpdate()).max_unavailable
-        return unavailable if isinstance(unavailable, int) else math.floor(self._share(unavailable))
+        count = unavailable if isinstance(unavailable, int) else math.floor(self._share(unavailable))
+        # Source: ResolveFenceposts: if both values resolve to 0, one pod may stop, so that the rollout can proceed.
+        if count == 0 and self.max_surge == 0:
+            return min(1, self.replicas)
+        return count
 
     def _share(self, percentage: str) -> float:
         return self.replicas * int(percentage.rstrip("%")) / 100

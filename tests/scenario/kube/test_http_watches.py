@@ -266,7 +266,7 @@ def test_lasting_rejection_is_raised(server, reader, path):
     with source as changes, pytest.raises(ApiForbidden):
         next(changes)
 
-    assert len(server.asked("WATCH")) == watch.REFUSALS + 1
+    assert len(server.asked("WATCH")) == watch.MAX_REJECTIONS + 1
 
 
 def test_pdbs_are_reported_as_they_are_and_one_that_was_deleted_covers_nothing(server, reader):

@@ -464,6 +464,16 @@ def test_a_surge_in_percent_is_rounded_up_to_whole_pods(strategy, surge):
     assert (found.replicas, found.strategy, found.max_surge) == (5, strategy["type"], surge)
 
 
+@pytest.mark.parametrize(("replicas", "surge", "unavailable"), [(3, 0, 1), (3, 1, 0), (0, 0, 0)])
+def test_rollout_without_surge_may_stop_one_pod(replicas, surge, unavailable):
+    strategy = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": surge, "maxUnavailable": "25%"}}
+    spec = {"replicas": replicas, "strategy": strategy}
+
+    found = read(DeploymentObject, {"metadata": {"namespace": "shop", "name": "web"}, "spec": spec})
+
+    assert found.max_unavailable == unavailable
+
+
 @pytest.mark.parametrize(
     ("spec", "service"),
     [

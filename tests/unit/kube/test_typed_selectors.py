@@ -21,6 +21,9 @@ LABELS = {"app": "web", "example.com/tier": "front", "empty": "", "size": "8"}
         ("app in (db, web),size notin (1,2)", True),
         ("app", True),
         ("!app", False),
+        ("! app", False),
+        ("app in(db,web)", True),
+        ("app in ( db, web )", True),
     ],
 )
 def test_selector_matches_as_in_the_api_and_round_trips(text, holds):
