@@ -21,7 +21,7 @@ _ORDINARY_EXITS = (BrokenPipeError, KeyboardInterrupt, SystemExit)
 
 def main() -> None:
     """Run the command line and exit with its code."""
-    guard()
+    install_exception_hooks()
     _collect_garbage_less_often()
     from orchestrator.cli import main as command_line  # noqa: PLC0415  its import can fail, too
 
@@ -49,8 +49,8 @@ def complete_for_kubectl() -> None:
     main()
 
 
-def guard() -> None:
-    """Never show the message of an unexpected error, in any thread: a library's may quote a token."""
+def install_exception_hooks() -> None:
+    """Never show the message of an unexpected error, in any thread: a library's message may contain a token."""
     sys.excepthook = _show_unexpected_error
     threading.excepthook = lambda args: _show_unexpected_error(args.exc_type, args.exc_value, args.exc_traceback)
     sys.unraisablehook = lambda args: _show_unexpected_error(args.exc_type, args.exc_value, args.exc_traceback)
@@ -72,7 +72,7 @@ def _show_unexpected_error(
             (location for location in reversed(locations) if location.startswith("orchestrator")), "orchestrator"
         )
         sys.stderr.write(f"error: unexpected {kind.__name__} in {our_location}\n")
-        report = "\n".join([f"orchestrator {__version__}, Python {sys.version.split()[0]}", *_report(err), ""])
+        report = "\n".join([f"orchestrator {__version__}, Python {sys.version.split()[0]}", *_stack_lines(err), ""])
         try:
             file = user_directory("XDG_STATE_HOME", ".local", "state") / "last-error.txt"
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -83,7 +83,7 @@ def _show_unexpected_error(
             sys.stderr.write(f"hint: please report this bug and attach {file}, which contains no secrets\n")
 
 
-def _report(err: BaseException | None) -> Iterator[str]:
+def _stack_lines(err: BaseException | None) -> Iterator[str]:
     """Yield the type and stack of an error and of each cause, without messages or values."""
     while err:
         yield type(err).__name__

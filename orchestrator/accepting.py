@@ -31,14 +31,17 @@ def accepted_names(
 
     `limited` lists the names that take a subject. `accepted_subjects` reads those, and they are not returned.
     """
-    without_subject = {_normalize(name): name for name in known}
-    with_subject = {_normalize(name): name for name in limited}
+    known_by_key = {_normalize(name): name for name in known}
+    limited_by_key = {_normalize(name): name for name in limited}
     names = []
     for name, subject in _parse(values):
-        if _normalize(name) in without_subject and not subject:
-            names.append(without_subject[_normalize(name)])
-        elif _normalize(name) not in with_subject:
-            choices = sorted({shown_name(each) for each in (*without_subject.values(), *with_subject.values())})
+        key = _normalize(name)
+        if key in known_by_key and not subject:
+            names.append(known_by_key[key])
+        elif key in limited_by_key:
+            continue
+        else:
+            choices = sorted({shown_name(each) for each in (*known_by_key.values(), *limited_by_key.values())})
             raise _unknown(f"{name}={subject}" if subject else name, choices)
     return tuple(dict.fromkeys(names))
 
@@ -51,17 +54,17 @@ def accepted_subjects(values: Iterable[str] | None, name: str) -> tuple[str, ...
 def _parse(values: Iterable[str] | None) -> list[tuple[str, str]]:
     """Return each name with its subject. In `NAME=shop/db,shop/web`, both subjects belong to the name."""
     pairs: list[tuple[str, str]] = []
-    last_name = last_subject = ""
+    current_name = current_subject = ""
     items = [item for item in ",".join(values or ()).split(",") if item.strip()]
     for item in items:
         name, equals, subject = (part.strip() for part in item.partition("="))
-        is_another_subject = "/" in name and not equals and bool(last_subject)
+        is_another_subject = "/" in name and not equals and bool(current_subject)
         if is_another_subject:
-            last_subject = name
+            current_subject = item.strip()
         else:
-            last_name = name
-            last_subject = subject
-        pairs.append((last_name, last_subject))
+            current_name = name
+            current_subject = subject
+        pairs.append((current_name, current_subject))
     return pairs
 
 

@@ -23,16 +23,30 @@ ENDING_S = 15.0
 SHELL = "/bin/sh"
 #: Runs shell lines that the user wrote. The first command that fails stops them, as in CI systems.
 SHELL_LINES = (SHELL, "-ec")
-#: Starts a program after a line from a pipe. If this process has exited, no line comes. Source: fd(4), `/dev/fd`.
-_START = 'read -r _ < "$0" && exec "$@"'
+#: Blocks until a line arrives on the pipe `$0`, then executes the program. If this process has exited, the read fails
+#: and the program never starts. Source: fd(4), `/dev/fd`.
+_START_GATE_SCRIPT = 'read -r _ < "$0" && exec "$@"'
 #: File descriptors of locks. Each watcher inherits them, and so holds the locks until its program has exited.
-_locks: set[int] = set()
+_lock_fds: set[int] = set()
 
 
 def own_command(*args: str) -> list[str]:
-    """Return the arguments that start a command of this program."""
+    """Return the arguments that start an orchestrator command."""
     # Source: Python's `-P` keeps the current directory out of `sys.path`.
     return [sys.executable, "-P", "-m", "orchestrator", *args]
+
+
+def _start_watcher(signal_name: str) -> subprocess.Popen[bytes]:
+    """Start a shell that reads a process ID, and signals that process if stdin closes before a second line arrives."""
+    return subprocess.Popen(
+        [SHELL, "-c", script(__file__, "watch_child.sh"), "sh", signal_name],
+        bufsize=0,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+        pass_fds=tuple(_lock_fds),
+    )
 
 
 class ChildProcess(subprocess.Popen[AnyStr]):
@@ -45,30 +59,24 @@ class ChildProcess(subprocess.Popen[AnyStr]):
     def __init__(self, argv: Sequence[str], **popen_options: Any) -> None:
         orchestrator_argv = own_command()
         self._is_orchestrator = list(argv[: len(orchestrator_argv)]) == orchestrator_argv
-        self._watcher: subprocess.Popen[bytes] = subprocess.Popen(
-            [SHELL, "-c", script(__file__, "watch_child.sh"), "sh", "KILL" if self._is_orchestrator else "TERM"],
-            bufsize=0,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            start_new_session=True,
-            pass_fds=tuple(_locks),
-        )
-        read_fd, write_fd = os.pipe()
+        self._watcher: subprocess.Popen[bytes] = _start_watcher("KILL" if self._is_orchestrator else "TERM")
+
+        # The child waits at a gate until the watcher has its process ID.
+        gate_read_fd, gate_write_fd = os.pipe()
         try:
             executable = shutil.which(argv[0], path=(popen_options.get("env") or os.environ).get("PATH"))
             # A missing program is started directly, so that `subprocess` raises its usual error.
-            start: list[str] = [SHELL, "-c", _START, f"/dev/fd/{read_fd}"] if executable else []
-            super().__init__([*start, *argv], pass_fds=(read_fd,), **popen_options)
-            self.args = argv
+            gate_argv: list[str] = [SHELL, "-c", _START_GATE_SCRIPT, f"/dev/fd/{gate_read_fd}"] if executable else []
+            super().__init__([*gate_argv, *argv], pass_fds=(gate_read_fd,), **popen_options)
+            self.args = argv  # errors show the command without the gate
             self._notify_watcher(b"%d\n" % self.pid)
-            os.write(write_fd, b"start\n")
+            os.write(gate_write_fd, b"start\n")
         except BaseException:
             self._watcher.communicate()
             raise
         finally:
-            os.close(read_fd)
-            os.close(write_fd)
+            os.close(gate_read_fd)
+            os.close(gate_write_fd)
 
     def _notify_watcher(self, line: bytes) -> None:
         assert self._watcher.stdin is not None  # noqa: S101  it is a pipe
@@ -90,7 +98,7 @@ class ChildProcess(subprocess.Popen[AnyStr]):
         return code
 
     def stop(self) -> None:
-        """Send SIGTERM to the program and, unless it is a command of this program, to all that it has started."""
+        """Send SIGTERM to the child and, unless it is an orchestrator command, to its descendants."""
         if self._is_orchestrator:
             self.terminate()
         elif self._watcher.stdin:
@@ -128,11 +136,11 @@ def run(
 def keep_locked(fd: int) -> None:
     """Let a lock of flock(2) outlive this process until the programs that it starts from now on have exited."""
     # Source: flock(2): the lock belongs to the open file, and is released when all copies of the descriptor are closed.
-    _locks.add(fd)
+    _lock_fds.add(fd)
 
 
 def unlock(fd: int) -> None:
     """Release a lock that was passed to `keep_locked`, and close the file."""
-    _locks.discard(fd)
+    _lock_fds.discard(fd)
     fcntl.flock(fd, fcntl.LOCK_UN)
     os.close(fd)

@@ -1,7 +1,6 @@
-"""Parse the command line as it was typed, and render suggested commands with its flags.
+"""The command line of this process, and the suggested commands that inherit its flags.
 
-A pasted command must go to the same cluster as the one that suggested it. `root` is typer's tree of all commands.
-In `resume` and `undo`, `app.origin` is the journal of the run that they work on.
+A pasted command must go to the same cluster as the one that suggested it.
 """
 
 from __future__ import annotations
@@ -9,12 +8,13 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from orchestrator import suggest
+from orchestrator.cli.parsed_command import Argument, ParsedCommand, parse_arguments, without_duplicates
 from orchestrator.errors import OrchestratorError
 from orchestrator.features import run_kind
 from orchestrator.text import without_passwords
@@ -40,78 +40,11 @@ STEP_POSITION = "ORCHESTRATOR_STEP_PLACE"
 TRAILING_COMMAND = "--command"
 
 
-@dataclass(frozen=True, slots=True)
-class Argument:
-    """An argument, or an option with its value."""
-
-    option: str  # the first name of the option, such as `--context`; "" for an argument without an option
-    value: str | bool  # True or False for a flag
-    name: str = field(default="", compare=False)  # the name of the option as it was typed, such as `-l`
-    repeatable: bool = field(default=False, compare=False)
-
-    @property
-    def args(self) -> tuple[str, ...]:
-        """The words on a command line."""
-        if not self.option:
-            return (str(self.value),)
-        name = self.name or self.option
-        if name == "--dry-run":  # as in kubectl, it means `client` on its own, and any other value needs `=`
-            return (name if self.value == "client" else f"{name}={self.value}",)
-        return (name,) if isinstance(self.value, bool) else (name, self.value)
-
-
-@dataclass(frozen=True, slots=True)
-class ParsedCommand:
-    """A command with its arguments."""
-
-    path: tuple[str, ...]  # the names of the command, such as `etcd`, `status`
-    arguments: tuple[Argument, ...]
-    options: frozenset[str]  # the names of all options that the command has
-
-    @property
-    def positional(self) -> tuple[str, ...]:
-        """The arguments without an option."""
-        return tuple(str(a.value) for a in self.arguments if not a.option)
-
-    def value_of(self, option: str) -> str:
-        """Return the value of an option; "" if it was not given."""
-        return next((str(a.value) for a in self.arguments if a.option == option), "")
-
-    def with_options(self, added: Sequence[Argument]) -> ParsedCommand:
-        """Return the command with more options."""
-        return replace(self, arguments=_merge_options(self.arguments, added))
-
-    def text(self, program: str) -> str:
-        """Return a line for a shell, without passwords."""
-        args: list[str] = []
-        after_separator: list[str] = []  # positional arguments that would be mistaken for options
-        for argument in self.arguments:
-            if not argument.option and _looks_like_option(str(argument.value)):
-                after_separator += argument.args
-            else:
-                args += argument.args
-        if after_separator:
-            args += ["--", *after_separator]
-        quoted = [shlex.quote(without_passwords(arg)) for arg in args]
-        return " ".join([program, *self.path, *quoted])
-
-
-def _merge_options(existing: Sequence[Argument], added: Sequence[Argument]) -> tuple[Argument, ...]:
-    """Append options, without duplicates. Unless an option is repeatable, its new value replaces the old one."""
-    merged = list(existing)
-    for new in added:
-        if new not in merged:
-            merged = [old for old in merged if old.repeatable or old.option != new.option]
-            merged.append(new)
-    return tuple(merged)
-
-
-def _looks_like_option(arg: str) -> bool:
-    return arg.startswith("-") and arg != "-"
-
-
 def find_command(root: Any, args: Sequence[str]) -> tuple[Any, tuple[str, ...]]:
-    """Return the command or group that `args` begin with, and its path, such as `("etcd", "status")`."""
+    """Return the command or group that `args` begin with, and its path, such as `("etcd", "status")`.
+
+    The search starts at `root`, Typer's tree of all commands.
+    """
     command = root
     path: list[str] = []
     for arg in args:
@@ -142,82 +75,19 @@ def with_trailing_command(root: Any, args: Sequence[str]) -> list[str]:
     return [*args[:end], f"{TRAILING_COMMAND}={shlex.join(args[end + 1 :])}"]
 
 
-def root_command() -> Any:
-    """Return the tree of commands of this process."""
-    return process.line.root if process.line else None
-
-
-def options_of(args: Sequence[str]) -> frozenset[str]:
-    """Return the options of the command that the first words name."""
-    command, _ = find_command(root_command(), args)
-    return option_names(command)
-
-
 def parse(root: Any, args: Sequence[str]) -> ParsedCommand | None:
     """Parse a command line. Return None if there is no such command, or the command would refuse the words."""
     command, path = find_command(root, args)
     needs_subcommand = hasattr(command, "commands") and not command.invoke_without_command
     if not path or needs_subcommand:
         return None
-    arguments = _parse_arguments(command, args[len(path) :])
+    arguments = parse_arguments(command, args[len(path) :])
     if arguments is None:
         return None
     parsed = ParsedCommand(path, tuple(arguments), option_names(command))
     arities = [param.nargs for param in command.params if param.param_type_name == "argument"]
     is_variadic = -1 in arities
     return parsed if is_variadic or len(parsed.positional) <= sum(arities) else None
-
-
-def _parse_arguments(command: Any, args: Sequence[str]) -> list[Argument] | None:
-    """Parse what follows the command's name. Return None if an option is unknown or lacks its value."""
-    options = _options_by_name(command)
-    arguments: list[Argument] = []
-    remaining = list(args)
-    while remaining:
-        arg = remaining.pop(0)
-        if arg == "--":
-            arguments += [Argument(option="", value=value) for value in remaining]
-            break
-        if not _looks_like_option(arg):
-            arguments.append(Argument(option="", value=arg))
-            continue
-        name, *attached = _split_option(arg, options)
-        remaining = attached + remaining
-        option = options.get(name)
-        if option is None:
-            return None
-        value: str | bool
-        if option.is_flag:
-            value = name in option.opts  # False for the `--no-…` form
-        elif remaining:
-            value = remaining.pop(0)
-        else:
-            return None
-        arguments.append(Argument(option.opts[0], value, name, repeatable=option.multiple))
-    return arguments
-
-
-def _options_by_name(command: Any) -> dict[str, Any]:
-    options = {}
-    for param in command.params:
-        for name in (*param.opts, *param.secondary_opts):
-            if name.startswith("-"):
-                options[name] = param
-    return options
-
-
-def _split_option(arg: str, options: dict[str, Any]) -> list[str]:
-    """Separate an option from what is attached to it, as in `--to=1.37`, `-ojson` and `-vy`."""
-    if arg == "--dry-run":
-        return [arg, "client"]
-    if arg.startswith("--"):
-        return arg.split("=", 1)
-    name, attached = arg[:2], arg[2:]
-    if not attached:
-        return [name]
-    if name in options and options[name].is_flag:
-        return [name, f"-{attached}"]
-    return [name, attached]
 
 
 class MetricsTarget(TypedDict):
@@ -249,15 +119,15 @@ class CommandLine:
         self.typed = parse(self.root, self.args)
 
     def repeat_with(self, flags: Sequence[str]) -> str:
-        """Return the typed command with these flags added; "" if the command does not have them.
+        """Return a hint on how to try again with these flags; "" if the command does not have them."""
+        resumed_or_undone = self.app.origin if self.app else None
+        if resumed_or_undone and resumed_or_undone.run:
+            return self._undo_and_start_again(resumed_or_undone.run, flags)
+        return self._text_with_flags(self.typed, flags)
 
-        For `resume` and `undo`, this is the command that started the run.
-        """
+    def _undo_and_start_again(self, run: str, flags: Sequence[str]) -> str:
+        """Return the command that started a run with these flags added, after `undo RUN &&` if the run has an undo."""
         from orchestrator.engine import runs  # noqa: PLC0415  not for help
-
-        run = self.app.origin.run if self.app and self.app.origin else ""
-        if not run:
-            return self._text_with_flags(self.typed, flags)
 
         kind = run_kind(runs.kind_of(run))
         # If an undo cannot revert what the run installed, the run has to be given up.
@@ -288,7 +158,9 @@ class CommandLine:
         command, path = find_command(self.root, args)
         if not path or "--help" in args:
             return f"{self.program} {shlex.join(args)}"
-        parsed = parse(self.root, args) or ParsedCommand(path, arguments=(), options=option_names(command))
+        parsed = parse(self.root, args)
+        if parsed is None:  # an incomplete suggestion still has to lead to this cluster
+            parsed = ParsedCommand(path, arguments=(), options=option_names(command))
         added = self._options_to_add(suggestion, parsed, args)
         end = args.index("--") if "--" in args else len(args)
         added_args = [without_passwords(word) for argument in added for word in argument.args]
@@ -300,18 +172,21 @@ class CommandLine:
     ) -> tuple[Argument, ...]:
         """Return the options of this command line that a suggestion, with the words `args`, does not have yet."""
         inherited = self._inherited_options(parsed, suggestion.dropped_options) if suggestion.keeps_options else []
-        present = {argument.option for argument in parsed.arguments}.union(args)
+        present = {argument.option for argument in parsed.arguments}
+        present.update(args)  # if the suggestion could not be parsed, only its words show which options it has
         missing = []
         for argument in (*inherited, *self._connection_options(parsed)):
             repeats_backup_location = argument.option == "--from" and argument.value in parsed.positional
             if argument.option not in present and not repeats_backup_location:
                 missing.append(argument)
-        return _merge_options((), missing)
+        return without_duplicates(missing)
 
     def _kubectl(self) -> str:
         """Return `kubectl` with the flags that lead it to the cluster of this command line."""
-        plain = ParsedCommand(path=(), arguments=(), options=frozenset({"--kubeconfig", "--context"}))
-        return plain.with_options(self._connection_options(plain)).text(self._kubeconfig_prefix(plain) + "kubectl")
+        kubectl = ParsedCommand(path=(), arguments=(), options=frozenset({"--kubeconfig", "--context"}))
+        options = self._connection_options(kubectl)
+        program = f"{self._kubeconfig_prefix(kubectl)}kubectl"
+        return kubectl.with_options(options).text(program)
 
     def _inherited_options(self, suggested: ParsedCommand, dropped: Sequence[str]) -> list[Argument]:
         """Return the typed options that also belong to `suggested`, if `suggested` repeats the typed command.
@@ -425,6 +300,17 @@ class Process:
 process = Process()
 
 
+def root_command() -> Any:
+    """Return the tree of commands of this process."""
+    return process.line.root if process.line else None
+
+
+def options_of(args: Sequence[str]) -> frozenset[str]:
+    """Return the options of the command that the first words name."""
+    command, _ = find_command(root_command(), args)
+    return option_names(command)
+
+
 def typed_arguments() -> Sequence[Argument]:
     """Return the arguments that the user typed, without those from the settings."""
     line = process.line
@@ -433,10 +319,12 @@ def typed_arguments() -> Sequence[Argument]:
 
 def retry_command(err: OrchestratorError) -> str:
     """Return the typed command with the flags that the error asks for; "" if it asks for none."""
-    flags = err.with_flags
-    if flags and process.line and (step := os.environ.get(STEP_POSITION)):
+    line = process.line
+    if not line or not err.with_flags:
+        return ""
+    if step := os.environ.get(STEP_POSITION):
         from orchestrator.cli.step_hints import as_play_flags  # noqa: PLC0415  only in playbooks
 
-        command, _ = find_command(process.line.root, process.line.args)
-        return f"add to the play command: {as_play_flags(flags, step, command)}"
-    return process.line.repeat_with(flags) if process.line and flags else ""
+        command, _ = find_command(line.root, line.args)
+        return f"add to the play command: {as_play_flags(err.with_flags, step, command)}"
+    return line.repeat_with(err.with_flags)

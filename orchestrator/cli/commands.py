@@ -81,7 +81,7 @@ class Group(TyperGroup):
         write_parameters(self, self.extras, ctx, formatter)
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
-        """Return the command as lists show it: the name and the summary."""
+        """Return a stub for completion, without importing the command. `resolve_command` returns the real one."""
         command = _find(self._group, cmd_name)
         return TyperCommand(cmd_name, short_help=command.summary) if command else None
 
@@ -108,23 +108,24 @@ class _Commands(Mapping[str, Any]):
         self._group = group
 
     def __getitem__(self, name: str) -> Any:
-        command = _find(self._group, name)
-        if command is None:
+        declaration = _find(self._group, name)
+        if declaration is None:
             raise KeyError(name)
-        declared = (
-            _import_command(command.function) if command.function else TyperCommand(name, help=f"{command.summary}.")
-        )
-        has_subcommands = command.group
+        if declaration.function:
+            click_command = _import_command(declaration.function)
+        else:
+            click_command = TyperCommand(name, help=f"{declaration.summary}.")
+        has_subcommands = declaration.group
         if not has_subcommands:
-            return declared
+            return click_command
         return Group(
             name=name,
-            group=command.name,
-            help=declared.help,
-            extras=getattr(declared, "extras", None),
-            params=declared.params,
-            callback=declared.callback,
-            invoke_without_command=bool(command.function),
+            group=declaration.name,
+            help=click_command.help,
+            extras=getattr(click_command, "extras", None),
+            params=click_command.params,
+            callback=click_command.callback,
+            invoke_without_command=bool(declaration.function),
             rich_markup_mode=None,
         )
 

@@ -41,21 +41,21 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
     kubeconfig = str(common.kubeconfig) if common.kubeconfig else None
     connection_settings = ConnectionSettings(kubeconfig, common.context, **(values | settings))
     is_interactive = has_terminal()
-    line = command_line.process.line
+    confirm_plan = confirm if is_interactive else None
+    prompt_for_secret = secret if is_interactive else None
+
     progress = NullSink() if quiet else sink(common.log_format, live=live and not common.detach, verbose=common.verbose)
     if common.detach:
         from orchestrator.cli.detach import DetachingSink  # noqa: PLC0415  only for this flag
 
         progress = DetachingSink(progress, common.output)
+    text_notice = getattr(progress, "notice", notice)  # some sinks show notices themselves
+    show_notice = event_notice if common.log_format is LogFormat.JSON else text_notice
+
+    line = command_line.process.line
     make_app = line.make_app if line and line.make_app is not None else App
-    app = make_app(
-        connection_settings,
-        progress,
-        confirm if is_interactive else None,
-        event_notice if common.log_format is LogFormat.JSON else getattr(progress, "notice", notice),
-        secret if is_interactive else None,
-        command=line.args if line else (),
-    )
+    typed_args = line.args if line else ()
+    app = make_app(connection_settings, progress, confirm_plan, show_notice, prompt_for_secret, command=typed_args)
     if line:
         line.app = app
     return app

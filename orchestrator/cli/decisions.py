@@ -1,9 +1,6 @@
 """Store the operator's decision to hold, continue or abandon a run, a rollout or the maintenance of a cluster.
 
-A `Hold` is any of the three decisions; `hold.blocks_work` unless it is "continue". Its subject is a run's ID, a
-rollout's key or `CLUSTER`. A rollout runs a playbook on a fleet of clusters, and leaves a mark with its progress in
-each of them.
-A cluster's `Records` contain these holds and marks.
+A rollout spans a fleet of clusters, so a decision about it is stored in each of them.
 """
 
 from __future__ import annotations
@@ -17,6 +14,7 @@ from pathlib import Path
 from typing import Annotated
 
 import typer
+from msgspec import structs
 
 from orchestrator import suggest
 from orchestrator.cli import command_line
@@ -73,34 +71,21 @@ def decide(state: HoldState, target: str, reason: str, fleet_flags: FleetFlags, 
         raise BadUsage(f"--reason has {len(reason)} characters", remedy=f"use at most {_MAX_REASON}")
     app = application(common)
     target, _ = resolve_last(target, releases=False)  # here, `last` never means an undo
-    new_hold = partial(Hold, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
+    decision = Hold(subject=CLUSTER, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
     if key := _rollout_key(target):
-        hold = new_hold(subject=key)
-        if state is HoldState.ABANDONED and not fleet_flags.given and _has_left_fleet(app, key, common):
-            lines = _abandon_in_removed_cluster(app, hold)
-        else:
-            lines = _store_rollout_decision(hold, _clusters_to_tell(key, fleet_flags, common))
+        lines = _decide_for_rollout(app, structs.replace(decision, subject=key), fleet_flags, common)
         _show_result(common, key, state, lines)
         return
     if fleet_flags.given:
         raise BadUsage("--fleet and --contexts are only for rollouts", remedy="pass a rollout, or use --context")
 
-    try:
-        local_run = journal.read(runs.directory(runs.resolve(target)))
-    except BadUsage as no_journal:  # the run may be a colleague's, or a Job's
-        run = _find_run_in_cluster(app, target, no_journal)
-    else:
-        if state is not HoldState.CONTINUED:
-            _refuse_finished_run(local_run)
-        app.use_cluster_of_run(local_run)
-        run = _enclosing_playbook_run(local_run) or local_run.run
-
+    run = _resolve_run(app, target, state) if target else next(iter(_runs_in_cluster(app)), "")
     if state is HoldState.ABANDONED:
-        lines = _abandon_run(app, new_hold(subject=run))
+        lines = _abandon_run(app, structs.replace(decision, subject=run))
     else:  # a run is held and continued through the hold on its cluster
         if target:
             _refuse_abandoned_run(app, run)
-        lines = _store_cluster_decision(app, new_hold(subject=CLUSTER, run=run))
+        lines = _store_cluster_decision(app, structs.replace(decision, run=run))
     _show_result(common, run, state, lines)
 
 
@@ -112,14 +97,25 @@ def _show_result(common: Common, subject: str, state: HoldState, lines: Sequence
 # ---- runs -----------------------------------------------------------------------------------------------------------
 
 
-def _find_run_in_cluster(app: App, target: str, no_journal: BadUsage) -> str:
-    """Return the run that has the cluster's lock or is on hold there, or "". A `target` must be one of the two."""
+def _resolve_run(app: App, target: str, state: HoldState) -> str:
+    """Return the ID of the run that `target` refers to. If it ran on this machine, switch to its cluster."""
+    try:
+        local_run = journal.read(runs.directory(runs.resolve(target)))
+    except BadUsage as no_journal:
+        if target in _runs_in_cluster(app):  # a colleague's run, or a Job's
+            return target
+        raise BadUsage(str(no_journal), remedy=_unknown_run_hint(target, no_journal)) from no_journal
+    if state is not HoldState.CONTINUED:
+        _refuse_finished_run(local_run)
+    app.use_cluster_of_run(local_run)
+    return _enclosing_playbook_run(local_run) or local_run.run
+
+
+def _runs_in_cluster(app: App) -> list[str]:
+    """Return the run that has the cluster's lock, if any, and then the one that is on hold there."""
     lease = app.read_lease()
     hold = blocking_decision(app.records.read(), CLUSTER)
-    cluster_runs = [each.run for each in (lease, hold) if each and each.run]
-    if target and target not in cluster_runs:
-        raise BadUsage(str(no_journal), remedy=_unknown_run_hint(target, no_journal)) from no_journal
-    return target or next(iter(cluster_runs), "")
+    return [each.run for each in (lease, hold) if each and each.run]
 
 
 def _enclosing_playbook_run(contents: journal.Contents) -> str:
@@ -152,32 +148,33 @@ def _has_safe_point(run: str) -> bool:
     return run_kind(runs.kind_of(run)).holding is not Holding.NEVER
 
 
-def _store_cluster_decision(app: App, hold: Hold) -> list[str]:
+def _store_cluster_decision(app: App, decision: Hold) -> list[str]:
     """Store or lift the hold on a cluster, and return the lines to show."""
     records = app.records.read()
-    if hold.blocks_work:
-        lines = _describe_hold(app.cluster_label, hold, records)
+    if decision.blocks_work:
+        lines = _describe_hold(app.cluster_label, decision, records)
     else:
         lines = _describe_lifted_hold(app.cluster_label, records)
-    app.records.update(lambda current: with_hold(dated_after(hold, hold_of(current, CLUSTER)), current))
+    app.records.update(lambda current: with_hold(dated_after(decision, hold_of(current, CLUSTER)), current))
     return lines
 
 
 def _open_rollout_keys(records: Records) -> list[str]:
+    """Return the unfinished rollouts that have left a progress mark in this cluster."""
     return list(dict.fromkeys(mark.key for mark in marks_in(records) if is_open(mark, records)))
 
 
-def _describe_hold(cluster: str, hold: Hold, records: Records) -> list[str]:
+def _describe_hold(cluster: str, decision: Hold, records: Records) -> list[str]:
     lines = [f"Maintenance of {cluster} is on hold. Backups and repairs still work."]
     earlier = hold_of(records, CLUSTER)
     if earlier and earlier.blocks_work:
         lines.append(f"It was already {earlier}")
-    if hold.run:
-        effect = "pauses before its next node" if _has_safe_point(hold.run) else "has no safe point, and finishes"
-        lines.append(f"Run {hold.run} {effect}.")
+    if decision.run:
+        effect = "pauses before its next node" if _has_safe_point(decision.run) else "has no safe point, and finishes"
+        lines.append(f"Run {decision.run} {effect}.")
     rollouts = _open_rollout_keys(records)
     lines += [f"To hold the rollout in other clusters too: {suggest.orchestrator('hold', key)}" for key in rollouts]
-    lines.append(f"To lift the hold: {hold.continue_command}")
+    lines.append(f"To lift the hold: {decision.continue_command}")
     return lines
 
 
@@ -196,13 +193,13 @@ def _describe_lifted_hold(cluster: str, records: Records) -> list[str]:
     return lines
 
 
-def _abandon_run(app: App, hold: Hold) -> list[str]:
-    undo = suggest.orchestrator("undo", hold.subject, "--abandon")
-    if not _has_safe_point(hold.subject):
-        raise Refused(f"run {hold.subject} has no safe point to stop at", remedy=f"once it has stopped: {undo}")
-    records = app.records.update(partial(with_hold, hold))
+def _abandon_run(app: App, decision: Hold) -> list[str]:
+    undo = suggest.orchestrator("undo", decision.subject, "--abandon")
+    if not _has_safe_point(decision.subject):
+        raise Refused(f"run {decision.subject} has no safe point to stop at", remedy=f"once it has stopped: {undo}")
+    records = app.records.update(partial(with_hold, decision))
     lines = [
-        f"Run {hold.subject} is abandoned, and starts no further node.",
+        f"Run {decision.subject} is abandoned, and starts no further node.",
         f"To close it and uncordon its nodes, where it ran: {undo}",
     ]
     if held := blocking_decision(records, CLUSTER):
@@ -211,6 +208,14 @@ def _abandon_run(app: App, hold: Hold) -> list[str]:
 
 
 # ---- rollouts -------------------------------------------------------------------------------------------------------
+
+
+def _decide_for_rollout(app: App, decision: Hold, fleet_flags: FleetFlags, common: Common) -> list[str]:
+    """Store a decision about a rollout, and return the lines to show."""
+    key = decision.subject
+    if decision.state is HoldState.ABANDONED and not fleet_flags.given and _has_left_fleet(app, key, common):
+        return _abandon_in_removed_cluster(app, decision)
+    return _store_rollout_decision(decision, _clusters_to_tell(key, fleet_flags, common))
 
 
 def _local_rollouts() -> list[runs.RunSummary]:
@@ -226,6 +231,7 @@ def _rollout_key(target: str) -> str:
             raise BadUsage(f"{len(keys)} rollouts are unfinished", remedy=f"pass one of: {', '.join(keys)}")
         if keys:
             return keys[0]
+        # None is unfinished, so `runs.resolve` picks the newest.
     with suppress(BadUsage):  # the target is not a run of this machine
         run_id = runs.resolve(target)
         return next((run.rollout for run in rollouts if run.id == run_id), "")
@@ -270,10 +276,10 @@ def _has_left_fleet(app: App, key: str, common: Common) -> bool:
     return False
 
 
-def _abandon_in_removed_cluster(app: App, hold: Hold) -> list[str]:
-    app.records.update(partial(with_hold, hold))
+def _abandon_in_removed_cluster(app: App, decision: Hold) -> list[str]:
+    app.records.update(partial(with_hold, decision))
     return [
-        f"Rollout {hold.subject} is abandoned only in {app.cluster_label}, which is not in its fleet file.",
+        f"Rollout {decision.subject} is abandoned only in {app.cluster_label}, which is not in its fleet file.",
         "If the fleet file lists this cluster again, or under another context, the whole rollout is abandoned.",
     ]
 
@@ -286,39 +292,51 @@ def _is_finished_in(records: Records, key: str) -> bool:
     return any(mark.key == key and mark.rollout_state == "finished" for mark in marks_in(records))
 
 
-def _store_rollout_decision(hold: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
+def _store_rollout_decision(decision: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
     """Store a decision in the rollout's clusters, and on this machine if it runs here. Return the lines to show."""
-    key = hold.subject
+    key = decision.subject
     by_name = {cluster.name: cluster for cluster in clusters}
-    runs_here = (runs.rollouts() / key).is_dir()
+    is_local_rollout = (runs.rollouts() / key).is_dir()
     cluster_records, read_errors = _read_clusters(by_name)
     earlier = latest([local_hold(key), *(hold_of(records, key) for records in cluster_records.values())])
-    if earlier and earlier.state is HoldState.ABANDONED and hold.state is not HoldState.ABANDONED:
-        raise Refused(f"rollout {key} was {earlier}", remedy="to start it over, add --rollout NAME to its play command")
-    if hold.blocks_work:
+    if decision.state is not HoldState.ABANDONED:
+        _refuse_abandoned_rollout(key, earlier)
+    if decision.blocks_work:
         _refuse_finished_rollout(key, list(by_name), cluster_records)
 
-    dated_hold = dated_after(hold, earlier)
-    if runs_here:
-        save_local_hold(dated_hold)
+    dated_decision = dated_after(decision, earlier)
+    if is_local_rollout:
+        save_local_hold(dated_decision)
         members = list(cluster_records)
     else:
         members = [name for name, records in cluster_records.items() if _includes_rollout(records, key)]
-    write_errors = _store_in_clusters(dated_hold, [by_name[name] for name in members])
+    write_errors = _store_in_clusters(dated_decision, [by_name[name] for name in members])
 
     failures = read_errors | write_errors
     updated = [name for name in members if name not in failures]
-    if not updated and not runs_here:
+    if not updated and not is_local_rollout:
+        if failures:
+            raise merge_errors(list(failures.values()))
         remedy = f"to list a cluster's rollouts: {suggest.orchestrator('status')}"
-        raise merge_errors([*failures.values()] or [BadUsage(f'rollout "{key}" not found', remedy=remedy)])
+        raise BadUsage(f'rollout "{key}" not found', remedy=remedy)
     for name, error in failures.items():
         warn(f"warning: {name} was not told: {error}")
-    lines = [f"Rollout {key} {_ROLLOUT_EFFECTS[hold.state]}"]
-    if hold.blocks_work and not runs_here and len(clusters) == 1:
+    may_have_other_clusters = not is_local_rollout and len(clusters) == 1
+    return _describe_rollout_decision(decision, updated, may_have_other_clusters=may_have_other_clusters)
+
+
+def _describe_rollout_decision(decision: Hold, updated: list[str], *, may_have_other_clusters: bool) -> list[str]:
+    lines = [f"Rollout {decision.subject} {_ROLLOUT_EFFECTS[decision.state]}"]
+    if decision.blocks_work and may_have_other_clusters:
         lines.append(f"Only {names(updated)} was told. To also stop runs in progress elsewhere, add --fleet FILE.")
-    if hold.state is HoldState.HELD:
-        lines.append(f"To lift the hold: {hold.continue_command}")
+    if decision.state is HoldState.HELD:
+        lines.append(f"To lift the hold: {decision.continue_command}")
     return lines
+
+
+def _refuse_abandoned_rollout(key: str, earlier: Hold | None) -> None:
+    if earlier and earlier.state is HoldState.ABANDONED:
+        raise Refused(f"rollout {key} was {earlier}", remedy="to start it over, add --rollout NAME to its play command")
 
 
 def _refuse_finished_rollout(key: str, cluster_names: list[str], cluster_records: Mapping[str, Records]) -> None:
@@ -342,11 +360,11 @@ def _read_clusters(clusters: Mapping[str, FleetCluster]) -> tuple[dict[str, Reco
     return records, errors
 
 
-def _store_in_clusters(hold: Hold, clusters: Sequence[FleetCluster]) -> dict[str, OrchestratorError]:
+def _store_in_clusters(decision: Hold, clusters: Sequence[FleetCluster]) -> dict[str, OrchestratorError]:
     """Store a decision in each cluster. Return the errors, by cluster name."""
 
     def write(cluster: FleetCluster) -> None:
         with records_of(cluster) as store:
-            store.update(partial(with_hold, hold))
+            store.update(partial(with_hold, decision))
 
     return {outcome.item.name: outcome.error for outcome in attempt_all(clusters, write) if outcome.error}

@@ -65,6 +65,7 @@ def command(
     def declare(function: Callable[..., None]) -> typer.Typer:
         signature = inspect.signature(function, eval_str=True)
         parameters, groups = _flatten_parameters(signature, has_option)
+        # Keep this order: the callback of the last one falls back to the default settings file.
         settings_options = [_CONFIG, _INVENTORY] if settings else []
 
         def wrapper(**values: Any) -> None:
@@ -84,7 +85,7 @@ def command(
         class DeclaredCommand(LaidOutCommand):
             extras = HelpExtras(examples, codes)
 
-        # Without a map of its own, the command `help` would get the default of the group's flag `--help`.
+        # Click looks up a subcommand's default map by its name, so `help` would inherit the group's `help: False`.
         app.command(cls=DeclaredCommand, context_settings={"default_map": {}})(wrapper)
         return app
 
@@ -145,6 +146,11 @@ def _on_inventory_option(context: typer.Context, value: str | None) -> None:
     Click also calls this if the option is not given, and then after the callback of `--config`.
     """
     _on_config_option(context, value)
+    _apply_default_settings(context)
+
+
+def _apply_default_settings(context: typer.Context) -> None:
+    """Apply the default settings file, if it exists and the user chose no other."""
     default_path = settings_path()
     is_shell_completion = context.resilient_parsing
     if not is_shell_completion and named_settings(context) is None and default_path.exists():
@@ -156,11 +162,16 @@ def _apply_settings(context: typer.Context, path: Path) -> None:
     from orchestrator.cli import settings_file  # noqa: PLC0415  slow to import; most users have no such file
 
     values = settings_file.settings(path)
-    if command_line.process.line and context.parent:  # without a parent, it is a playbook step being checked
-        command_line.process.line.settings = values
-        command_line.process.line.settings_file = path.absolute() if named_settings(context) else None
-    names = {str(p.envvar): str(p.name) for p in context.command.params if p.envvar}
-    context.default_map = {names[variable]: value for variable, value in values.items() if variable in names}
+    line = command_line.process.line
+    if line and context.parent:  # without a parent, it is a playbook step being checked
+        line.settings = values
+        line.settings_file = path.absolute() if named_settings(context) else None
+    parameter_by_variable = {str(p.envvar): str(p.name) for p in context.command.params if p.envvar}
+    context.default_map = {
+        parameter_by_variable[variable]: value
+        for variable, value in values.items()
+        if variable in parameter_by_variable
+    }
 
 
 def _parameter(name: str, annotation: Any, default: Any = None) -> inspect.Parameter:

@@ -1,7 +1,7 @@
 """`--detach`: let a run continue after the terminal has closed.
 
-The command runs again in a session of its own, but still with the terminal's streams. So it shows its plan and asks
-its questions as usual. Once its run has started, it switches to a file, and the first process exits.
+The command runs again as a child in a session of its own, but still with the terminal's streams. So it shows its plan
+and asks its questions as usual. Once its run has started, it switches to a file, and the parent exits.
 """
 
 from __future__ import annotations
@@ -24,10 +24,15 @@ from orchestrator.cli.output import OutputClosed, OutputFailed, flush_streams, s
 from orchestrator.engine import runs
 from orchestrator.engine.events import Event, Sink
 
-#: The variable with the descriptor of the pipe on which the second process reports that its run has started.
-_PIPE = "ORCHESTRATOR_DETACHED"
-#: Contains that one descriptor in the second process, until it has detached. Otherwise it is empty.
-_pipes: list[int] = []
+#: The variable with the descriptor of the pipe on which the child process reports that its run has started.
+_PIPE_VARIABLE = "ORCHESTRATOR_DETACHED"
+
+
+class _WaitingParent:
+    pipe_fd: int | None = None  # only set in the child, until it has detached
+
+
+_parent = _WaitingParent()
 
 
 def console_log(run: str) -> Path:
@@ -36,17 +41,17 @@ def console_log(run: str) -> Path:
 
 
 def run_detached() -> None:
-    """Start the second process, and exit once its run has started or it has ended. In that process, just return."""
-    if pipe := os.environ.pop(_PIPE, ""):
+    """Start the child process, and exit once its run has started or it has ended. In the child, just return."""
+    if pipe := os.environ.pop(_PIPE_VARIABLE, ""):
         os.set_inheritable(int(pipe), False)  # noqa: FBT003  it has no keywords
-        _pipes.append(int(pipe))
+        _parent.pipe_fd = int(pipe)
         return
     line = command_line.process.line
     read_fd, write_fd = os.pipe()
     os.set_inheritable(write_fd, True)  # noqa: FBT003  as above
     child = subprocess.Popen(  # noqa: TID251  it has to outlive this process
         own_command(*(line.args if line else ())),
-        env={**os.environ, _PIPE: str(write_fd)},
+        env={**os.environ, _PIPE_VARIABLE: str(write_fd)},
         start_new_session=True,
         close_fds=False,  # such as that of `--kubeconfig <(…)`
     )
@@ -65,32 +70,44 @@ def run_detached() -> None:
 
 
 def detach(run: str, output: Output) -> None:
-    """Leave the terminal, if this is the second process and it has not done so yet."""
-    if not _pipes:
+    """Leave the terminal, if this is the child process and it has not done so yet."""
+    pipe_fd = _parent.pipe_fd
+    if pipe_fd is None:
         return
-    pipe = _pipes.pop()
-    log = os.open(console_log(run), os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND, 0o600)
-    fcntl.flock(log, fcntl.LOCK_SH)
+    _parent.pipe_fd = None
+    log_fd = os.open(console_log(run), os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND, 0o600)
+    fcntl.flock(log_fd, fcntl.LOCK_SH)
+    _announce(run, output)
+    _redirect_streams(log_fd)
+    with suppress(OSError):  # the parent was killed
+        os.write(pipe_fd, b"\n")
+    os.close(log_fd)
+    os.close(pipe_fd)
+
+
+def _announce(run: str, output: Output) -> None:
+    """Say how to watch and stop the run."""
     lines = [
         f"Run {run} continues in the background.",
         f"To watch: {suggest.orchestrator('runs follow', run).plain()}",
     ]
     hold = suggest.orchestrator("hold", run).plain()
-    if runs.kind_of(run) == runs.ROLLOUT_KIND:  # a timer would resume it after a signal
+    if runs.kind_of(run) == runs.ROLLOUT_KIND:  # killing a scheduled rollout does not stop it: it is started again
         lines += [f"To stop:  {hold}", f"Process ID: {os.getpid()}"]
     else:
         lines += [f"To hold:  {hold}", f"To stop:  kill {os.getpid()}"]
     document = {"kind": "RunResult", "run": run, "command": runs.kind_of(run), "outcome": "detached"}
     with suppress(OutputClosed, OutputFailed):
         show(output, document, "\n".join(lines))
+
+
+def _redirect_streams(log_fd: int) -> None:
     flush_streams()
-    devnull = os.open(os.devnull, os.O_RDONLY)
-    for source, stream in ((devnull, sys.stdin), (log, sys.stdout), (log, sys.stderr)):
-        os.dup2(source, stream.fileno())
-    with suppress(OSError):  # the first process was killed
-        os.write(pipe, b"\n")
-    for descriptor in (devnull, log, pipe):
-        os.close(descriptor)
+    devnull_fd = os.open(os.devnull, os.O_RDONLY)
+    os.dup2(devnull_fd, sys.stdin.fileno())
+    os.dup2(log_fd, sys.stdout.fileno())
+    os.dup2(log_fd, sys.stderr.fileno())
+    os.close(devnull_fd)
 
 
 class DetachingSink:

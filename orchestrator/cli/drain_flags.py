@@ -184,13 +184,14 @@ def drain_params(drains: DrainFlags) -> DrainParams:
 
 def _move_first_overrides(texts: list[str] | None) -> tuple[str, ...]:
     """Return the values of `--move-first-of`. Raise BadUsage for an invalid one."""
-    parse_exceptions(texts or ())
+    parse_exceptions(texts or ())  # only validates: plans store the text
     return tuple(texts or ())
 
 
 def _jobs_wait_s(text: str) -> float:
     """Return the seconds of `--wait-for-jobs`."""
-    return duration(text, "--wait-for-jobs") or NO_WAIT
+    wait_s = duration(text, "--wait-for-jobs")
+    return wait_s or NO_WAIT  # also 0.0, but msgspec only omits this very object from a stored plan
 
 
 def _evict_last_selectors(texts: list[str] | None) -> tuple[str, ...]:
@@ -202,12 +203,12 @@ def _evict_last_selectors(texts: list[str] | None) -> tuple[str, ...]:
 
 
 def _accepted_risks(accept: list[str] | None, despite: list[str] | None) -> tuple[str, ...]:
-    """Return the workloads and verdicts of `--accept ApplicationsAtRisk` and `--despite`, as runs store them."""
+    """Return the workloads and impacts (blocked, data-loss) of `--accept ApplicationsAtRisk` and `--despite`."""
     risks: list[str] = []
     for subject in split(despite):
-        risks += parse_risk("--despite ", subject)
+        risks += parse_risk(subject, error_prefix="--despite ")
     for subject in accepted_subjects(accept, AT_RISK):
-        risks += parse_risk(f"{FLAG} {AT_RISK}=", subject)
+        risks += parse_risk(subject, error_prefix=f"{FLAG} {AT_RISK}=")
     return tuple(dict.fromkeys(risks))
 
 

@@ -21,15 +21,18 @@ DRAIN_VARIABLES = {
     "evict-last": "ORCHESTRATOR_EVICT_LAST",
     "eviction-requests": "ORCHESTRATOR_EVICTION_REQUESTS",
 }
-#: What `--accept ApplicationsAtRisk=` takes besides workloads, and the value that runs store for each.
-_VERDICTS = {"blocked": "never", "data-loss": "lost", "never": "never", "lost": "lost"}
+#: The impacts that `--accept ApplicationsAtRisk=` takes. Runs store the old spellings, which users may still type.
+_STORED_IMPACTS = {"blocked": "never", "data-loss": "lost", "never": "never", "lost": "lost"}
+_NAMESPACE_AND_NAME = re.compile(r"[^/\s]+/[^/\s]+")
 
 
-def parse_risk(flag: str, subject: str) -> tuple[str, ...]:
-    """Return what runs store for an accepted workload or verdict; "" accepts all. Errors quote `flag`."""
+def parse_risk(subject: str, *, error_prefix: str) -> tuple[str, ...]:
+    """Return what runs store for an accepted workload or impact; "" accepts all impacts."""
     if not subject:
-        return tuple(_VERDICTS.values())
-    if subject not in _VERDICTS and not re.fullmatch(r"[^/\s]+/[^/\s]+", subject):
+        return tuple(_STORED_IMPACTS.values())
+    if subject in _STORED_IMPACTS:
+        return (_STORED_IMPACTS[subject],)
+    if not _NAMESPACE_AND_NAME.fullmatch(subject):
         remedy = "pass a workload such as shop/db, or blocked or data-loss for all workloads with that impact"
-        raise BadUsage(f'invalid {flag}"{subject}"', remedy=remedy)
-    return (_VERDICTS.get(subject, subject),)
+        raise BadUsage(f'invalid {error_prefix}"{subject}"', remedy=remedy)
+    return (subject,)

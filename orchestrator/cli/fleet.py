@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from functools import partial
@@ -19,6 +19,7 @@ from orchestrator.cli import command_line
 from orchestrator.cli.context import split
 from orchestrator.cli.options import Common, complete_contexts
 from orchestrator.cli.output import show
+from orchestrator.cli.parsed_command import ParsedCommand
 from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import TaskFailed, Workers
 from orchestrator.errors import BadUsage
@@ -70,18 +71,26 @@ class FleetFlags:
             return list(load_fleet(self.fleet, common).clusters.values())
         refuse_with_fleet("--context")
         known = kubeconfig.contexts(str(common.kubeconfig) if common.kubeconfig else None)
-        names: list[str] = []
-        for value in split(self.contexts) or ("",):  # an empty --contexts is refused below, because it matches nothing
-            name = value.strip()
-            if name and "*" not in name:
-                names.append(name)
-                continue
-            matches = [context for context in known if fnmatchcase(context, name)]
-            if not matches:
-                remedy = f"to list the contexts: {suggest.kubectl('config get-contexts').plain()}"
-                raise BadUsage(f'--contexts "{name}" matches no context', remedy=remedy)
-            names += matches
-        return [_with_defaults(FleetCluster(name, name), common) for name in dict.fromkeys(names)]
+        contexts = _expand_contexts(split(self.contexts), known)
+        return [_with_defaults(FleetCluster(context, context), common) for context in contexts]
+
+
+def _expand_contexts(patterns: Sequence[str], known: Collection[str]) -> list[str]:
+    """Return the contexts that `--contexts` selects, each once. A name without `*` is not checked here."""
+    if not patterns:
+        raise _no_matching_context("")
+    contexts: list[str] = []
+    for pattern in map(str.strip, patterns):
+        matches = [context for context in known if fnmatchcase(context, pattern)] if "*" in pattern else [pattern]
+        if not pattern or not matches:
+            raise _no_matching_context(pattern)
+        contexts += matches
+    return list(dict.fromkeys(contexts))
+
+
+def _no_matching_context(pattern: str) -> BadUsage:
+    remedy = f"to list the contexts: {suggest.kubectl('config get-contexts').plain()}"
+    return BadUsage(f'--contexts "{pattern}" matches no context', remedy=remedy)
 
 
 def load_fleet(path: Path, common: Common) -> Fleet:
@@ -109,9 +118,9 @@ def _with_defaults(cluster: FleetCluster, common: Common) -> FleetCluster:
     )
 
 
-def _typed_command() -> command_line.ParsedCommand:
+def _typed_command() -> ParsedCommand:
     line = command_line.process.line
-    return line.typed if line and line.typed else command_line.ParsedCommand(path=(), arguments=(), options=frozenset())
+    return line.typed if line and line.typed else ParsedCommand(path=(), arguments=(), options=frozenset())
 
 
 def refuse_with_fleet(*options: str) -> None:

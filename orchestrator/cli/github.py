@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 from orchestrator import suggest
@@ -28,11 +29,21 @@ def report_exit(run: str, exit_code: int, error: str) -> None:
         annotate(error)
     playbook_run, _ = runs.playbook_step()
     if run and not playbook_run:  # a playbook's report includes the runs of its commands
-        from orchestrator.maintenance.reports.saved import save  # noqa: PLC0415  not for commands without a run
+        _add_run_report(run)
 
-        report = save(run)
-        if not report or not add_summary(Path(report).read_bytes()):
-            warn(f"warning: the report does not fit in {SUMMARY}. To read it: {suggest.orchestrator('runs show', run)}")
+
+def _add_run_report(run: str) -> None:
+    from orchestrator.maintenance.reports.saved import save  # noqa: PLC0415  not for commands without a run
+
+    show_run = suggest.orchestrator("runs show", run)
+    report_path = save(run)
+    if not report_path:
+        warn(f"warning: cannot save the report for {SUMMARY}. To read it: {show_run}")
+        return
+    add_summary(
+        Path(report_path).read_bytes(),
+        on_too_large=lambda: warn(f"warning: the report does not fit in {SUMMARY}. To read it: {show_run}"),
+    )
 
 
 def annotate(error: str) -> None:
@@ -46,14 +57,14 @@ def escaped(text: str) -> str:
     return text.replace("%", "%25").replace("\r", "%0D").replace("\n", "%0A")
 
 
-def add_summary(report: bytes) -> bool:
-    """Add a report to the summary. Return False, and add nothing, if the summary would be too large."""
+def add_summary(report: bytes, *, on_too_large: Callable[[], None] | None = None) -> None:
+    """Add a report to the summary, unless the summary would be too large."""
+    addition = report + b"\n"
     try:
         with Path(os.environ[SUMMARY]).open("ab") as file:
-            fits = file.tell() + len(report) + 1 <= MAX_BYTES
-            if fits:
-                file.write(report + b"\n")
+            if file.tell() + len(addition) <= MAX_BYTES:
+                file.write(addition)
+            elif on_too_large:
+                on_too_large()
     except OSError as err:
         warn(f"warning: cannot write {SUMMARY}: {err.strerror}")
-        return True  # so that the caller does not also warn about the size
-    return fits

@@ -16,6 +16,8 @@ OPTIONS = "Options"
 COMMON = "Common options"
 #: The column in which the description of an option begins, not counting the indent.
 _NAME_WIDTH = 24
+#: The least space between a name and its description.
+_GAP = 2
 #: Typer's placeholders for options without a metavar.
 _PLACEHOLDERS = {"<str>": "TEXT", "<int>": "N", "<int range>": "N", "<float>": "N", "<path>": "FILE"}
 #: Typer's note on the range of a number, such as `; 1<=x<=128`. The error for a wrong number states it.
@@ -84,20 +86,25 @@ def parameter_sections(command: Any, ctx: Any) -> dict[str, list[tuple[str, str]
         if parameter.param_type_name == "argument":
             sections[ARGUMENTS].append((_metavar(parameter), text.removesuffix(" [required]")))
         elif name:  # a hidden option has no help record
-            is_common = parameter.name == "help" and COMMON in sections
-            heading = COMMON if is_common else parameter.rich_help_panel or OPTIONS
+            heading = _heading_of(parameter, has_common_options=COMMON in sections)
             sections.setdefault(heading, []).append((_current_spelling(parameter, name), text))
     sections[COMMON] = sections.pop(COMMON, [])  # move it to the end
     return sections
 
 
+def _heading_of(option: Any, *, has_common_options: bool) -> str:
+    if option.name == "help" and has_common_options:
+        return COMMON
+    return str(option.rich_help_panel or OPTIONS)
+
+
 def rows_of(rows: list[tuple[str, str]], width: int) -> list[str]:
     """Return names with their descriptions in a second column. A long name gets a line of its own."""
-    column = max((len(name) + 2 for name, _ in rows if len(name) + 2 <= _NAME_WIDTH), default=_NAME_WIDTH)
+    column = max((len(name) + _GAP for name, _ in rows if len(name) + _GAP <= _NAME_WIDTH), default=_NAME_WIDTH)
     lines = []
     for name, text in rows:
         description = wrap(text, width - column)
-        if description and len(name) + 2 <= column:
+        if description and len(name) + _GAP <= column:
             lines.append(name.ljust(column) + description.pop(0))
         else:
             lines.append(name)
@@ -120,7 +127,8 @@ def _current_spelling(option: Any, name: str) -> str:
         name = re.sub(rf", {old}(?![\w-])", "", name)
     for placeholder, metavar in _PLACEHOLDERS.items():
         name = name.replace(placeholder, metavar)
-    return name.replace("<", "").replace(">", "").replace(" [=", "[=")
+    name = name.replace("<", "").replace(">", "")  # Typer's brackets around other placeholders
+    return name.replace(" [=", "[=")  # `--dry-run [=server]` becomes `--dry-run[=server]`
 
 
 def _metavar(argument: Any) -> str:

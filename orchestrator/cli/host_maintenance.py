@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Annotated, Any
 
@@ -25,15 +26,15 @@ from orchestrator.kube.durations import duration
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.findings import finding_list, refuse_unaccepted
 from orchestrator.maintenance.forecast.command import precheck
-from orchestrator.maintenance.host_updates import command as maintenance
-from orchestrator.maintenance.host_updates import output as report
+from orchestrator.maintenance.host_updates import output as host_output
+from orchestrator.maintenance.host_updates.command import HostWork, PreparedMaintenance, prepare, work_of
 from orchestrator.maintenance.host_updates.host_command import KIND, VERSION_SKEW, HostCommand
 from orchestrator.maintenance.host_updates.options import HostOptions, SystemOptions
 from orchestrator.maintenance.host_updates.readiness import ACCEPTABLE
 from orchestrator.maintenance.host_updates.reboot_steps import Reboot
 from orchestrator.maintenance.node_membership.add.command import check_accepted
 from orchestrator.maintenance.rolling import safeguards
-from orchestrator.maintenance.rolling.durations import durations, estimated_duration
+from orchestrator.maintenance.rolling.durations import Durations, durations, estimated_duration
 from orchestrator.maintenance.rolling.plan import drains_only
 from orchestrator.maintenance.rolling.provisioning import NO_MACHINES, Machines
 from orchestrator.maintenance.verification.notes import DELETED, noted_nodes
@@ -99,26 +100,26 @@ class _Wording:
     kind: str  # of its runs
     reason: str  # on cordons
     noun: str  # in a refusal
-    done: str  # the outcome in JSON
+    json_outcome: str
 
 
 _UPDATES = _Wording(
-    "os-upgrade", kind="os-upgrade", reason="operating system updates", noun="the OS upgrade", done="updated"
+    "os-upgrade", kind="os-upgrade", reason="operating system updates", noun="the OS upgrade", json_outcome="updated"
 )
-_REBOOT = _Wording("reboot", kind="reboot", reason="reboot", noun="the reboot", done="rebooted")
-_COMMAND = _Wording("node run", kind=KIND, reason="node run", noun="the command", done="finished")
+_REBOOT = _Wording("reboot", kind="reboot", reason="reboot", noun="the reboot", json_outcome="rebooted")
+_COMMAND = _Wording("node run", kind=KIND, reason="node run", noun="the command", json_outcome="finished")
 
 
-def _wording_for(hosts: HostOptions) -> _Wording:
-    if hosts.command:
+def _wording_for(host_options: HostOptions) -> _Wording:
+    if host_options.command:
         return _COMMAND
-    installs_updates = bool(hosts.selection)
+    installs_updates = bool(host_options.selection)
     return _UPDATES if installs_updates else _REBOOT
 
 
 def maintain_hosts(
-    selection: NodeSelection,
-    hosts: HostOptions,
+    node_selection: NodeSelection,
+    host_options: HostOptions,
     strategy: WorkerStrategy,
     *,
     flags: MaintenanceFlags,
@@ -127,30 +128,31 @@ def maintain_hosts(
     common: Common,
 ) -> None:
     """Build the plan, confirm it, and run it. Without packages or a command, nodes are only rebooted."""
-    selection.check()
+    node_selection.check()
     soak_s = duration(flags.soak, "--soak")
     if soak_s and not flags.canary:
         raise BadUsage("--soak requires --canary", remedy="choose how many nodes go first", with_flags=("--canary 1",))
     accept = _accepted(flags.accept)
-    wording = _wording_for(hosts)
+    wording = _wording_for(host_options)
     node_hooks = read_hooks(hooks)
     settings = roll_settings()
     reboot_timeout_s = _parse_reboot_timeout(flags.reboot_timeout)
-    params = drain_params(drains)
+    drain = drain_params(drains)
     drain_timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None  # 0 means no timeout
+
     metadata = run_metrics.begin(flags.metrics_file, common, command=wording.command)
     app = application(common, quiet=flags.quiet)
     options = SystemOptions(
         name=runs.plan_name(wording.kind, app.clock.wall()),
         owner=app.owner,
-        flags=params,
+        flags=drain,
         drain_timeout_s=drain_timeout_s,
         max_unavailable=flags.max_unavailable,
         reason=wording.reason,
         reboot_timeout_s=reboot_timeout_s,
         kind=wording.kind,
-        nodes=selection.resolve(app),
-        hosts=hosts,
+        nodes=node_selection.resolve(app),
+        hosts=host_options,
         strategy=strategy.name,
         machines=strategy.machines,
         files=strategy.files,
@@ -173,48 +175,71 @@ def _parse_reboot_timeout(text: str) -> float:
 
 def _plan_and_run(app: App, options: SystemOptions, common: Common, metadata: dict[str, Any], *, quiet: bool) -> None:
     wording = _wording_for(options.hosts)
-    accept = options.accept
     log = discard if quiet else say
+    prepared = _read_hosts_and_plan(app, options, log)
+    refuse_unaccepted(prepared.findings, options.accept, wording.noun)
+
+    past_durations = _past_step_durations()
+    _show_preparation(app, prepared, options, past_durations, log)
+    estimate = estimated_duration(prepared.plan, past_durations)
+    summary = host_output.confirmation(prepared, options, app.cluster_label, past_durations, estimate)
+    outcome = perform.run_plan(app, prepared.plan, summary=summary, metadata=metadata)
+
+    json_fields = {
+        "hosts": host_output.document(prepared.work),
+        "findings": finding_list(prepared.findings, options.accept),
+    }
+    text = last_lines(app, prepared.work, outcome, options.hosts.command)
+    perform.finish(app, outcome, common.output, wording.json_outcome, more=json_fields, table=text)
+
+
+def _read_hosts_and_plan(app: App, options: SystemOptions, log: Callable[[str], None]) -> PreparedMaintenance:
     try:
-        prepared = maintenance.prepare(app, options, log)
+        return prepare(app, options, log)
     except HostError:
         if app.settings.dry_run is not DryRun.NONE:  # drains can be checked even without the hosts
             for blocked in precheck(app, drains_only(options, options.nodes)):
                 log(blocked.why)
         raise
-    refuse_unaccepted(prepared.findings, accept, wording.noun)
-    past_durations = durations(run for kind in ("upgrade", "os-upgrade", "reboot") for run in runs.durations(kind))
+
+
+def _past_step_durations() -> Durations:
+    """Return how long the steps of earlier runs took, for the estimates."""
+    timed_plans = (timed_plan for kind in ("upgrade", "os-upgrade", "reboot") for timed_plan in runs.durations(kind))
+    return durations(timed_plans)
+
+
+def _show_preparation(
+    app: App,
+    prepared: PreparedMaintenance,
+    options: SystemOptions,
+    past_durations: Durations,
+    log: Callable[[str], None],
+) -> None:
+    """Show what was found on the hosts, and why the strategy was chosen."""
     if app.settings.verbose or app.settings.dry_run is not DryRun.NONE:
-        log(report.text(prepared.work, past_durations))
+        log(host_output.text(prepared.work, past_durations))
     else:
-        for warning in report.release_warnings(prepared.work):
+        for warning in host_output.release_warnings(prepared.work):
             log(warning)
-    if findings := findings_to_show(app, prepared.findings, accept):
+    if findings := findings_to_show(app, prepared.findings, options.accept):
         say(findings)
     if strategy_reason := prepared.why:
         log(f"Using strategy {prepared.strategy}: {strategy_reason}")
-    summary = report.confirmation(
-        prepared, options, app.cluster_label, past_durations, estimated_duration(prepared.plan, past_durations)
-    )
-    outcome = perform.run_plan(app, prepared.plan, summary=summary, metadata=metadata)
-    more = {"hosts": report.document(prepared.work), "findings": finding_list(prepared.findings, accept)}
-    table = last_lines(app, prepared.work, outcome, options.hosts.command)
-    perform.finish(app, outcome, common.output, wording.done, more=more, table=table)
 
 
 def _accepted(values: list[str] | None) -> tuple[str, ...]:
-    """Return the accepted checks. Other names are passed on to kubeadm, whose checks run on new machines.
+    """Return the checks that `--accept` overrides, except for AT_RISK, which `drain_params` reads.
 
-    Only AT_RISK can be limited to one workload, as `NAME=SUBJECT`. It is not returned, because the drain reads it.
+    Any well-formed name is valid, because it may be one of the checks that kubeadm runs on new machines.
     """
-    kubeadm_checks = [name for name in split(values) if "=" not in name and name != AT_RISK]
-    check_accepted(kubeadm_checks)
-    return accepted_names(
-        values, (*kubeadm_checks, *ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW), limited=(AT_RISK,)
-    )
+    typed_names = [name for name in split(values) if "=" not in name and name != AT_RISK]
+    check_accepted(typed_names)
+    own_names = (*ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW)
+    return accepted_names(values, known=(*typed_names, *own_names), limited=(AT_RISK,))
 
 
-def last_lines(app: App, work: maintenance.HostWork, outcome: RunOutcome, command: HostCommand | None = None) -> str:
+def last_lines(app: App, work: HostWork, outcome: RunOutcome, command: HostCommand | None = None) -> str:
     """Return the result of a run; "" to use the generic result of a dry run."""
     if work.idle:
         if command:
@@ -231,13 +256,13 @@ def last_lines(app: App, work: maintenance.HostWork, outcome: RunOutcome, comman
 
 def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
     """Return the additional JSON fields, the last lines and the exit code of a resumed run."""
-    text = _result(maintenance.work_of(outcome.plan), outcome, took_s=None) if shown else ""
+    text = _result(work_of(outcome.plan), outcome, took_s=None) if shown else ""
     return {}, text, 0
 
 
-def _result(work: maintenance.HostWork, outcome: RunOutcome, took_s: float | None) -> str:
+def _result(work: HostWork, outcome: RunOutcome, took_s: float | None) -> str:
     applied = journal.read(runs.directory(outcome.run)).history
     deleted_nodes = noted_nodes(applied, DELETED)
     work = replace(work, targets=tuple(target for target in work.targets if target.name not in deleted_nodes))
     rebooted = {step.node for step in outcome.plan.steps_of(Reboot.Params) if step.id in applied}
-    return f"{report.result(work, rebooted, took_s)}\nReport: {perform.report_command(outcome)}"
+    return f"{host_output.result(work, rebooted, took_s)}\nReport: {perform.report_command(outcome)}"

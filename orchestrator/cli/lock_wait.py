@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import nullcontext, suppress
 from typing import TypeVar
 
 from orchestrator.cli.output import say
@@ -15,24 +14,27 @@ T = TypeVar("T")
 
 _FIRST_PAUSE_S = 0.5
 #: The longest time between two reads of the Lease.
-_READ_PAUSE_S = 30.0
+_MAX_READ_PAUSE_S = 30.0
 #: The longest time between two attempts to start. Each one can leave a journal.
-_START_PAUSE_S = 300.0
+_MAX_START_PAUSE_S = 300.0
 
 
 def when_unlocked(app: App, wait_s: float | None, start: Callable[[], T], *, needs_api: bool = True) -> T:
     """Wait up to `wait_s` for the lock, and call `start`, which plans a run from fresh facts and carries it out.
 
-    It is called again if it meets a lock before its first step: another waiting run was faster, or the lock is a file
-    on a host. Without `needs_api`, it is also called if the Lease cannot be read.
+    `start` is retried if it raises Locked before its first step: another waiting run was faster, or the lock is a file
+    on a host. Without `needs_api`, a Lease that cannot be read does not prevent the start.
     """
     if not wait_s:
         return start()
     deadline = app.clock.now() + wait_s
     pause_s = _FIRST_PAUSE_S
     while True:
-        with nullcontext() if needs_api else suppress(ApiError):
+        try:
             wait_for_others(app, deadline)
+        except ApiError:
+            if needs_api:
+                raise
         try:
             return start()
         except Locked as err:
@@ -41,7 +43,7 @@ def when_unlocked(app: App, wait_s: float | None, start: Callable[[], T], *, nee
                 raise
             app.started_journal = None  # the hook and the metrics must not report this attempt as the command's run
             _pause(app, err, pause_s, deadline)
-        pause_s = min(_START_PAUSE_S, 2 * pause_s)
+        pause_s = min(_MAX_START_PAUSE_S, 2 * pause_s)
 
 
 def wait_for_others(app: App, deadline: float) -> None:
@@ -59,7 +61,7 @@ def wait_for_others(app: App, deadline: float) -> None:
             if not was_locked or app.clock.now() >= deadline:
                 raise
             _pause(app, err, pause_s, deadline)
-        pause_s = min(_READ_PAUSE_S, 2 * pause_s)
+        pause_s = min(_MAX_READ_PAUSE_S, 2 * pause_s)
 
 
 def _pause(app: App, reason: OrchestratorError, pause_s: float, deadline: float) -> None:

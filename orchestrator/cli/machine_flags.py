@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
@@ -76,7 +77,8 @@ def read_machines(flags: MachineFlags, timeout: str) -> Machines:
 
 def _hosts(text: str) -> str:
     path = Path(text).expanduser()
-    is_file_name = bool(text) and ("/" in text or path.is_file())
+    # `Path.is_file` raises an error for a list of hosts that is too long to be a file name.
+    is_file_name = bool(text) and ("/" in text or os.path.isfile(path))  # noqa: PTH113
     if not is_file_name:
         return text
     try:

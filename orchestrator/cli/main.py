@@ -76,24 +76,42 @@ def main(argv: Sequence[str] | None = None, *, make_app: Callable[..., App] | No
 def _report_exit(code: int, error: str) -> None:
     """Report the exit to monitoring and GitHub Actions, and run the `on-end` hook after a run or a refusal."""
     line = command_line.process.line
-    journal = line.app.started_journal if line and line.app else None  # None unless the command began a run
-    refused = line is not None and not journal and _is_refusal(line, code, error)
-    # A rollout `reports_own_result`: it writes its own metrics, but those of an earlier refusal have to be removed.
-    if line and (line.metrics or journal or refused or line.reports_own_result):
+    if line is None:  # the process failed before it had parsed its command line
+        _report_to_github(code, error)
+        return
+    journal = line.app.started_journal if line.app else None  # None unless the command began a run
+    refused = not journal and _is_refusal(line, code, error)
+    _update_metrics(line, code, ran_or_refused=bool(journal) or refused)
+    _report_to_github(code, error, run=journal.run if journal else "")
+    if journal or refused:
+        _run_on_end_hook(line, code, error)
+
+
+def _update_metrics(line: command_line.CommandLine, code: int, *, ran_or_refused: bool) -> None:
+    if line.reports_own_result:
+        from orchestrator.cli.run_metrics import clear_refusal  # noqa: PLC0415  only for rollouts
+
+        clear_refusal(line)
+    elif line.metrics or ran_or_refused:
         from orchestrator.cli import run_metrics  # noqa: PLC0415  not for commands that only read
 
         run_metrics.write(line, code)
+
+
+def _report_to_github(code: int, error: str, *, run: str = "") -> None:
     if os.environ.get("GITHUB_STEP_SUMMARY"):
-        from orchestrator.cli import github  # noqa: PLC0415  only there
+        from orchestrator.cli import github  # noqa: PLC0415  only in GitHub Actions
 
-        github.report_exit(journal.run if journal else "", code, error)
-    if line and (journal or refused):
-        from orchestrator.cli import on_end  # noqa: PLC0415  not for commands that only read
+        github.report_exit(run, code, error)
 
-        if line.app and journal:
-            on_end.report_exit(line.app, journal, line.settings, code, error)
-        else:
-            on_end.report_refusal(line, code, error)
+
+def _run_on_end_hook(line: command_line.CommandLine, code: int, error: str) -> None:
+    from orchestrator.cli import on_end  # noqa: PLC0415  not for commands that only read
+
+    if line.app and line.app.started_journal:
+        on_end.report_exit(line.app, line.app.started_journal, line.settings, code, error)
+    else:
+        on_end.report_refusal(line, code, error)
 
 
 def _is_refusal(line: command_line.CommandLine, code: int, error: str) -> bool:
@@ -163,7 +181,7 @@ def usage_mistake(args: Sequence[str]) -> str:
     """Return why a command line would be refused, or "". Nothing is run."""
     command, path = command_line.find_command(_command_tree(), args)
     try:
-        # A command caches the help option of its first context.
+        # A command caches the help option of its first context, so pass the root's names, or it loses -h.
         command.make_context(path[-1], list(args[len(path) :]), help_option_names=["-h", "--help"])
     except typer.TyperException as err:
         return str(_as_bad_usage(err, " ".join(path)))
@@ -185,18 +203,15 @@ def _expand_dry_run(argument: str) -> str:
 
 def explain(err: OrchestratorError) -> str:
     """Return an error as text: what is wrong, where, and what to do."""
-    from orchestrator.engine import runs  # noqa: PLC0415  not for help
-    from orchestrator.output.console import describe_failure_location  # noqa: PLC0415
+    from orchestrator.output.console import describe_failure_location  # noqa: PLC0415  not for help
 
     lines = [f"{_error_label(err)}{err}"]
     lines += [f"  {describe_failure_location(note)}" for note in getattr(err, "__notes__", ())]
     lines += [f"hint: {line}" for line in _remedy(err)]
-    playbook_run, _ = runs.playbook_step()  # the playbook resumes and undoes its commands
-    can_resume = not playbook_run and not isinstance(err, Abandoned)
-    next_steps = _resume_and_undo_lines(err.run, lines) if err.run and can_resume else []
-    if retry := command_line.retry_command(err):
-        lines.append(f"hint: {retry}")
-    return "\n".join([*lines, *next_steps, ""])
+    next_steps = _resume_and_undo_lines(err, already_shown=lines)
+    retry = command_line.retry_command(err)
+    retry_hint = [f"hint: {retry}"] if retry else []
+    return "\n".join([*lines, *retry_hint, *next_steps, ""])
 
 
 def _error_label(err: OrchestratorError) -> str:
@@ -205,16 +220,22 @@ def _error_label(err: OrchestratorError) -> str:
     return "" if isinstance(err, Interrupted) else "error: "
 
 
-def _resume_and_undo_lines(run: str, shown: Sequence[str]) -> list[str]:
-    """Return the lines that resume and undo a run, unless a hint already begins with their command."""
-    from orchestrator.maintenance import undo  # noqa: PLC0415  not for help
+def _resume_and_undo_lines(err: OrchestratorError, already_shown: Sequence[str]) -> list[str]:
+    """Return the lines that resume and undo the failed run, without the commands that a hint already offers."""
+    from orchestrator.engine import runs  # noqa: PLC0415  not for help
 
-    def is_shown(command: str) -> bool:
-        without_comment, _, _ = command.partition("    #")
-        single_commands = (line for line in shown if " && " not in line)
-        return any(line.startswith(f"hint: {without_comment}") for line in single_commands)
+    playbook_run, _ = runs.playbook_step()  # a playbook resumes and undoes its commands itself
+    if not err.run or playbook_run or isinstance(err, Abandoned):
+        return []
+    from orchestrator.maintenance import undo  # noqa: PLC0415  only after a run
 
-    return undo.aligned((label, command) for label, command in undo.next_commands(run) if not is_shown(command))
+    commands = undo.next_commands(err.run)
+    return undo.aligned((label, command) for label, command in commands if not _is_offered(command, already_shown))
+
+
+def _is_offered(command: str, lines: Sequence[str]) -> bool:
+    """Return whether a hint offers the command on its own. `undo RUN && RETRY` is not a way to only undo."""
+    return any(line.startswith(f"hint: {command}") and " && " not in line for line in lines)
 
 
 def _remedy(err: OrchestratorError) -> list[str]:

@@ -21,7 +21,10 @@ MetricsFile = Annotated[
 
 
 def check_output_file(path: Path, flag: str = "--metrics-file") -> None:
-    """Reject a path that cannot be written before the command starts. A device such as /dev/null would be replaced."""
+    """Reject a path that cannot be written, before the command starts.
+
+    Special files are rejected too: the file is written by a rename, which would replace /dev/null.
+    """
     try:
         tempfile.TemporaryFile(dir=path.parent).close()
         problem = "" if path.is_file() or not path.exists() else "not a regular file"

@@ -43,22 +43,22 @@ class Notification:
     error: str
     run: str = ""
     variables: Mapping[str, str] = field(default_factory=dict)  # those that only this event has
-    choice: Choice | None = None  # the context for kubectl, if the event is about one cluster
+    kubeconfig: Choice | None = None  # the context for kubectl, if the event is about one cluster
 
 
-def report_exit(app: App, run: Journal, settings: Mapping[str, Any], exit_code: int, error: str) -> None:
+def report_exit(app: App, journal: Journal, settings: Mapping[str, Any], exit_code: int, error: str) -> None:
     """Tell the hook how a run ended."""
-    choice = app.session.choice
-    cluster = choice.context or choice.cluster or app.session.server
+    kubeconfig = app.session.choice
+    cluster = kubeconfig.context or kubeconfig.cluster or app.session.server
     ended = Notification(
         event="run",
-        title=run.plan.title,
+        title=journal.plan.title,
         cluster=cluster,
         exit_code=exit_code,
         error=error,
-        run=run.run,
-        variables=playbook_variables(run.plan),
-        choice=choice,
+        run=journal.run,
+        variables=playbook_variables(journal.plan),
+        kubeconfig=kubeconfig,
     )
     notify(settings, ended)
 
@@ -71,7 +71,7 @@ def report_refusal(line: CommandLine, exit_code: int, error: str) -> None:
         cluster=refusal.context_of(line),
         exit_code=exit_code,
         error=error or f"exited with code {exit_code} before its run began",
-        choice=refusal.choice_of(line),
+        kubeconfig=refusal.kubeconfig_of(line),
     )
     notify_unless_repeated(line, refused.error, lambda: notify(line.settings, refused))
 
@@ -84,7 +84,7 @@ def notify(settings: Mapping[str, Any], notification: Notification) -> bool:
     script = os.environ.get(ON_END, settings.get(ON_END, ""))
     if not script:
         return False
-    error_line = without_passwords(" ".join(notification.error.replace("\0", " ").split()))[:_MAX_CHARACTERS]
+    error_line = _as_environment_value(notification.error)
     outcome = _OUTCOMES.get(notification.exit_code, "failed")
     variables = {
         **run_variables(
@@ -95,10 +95,10 @@ def notify(settings: Mapping[str, Any], notification: Notification) -> bool:
         "ORCHESTRATOR_TITLE": notification.title,
         "ORCHESTRATOR_CLUSTER": notification.cluster,
     }
-    if notification.choice is None:  # otherwise, kubectl would use the current context, which may be any cluster
+    if notification.kubeconfig is None:  # otherwise, kubectl would use the current context, which may be any cluster
         variables["KUBECONFIG"] = os.devnull
     try:
-        with local_environment(notification.choice, variables) as env:
+        with local_environment(notification.kubeconfig, variables) as env:
             problem = run_script(script, env)
     except CommandFailed as err:
         problem = f"could not start: {err}"
@@ -107,12 +107,22 @@ def notify(settings: Mapping[str, Any], notification: Notification) -> bool:
     return not problem
 
 
+def _as_environment_value(text: str) -> str:
+    """Return text as one line of limited length, without passwords."""
+    words = text.replace("\0", " ").split()  # a variable cannot contain NUL
+    return without_passwords(" ".join(words))[:_MAX_CHARACTERS]
+
+
 def run_script(script: str, env: Mapping[str, str], limit_s: float = LIMIT_S) -> str:
     """Run a shell command, and kill it after `limit_s`. Return what went wrong, or "".
 
     The command gets its own session, so that the Ctrl-C that stopped the run does not also kill the notification.
     """
-    with stopping(lambda _: notice(f"the on-end hook is still running; it times out after {limit_s:g}s")):
+
+    def on_stop_signal(_: object) -> None:
+        notice(f"the on-end hook is still running; it times out after {limit_s:g}s")
+
+    with stopping(on_stop_signal):
         try:
             process: ChildProcess[bytes] = ChildProcess(
                 script_argv(script), env=env, stdin=subprocess.DEVNULL, stdout=sys.stderr, start_new_session=True

@@ -14,7 +14,7 @@ from orchestrator.cli.help_layout import COMMON
 
 #: The heading of the options that select nodes.
 NODES = "Node selection"
-#: Read-only commands use a short timeout. The others must survive a restart of the API server.
+#: How long read-only commands retry a request. It is short: they need not survive a restart of the API server.
 RETRY_TIMEOUT_S = 10.0
 #: Exit code if hosts could not be reached, the same as for `HostError`.
 HOSTS_UNREACHABLE = 11
@@ -77,10 +77,11 @@ def check_window(hours: str) -> str:
     if hours:
         from orchestrator.engine import runs, window  # noqa: PLC0415
 
-        if os.environ.get(runs.PLAYBOOK_RUN):  # an older release may have stored this command line
-            window.parse(hours)
+        is_playbook_step = bool(os.environ.get(runs.PLAYBOOK_RUN))
+        if is_playbook_step:
+            window.parse(hours)  # only the syntax, because an older release may have stored this command line
         else:
-            window.check(hours)
+            window.check(hours)  # also rejects an ambiguous window, such as `9-5`
     return hours
 
 

@@ -1,9 +1,9 @@
-"""Explain an unreachable API with the cluster's unfinished states, such as a stop."""
+"""Explain that the API is unreachable because the cluster is stopped or being restored."""
 
 from __future__ import annotations
 
 from orchestrator import suggest
-from orchestrator.cli.command_line import ParsedCommand
+from orchestrator.cli.parsed_command import ParsedCommand
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.topology import saved_hosts
 from orchestrator.cluster.unfinished.check import read_states, remedy_for
@@ -22,7 +22,7 @@ _COMMANDS_USING_HOSTS = (*REFUSED_IN, "upgrade plan", "status")
 def explain_outage(app: Connection, typed: ParsedCommand, err: ApiUnreachable) -> None:
     """Add the state that keeps the API down to an error, with the command that resolves it.
 
-    Only commands that would have used the hosts anyway connect to them. `status` says how to make it do so.
+    Only commands that would have used the hosts anyway connect to them. Plain `status` only suggests `--hosts`.
     """
     command = " ".join(typed.path)
     if command == "etcd status":  # do not suggest the command that has just failed
@@ -36,9 +36,10 @@ def explain_outage(app: Connection, typed: ParsedCommand, err: ApiUnreachable) -
     if command not in _COMMANDS_USING_HOSTS:
         return
     app.machines.add_nodes(control_planes)
-    answers = attempt_all([host.name for host in control_planes], app.read_only.ask_whether_up)
-    states = read_states(app.read_only, [each.item for each in answers if each.value and each.value.alive])
-    for each in states:
-        err.add_note(str(each))
-    if causes := [each for each in states if each.state in _WITHOUT_API]:
+    attempts = attempt_all([host.name for host in control_planes], app.read_only.ask_whether_up)
+    reachable_hosts = [attempt.item for attempt in attempts if attempt.value and attempt.value.alive]
+    findings = read_states(app.read_only, reachable_hosts)
+    for finding in findings:
+        err.add_note(str(finding))
+    if causes := [finding for finding in findings if finding.state in _WITHOUT_API]:
         err.remedy = remedy_for(causes)

@@ -29,13 +29,8 @@ class OutputFailed(Exception):
 
 
 def prepare_streams() -> None:
-    """Make sure that all standard streams are open and can encode any text.
-
-    If a stream was closed at the start (`>&-`), the next file that is opened, such as a journal, would get its number.
-    """
-    while (descriptor := os.open(os.devnull, os.O_RDWR)) <= _STDERR:
-        continue
-    os.close(descriptor)
+    """Make sure that all standard streams are open and can encode any text."""
+    _fill_closed_standard_descriptors()
     devnull = Path(os.devnull)
     sys.stdin = sys.stdin or devnull.open(encoding="utf-8")
     sys.stdout = sys.stdout or devnull.open("w", encoding="utf-8")
@@ -44,6 +39,17 @@ def prepare_streams() -> None:
         sys.stdout.reconfigure(errors="backslashreplace")  # characters that the terminal lacks become escapes
     elif isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(encoding="utf-8")  # like kubectl, whatever the locale
+
+
+def _fill_closed_standard_descriptors() -> None:
+    """Open /dev/null on each of the descriptors 0 to 2 that is closed, as after `>&-`.
+
+    open() returns the lowest free descriptor, so a file such as a journal would otherwise become stdout.
+    """
+    descriptor = os.open(os.devnull, os.O_RDWR)
+    while descriptor <= _STDERR:  # it has filled a gap, so it stays open
+        descriptor = os.open(os.devnull, os.O_RDWR)
+    os.close(descriptor)
 
 
 def flush_streams() -> None:
@@ -83,8 +89,9 @@ def discard(text: str) -> None:
 def show(output: Output, document: Shape | dict[str, Any], table: str, *, verbatim: bool = False) -> None:
     """Write the result to stdout: `table` for people, or else the document. A `verbatim` text is never wrapped."""
     if output.for_people:
-        text = table if table.endswith("\n") or not table else f"{table}\n"
-        write(text if verbatim or output == "wide" else folded(text, terminal_width()))
+        if table and not table.endswith("\n"):
+            table += "\n"
+        write(table if verbatim or output == "wide" else folded(table, terminal_width()))
         return
     import json  # noqa: PLC0415  help texts need none of these
 

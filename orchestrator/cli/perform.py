@@ -1,8 +1,4 @@
-"""What all commands that make changes share: show the plan, run it, and show the result.
-
-In a `RunOutcome`, `run` is the run's ID, or "" if none started. `exit_code` is 0 except for a dry run that found work:
-failures are raised. A step's `params.ON_NODE` is False if its lane is not a node, such as a step of a playbook.
-"""
+"""What all commands that make changes share: show the plan, run it, and show the result."""
 
 from __future__ import annotations
 
@@ -28,7 +24,7 @@ from orchestrator.features import load, run_kind
 from orchestrator.kube.protocols import Denied, EvictionAnswer
 from orchestrator.maintenance.undo import aligned, next_commands
 from orchestrator.operations import App, RunOutcome
-from orchestrator.output import previews as plans
+from orchestrator.output import previews as preview_output
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names
 
@@ -38,20 +34,23 @@ _PARTICIPLE = re.compile(r"\w+(ed|built)\b")
 _MAX_STEPS = 12
 _DRAIN = "node.drain"
 _RESTORE_SCHEDULING = "node.restore_scheduling"
+#: The values of `outcome` in the JSON result of an undo.
+_OUTCOME_UNDONE = "as it was found"
+_OUTCOME_NOT_UNDONE = "not released"
 
 
 def carry_out(
     app: App,
     plan: Plan,
     output: Output,
-    done: str,
+    json_outcome: str,
     *,
     summary: str = "",
-    shown: str = "",
     metadata: Mapping[str, Any] | None = None,
 ) -> None:
     """Run the plan, show the result, and exit with its code. See `run_plan` and `finish` for the parameters."""
-    finish(app, run_plan(app, plan, summary=summary, metadata=metadata), output, done, shown=shown)
+    outcome = run_plan(app, plan, summary=summary, metadata=metadata)
+    finish(app, outcome, output, json_outcome)
 
 
 def run_plan(app: App, plan: Plan, *, summary: str = "", metadata: Mapping[str, Any] | None = None) -> RunOutcome:
@@ -126,15 +125,15 @@ def undo_run(app: App, run: str, output: Output, *, abandon: bool = False) -> No
             ("To give up", str(suggest.orchestrator("undo", open_run, "--abandon"))),
         ]
         lines = [f"Nothing was undone: the changes of run {open_run} cannot be reverted.", *aligned(commands)]
-        finish(app, outcome, output, "not released", table="\n".join(lines))
+        finish(app, outcome, output, _OUTCOME_NOT_UNDONE, table="\n".join(lines))
         return
     undone_run = outcome.plan.of_run
     if result_function := run_kind(runs.kind_of(undone_run)).undo_result:
-        done, table = load(result_function)(app, outcome)
+        json_outcome, text = load(result_function)(app, outcome)
     else:
-        done = "as it was found"
-        table = _undo_result_text(app, outcome)
-    finish(app, outcome, output, done, table=table)
+        json_outcome = _OUTCOME_UNDONE
+        text = _undo_result_text(app, outcome)
+    finish(app, outcome, output, json_outcome, table=text)
 
 
 def _undo_result_text(app: App, outcome: RunOutcome) -> str:
@@ -145,18 +144,8 @@ def _undo_result_text(app: App, outcome: RunOutcome) -> str:
     if not undone_run:
         return f"{display_title(plan.title)}: nothing to do{dry_run_suffix}"
     original = journal.read(runs.directory(undone_run))
-    drained = {step.node for step in original.plan.steps() if step.action == _DRAIN and step.id in original.history}
-    lines = []
-    for preview in outcome.previews:
-        node = preview.step.node
-        if preview.step.action != _RESTORE_SCHEDULING:
-            continue
-        if isinstance(preview.decision, Done):
-            lines.append(f"node/{node}: {preview.decision.why}{dry_run_suffix}")
-        else:
-            pods = "; evicted pods are not moved back" if node in drained else ""
-            lines.append(f"node/{node} {_would_be('uncordoned', dry_run_suffix)}{pods}{dry_run_suffix}")
-    only_restores_scheduling = len(lines) == len(outcome.previews)
+    lines = _cordon_lines(app, outcome.previews, original)
+    only_restores_scheduling = all(preview.step.action == _RESTORE_SCHEDULING for preview in outcome.previews)
     if lines and only_restores_scheduling:
         return "\n".join(lines)
     run = f"run {original.run} ({display_title(original.plan.title)})"
@@ -169,8 +158,24 @@ def _undo_result_text(app: App, outcome: RunOutcome) -> str:
     return "\n".join(lines)
 
 
+def _cordon_lines(app: App, previews: Sequence[Preview], original: journal.Contents) -> list[str]:
+    """Return a line for each node: that the undo uncordons it, or why it does not."""
+    drained = {step.node for step in original.plan.steps() if step.action == _DRAIN and step.id in original.history}
+    lines = []
+    for preview in previews:
+        if preview.step.action != _RESTORE_SCHEDULING:
+            continue
+        node = preview.step.node
+        if isinstance(preview.decision, Done):
+            lines.append(f"node/{node}: {preview.decision.why}{suffix(app)}")
+        else:
+            change = "uncordoned; evicted pods are not moved back" if node in drained else "uncordoned"
+            lines.append(f"node/{node} {_describe_change(app, change)}")
+    return lines
+
+
 def _dry_run_found_work(outcome: RunOutcome) -> bool:
-    return outcome.exit_code != 0
+    return outcome.exit_code != 0  # failures are raised, so nothing else sets an exit code
 
 
 def _hides_plan(app: App) -> bool:
@@ -185,7 +190,7 @@ def _show_steps(app: App, previews: tuple[Preview, ...], *, summarized: bool = F
     wants_steps = app.settings.verbose or steps_replace_summary
     is_dry_run = app.settings.dry_run is not DryRun.NONE
     if is_dry_run or (wants_steps and not _hides_plan(app)):
-        write_stderr(plans.text(previews))
+        write_stderr(preview_output.text(previews))
 
 
 def _announce_plan(app: App, plan: Plan, summary: str = "") -> None:
@@ -205,8 +210,8 @@ def describe_plan(plan: Plan, cluster: str) -> str:
     """Return a line with the cluster, the plan's title, and the nodes unless the title already has them."""
     title = display_title(plan.title)
     in_title = set(plan.nodes()) <= set(title.replace(",", "").split())
-    if not in_title and all(step.params.ON_NODE for step in plan.steps()):
-        title += f" ({names(plan.nodes(), plans.NAMES)})"
+    if not in_title and all(step.params.ON_NODE for step in plan.steps()):  # a playbook's lanes are not nodes
+        title += f" ({names(plan.nodes(), preview_output.NAMES)})"
     return f"Cluster {cluster}: {title}{run_kind(plan.kind).question}"
 
 
@@ -228,7 +233,7 @@ def finish(
     """
     answers = app.server_dry_run(outcome.previews) if app.settings.dry_run is DryRun.SERVER else ()
     if answers:
-        write_stderr(plans.answers_text(answers))
+        write_stderr(preview_output.answers_text(answers))
         _refuse_denied(answers)
     is_quiet = app.settings.quiet and output.for_people
     if is_quiet and not _dry_run_found_work(outcome):
@@ -284,46 +289,48 @@ def suffix(app: App) -> str:
     return {DryRun.NONE: "", DryRun.CLIENT: " (dry run)", DryRun.SERVER: " (server dry run)"}[app.settings.dry_run]
 
 
-def _default_result_text(app: App, outcome: RunOutcome, done: str) -> str:
+def _default_result_text(app: App, outcome: RunOutcome, verb: str) -> str:
     """Return a line for each node, or one for the plan if its steps are not on nodes."""
     previews = outcome.previews
-    dry_run_suffix = suffix(app)
     title = display_title(outcome.plan.title)
     if previews and not any(p.step.params.ON_NODE for p in previews):
-        idle = all(isinstance(p.decision, Done) for p in previews)
-        return f"{title}: {'nothing to do' if idle else _would_be(done, dry_run_suffix)}{dry_run_suffix}"
-    lines = [_node_result(node, previews, done, dry_run_suffix) for node in outcome.plan.nodes()]
+        if _all_done(previews):
+            return f"{title}: nothing to do{suffix(app)}"
+        return f"{title}: {_describe_change(app, verb)}"
+    lines = [_node_result(app, node, previews, verb) for node in outcome.plan.nodes()]
     return "\n".join(lines) or f"{title}: nothing to do"
 
 
-def _node_result(node: str, previews: Sequence[Preview], done: str, dry_run_suffix: str) -> str:
-    """Return a line such as `node/node-1 drained`.
-
-    A step that only `VERIFIES` the others does not count. If a step that `EXPLAINS` has nothing to do, its reason is
-    shown instead. A step's `RESULT`, such as `added`, replaces `done`.
-    """
-    steps = [p for p in previews if p.step.node == node and not p.step.params.VERIFIES]
-    explanations = [p.decision.why for p in steps if p.step.params.EXPLAINS and isinstance(p.decision, Done)]
-    if explanations and explanations[0]:
-        return f"node/{node}: {explanations[0]}{dry_run_suffix}"
-    results = [p.step.params.RESULT for p in steps if p.step.params.RESULT]
-    result = results[-1] if results else done
-    if all(isinstance(p.decision, Done) for p in steps):
-        return f"node/{node} already {result}{dry_run_suffix}"
-    return f"node/{node} {_would_be(result, dry_run_suffix)}{dry_run_suffix}"
+def _node_result(app: App, node: str, previews: Sequence[Preview], default_verb: str) -> str:
+    """Return a line such as `node/node-1 drained`."""
+    changes = [p for p in previews if p.step.node == node and not p.step.params.VERIFIES]
+    skip_reasons = (p.decision.why for p in changes if p.step.params.EXPLAINS and isinstance(p.decision, Done))
+    if skip_reason := next(skip_reasons, ""):
+        return f"node/{node}: {skip_reason}{suffix(app)}"
+    step_verbs = [p.step.params.RESULT for p in changes if p.step.params.RESULT]  # such as `added` for a new node
+    verb = step_verbs[-1] if step_verbs else default_verb
+    if _all_done(changes):
+        return f"node/{node} already {verb}{suffix(app)}"
+    return f"node/{node} {_describe_change(app, verb)}"
 
 
-def _would_be(result: str, dry_run_suffix: str) -> str:
-    """In a dry run, turn `drained` into `would be drained`."""
-    return f"would be {result}" if dry_run_suffix and _PARTICIPLE.match(result) else result
+def _all_done(previews: Sequence[Preview]) -> bool:
+    return all(isinstance(preview.decision, Done) for preview in previews)
 
 
-def _document(app: App, outcome: RunOutcome, done: str) -> dict[str, Any]:
+def _describe_change(app: App, change: str) -> str:
+    """Return a change such as `drained`; in a dry run, `would be drained (dry run)`."""
+    if app.settings.dry_run is not DryRun.NONE and _PARTICIPLE.match(change):
+        change = f"would be {change}"
+    return f"{change}{suffix(app)}"
+
+
+def _document(app: App, outcome: RunOutcome, json_outcome: str) -> dict[str, Any]:
     return {
         "kind": "RunResult",
         "run": outcome.run or None,
         "command": outcome.plan.kind,
         "dryRun": app.settings.dry_run.value,
-        "outcome": "needed" if _dry_run_found_work(outcome) else done,
-        "steps": [plans.step_body(p) for p in outcome.previews],
+        "outcome": "needed" if _dry_run_found_work(outcome) else json_outcome,
+        "steps": [preview_output.step_body(p) for p in outcome.previews],
     }

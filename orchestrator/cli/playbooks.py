@@ -53,24 +53,33 @@ def _list_hint() -> str:
 
 
 def given_variables(given: Sequence[str]) -> dict[str, str]:
-    """Return the values of `--var`. A repeated step option has a line for each value."""
-    pairs = [text.partition("=") for text in given]
+    """Return the values of `--var`. The values of a repeated step option are joined with newlines."""
     values: dict[str, str] = {}
-    for name, equals, value in pairs:
-        if STEP_OPTION.fullmatch(name):
-            if not value:
-                raise BadUsage(f"--var {name} has no value", remedy=f"use --var {name}=VALUE")
-            values[name] = f"{values[name]}\n{value}" if name in values else value
-            continue
-        if not equals and NAME.fullmatch(name):
-            raise BadUsage(f"--var {name} has no value", remedy=f"use --var {name}=VALUE")
-        if not NAME.fullmatch(name.strip()):
-            raise BadUsage(
-                f'invalid --var "{name}": must be NAME=VALUE',
-                remedy="repeat the flag for each variable: -e version=1.37 -e node=node-1",
-            )
-        values[name.strip()] = value
+    for assignment in given:
+        name, value = _parse_assignment(assignment)
+        if name in values and STEP_OPTION.fullmatch(name):
+            values[name] += f"\n{value}"
+        else:
+            values[name] = value
     return values
+
+
+def _parse_assignment(text: str) -> tuple[str, str]:
+    """Split `NAME=VALUE`. A variable may be set to an empty value, but a step option may not."""
+    name, _, value = text.partition("=")
+    is_step_option = STEP_OPTION.fullmatch(name)
+    is_bare_name = NAME.fullmatch(text)
+    if is_bare_name or (is_step_option and not value):
+        raise BadUsage(f"--var {name} has no value", remedy=f"use --var {name}=VALUE")
+    if is_step_option:
+        return name, value
+    variable = name.strip()
+    if not NAME.fullmatch(variable):
+        raise BadUsage(
+            f'invalid --var "{name}": must be NAME=VALUE',
+            remedy="repeat the flag for each variable: -e version=1.37 -e node=node-1",
+        )
+    return variable, value
 
 
 def as_assignments(variables: Mapping[str, str]) -> list[str]:
@@ -91,16 +100,17 @@ def read_playbook(path: Path, given: dict[str, str]) -> tuple[Playbook, dict[int
     options = {name: value for name, value in given.items() if STEP_OPTION.fullmatch(name)}
     variables = {name: value for name, value in given.items() if name not in options}
     playbook, mistakes = parse(text, variables, path)
-    step_args: dict[int, tuple[str, ...]] = {}
+    step_args: dict[int, tuple[str, ...]] = {}  # by number, because several steps can be on one line of YAML
     root = root_command()
     if not mistakes:
         playbook = replace(playbook, tasks=with_options(playbook.tasks, options, root))
-    for number, task in enumerate(playbook.tasks, start=1):  # several steps can share a line
+    for number, task in enumerate(playbook.tasks, start=1):
         if task.command:
-            step_args[number], problems = command_line_of(task, root)
+            args, problems = command_line_of(task, root)
+            step_args[number] = args
             if problems:
                 mistakes += problems
-            elif usage_error := usage_mistake(step_args[number]):
+            elif usage_error := usage_mistake(args):
                 mistakes.append((task.line, usage_error))
     if mistakes:
         remedy = f"for the format, see: {suggest.orchestrator('help playbooks')}"

@@ -19,9 +19,9 @@ from orchestrator.maintenance.in_cluster.pod import BACKUPS, FILES, SETTINGS_FIL
 from orchestrator.text import without_passwords
 from orchestrator.yaml_file import compose, read_text
 
-_HOOKS = ("before-node", "after-node", "on-end")
+_HOOK_KEYS = ("before-node", "after-node", "on-end")
 #: A pod always uses SSH, has its own name as the owner, and has no node_exporter.
-_ONLY_LOCAL = ("ssh", "owner", "backup.metrics-file")
+_LOCAL_ONLY_KEYS = ("ssh", "owner", "backup.metrics-file")
 _RECIPIENTS_FILE = "recipients"
 
 
@@ -30,85 +30,94 @@ class LocalSettings:
     """The settings file and the variables that a run on this machine would use."""
 
     path: Path | None
-    is_named: bool  # the user chose the file for this run, so the pod gets it unchanged
-    values: Mapping[str, Any]  # those of the file, by variable
-    variables: Mapping[str, str]
+    is_explicit_file: bool  # the user chose the file for this run, so the pod gets it unchanged
+    file_values: Mapping[str, Any]  # keyed by the equivalent environment variable
+    environment: Mapping[str, str]
 
     @classmethod
-    def read(cls, named: Path | None) -> LocalSettings:
-        """Read the environment, and the `named` file or else the default one."""
+    def read(cls, explicit_file: Path | None) -> LocalSettings:
+        """Read the environment, and `explicit_file` or else the default file."""
         default = settings_path()
-        path = named or (default if default.exists() else None)
-        passed = (name for key, name in VARIABLES.items() if key not in _ONLY_LOCAL)
-        variables = {name: os.environ[name] for name in passed if name in os.environ}
-        values = settings_file.settings(path) if path else {}
-        return cls(path=path, is_named=named is not None, values=values, variables=variables)
+        path = explicit_file or (default if default.exists() else None)
+        pod_variables = (variable for key, variable in VARIABLES.items() if key not in _LOCAL_ONLY_KEYS)
+        return cls(
+            path=path,
+            is_explicit_file=explicit_file is not None,
+            environment={variable: os.environ[variable] for variable in pod_variables if variable in os.environ},
+            file_values=settings_file.settings(path) if path else {},
+        )
 
     @property
     def sources(self) -> list[str]:
         """The path of the file, and the names of the variables."""
         files = [str(self.path)] if self.path else []
-        return [*files, *(f"${name}" for name in self.variables)]
+        return [*files, *(f"${variable}" for variable in self.environment)]
 
     @property
     def confidential(self) -> list[str]:
         """The variables of the settings that `without_secrets` leaves out."""
-        keys = set(_confidential_keys(self.variables))
-        if not self.is_named:
-            keys.update(_confidential_keys(self.values))
+        keys = set(_confidential_keys(self.environment))
+        if not self.is_explicit_file:
+            keys.update(_confidential_keys(self.file_values))
         return sorted(VARIABLES[key] for key in keys)
 
     def complete(self) -> PodSettings:
         """Return all settings, for a Secret."""
-        return self._for_pod(self.variables, _ONLY_LOCAL)
+        files = self._pod_files(dropped_keys=_LOCAL_ONLY_KEYS)
+        return self._with_recipients(files, self.environment)
 
     def without_secrets(self) -> PodSettings:
-        """Return the settings that a ConfigMap and the spec of a pod may contain."""
-        hidden = {VARIABLES[key] for key in _confidential_keys(self.variables)}
-        variables = {name: value for name, value in self.variables.items() if name not in hidden}
-        return self._for_pod(variables, {*_ONLY_LOCAL, *_confidential_keys(self.values)})
+        """Return the settings for a ConfigMap and the spec of a pod. An explicit file keeps even its secrets."""
+        hidden = {VARIABLES[key] for key in _confidential_keys(self.environment)}
+        environment = {variable: value for variable, value in self.environment.items() if variable not in hidden}
+        files = self._pod_files(dropped_keys={*_LOCAL_ONLY_KEYS, *_confidential_keys(self.file_values)})
+        return self._with_recipients(files, environment)
 
     def warnings(self) -> Iterator[str]:
         """Say which settings may depend on this machine."""
         for destination in self.listed(VARIABLES["backup.to"]):
             if ":" not in destination and not PurePosixPath(destination).is_relative_to(BACKUPS):
                 yield f"backup.to: a pod cannot keep backups in {destination}; use {BACKUPS} or a URL"
-        commands = [hook for hook in _HOOKS if self.listed(VARIABLES[hook])]
-        checks = self.values.get(CHECKS, RollSettings()).enabled_checks
+        commands = [hook for hook in _HOOK_KEYS if self.listed(VARIABLES[hook])]
+        checks = self.file_values.get(CHECKS, RollSettings()).enabled_checks
         commands += [f"health check {check.name}" for check in checks if check.command]
         if commands:
             yield f"{', '.join(commands)}: the pod has none of this machine's files or programs, such as kubectl"
 
     def listed(self, variable: str) -> list[str]:
         """Return the items of a setting, or its only value. The variable overrides the file."""
-        if text := self.variables.get(variable):
+        if text := self.environment.get(variable):
             return text.split()
-        value = self.values.get(variable) or []
+        value = self.file_values.get(variable) or []
         return value if isinstance(value, list) else [str(value)]
 
-    def _for_pod(self, variables: Mapping[str, str], dropped_keys: Collection[str]) -> PodSettings:
-        files = {}
-        if self.path:
-            text = read_text(self.path, kind="settings file", remedy="check its path")
-            if not self.is_named:
-                text = _without_keys(text, dropped_keys)
-            if text:
-                files[SETTINGS_FILE] = text
+    def _pod_files(self, dropped_keys: Collection[str]) -> dict[str, str]:
+        """Return the pod's settings file by name, unless it is empty. Keys are only dropped from the default file."""
+        if not self.path:
+            return {}
+        text = read_text(self.path, kind="settings file", remedy="check its path")
+        if not self.is_explicit_file:
+            text = _without_keys(text, dropped_keys)
+        return {SETTINGS_FILE: text} if text else {}
+
+    def _with_recipients(self, files: dict[str, str], environment: Mapping[str, str]) -> PodSettings:
+        """Return the pod's settings, with a copy of the backup recipients if some are in local files (`@FILE`)."""
         variable = VARIABLES["backup.recipients"]
         recipients = self.listed(variable)
         # A path that does not exist here may be meant for the pod.
         paths = [each.removeprefix("@") for each in recipients if each.startswith("@")]
         if paths and all(map(os.path.isfile, paths)):
-            files[_RECIPIENTS_FILE] = "".join(f"{key}\n" for key in resolve_recipients(recipients))
-            variables = {**variables, variable: f"@{FILES}/{_RECIPIENTS_FILE}"}
-        return PodSettings(files, variables)
+            public_keys = "".join(f"{key}\n" for key in resolve_recipients(recipients))
+            files = {**files, _RECIPIENTS_FILE: public_keys}
+            environment = {**environment, variable: f"@{FILES}/{_RECIPIENTS_FILE}"}
+        return PodSettings(files, environment)
 
 
 def _confidential_keys(values: Mapping[str, Any]) -> Iterator[str]:
     """Yield the keys of hooks, which often contain a token, and of URLs with a password."""
     for key, variable in VARIABLES.items():
         text = str(values.get(variable, ""))
-        if text and (key in _HOOKS or without_passwords(text) != text):
+        if text and (key in _HOOK_KEYS or without_passwords(text) != text):
             yield key
 
 

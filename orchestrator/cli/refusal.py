@@ -22,14 +22,15 @@ def is_refusal(line: CommandLine, exit_code: int, error: str) -> bool:
     if line.declined or (exit_code == Interrupted.exit_code and has_terminal()):  # Ctrl-C is a way to decline
         return False
     # With --detach, the child process reports its own failure.
-    passes_on_exit_code = "--detach" in line.args and not error and line.app is None
-    return not passes_on_exit_code
+    is_detach_parent = "--detach" in line.args and not error and line.app is None
+    return not is_detach_parent
 
 
 def _starts_run(line: CommandLine) -> bool:
     """Return whether the command is meant to make changes. This also works if its arguments are invalid."""
     command, path = find_command(line.root, line.args)
-    if any(word.partition("=")[0] == "--dry-run" and word != "--dry-run=none" for word in line.args):
+    is_dry_run = any(word.partition("=")[0] == "--dry-run" and word != "--dry-run=none" for word in line.args)
+    if is_dry_run:
         return False
     options_of_changing_commands = {"--yes", "--dry-run"}
     return path == ("resume",) or options_of_changing_commands <= option_names(command)
@@ -42,7 +43,7 @@ def title_of(line: CommandLine) -> str:
     return without_passwords(" ".join([*path, *arguments]))
 
 
-def choice_of(line: CommandLine) -> kubeconfig.Choice | None:
+def kubeconfig_of(line: CommandLine) -> kubeconfig.Choice | None:
     """Return the kubeconfig and context that the command was meant for; None for a fleet, or if they are unknown."""
     if line.typed and not line.typed.value_of("--fleet"):
         with suppress(OrchestratorError, OSError, RuntimeError):  # the kubeconfig or the home directory is unreadable
@@ -53,7 +54,7 @@ def choice_of(line: CommandLine) -> kubeconfig.Choice | None:
 
 
 def context_of(line: CommandLine) -> str:
-    """Return the name of that context, or else the one that was typed, if any."""
-    if choice := choice_of(line):
+    """Return the context that the command was meant for. If the kubeconfig does not say, use `--context` as typed."""
+    if choice := kubeconfig_of(line):
         return choice.context or "in-cluster"
     return line.typed.value_of("--context") if line.typed else ""

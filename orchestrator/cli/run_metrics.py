@@ -35,26 +35,35 @@ def begin(path: Path | None, common: Common, **labels: str) -> dict[str, Any]:
         return {}
     check_output_file(path)
     choice = kubeconfigs.choose(str(common.kubeconfig) if common.kubeconfig else None, common.context)
-    if common.dry_run is not DryRunChoice.NONE or command_line.process.line is None:
+    line = command_line.process.line
+    if common.dry_run is not DryRunChoice.NONE or line is None:
         return {}
     labels["context"] = choice.context or "in-cluster"
-    command_line.process.line.metrics = {"file": str(path.absolute()), "labels": labels, "began": time.time()}
-    return {_METADATA_KEY: command_line.process.line.metrics}
+    line.metrics = {"file": str(path.absolute()), "labels": labels, "began": time.time()}
+    return {_METADATA_KEY: line.metrics}
 
 
 def write(line: command_line.CommandLine, exit_code: int) -> None:
     """Write the result of the command, or of the run that it resumed, if there is a metrics file for it."""
-    target = line.metrics or _fallback_target(line)
-    if not target or line.declined:  # answering no at the confirmation is not a result
+    target = _target_of(line)
+    if not target:
         return
-    path = Path(target["file"])
     labels = target["labels"]
     now = time.time()
-    if line.reports_own_result:  # a rollout writes its own metrics, so only remove those of an earlier refusal
-        add_to_file(path, new="", without=_series(labels))
-        return
-    new = render(labels, ended=now, duration_s=now - target["began"], exit_code=exit_code)
-    add_to_file(path, new, without=_series({**labels, "context": _UNKNOWN_CONTEXT}))
+    metrics = render(labels, ended=now, duration_s=now - target["began"], exit_code=exit_code)
+    stale_unknown_context_series = _series({**labels, "context": _UNKNOWN_CONTEXT})
+    add_to_file(Path(target["file"]), metrics, without=stale_unknown_context_series)
+
+
+def clear_refusal(line: command_line.CommandLine) -> None:
+    """Remove the series of an earlier refusal. A rollout writes other series, which would never replace them."""
+    if target := _target_of(line):
+        add_to_file(Path(target["file"]), new="", without=_series(target["labels"]))
+
+
+def _target_of(line: command_line.CommandLine) -> MetricsTarget | None:
+    target = line.metrics or _fallback_target(line)
+    return None if line.declined else target  # answering no at the confirmation is not a result
 
 
 def _fallback_target(line: command_line.CommandLine) -> MetricsTarget | None:

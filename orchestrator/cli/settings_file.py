@@ -233,7 +233,7 @@ def _parser_errors(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mis
     for index, text in _indexed_items(parsed.interrupt):
         checks.append((["interrupt", index], partial(parse_workloads, [text])))
     for index, text in _indexed_items(parsed.accept_at_risk):
-        checks.append((["accept-at-risk", index], partial(parse_risk, flag="value ", subject=text)))
+        checks.append((["accept-at-risk", index], partial(parse_risk, text, error_prefix="value ")))
     for key in ("wait-for-jobs", "drain-timeout", "replacement-timeout"):
         text = getattr(parsed, key.replace("-", "_")) or "0"  # an unset key is checked as a valid duration
         checks.append(([key], partial(duration, text, key)))

@@ -69,3 +69,13 @@ def test_nothing_is_reported_outside_of_github_actions(run, summary, monkeypatch
     assert "::error" not in run("cordon", "n3").err
     assert run("cordon", "n1").code == 0
     assert not summary.exists()
+
+
+def test_report_that_cannot_be_saved_is_not_called_too_large(run, summary, monkeypatch):
+    monkeypatch.setattr(saved, "save", lambda _run: "")
+
+    done = run("cordon", "n1")
+
+    assert done.code == 0
+    assert "cannot save the report" in done.err
+    assert "does not fit" not in done.err
