@@ -82,11 +82,11 @@ def rehearse(
     report: Annotated[
         Path | None, typer.Option("--report", metavar="FILE", help="Write a report: .html, .md, .xml (JUnit) or .txt.")
     ] = None,
-    save: Annotated[
+    save_to: Annotated[
         Path | None,
         typer.Option("--save", metavar="FILE", help="Save a description of the cluster for --saved, and exit."),
     ] = None,
-    saved: Annotated[
+    load_from: Annotated[
         Path | None,
         typer.Option("--saved", metavar="FILE", help="Copy the cluster described in this file. Needs no kubeconfig."),
     ] = None,
@@ -119,32 +119,45 @@ def rehearse(
     Your cluster is only read. The copy is a kind cluster on this machine, with the same versions, labels, taints,
     control plane flags, PDBs and workloads. Its pods run a placeholder container instead of your images.
     """
-    for flag, file in (("--save", save), ("--report", report)):
+    for flag, file in (("--save", save_to), ("--report", report)):
         if file:
             check_output_file(file, flag)
-    if save:
-        original = _read_cluster(common, saved)
-        replace_file(save, msgspec.json.format(msgspec.json.encode(original)))
-        say(f"Saved {count(len(original.nodes), 'node')} and {count(len(original.applications), 'workload')} to {save}")
+    if save_to:
+        original = _read_cluster(common, load_from)
+        replace_file(save_to, msgspec.json.format(msgspec.json.encode(original)))
+        contents = f"{count(len(original.nodes), 'node')} and {count(len(original.applications), 'workload')}"
+        say(f"Saved {contents} to {save_to}")
         return
     if what is None:
         example = suggest.orchestrator("rehearse upgrade")
         raise BadUsage("nothing to rehearse: WHAT is missing", remedy=f"pass a playbook, or run: {example}")
     if report and report.suffix not in _FORMATS:
         raise BadUsage(f'invalid --report "{report}": unknown format', remedy=f"use one of {', '.join(_FORMATS)}")
+
     tasks = _upgrade_tasks(to, flags or ()) if what == UPGRADE else _playbook_tasks(what, to, flags, variable or ())
-    original = _read_cluster(common, saved)
+    original = _read_cluster(common, load_from)
     check_upgrades(original, tasks)
     # An upgrade from binaries (--files) is for hosts without packages, so the copy then gets no repository.
     uses_binaries = any(task.command.startswith("upgrade ") and task.flags.keys() & BINARY_PATH_FLAGS for task in tasks)
     repository = "" if uses_binaries else package_repo
     settings = Settings(max_nodes=max_nodes, image=node_image, repository=repository, keep=keep_cluster)
+    _run_rehearsal(what, tasks, original, settings, report, common)
+
+
+def _run_rehearsal(
+    what: str, tasks: Sequence[Task], original: Production, settings: Settings, report: Path | None, common: Common
+) -> None:
+    """Run the tasks on a copy of `original`, show the result, and exit with an error if the rehearsal failed."""
     rehearsal = Rehearsal(original, settings, SystemClock(), say)
     steps, left_out = steps_for_copy(
-        tasks, lambda name: options_of(name.split()), rehearsal.plan.copy_by_node, str(rehearsal.backups)
+        tasks,
+        flags_of=lambda command_name: options_of(command_name.split()),
+        copy_by_node=rehearsal.plan.copy_by_node,
+        backup_directory=str(rehearsal.backups),
     )
-    with interrupted_by_sigterm(), rehearsal.copy() as copy:
-        run = rehearsal.run(copy, steps, f"rehearsal of {what}")
+    with interrupted_by_sigterm(), rehearsal.temporary_cluster() as session:
+        run = rehearsal.run(session, steps, f"rehearsal of {what}")
+
     result = output.result(original, rehearsal.plan, what, run, [*left_out, *rehearsal.left_out])
     _report(run, report, [f"rehearsal of {what}: {problem}" for problem in result.wrong])
     show(common.output, result, output.text(result))
@@ -161,22 +174,22 @@ def _report(run: RunDetails, path: Path | None, problems: Sequence[str]) -> None
             github.annotate(problem)
 
 
-def _read_cluster(common: Common, saved: Path | None) -> Production:
-    if saved is None:
+def _read_cluster(common: Common, load_from: Path | None) -> Production:
+    if load_from is None:
         app = application(common, live=False)
         choice = app.session.choice
         return read_production(ApiObjects(app.session, app.clock, app.sink), choice.context or choice.cluster or "prod")
     remedy = f"to create one: {suggest.orchestrator('rehearse --save FILE')}"
     try:
-        with saved.open("rb") as file:
+        with load_from.open("rb") as file:
             content = file.read(MAX_BYTES + 1)
         if len(content) > MAX_BYTES:
-            raise BadUsage(f"{saved} is larger than {MAX_BYTES >> 20} MiB", remedy=remedy)
+            raise BadUsage(f"{load_from} is larger than {MAX_BYTES >> 20} MiB", remedy=remedy)
         return production.load(content)
     except OSError as err:
-        raise BadUsage(f"cannot read {saved}: {err.strerror}", remedy=remedy) from err
+        raise BadUsage(f"cannot read {load_from}: {err.strerror}", remedy=remedy) from err
     except ValueError as err:
-        raise BadUsage(f"{saved} is not a saved cluster: {err}", remedy=remedy) from err
+        raise BadUsage(f"{load_from} is not a saved cluster: {err}", remedy=remedy) from err
 
 
 def _upgrade_tasks(to: str, flags: Sequence[str]) -> list[Task]:

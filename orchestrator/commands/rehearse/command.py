@@ -72,7 +72,9 @@ class Settings:
 def check_upgrades(original: Production, tasks: Iterable[Task]) -> None:
     """Raise Refused if a step would upgrade a cluster that kubeadm does not manage, before a copy is created."""
     if any(task.command.startswith("upgrade ") for task in tasks):
-        check_kubeadm_upgrades([replace(Node.at(node.name, address=""), labels=node.labels) for node in original.nodes])
+        # A saved cluster has no full Node objects, so the check only gets names and labels.
+        nodes = [replace(Node.at(node.name, address=""), labels=node.labels) for node in original.nodes]
+        check_kubeadm_upgrades(nodes)
 
 
 class Rehearsal:
@@ -99,7 +101,7 @@ class Rehearsal:
         self._cluster = KindCluster(NAME, self.directory)
 
     @contextlib.contextmanager
-    def copy(self) -> Iterator[Session]:
+    def temporary_cluster(self) -> Iterator[Session]:
         """Create the copy, yield a connection to it, and delete it afterwards."""
         self._cluster.check()
         self.directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -116,19 +118,25 @@ class Rehearsal:
                 self._clean_up()
 
     def _clean_up(self) -> None:
-        """Delete the copy. A failure must not hide the result of the rehearsal."""
+        """Delete the copy, unless it is to be kept. If it remains, say how to delete it."""
         if self._settings.keep:
             self._say(f"Keeping the copy. To use it: export KUBECONFIG={self._cluster.kubeconfig}")
+            was_deleted = False
         else:
-            self._say("Deleting the copy")
-            try:
-                with stopping(lambda _: None):  # CI systems send several signals to a job that is cancelled
-                    self._cluster.delete()
-            except CommandFailed as err:
-                self._say(f"warning: {err}")
-            else:
-                return
-        self._say(f"To delete it: kind delete cluster --name {NAME}")
+            was_deleted = self._try_delete()
+        if not was_deleted:
+            self._say(f"To delete it: kind delete cluster --name {NAME}")
+
+    def _try_delete(self) -> bool:
+        """Only warn about a failure, which must not hide the result of the rehearsal."""
+        self._say("Deleting the copy")
+        try:
+            with stopping(lambda _: None):  # ignore signals: CI systems send several to a job that is cancelled
+                self._cluster.delete()
+        except CommandFailed as err:
+            self._say(f"warning: {err}")
+            return False
+        return True
 
     def _create(self) -> Session:
         version = self.plan.version
@@ -231,13 +239,16 @@ class Rehearsal:
         shown = child_process.run(argv, capture_output=True, env=self._prepare_environment())
         if shown.returncode:
             return []
-        run = convert(msgspec.json.decode(shown.stdout)["run"], RunDetails)
-        for each in (run, *run.runs):
-            each.id = ""
-        return run.runs
+        playbook_run = convert(msgspec.json.decode(shown.stdout)["run"], RunDetails)
+        for step_run in playbook_run.runs:
+            step_run.id = ""
+        return playbook_run.runs
 
     def _prepare_environment(self) -> dict[str, str]:
-        """Write the copy's settings, and return an environment that uses them. The user's point to real hosts."""
+        """Write settings for the copy, and return an environment that uses them.
+
+        The user's own settings refer to real hosts.
+        """
         settings = self.directory / "settings.yaml"
         # The copy has neither real storage nor load balancers.
         checks = [{"name": check.name, "enabled": False} for check in check_settings.defaults().checks]

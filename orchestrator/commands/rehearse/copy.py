@@ -31,12 +31,14 @@ def read_production(api: ApiObjects, name: str) -> Production:
     config = (api.get_or_none(KUBEADM_CONFIG) or {}).get("data", {}).get("ClusterConfiguration", "")
     return Production(
         name=name,
-        nodes=[production.node(item, pods) for item in api.list_objects("/api/v1/nodes")],
-        arguments=production.arguments(config),
+        nodes=[production.parse_node(item, pods) for item in api.list_objects("/api/v1/nodes")],
+        arguments=production.kubeadm_extra_args(config),
         applications=[
-            production.application(kind, item) for kind, path in APPLICATIONS.items() for item in api.list_objects(path)
+            production.reduce_workload(kind, item)
+            for kind, path in APPLICATIONS.items()
+            for item in api.list_objects(path)
         ],
-        budgets=[production.budget(item) for item in api.list_objects(BUDGETS)],
+        budgets=[production.reduce_pdb(item) for item in api.list_objects(BUDGETS)],
     )
 
 
@@ -90,13 +92,13 @@ class ClusterCopy:
         """Copy the control plane flags: those in kubeadm's configuration, and manual edits of the manifests."""
         # It is always found: the kubeconfig of a new kind cluster has admin rights.
         config = self._api.get_or_none(KUBEADM_CONFIG) or {}
-        changed = production.with_arguments(config["data"]["ClusterConfiguration"], self._original.arguments)
+        changed = production.with_kubeadm_extra_args(config["data"]["ClusterConfiguration"], self._original.arguments)
         self._api.merge(KUBEADM_CONFIG, {"data": {"ClusterConfiguration": changed}})
         for name, node in self._plan.nodes.items():
             for component, flags in node.flags.items():
                 path = f"{KUBELET_DIRECTORY}/{component}.yaml"
                 manifest = self._cluster.read(name, path)
-                new = production.with_flags(manifest, flags)
+                new = production.with_manifest_flags(manifest, flags)
                 if new != manifest:
                     self._cluster.write(name, path, new)
                     restarted = partial(self._is_ready_with_flags, name, component, flags)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -81,35 +82,42 @@ def _copy_for(node: ProductionNode, index: int, copies: Mapping[str, ProductionN
     return candidates[index % len(candidates)]
 
 
-def _node_type(node: ProductionNode) -> object:
+def _node_type(node: ProductionNode) -> Hashable:
     """Return what nodes of the same type have in common."""
-    return node.control_plane, sorted(node.labels.items()), [sorted(taint.items()) for taint in node.taints]
+    taints = tuple(frozenset(taint.items()) for taint in node.taints)
+    return node.control_plane, frozenset(node.labels.items()), taints
 
 
 def _sample_by_type(nodes: Sequence[ProductionNode], max_nodes: int) -> list[ProductionNode]:
     """Choose nodes: one of each type, then a second of each type, and so on. Within a type, cordoned ones come last."""
-    seen_types: list[object] = []
-    rank_in_type = [0] * len(nodes)
-    indexes = range(len(nodes))
-    for index in sorted(indexes, key=lambda index: nodes[index].cordoned):
-        node_type = _node_type(nodes[index])
-        rank_in_type[index] = seen_types.count(node_type)
-        seen_types.append(node_type)
-    chosen = sorted(indexes, key=lambda index: rank_in_type[index])[:max_nodes]
-    return [nodes[index] for index in sorted(chosen)]
+    ranks = _ranks_within_type(nodes)
+    chosen = sorted(nodes, key=lambda node: ranks[node.name])[:max_nodes]
+    return [node for node in nodes if node in chosen]  # in their original order
+
+
+def _ranks_within_type(nodes: Sequence[ProductionNode]) -> dict[str, int]:
+    """Return node name -> 1 for the first node of its type, 2 for the second, and so on."""
+    count_by_type: Counter[Hashable] = Counter()
+    ranks = {}
+    for node in sorted(nodes, key=lambda node: node.cordoned):
+        node_type = _node_type(node)
+        count_by_type[node_type] += 1
+        ranks[node.name] = count_by_type[node_type]
+    return ranks
 
 
 def _workloads_that_fit(production: Production, free_pods: int) -> list[Mapping[str, Any]]:
     """Choose the workloads that fit, starting with namespaces that have PDBs. DaemonSets always fit."""
     pdb_namespaces = {budget["metadata"]["namespace"] for budget in production.budgets}
+    smallest_first = sorted(production.applications, key=_replicas)
+    with_pdbs = [each for each in smallest_first if each["metadata"]["namespace"] in pdb_namespaces]
+    without_pdbs = [each for each in smallest_first if each["metadata"]["namespace"] not in pdb_namespaces]
     chosen: list[Mapping[str, Any]] = []
-    by_priority = sorted(
-        production.applications, key=lambda app: (app["metadata"]["namespace"] not in pdb_namespaces, _replicas(app))
-    )
-    for application in by_priority:
-        free_pods -= _replicas(application)
-        if free_pods >= 0 or _replicas(application) == 0:
+    for application in with_pdbs + without_pdbs:
+        replicas = _replicas(application)
+        if replicas <= free_pods:
             chosen.append(application)
+            free_pods -= replicas
     return chosen
 
 

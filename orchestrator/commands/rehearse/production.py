@@ -80,7 +80,7 @@ class Production(msgspec.Struct, frozen=True):
 
     name: str  # the name of its context, or of its cluster
     nodes: list[ProductionNode]
-    arguments: dict[str, dict[str, str]] = {}  # component -> flag -> value, as in kubeadm's settings
+    arguments: dict[str, dict[str, str]] = {}  # component -> flag -> value, from kubeadm's `extraArgs`
     applications: list[dict[str, Any]] = []  # the workloads, without their containers
     budgets: list[dict[str, Any]] = []  # the PDBs
 
@@ -122,7 +122,7 @@ def load(content: bytes) -> Production:
     return production
 
 
-def node(item: Mapping[str, Any], pods: Iterable[Mapping[str, Any]]) -> ProductionNode:
+def parse_node(item: Mapping[str, Any], pods: Iterable[Mapping[str, Any]]) -> ProductionNode:
     """Extract what a copy needs from a Node object. `pods` contains the static pods of all control plane nodes."""
     name = item["metadata"]["name"]
     spec = item.get("spec", {})
@@ -137,16 +137,23 @@ def node(item: Mapping[str, Any], pods: Iterable[Mapping[str, Any]]) -> Producti
             if not taint["key"].startswith(_TRANSIENT_TAINTS)
         ],
         cordoned=spec.get("unschedulable", False),
-        flags={
-            pod["metadata"]["labels"]["component"]: flags(pod["spec"]["containers"][0].get("command", []))
-            for pod in pods
-            if pod["spec"].get("nodeName") == name and pod["metadata"]["labels"].get("component") in COMPONENTS
-        },
+        flags=_control_plane_flags(name, pods),
     )
 
 
-def flags(command: Iterable[str]) -> dict[str, str]:
-    """Return the flags of a command line that mean the same on another cluster."""
+def _control_plane_flags(node: str, pods: Iterable[Mapping[str, Any]]) -> dict[str, dict[str, str]]:
+    """Return component -> flag -> value for the static pods on this node."""
+    on_node = [pod for pod in pods if pod["spec"].get("nodeName") == node]
+    containers = {pod["metadata"]["labels"].get("component"): pod["spec"]["containers"][0] for pod in on_node}
+    return {
+        component: manifest_flags(container.get("command", []))
+        for component, container in containers.items()
+        if component in COMPONENTS
+    }
+
+
+def manifest_flags(command: Iterable[str]) -> dict[str, str]:
+    """Return the flags of a static pod's command line that mean the same on another cluster."""
     return _portable(parse_flags(command))
 
 
@@ -160,7 +167,7 @@ def _portable(flags: Iterable[tuple[str, str]]) -> dict[str, str]:
     return portable
 
 
-def arguments(configuration: str) -> dict[str, dict[str, str]]:
+def kubeadm_extra_args(configuration: str) -> dict[str, dict[str, str]]:
     """Read the flags in kubeadm's ClusterConfiguration. Until v1beta3 they are a mapping, then a list of pairs."""
     config = yaml.safe_load(configuration) or {}
     return {
@@ -169,7 +176,7 @@ def arguments(configuration: str) -> dict[str, dict[str, str]]:
     }
 
 
-def with_arguments(configuration: str, wanted: Mapping[str, Mapping[str, str]]) -> str:
+def with_kubeadm_extra_args(configuration: str, wanted: Mapping[str, Mapping[str, str]]) -> str:
     """Add flags to kubeadm's ClusterConfiguration."""
     config = yaml.safe_load(configuration)
     for component, added in wanted.items():
@@ -191,7 +198,7 @@ def _pick(fields: Mapping[str, Any], keys: Iterable[str]) -> dict[str, Any]:
     return {key: fields[key] for key in keys if key in fields}
 
 
-def with_flags(manifest: str, wanted: Mapping[str, str]) -> str:
+def with_manifest_flags(manifest: str, wanted: Mapping[str, str]) -> str:
     """Set flags on a static pod. Return the text unchanged if it already has them all."""
     pod = yaml.safe_load(manifest)
     command: list[str] = pod["spec"]["containers"][0]["command"]
@@ -211,7 +218,7 @@ def manifest_version(manifest: str) -> str:
     return match[1] if match else ""
 
 
-def application(kind: str, item: Mapping[str, Any]) -> dict[str, Any]:
+def reduce_workload(kind: str, item: Mapping[str, Any]) -> dict[str, Any]:
     """Reduce a workload to its replicas and the fields that affect scheduling and termination."""
     spec = item["spec"]
     template = spec["template"]
@@ -235,7 +242,7 @@ def application(kind: str, item: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def budget(item: Mapping[str, Any]) -> dict[str, Any]:
+def reduce_pdb(item: Mapping[str, Any]) -> dict[str, Any]:
     """Reduce a PDB to its name and spec."""
     return {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": _name(item), "spec": item["spec"]}
 

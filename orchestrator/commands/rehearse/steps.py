@@ -12,13 +12,19 @@ from typing import Any
 
 from orchestrator.maintenance.playbooks.file import Task
 
-#: Flags that refer to real hooks, files or machines, or that wait for a person. The copy's nodes are containers, so
-#: they have different packages and cannot reboot. Over SSH, the address of one of them could lead to a real machine:
-#: through a jump host, or in another network.
-DROPPED_FLAGS = frozenset(
-    {"before-node", "after-node", "hooks-on-node", "hook-timeout", "metrics-file", "os-packages", "patches",
-     "pause-after", "reboot", "ssh", "window", "machines", "create-machine", "destroy-machine", "command", "prepare"}
-)  # fmt: skip
+#: Flags that are never passed to the copy.
+DROPPED_FLAGS = frozenset({
+    # They run the user's commands, which may reach real systems.
+    "before-node", "after-node", "hooks-on-node", "hook-timeout", "command", "prepare",
+    # They refer to real files or machines.
+    "metrics-file", "patches", "machines", "create-machine", "destroy-machine",
+    # They wait for a person, or for a time of day.
+    "pause-after", "window",
+    # The copy's nodes are containers, which have different packages and cannot reboot.
+    "os-packages", "reboot",
+    # Over SSH, a container's address could lead to a real machine: through a jump host, or in another network.
+    "ssh",
+})  # fmt: skip
 #: Flags that take a host to connect to. They are only kept if the host is a node, which has a copy.
 HOST_FLAGS = frozenset({"via"})
 #: Flags that take the location of binaries. A node name in such a path is not replaced.
@@ -60,8 +66,8 @@ def steps_for_copy(
         left_out += [f"`{flag}` of `{task.command}`" for flag in dropped]
         flags = {flag: _values_for_copy(task, flag, copy_by_node) for flag in task.flags if flag not in dropped}
         for flag in DESTINATION_FLAGS:
-            is_given = flag in flags and task.command.startswith(_BACKUP_COMMANDS)
-            if is_given or _has_default_destination(task.command, flag, flags_of):
+            has_explicit_destination = flag in flags and task.command.startswith(_BACKUP_COMMANDS)
+            if has_explicit_destination or _has_default_destination(task.command, flag, flags_of):
                 flags[flag] = [backup_directory]
         steps.append({"name": task.name, task.command: flags, "when": task.when})
     return steps, left_out
@@ -107,9 +113,9 @@ def _why_left_out(task: Task, copy_by_node: Mapping[str, str]) -> str:
 
 def _why_uses_real_backup(task: Task, copy_by_node: Mapping[str, str]) -> str:
     arguments = [value.text for value in task.flags.get(_POSITIONAL, ())]
-    # On the copy, `last` is a backup that the rehearsal itself has made.
+    # On the copy, `last` is a backup that the rehearsal itself has made. --onto rebuilds nodes on real machines.
     stays_on_copy = arguments == ["last"] and "onto" not in task.flags
-    # Otherwise, the copy would get the real nodes with their addresses, and the real workloads with their Secrets.
+    # A real backup would give the copy the real nodes with their addresses, and the real workloads with their Secrets.
     if task.command in ("etcd restore", "resources restore") and not stays_on_copy:
         return "it restores a backup of the real cluster"
     if task.command == "resources export" and arguments:

@@ -33,7 +33,7 @@ FEATURE = Feature(
     runs={
         "resources-restore": Run(
             undo="commands.resources.restore.plan:undo",
-            result="commands.resources.restore.cli:result",
+            result="commands.resources.restore.cli:run_result",
             undo_result="commands.resources.restore.cli:undo_result",
         )
     },

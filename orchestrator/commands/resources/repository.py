@@ -154,9 +154,13 @@ def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
     names = list(dict.fromkeys(export.record.name for export in exports))
     if not names:
         unread = "".join(f"; {err}" for _, err in catalogue.failed)
-        what = "no export of this cluster" if name == "last" else f"{name} is not a local file, and no such export was"
+        urls = ", ".join(repository.urls)
+        if name == "last":
+            message = f"no export of this cluster found in {urls}"
+        else:
+            message = f"{name} is not a local file, and no such export was found in {urls}"
         raise BadUsage(
-            f"{what} found in {', '.join(repository.urls)}{unread}",
+            message + unread,
             remedy=f"pass a file or directory, or list the stored exports: {suggest.orchestrator('resources list')}",
         )
     if len(names) > 1:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import difflib
 import json
 from collections.abc import Iterator
+from dataclasses import dataclass
 from itertools import pairwise
 from os.path import commonprefix
 
@@ -86,21 +87,32 @@ def _change_type(change: FieldChange) -> str:
     return "removed" if change.after is None else "changed"
 
 
+@dataclass(slots=True)
+class _ChangedLine:
+    sign: str  # `-` if it was removed, `+` if it was added
+    text: str
+    common_length: int = 0  # of the prefix that a replaced line and its replacement share
+
+
 def _line_diff(before: str, after: str) -> Iterator[str]:
     """Yield the removed and added lines. A line and its replacement are both shown from where they differ."""
     compared = difflib.ndiff(before.split("\n") if before else [], after.split("\n") if after else [])
-    lines = [line for line in compared if line[0] in "+-"]  # each is a sign, a space and the text
+    lines = [_ChangedLine(sign=line[0], text=line[2:]) for line in compared if line.startswith(("- ", "+ "))]
     shown = lines[:_MAX_LINES]
-    common_lengths = [0] * len(shown)
-    for index, (line, following) in enumerate(pairwise(shown)):
-        is_replaced = line.startswith("-") and following.startswith("+")
-        if is_replaced:
-            common = commonprefix([line[2:], following[2:]])  # noqa: RUF071  not paths
-            common_lengths[index] = common_lengths[index + 1] = len(common)
-    for line, common_length in zip(shown, common_lengths, strict=True):
-        yield f"    {line[0]} {_truncate(line[2:], common_length)}"
+    _measure_common_prefixes(shown)
+    for line in shown:
+        yield f"    {line.sign} {_truncate(line.text, line.common_length)}"
     if len(lines) > _MAX_LINES:
         yield f"    ... and {count(len(lines) - _MAX_LINES, 'more line')}"
+
+
+def _measure_common_prefixes(lines: list[_ChangedLine]) -> None:
+    """Set `common_length` wherever a removed line is followed by its replacement."""
+    for old, new in pairwise(lines):
+        if old.sign == "-" and new.sign == "+":
+            prefix = commonprefix([old.text, new.text])  # noqa: RUF071  not paths
+            old.common_length = len(prefix)
+            new.common_length = len(prefix)
 
 
 def _truncate(line: str, common_length: int) -> str:
@@ -108,9 +120,10 @@ def _truncate(line: str, common_length: int) -> str:
     room = _WIDTH - len("    - ")
     if len(line) <= room:
         return line
-    context = room // 3
-    last_start = len(line) - room + len("…")
-    start = max(0, min(common_length - context, last_start))
+    context = room // 3  # how much of the common prefix stays visible
+    preferred_start = max(0, common_length - context)
+    max_start = len(line) - room + len("…")  # from here, the rest just fits
+    start = min(preferred_start, max_start)
     shown = f"…{line[start:]}" if start else line
     return shown if len(shown) <= room else f"{shown[: room - 1]}…"
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from enum import StrEnum
@@ -98,25 +98,16 @@ def export(app: Connection, options: ExportOptions) -> Exported:
     """Write the selected objects to files. Nothing is written if the selection or the target cannot be used."""
     reader = ApiObjects(app.session, app.clock, app.sink, retry_timeout_s=app.settings.retry_timeout_s)
     with ExportWriter(options.target, private=options.secrets is not SecretValues.OMIT) as writer:
-        _check_former_export(writer, options)
+        _check_previous_export(writer, options)
         discovery = discover(reader)
         types = choose_types(discovery, options.selection)
         _check_namespaces(reader, options.selection.namespaces)
         tallies, failed_kinds = _Exporter(reader, writer, options).run(types)
         failed_apis = relevant_failures(discovery.failed, options.selection)
         unread = {**failed_apis, **failed_kinds}
-        coverage = _Coverage(
-            read_kinds={tally.resource_type.full_name for tally in tallies},
-            failed_kinds=set(failed_kinds),
-            failed_groups={api_version.partition("/")[0] for api_version in failed_apis if "/" in api_version},
-        )
+        coverage = _coverage_of(tallies, failed_kinds, failed_apis)
         # A kind that cannot be read now keeps its index entry and its files from the previous export.
-        retained_kinds = [
-            kind
-            for kind in writer.previous_index.get("kinds", ())
-            if coverage.is_unread(kind["resource"], group=kind["apiVersion"].rpartition("/")[0])
-        ]
-        index = _index(options, tallies, unread, retained_kinds)
+        index = _index(options, tallies, unread, _retained_kinds(writer.previous_index, coverage))
         with suppress(ApiForbidden):
             index["cluster"] = reader.identity()
         writer.finish(index, keeps=lambda ref: coverage.is_unread(ref.resource, ref.group))
@@ -130,13 +121,31 @@ def export(app: Connection, options: ExportOptions) -> Exported:
     )
 
 
-def _check_former_export(writer: ExportWriter, options: ExportOptions) -> None:
+def _coverage_of(tallies: list[_Tally], failed_kinds: Iterable[str], failed_api_versions: Iterable[str]) -> _Coverage:
+    return _Coverage(
+        read_kinds={tally.resource_type.full_name for tally in tallies},
+        failed_kinds=set(failed_kinds),
+        failed_groups={_group_of(api_version) for api_version in failed_api_versions if "/" in api_version},
+    )
+
+
+def _retained_kinds(previous_index: Mapping[str, Any], coverage: _Coverage) -> list[dict[str, Any]]:
+    previous_kinds = previous_index.get("kinds", ())
+    return [kind for kind in previous_kinds if coverage.is_unread(kind["resource"], _group_of(kind["apiVersion"]))]
+
+
+def _group_of(api_version: str) -> str:
+    """Return `apps` for `apps/v1`, and "" for `v1`."""
+    return api_version.rpartition("/")[0]
+
+
+def _check_previous_export(writer: ExportWriter, options: ExportOptions) -> None:
     """Refuse a directory in which this export would delete other objects, or the only copy of Secret values."""
-    # Kinds can be excluded later, such as those of an API that is down.
-    former = writer.previous_index.get("selection")
-    if former is not None and _without_exclusions(former) != _without_exclusions(selection_of(options)):
+    # Ignore --exclude: it may change between exports, for example to skip an API that is down.
+    previous = writer.previous_index.get("selection")
+    if previous is not None and _without_exclusions(previous) != _without_exclusions(selection_of(options)):
         raise BadUsage(
-            f"{options.target} contains an export with a different selection: {_as_flags(former) or 'all objects'}",
+            f"{options.target} contains an export with a different selection: {_as_flags(previous) or 'all objects'}",
             remedy="use the same selection, or a new directory",
         )
     secrets = writer.previous_index.get("secrets", SecretValues.OMIT)
@@ -148,7 +157,7 @@ def _check_former_export(writer: ExportWriter, options: ExportOptions) -> None:
 
 
 def _without_exclusions(selection: Mapping[str, Any]) -> dict[str, Any]:
-    return {**selection, "excluded": None}
+    return {name: value for name, value in selection.items() if name != "excluded"}
 
 
 def _as_flags(selection: Mapping[str, Any]) -> str:
@@ -179,7 +188,7 @@ def _index(
 ) -> dict[str, Any]:
     """Return the contents of the index. It has no times, so that it only changes if something else does.
 
-    `retained_kinds` are the kinds of the former export that could not be read.
+    `retained_kinds` are the kinds of the previous export that could not be read.
     """
     written = [tally.resource_type for tally in tallies if tally.written]
     fingerprints: dict[str, str] = {}
@@ -254,12 +263,13 @@ class _Exporter:
         query = {"labelSelector": selector} if selector else {}
         if not namespaces:
             yield from self._reader.pages(resource_type.path(), query)
-        for name in namespaces:
-            if resource_type.namespaced:
-                yield from self._reader.pages(resource_type.path(name), query)
-            # With --namespace, the only cluster-scoped kind that is exported is Namespace itself.
-            elif namespace := self._reader.get_or_none(resource_type.path(name=name)):
-                yield [namespace]
+        elif resource_type.namespaced:
+            for namespace in namespaces:
+                yield from self._reader.pages(resource_type.path(namespace), query)
+        else:  # with --namespace, the only cluster-scoped kind that is exported is Namespace itself
+            for namespace in namespaces:
+                if namespace_object := self._reader.get_or_none(resource_type.path(name=namespace)):
+                    yield [namespace_object]
 
     def _write(self, live_object: dict[str, Any], tally: _Tally) -> None:
         """Write the file of an object, unless Kubernetes recreates the object."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from secrets import token_hex
 
@@ -16,9 +16,18 @@ from orchestrator.commands.resources.repository import ExportRecord, cluster_id,
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.maintenance.backup_store import encryption, retention
 from orchestrator.maintenance.backup_store.destinations.url import parse_destination
-from orchestrator.maintenance.backup_store.records import RECORD, backup_name, encode
+from orchestrator.maintenance.backup_store.records import RECORD, Part, backup_name, encode
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, temp_directory
 from orchestrator.maintenance.exports.files import ARCHIVE
+
+
+@dataclass(slots=True)
+class _Uploads:
+    """What happened at the destinations."""
+
+    successful_urls: list[str] = field(default_factory=list)
+    pruned_exports: set[str] = field(default_factory=set)
+    errors: list[OrchestratorError] = field(default_factory=list)
 
 
 def export_to(
@@ -35,11 +44,8 @@ def export_to(
         reported_secrets = SecretValues.ENCRYPTED
         options = replace(options, secrets=SecretValues.PLAIN)
     policy = retention.parse(keep) if keep else None
-    for url in destinations:
-        if parse_destination(url).file:
-            raise BadUsage(f"--to={url} is a file name for an etcd snapshot", remedy="use a directory or a bucket")
-    repository = Repository(app, destinations)
-    stores = [open_store(repository, url) for url in repository.urls]
+    stores = _open_stores(app, destinations)
+
     started_at = app.clock.wall()
     cluster = app.session.choice.cluster
     # Two clusters can have the same name, and be exported at the same time.
@@ -48,11 +54,7 @@ def export_to(
     with temp_directory() as directory:
         path = directory / f"{name}{ARCHIVE}"
         exported = export(app, replace(options, target=path))
-        if recipients:
-            # No compression level: the archive is already compressed.
-            archive = encryption.pack(path, directory / f"{path.name}.age", level=None, recipients=recipients)
-        else:
-            archive = encryption.measure(path)
+        archive_info = _encrypt_or_measure(path, recipients)
         record = ExportRecord(
             name=name,
             at=started_at,
@@ -63,29 +65,53 @@ def export_to(
             selection=selection_of(options),
             raw=options.raw,
             secrets=reported_secrets.value,
-            data=archive,
+            data=archive_info,
             recipients=tuple(recipients),
             tool=__version__,
         )
-        stored_urls: list[str] = []
-        deleted: set[str] = set()
-        failures: list[OrchestratorError] = []
-        for url, store in zip(repository.urls, stores, strict=True):
-            try:
-                _upload(store, directory / archive.file, record)
-                stored_urls.append(url)
-                if policy:
-                    deleted.update(prune(store, record, policy, started_at))
-            except DESTINATION_ERRORS as err:
-                failures.append(err)
-    stored = replace(
+        uploads = _upload_and_prune(stores, directory / archive_info.file, record, policy)
+
+    result = replace(
         exported,
         target=Path(name),
         secrets=reported_secrets,
-        destinations=tuple(stored_urls),
-        deleted=tuple(sorted(deleted)),
+        destinations=tuple(uploads.successful_urls),
+        deleted=tuple(sorted(uploads.pruned_exports)),
     )
-    return stored, failures
+    return result, uploads.errors
+
+
+def _open_stores(app: Connection, destinations: Sequence[str]) -> list[tuple[str, Store]]:
+    """Return the URL of each destination, with its directory of exports."""
+    for url in destinations:
+        if parse_destination(url).file:
+            raise BadUsage(f"--to={url} is a file name for an etcd snapshot", remedy="use a directory or a bucket")
+    repository = Repository(app, destinations)
+    return [(url, open_store(repository, url)) for url in repository.urls]
+
+
+def _encrypt_or_measure(archive: Path, recipients: Sequence[str]) -> Part:
+    """Return the name, size and checksum of the file to upload: the archive, or an encrypted copy next to it."""
+    if not recipients:
+        return encryption.measure(archive)
+    # No compression level: the archive is already compressed.
+    return encryption.pack(archive, archive.with_name(f"{archive.name}.age"), level=None, recipients=recipients)
+
+
+def _upload_and_prune(
+    stores: Sequence[tuple[str, Store]], path: Path, record: ExportRecord, policy: retention.RetentionPolicy | None
+) -> _Uploads:
+    """Try every destination, even if one fails. Old exports are only deleted where the new one has arrived."""
+    uploads = _Uploads()
+    for url, store in stores:
+        try:
+            _upload(store, path, record)
+            uploads.successful_urls.append(url)
+            if policy:
+                uploads.pruned_exports.update(prune(store, record, policy, now=record.at))
+        except DESTINATION_ERRORS as err:
+            uploads.errors.append(err)
+    return uploads
 
 
 def _upload(store: Store, path: Path, record: ExportRecord) -> None:

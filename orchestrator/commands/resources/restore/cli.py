@@ -60,7 +60,7 @@ def restore(
         ),
     ] = restores.Existing.SKIP,
     identity: Identity = None,
-    origin: From = None,
+    destinations: From = None,
     *,
     common: Common,
 ) -> None:
@@ -72,7 +72,7 @@ def restore(
     selection = RestoreSelection(split(namespace), split(kind), split(exclude), everything)
     new_names = _parse_renames(split(rename))
     app = application(common)
-    with open_export(app, source, origin or (), identity or ()) as path:
+    with open_export(app, source, destinations or (), identity or ()) as path:
         options = restores.ResourceRestoreOptions(
             source=path,
             selection=selection,
@@ -85,12 +85,15 @@ def restore(
         prepared = restores.prepare(app, options)
     for note in prepared.notes:
         warn(note)
+
     summary = texts.summary(prepared.plan, app.cluster_label)
+    # The local copies of the objects are deleted if no run starts. A failed run keeps them for `resume`.
     outcome = perform.run_plan_or_clean_up(
         app, prepared.plan, clear=prepared.records.clear, failed=lambda _: None, summary=summary
     )
+
     # If no run started, as in a dry run, the only results are those of the preparation.
-    json_fields, text, exit_code = result(app, outcome) if outcome.run else _result(prepared.results)
+    json_fields, text, exit_code = run_result(app, outcome) if outcome.run else _summarize(prepared.results)
     is_partial = exit_code == PARTIAL
     json_outcome = "restored in part" if is_partial else "restored"
     text_outcome = "partly restored" if is_partial else ""  # by default, the same as in JSON
@@ -99,14 +102,14 @@ def restore(
         raise typer.Exit(exit_code)
 
 
-def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
+def run_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
     """Return what a run adds to its result: as JSON, as text, and the exit code."""
     del shown  # the results are read even if they are not shown, because they decide the exit code
     finish = next(outcome.plan.steps_of(FinishRestore.Params))
-    return _result(Records(app.reader, finish.params.plan).results())
+    return _summarize(Records(app.reader, finish.params.plan).results())
 
 
-def _result(results: Sequence[Result]) -> tuple[dict[str, Any], str, int]:
+def _summarize(results: Sequence[Result]) -> tuple[dict[str, Any], str, int]:
     failed = any(result.outcome == "failed" for result in results)
     return {"resources": texts.documents(results)}, texts.text(results), PARTIAL if failed else 0
 

@@ -1,8 +1,7 @@
 """Find the objects to restore from an export, validate each of them, and plan the run.
 
-An entry is an object to restore, and its title is its kind and name: `deployments.apps shop/web`. Its facts are what
-the export recorded next to the manifest, such as its owners. The records are local files with the entries and their
-results. The index describes an export; a directory of plain manifests has none.
+The objects are streamed: each selected one becomes an `Entry`, is validated by the API server, and is copied to local
+files (`Records`), from which the run applies it.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from itertools import islice
@@ -36,7 +35,13 @@ from orchestrator.commands.resources.restore.notes import Notes
 from orchestrator.commands.resources.restore.order import wave_of
 from orchestrator.commands.resources.restore.records import BEFORE_RUN, Entry, Owner, Records, Result
 from orchestrator.commands.resources.restore.rename import rename, without_cluster_ip, without_health_check_port
-from orchestrator.commands.resources.restore.safety import CLAIMS, RECREATED_BY_OWNER, why_left_out, why_not_recreated
+from orchestrator.commands.resources.restore.safety import (
+    CLAIMS,
+    RECREATED_BY_OWNER,
+    Origin,
+    why_left_out,
+    why_not_recreated,
+)
 from orchestrator.commands.resources.restore.selection import (
     RestoreSelection,
     check_names,
@@ -134,18 +139,16 @@ def prepare(app: Connection, options: ResourceRestoreOptions) -> Prepared:
 
 def _plans_of_runs() -> set[str]:
     """Return the plan names of the restores that have a journal on this machine."""
-    plan_names: set[str] = set()
-    for plan, _step_durations in durations(planner.KIND):
-        plan_names.update(step.params.plan for step in plan.steps_of(FinishRestore.Params))
-    return plan_names
+    plans = [plan for plan, _step_durations in durations(planner.KIND)]
+    return {step.params.plan for plan in plans for step in plan.steps_of(FinishRestore.Params)}
 
 
-class _SelectedObject(NamedTuple):
-    """An object of the export that the options select."""
+class _SourceObject(NamedTuple):
+    """An object of the export, in the form in which it can be applied."""
 
     resource: ResourceType
     manifest: dict[str, Any]
-    facts: dict[str, Any]
+    facts: dict[str, Any]  # what the export recorded next to the manifest, such as its owners
     file: str
 
 
@@ -185,7 +188,12 @@ class _Preparation:
     def run(self, name: str) -> Prepared:
         options = self.options
         self._scan_files()
-        self._validate_all(self._skip_existing(self._collect_entries()))
+        # These generators fill the fields above, which are only complete once `_validate_all` has consumed them.
+        selected_objects = self._select_objects()
+        entries = self._collect_entries(selected_objects)
+        entries_to_apply = self._skip_existing(entries)
+        self._validate_all(entries_to_apply)
+
         if self.refusals:
             number = count(len(self.refusals), "object")
             recreate = ", or replace them with --existing recreate" if options.existing is Existing.UPDATE else ""
@@ -212,7 +220,7 @@ class _Preparation:
             for outcome in throttle.attempt_all(batch, self._validate):
                 if outcome.error:
                     raise outcome.error
-                if outcome.value:
+                if outcome.value is not None:
                     self._add_to_wave(outcome.item, outcome.value)
 
     def _add_to_wave(self, entry: Entry, validation: Validation) -> None:
@@ -281,7 +289,7 @@ class _Preparation:
         """Find kinds that the restore adds to the cluster, and what the export lacks."""
         if not self.export.index.get("complete", True):
             for name in self.export.index.get("unread") or ("the rest of the export",):
-                self.notes.report_missing(name, "missing from the export")
+                self.notes.report_failure(name, "missing from the export")
         for path, content in self.export.files():
             if may_define_kinds(content):
                 for exported in self.export.objects_of(path, content):
@@ -302,7 +310,7 @@ class _Preparation:
             namespace = self.options.namespace_renames.get(ref.namespace, ref.namespace)
             self.secrets_without_values.append(f"{ref.namespace}/{ref.name}")
             if ref.name not in self.cluster.existing_metadata(resource, namespace):
-                self.notes.report_missing(f"secrets {namespace}/{ref.name}", "exported without its values")
+                self.notes.report_failure(f"secrets {namespace}/{ref.name}", "exported without its values")
         elif not self.options.decrypt:
             raise BadUsage(f"{path} is encrypted", remedy="add --identity FILE, or skip Secrets with --exclude secrets")
 
@@ -310,28 +318,17 @@ class _Preparation:
         selection = self.options.selection
         return is_selected(selection, resource, namespace) and not opt_in_category(selection, resource, namespace)
 
-    def _select_objects(self) -> Iterator[_SelectedObject]:
+    def _select_objects(self) -> Iterator[_SourceObject]:
         """Yield each selected object, with the new names of namespaces. Record what the export contains."""
         selection = self.options.selection
         for exported in self.export.objects(self.options.decrypt):
-            with self._reporting_type_errors(exported):
-                is_raw = "uid" in exported.manifest["metadata"]
-                # Unlike a normal export, a raw one includes the objects that Kubernetes recreates.
-                if is_raw and is_recreated_by_kubernetes(exported.manifest):
-                    continue
-                cleaned = applicable(exported.manifest)
-                origin = self._origin(exported.manifest)
-            facts = {**cleaned.restore_metadata, **exported.facts, "origin": origin}
-            resource = self.cluster.kind_of(cleaned.manifest)
-            manifest = self._with_default_namespace(resource, cleaned.manifest)
+            source = self._normalize(exported)
+            if source is None:
+                continue
+            resource, manifest = source.resource, source.manifest
             namespace = _namespace_of(resource, manifest)
-            if namespace:
-                self.export_namespaces.add(namespace)
-            self.export_kinds[resource.full_name] = resource
-            if resource.full_name == "namespaces":
-                with self._reporting_type_errors(exported):
-                    self._remember_namespace(namespace, manifest)
-
+            with self._reporting_type_errors(exported):
+                self._record_contents(resource, namespace, manifest)
             if not is_selected(selection, resource, namespace):
                 continue
             if category := opt_in_category(selection, resource, namespace):
@@ -339,8 +336,20 @@ class _Preparation:
                 self.records.report(Result(BEFORE_RUN, _title(resource, manifest), "left out", f"part of {category}"))
                 continue
             with self._reporting_type_errors(exported):
-                manifest = rename(manifest, self.options.namespace_renames)
-            yield _SelectedObject(resource, manifest, facts, exported.path)
+                renamed = rename(manifest, self.options.namespace_renames)
+            yield source._replace(manifest=renamed)
+
+    def _normalize(self, exported: ExportedObject) -> _SourceObject | None:
+        """Drop the fields that the server sets. Return None for an object that Kubernetes recreates."""
+        with self._reporting_type_errors(exported):
+            is_raw = "uid" in exported.manifest["metadata"]
+            if is_raw and is_recreated_by_kubernetes(exported.manifest):  # a normal export has left these out already
+                return None
+            cleaned = applicable(exported.manifest)
+            origin = self._origin(exported.manifest)
+        facts = {**cleaned.restore_metadata, **exported.facts, "origin": origin}
+        resource = self.cluster.kind_of(cleaned.manifest)
+        return _SourceObject(resource, self._with_default_namespace(resource, cleaned.manifest), facts, exported.path)
 
     def _with_default_namespace(self, resource: ResourceType, manifest: Mapping[str, Any]) -> dict[str, Any]:
         """Return a manifest that has a namespace if, and only if, its kind is namespaced."""
@@ -350,18 +359,23 @@ class _Preparation:
             metadata = {"namespace": stated_namespace or self.default_namespace, **metadata}
         return {**manifest, "metadata": metadata}
 
-    def _remember_namespace(self, name: str, manifest: Mapping[str, Any]) -> None:
-        """Keep the manifest of a Namespace. Even if it is not selected, objects in it may be."""
-        new_name = self.options.namespace_renames.get(name, name)
-        self.namespace_manifests[new_name] = rename(manifest, self.options.namespace_renames)
+    def _record_contents(self, resource: ResourceType, namespace: str, manifest: Mapping[str, Any]) -> None:
+        """Note that the export contains this object, whether it is selected or not."""
+        if namespace:
+            self.export_namespaces.add(namespace)
+        self.export_kinds[resource.full_name] = resource
+        if resource.full_name == "namespaces":  # selected objects in it may need its manifest
+            new_name = self.options.namespace_renames.get(namespace, namespace)
+            self.namespace_manifests[new_name] = rename(manifest, self.options.namespace_renames)
 
-    def _origin(self, manifest: Mapping[str, Any]) -> str | None:
-        """Return `same` or `other` for the cluster that an object comes from; None if it is handwritten."""
+    def _origin(self, manifest: Mapping[str, Any]) -> Origin | None:
+        """Return the cluster that an object comes from; None if it is handwritten."""
         source_cluster = self.export.index.get("cluster")
         target_cluster = self.cluster.identity
-        if not self.export.index and "uid" not in manifest["metadata"]:
+        is_handwritten = not self.export.index and "uid" not in manifest["metadata"]
+        if is_handwritten:
             return None
-        return "same" if source_cluster and source_cluster == target_cluster else "other"
+        return Origin.SAME_CLUSTER if source_cluster and source_cluster == target_cluster else Origin.OTHER_CLUSTER
 
     @contextmanager
     def _reporting_type_errors(self, exported: ExportedObject) -> Iterator[None]:
@@ -376,10 +390,10 @@ class _Preparation:
 
     # ---- entries -----------------------------------------------------------------------------------------------------
 
-    def _collect_entries(self) -> Iterator[Entry]:
+    def _collect_entries(self, selected_objects: Iterator[_SourceObject]) -> Iterator[Entry]:
         """Yield what to restore. PVCs and missing namespaces come last, because they depend on all other objects."""
         claims: list[Entry] = []
-        for resource, manifest, facts, file in self._select_objects():
+        for resource, manifest, facts, file in selected_objects:
             namespace = _namespace_of(resource, manifest)
             self._refuse_if_terminating(namespace)
             entry = self._register_entry(resource, manifest, facts, file)
@@ -396,6 +410,11 @@ class _Preparation:
             else:
                 yield entry
         yield from self._assign_volumes(claims)
+        self._check_after_scan()
+        yield from self._register_missing_namespaces()
+
+    def _check_after_scan(self) -> None:
+        """Look for missing classes, and for unknown names in the flags. Both need the whole export to be read first."""
         self._report_missing_classes()
         check_names(
             self.options.selection,
@@ -404,7 +423,6 @@ class _Preparation:
             kinds=tuple(self.export_kinds.values()),
             served=tuple(self.cluster.kinds.values()),
         )
-        yield from self._register_missing_namespaces()
 
     def _refuse_if_terminating(self, namespace: str) -> None:
         if "deletionTimestamp" in self.cluster.namespaces.get(namespace, ()):
@@ -433,28 +451,17 @@ class _Preparation:
         self, resource: ResourceType, manifest: dict[str, Any], facts: Mapping[str, Any], file: str
     ) -> Entry:
         """Build the entry of an object, in an API version that the cluster serves. Refuse duplicates."""
-        version = manifest["apiVersion"].rpartition("/")[2]
+        resource, manifest = self._in_served_version(resource, manifest)
         metadata = manifest["metadata"]
-        if version in resource.versions:
-            resource = replace(resource, version=version)
-        elif resource.versions:  # the kind is served, but not in this version
-            self.converted[f"{manifest['apiVersion']} → {resource.api_version}"] += 1
-            manifest = {**manifest, "apiVersion": resource.api_version}
         namespace = metadata.get("namespace", "")
         title = _title(resource, manifest)
-        if title in self.file_by_title:
-            remedy = (
-                "choose another name with --rename" if self.options.namespace_renames else "remove one of its files"
-            )
-            files = " and ".join(map(self.export.name_of, (self.file_by_title[title], file)))
-            raise BadUsage(f"{title} would be restored twice, from {files}", remedy=remedy)
+        self._refuse_duplicate(title, file)
         self.file_by_title[title] = file
         live_metadata = self.cluster.existing_metadata(resource, namespace).get(metadata["name"], {})
         if "deletionTimestamp" in live_metadata:
             self.refusals.append(f"  {title}: it is being deleted; wait until it is gone")
         if "lastApplied" in facts:
-            annotations = {**(metadata.get("annotations") or {}), LAST_APPLIED: facts["lastApplied"]}
-            manifest = {**manifest, "metadata": {**metadata, "annotations": annotations}}
+            manifest = _with_last_applied(manifest, facts["lastApplied"])
         owners = tuple(self._owner(owner, namespace) for owner in facts.get("ownerReferences", ()))
         return Entry(
             title=title,
@@ -464,6 +471,25 @@ class _Preparation:
             owners=owners,
             managers=tuple(facts.get("managedFields", ())),
         )
+
+    def _in_served_version(
+        self, resource: ResourceType, manifest: dict[str, Any]
+    ) -> tuple[ResourceType, dict[str, Any]]:
+        """Make both use the manifest's API version if the cluster serves it, and otherwise the cluster's."""
+        version = manifest["apiVersion"].rpartition("/")[2]
+        if version in resource.versions:
+            return replace(resource, version=version), manifest
+        if not resource.versions:  # the kind is not served at all
+            return resource, manifest
+        self.converted[f"{manifest['apiVersion']} → {resource.api_version}"] += 1
+        return resource, {**manifest, "apiVersion": resource.api_version}
+
+    def _refuse_duplicate(self, title: str, file: str) -> None:
+        if title not in self.file_by_title:
+            return
+        remedy = "choose another name with --rename" if self.options.namespace_renames else "remove one of its files"
+        files = " and ".join(map(self.export.name_of, (self.file_by_title[title], file)))
+        raise BadUsage(f"{title} would be restored twice, from {files}", remedy=remedy)
 
     def _owner(self, owner: Mapping[str, Any], namespace: str) -> Owner:
         resource = self.cluster.find(owner["apiVersion"], owner["kind"])
@@ -519,7 +545,7 @@ class _Preparation:
             if entry.existed:
                 if why := why_unbound(self.api.get_or_none(entry.path) or {}, storage):
                     self.notes.add("existing PVCs without a volume", f"{entry.title} ({why})")
-                    self.notes.report_missing(entry.title, f"the PVC has no volume: {why}")
+                    self.notes.report_failure(entry.title, f"the PVC has no volume: {why}")
                 yield entry
                 continue
             outcome = choose_volume(entry.manifest, storage)
@@ -545,26 +571,41 @@ class _Preparation:
             claim,
             manifest=manifest,
             volume_path=volume,
-            deleted_claim_uid=outcome.deleted_claim_uid,
+            deleted_claim_uid=outcome.claim_ref_uid,
             why_pending=outcome.why_pending,
         )
 
     def _report_missing_classes(self) -> None:
         """Report classes that pods need, and that neither the cluster nor the restore has."""
-        for (group, kind, name), title in self.class_users.items():
+        for (group, kind, name), needed_by in self.class_users.items():
             resource = self.cluster.kinds.get((group, kind))
-            if resource and f"{resource.full_name} {name}" not in self.file_by_title:
-                with suppress(ApiForbidden):
-                    if name not in self.cluster.existing_metadata(resource, namespace=""):
-                        missing = f"{resource.full_name} {name}"
-                        self.notes.add(
-                            "classes missing from the cluster (restore them first with --kind)",
-                            f"{missing} for {title}",
-                        )
-                        self.notes.report_missing(missing, f"{title} needs it, but the cluster does not have it")
+            if resource is None:
+                continue
+            title = f"{resource.full_name} {name}"
+            is_restored = title in self.file_by_title
+            if is_restored or self._may_exist(resource, name):
+                continue
+            self.notes.add(
+                "classes missing from the cluster (restore them first with --kind)", f"{title} for {needed_by}"
+            )
+            self.notes.report_failure(title, f"{needed_by} needs it, but the cluster does not have it")
+
+    def _may_exist(self, resource: ResourceType, name: str) -> bool:
+        """Return whether a cluster-scoped object exists, or this user is not allowed to find out."""
+        try:
+            return name in self.cluster.existing_metadata(resource, namespace="")
+        except ApiForbidden:
+            return True
 
     def _validate(self, entry: Entry) -> Validation:
         return validate(self.api, self.cluster, entry, self.options.existing)
+
+
+def _with_last_applied(manifest: Mapping[str, Any], last_applied: str) -> dict[str, Any]:
+    """Put back the annotation of `kubectl apply`, which the export keeps outside the manifest."""
+    metadata = manifest["metadata"]
+    annotations = {**(metadata.get("annotations") or {}), LAST_APPLIED: last_applied}
+    return {**manifest, "metadata": {**metadata, "annotations": annotations}}
 
 
 def _namespace_of(resource: ResourceType, manifest: Mapping[str, Any]) -> str:
@@ -574,6 +615,7 @@ def _namespace_of(resource: ResourceType, manifest: Mapping[str, Any]) -> str:
 
 
 def _title(resource: ResourceType, manifest: Mapping[str, Any]) -> str:
+    """Return the kind and name of an object, such as `deployments.apps shop/web`."""
     metadata = manifest["metadata"]
     namespace = metadata.get("namespace", "")
     name = f"{namespace}/{metadata['name']}" if namespace else metadata["name"]

@@ -25,7 +25,7 @@ class ClaimOutcome:
     """What happens to a restored PVC."""
 
     volume: str = ""  # the volume that it had before, with its data
-    deleted_claim_uid: str = ""  # the UID of the deleted claim that the volume still has
+    claim_ref_uid: str = ""  # the UID in that volume's claimRef; for a new PVC, that of its deleted predecessor
     why_lost: str = ""  # why it does not get the volume that it had before
     why_pending: str = ""  # why it gets no volume at all
 
@@ -54,7 +54,7 @@ def choose_volume(claim: Mapping[str, Any], storage: Storage | None) -> ClaimOut
         volume = storage.volumes.get(name)
         why_lost = _why_lost(name, volume, claim["metadata"])
         if volume and not why_lost:
-            return ClaimOutcome(volume=name, deleted_claim_uid=(volume["spec"].get("claimRef") or {}).get("uid", ""))
+            return ClaimOutcome(volume=name, claim_ref_uid=(volume["spec"].get("claimRef") or {}).get("uid", ""))
     return ClaimOutcome(why_lost=why_lost, why_pending=_why_pending(spec, storage))
 
 
@@ -66,7 +66,7 @@ def why_unbound(claim: Mapping[str, Any], storage: Storage | None) -> str:
     if phase != "Pending":
         return ""
     outcome = choose_volume(claim, storage)
-    if outcome.deleted_claim_uid and outcome.deleted_claim_uid != claim["metadata"]["uid"]:
+    if outcome.claim_ref_uid and outcome.claim_ref_uid != claim["metadata"]["uid"]:
         return f"volume {outcome.volume} is still bound to a deleted PVC{_RECREATE_HINT}"
     return f"{outcome.why_lost}{_RECREATE_HINT}" if outcome.why_lost else outcome.why_pending
 
@@ -80,7 +80,8 @@ def _why_lost(name: str, volume: Mapping[str, Any] | None, metadata: Mapping[str
     bound_to = claim_ref.get("namespace"), claim_ref.get("name")
     if claim_ref and bound_to != (metadata.get("namespace"), metadata["name"]):
         return f"volume {name} is bound to PVC {claim_ref.get('namespace')}/{claim_ref.get('name')}"
-    # Once the claim is gone, the disk is deleted, now or at the next attempt.
+    # This PVC is not bound, so a UID in claimRef counts as that of a deleted PVC with the same name. Without Retain,
+    # its disk is deleted, now or at the next attempt.
     is_reclaimed = claim_ref.get("uid") and spec.get("persistentVolumeReclaimPolicy") != "Retain"
     return f"volume {name} is being deleted" if is_reclaimed or "deletionTimestamp" in volume["metadata"] else ""
 
@@ -92,36 +93,46 @@ def _is_default(storage_class: Mapping[str, Any]) -> bool:
 
 def _why_pending(spec: Mapping[str, Any], storage: Storage) -> str:
     """Return why a PVC cannot get a new volume, or ""."""
-    class_name = spec.get("storageClassName")  # None asks for the default class, and "" for no class
-    if class_name is None and any(map(_is_default, storage.classes.values())):
+    class_name = spec.get("storageClassName")
+    if class_name is None:  # it asks for the default class
+        can_bind = any(map(_is_default, storage.classes.values())) or _has_free_volume(storage, class_name="")
+        return "" if can_bind else "the cluster has no default storage class, and no free volume without a class"
+    if _has_free_volume(storage, class_name):
         return ""
-    free_volumes = (
-        volume["spec"]
-        for volume in storage.volumes.values()
-        if not (volume["spec"].get("claimRef") or "deletionTimestamp" in volume["metadata"])
-    )
-    if any(volume.get("storageClassName", "") == (class_name or "") for volume in free_volumes):
-        return ""
-    if class_name is None:
-        return "the cluster has no default storage class, and no free volume without a class"
-    if class_name and class_name not in storage.classes:
+    if not class_name:  # it asks for a volume without a class
+        return "nothing provisions volumes without a class, and none is free"
+    if class_name not in storage.classes:
         return f"the cluster has no storage class {class_name}, and no free volume of that class"
-    if class_name and storage.classes[class_name].get("provisioner") != _NO_PROVISIONER:
-        return ""
-    volumes = f"volumes of class {class_name}" if class_name else "volumes without a class"
-    return f"nothing provisions {volumes}, and none is free"
+    has_provisioner = storage.classes[class_name].get("provisioner") != _NO_PROVISIONER
+    return "" if has_provisioner else f"nothing provisions volumes of class {class_name}, and none is free"
+
+
+def _has_free_volume(storage: Storage, class_name: str) -> bool:
+    free_volumes = (
+        volume
+        for volume in storage.volumes.values()
+        if not volume["spec"].get("claimRef") and "deletionTimestamp" not in volume["metadata"]
+    )
+    return any(volume["spec"].get("storageClassName", "") == class_name for volume in free_volumes)
 
 
 def needed_classes(manifest: Mapping[str, Any]) -> Iterator[ClassReference]:
     """Yield the classes without which pods do not start, or nobody serves an Ingress."""
-    spec = manifest.get("spec") or {}
-    # Find the pod spec of a CronJob, of another workload, or of a Pod.
-    template = (spec.get("jobTemplate") or {}).get("spec") or spec
-    pod = (template.get("template") or {}).get("spec") or spec
+    spec = _map_at(manifest, "spec")
+    workload_spec = _map_at(spec, "jobTemplate", "spec") or spec  # a CronJob wraps the spec of a Job
+    pod_spec = _map_at(workload_spec, "template", "spec") or spec  # a Pod has no template
     for fields, field, group, kind in (
-        (pod, "priorityClassName", "scheduling.k8s.io", "PriorityClass"),
-        (pod, "runtimeClassName", "node.k8s.io", "RuntimeClass"),
+        (pod_spec, "priorityClassName", "scheduling.k8s.io", "PriorityClass"),
+        (pod_spec, "runtimeClassName", "node.k8s.io", "RuntimeClass"),
         (spec, "ingressClassName", "networking.k8s.io", "IngressClass"),
     ):
         if name := fields.get(field):
             yield ClassReference(group, kind, name)
+
+
+def _map_at(fields: Mapping[str, Any], *path: str) -> Mapping[str, Any]:
+    """Return a nested map, or an empty one. In a custom resource, a field of the same name may have any type."""
+    for key in path:
+        value = fields.get(key)
+        fields = value if isinstance(value, dict) else {}
+    return fields

@@ -28,8 +28,8 @@ class Notes:
         self.harmful.setdefault(harm, []).append(title)
         self._records.report(Result(BEFORE_RUN, title, "left out", harm))
 
-    def report_missing(self, title: str, why: str) -> None:
-        """Count an object that is needed, and that neither the export nor the cluster has."""
+    def report_failure(self, title: str, why: str) -> None:
+        """Count an object as failed before the run, for example because neither the export nor the cluster has it."""
         self._records.report(Result(BEFORE_RUN, title, "failed", why))
 
     def add(self, heading: str, title: str) -> None:

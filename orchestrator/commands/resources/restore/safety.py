@@ -7,6 +7,7 @@ volumes whose disk was deleted, and what describes nodes.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from enum import StrEnum
 from typing import Any
 
 from orchestrator.commands.resources.restore.order import is_custom
@@ -26,18 +27,25 @@ _KINDS_WITH_CONTENTS = {"customresourcedefinitions.apiextensions.k8s.io", "names
 CLAIMS = "persistentvolumeclaims"
 
 
+class Origin(StrEnum):
+    """The cluster from which an object was exported."""
+
+    SAME_CLUSTER = "same"
+    OTHER_CLUSTER = "other"
+
+
 def why_left_out(resource: ResourceType, manifest: Mapping[str, Any], facts: Mapping[str, Any]) -> str:
     """Return which harm an object would do, or "".
 
-    `facts` is what the export recorded next to the manifest, plus `origin`: `same` or `other` for an object that was
-    read from this cluster or another one. Without an origin, the manifest is handwritten.
+    `facts` is what the export recorded next to the manifest, plus `origin`: an `Origin`, or None if the manifest is
+    handwritten.
     """
     spec = manifest.get("spec") or {}
     origin = facts.get("origin")
     if facts.get("finished"):
         return FINISHED
     if resource.full_name == "persistentvolumes" and origin:
-        if origin == "other":
+        if origin == Origin.OTHER_CLUSTER:
             return DISK_IN_USE
         was_reclaimed = facts.get("reclaimPolicy")  # only recorded if the policy was not Retain
         return DISK_DELETED if was_reclaimed else ""
@@ -50,7 +58,7 @@ def _harm_of_custom_resource(resource: ResourceType, manifest: Mapping[str, Any]
     spec = manifest.get("spec") or {}
     source = spec.get("source") or {}
     policies = spec.get("managementPolicies") or ()
-    # A VolumeSnapshot, or a group of them, whose source is not a PVC refers to an existing snapshot.
+    # A snapshot whose source is a PVC, or a selector of PVCs, would be taken again.
     takes_snapshot = resource.group.endswith("snapshot.storage.k8s.io") and (
         "persistentVolumeClaimName" in source or "selector" in source
     )
@@ -58,18 +66,18 @@ def _harm_of_custom_resource(resource: ResourceType, manifest: Mapping[str, Any]
         return TAKES_SNAPSHOT
     # Source: external-snapshotter, VolumeSnapshotContent; Crossplane, managed resources.
     deletes_external = spec.get("deletionPolicy") == "Delete" or "*" in policies or "Delete" in policies
-    if deletes_external and facts["origin"] == "other":
+    if deletes_external and facts["origin"] == Origin.OTHER_CLUSTER:
         return SHARED_EXTERNAL_RESOURCE
     return OUTDATED_STATE if is_runtime_state(manifest, facts.get("ownerReferences", ())) else ""
 
 
 def why_not_recreated(
-    resource: ResourceType, metadata: Mapping[str, Any], dependents: Callable[[], Mapping[str, str]]
+    resource: ResourceType, metadata: Mapping[str, Any], load_dependents: Callable[[], Mapping[str, str]]
 ) -> str:
     """Return what would be lost if an object were deleted and recreated, or "".
 
-    `metadata` is that of the live object. `dependents` returns UID -> an object that the garbage collector deletes
-    with the object of that UID, and that nothing recreates.
+    `metadata` is that of the live object. `load_dependents` maps an owner's UID to a dependent that would be
+    garbage-collected and never recreated. It is only called if needed, because it lists the namespace.
     """
     if resource.full_name in (*_KINDS_WITH_CONTENTS, CLAIMS):
         return "its contents would be deleted with it"
@@ -77,5 +85,5 @@ def why_not_recreated(
         return "its operator may delete what belongs to it"
     if finalizers := metadata.get("finalizers"):
         return f"its finalizer {finalizers[0]} may delete other resources"
-    dependent = dependents().get(metadata["uid"])
+    dependent = load_dependents().get(metadata["uid"])
     return f"{dependent} belongs to it, and would be deleted with it" if dependent else ""

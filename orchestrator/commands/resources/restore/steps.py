@@ -150,8 +150,8 @@ class _WaveApplier:
 
 def describe_refusal(err: ApiError) -> str:
     """Return the API server's message, without a value of the wrong type, which may belong to a Secret."""
+    _what_failed, _, message = str(err).partition(": ")  # an ApiError reads `WHAT FAILED: MESSAGE`
     # Source: `sigs.k8s.io/structured-merge-diff`, typed/validate.go: `expected string, got ...`.
-    _, _, message = str(err).partition(": ")
     return _QUOTED_VALUE.sub("", _OBJECT_PREFIX.sub("", message, count=1))
 
 
@@ -161,29 +161,42 @@ def restore_object(api: ApiObjects, entry: Entry, existing: str) -> str:
     Raise ApiError if the object is refused, or if something has to happen before it can be applied.
     """
     if entry.existed and existing == "recreate":
-        api.remove(entry.path, entry.uid)
-        live = api.get_or_none(entry.path)
-        if live and live["metadata"]["uid"] == entry.uid:
-            raise _retry_later(entry, "it is still being deleted")
+        _delete_old(api, entry)
     if entry.deleted_claim_uid:  # the UID of a deleted PVC, to which this PVC's volume is still bound
         _free_volume(api, entry)
-    is_update = entry.existed and existing == "update"
-    # A write takes the fields from their managers, which could neither change nor remove them without a conflict.
-    # So the exported managedFields, or else the live ones, are put back after it.
-    managers = entry.managers
-    if is_update and not managers:
-        managers = _read_section(api, entry, "metadata").get("managedFields") or ()
-    api.write(entry.path, entry.manifest, manager=MANAGER, exists=is_update)
-    if managers:
-        api.merge(entry.path, {"metadata": {"managedFields": managers}})
+    _write(api, entry, is_update=entry.existed and existing == "update")
     if entry.manifest["kind"] == "CustomResourceDefinition":
-        # Source: CustomResourceDefinitionStatus: the API server serves the kind once it is `Established`.
-        conditions = _read_section(api, entry, "status").get("conditions") or ()
-        if not any((condition["type"], condition["status"]) == ("Established", "True") for condition in conditions):
-            raise _retry_later(entry, "it is not established")
+        _require_established(api, entry)
     if not entry.existed:
         return "created"
     return {"update": "updated", "recreate": "recreated"}[existing]
+
+
+def _delete_old(api: ApiObjects, entry: Entry) -> None:
+    api.remove(entry.path, entry.uid)
+    live = api.get_or_none(entry.path)
+    if live and live["metadata"]["uid"] == entry.uid:
+        raise _retry_later(entry, "it is still being deleted")
+
+
+def _write(api: ApiObjects, entry: Entry, *, is_update: bool) -> None:
+    """Write the object, and then put back the exported managedFields, or else the live ones.
+
+    Our write makes us the field manager, so the next apply of Helm or Argo CD would otherwise conflict.
+    """
+    managed_fields = entry.managers
+    if is_update and not managed_fields:
+        managed_fields = _read_section(api, entry, "metadata").get("managedFields") or ()
+    api.write(entry.path, entry.manifest, manager=MANAGER, exists=is_update)
+    if managed_fields:
+        api.merge(entry.path, {"metadata": {"managedFields": managed_fields}})
+
+
+def _require_established(api: ApiObjects, crd: Entry) -> None:
+    # Source: CustomResourceDefinitionStatus: the API server serves the kind once it is `Established`.
+    conditions = _read_section(api, crd, "status").get("conditions") or ()
+    if not any((condition["type"], condition["status"]) == ("Established", "True") for condition in conditions):
+        raise _retry_later(crd, "it is not established")
 
 
 def _read_section(api: ApiObjects, entry: Entry, name: str) -> dict[str, Any]:
@@ -197,13 +210,14 @@ def _free_volume(api: ApiObjects, entry: Entry) -> None:
     # Source: component-helpers, `storage/volume/pv_helpers.go`, IsVolumeBoundToClaim: without a UID, the name counts.
     volume = api.get_or_none(entry.volume_path)
     if volume and (volume["spec"].get("claimRef") or {}).get("uid") == entry.deleted_claim_uid:
-        version = {"resourceVersion": volume["metadata"]["resourceVersion"]}  # refused if somebody else was faster
+        precondition = {"resourceVersion": volume["metadata"]["resourceVersion"]}  # refused if somebody else was faster
         api.merge(
-            entry.volume_path, {"metadata": version, "spec": {"claimRef": {"uid": None, "resourceVersion": None}}}
+            entry.volume_path, {"metadata": precondition, "spec": {"claimRef": {"uid": None, "resourceVersion": None}}}
         )
 
 
 def _retry_later(entry: Entry, why: str) -> ApiConflict:
+    """Return an error that counts as a rejection, and from which `describe_refusal` extracts `why`."""
     return ApiConflict(f"{entry.title}: {why}", remedy="check its status and finalizers", status=409)
 
 
@@ -237,29 +251,33 @@ class FinishRestore(_CopiesStep):
         created: tuple[str, ...] = ()
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: _CopiesStep.Facts, run: StepContext) -> None:
-        """Skip owners that are missing: a dangling reference would get the object garbage-collected."""
+        """Set the owners, report the PVCs that stay Pending, and delete the copies."""
         records = Records(writer, step.params.plan)
         api = writer.objects()
-        results = records.results()
-        new_objects = {result.title for result in results if result.outcome in ("created", "recreated")}
-        finished = {result.title for result in results if result.wave == step.node}
         claims = []
-        for wave in dict.fromkeys(result.wave for result in results):
-            for entry in records.entries(wave):
-                if entry.title not in new_objects or entry.title in finished:
-                    continue
-                run.raise_if_stopping()
-                if entry.owners:
-                    why = _set_owners(api, entry)
-                    records.report(Result(step.node, entry.title, "failed" if why else "owned", why))
-                # Only PVCs have these: the path of the volume that they get back, or why they get none.
-                if entry.volume_path or entry.why_pending:
-                    claims.append(entry)
+        for entry in _new_entries(records, current_wave=step.node):
+            run.raise_if_stopping()
+            if entry.owners:
+                why = _set_owners(api, entry)
+                records.report(Result(step.node, entry.title, "failed" if why else "owned", why))
+            # Only PVCs have these: the path of the volume that they get back, or why they get none.
+            if entry.volume_path or entry.why_pending:
+                claims.append(entry)
+
         unbound_claims = _wait_for_binding(api, claims, run)
         for entry in unbound_claims:
             why = entry.why_pending or f"it was not bound to its volume {entry.volume_path.rpartition('/')[2]}"
             records.report(Result(step.node, entry.title, "failed", f"the PVC is Pending: {why}"))
         records.delete_copies()
+
+
+def _new_entries(records: Records, *, current_wave: str) -> Iterator[Entry]:
+    """Yield the objects that the run has created, except those that `current_wave` handled before a resume."""
+    results = records.results()
+    created = {result.title for result in results if result.outcome in ("created", "recreated")}
+    remaining = created - {result.title for result in results if result.wave == current_wave}
+    for wave in dict.fromkeys(result.wave for result in results):
+        yield from (entry for entry in records.entries(wave) if entry.title in remaining)
 
 
 def _wait_for_binding(api: ApiObjects, claims: list[Entry], run: StepContext) -> list[Entry]:
@@ -283,7 +301,7 @@ def _set_owners(api: ApiObjects, entry: Entry) -> str:
     references = []
     for owner in entry.owners:
         stored = api.get_or_none(owner.path) if owner.path else None
-        if stored is None:
+        if stored is None:  # a dangling reference would get the object garbage-collected
             return f"its owner {owner.kind} {owner.name} does not exist, so it has no owner reference"
         reference = {"apiVersion": owner.api_version, "kind": owner.kind, "name": owner.name}
         references.append({**reference, "uid": stored["metadata"]["uid"], "controller": owner.controller})

@@ -63,3 +63,11 @@ def test_workloads_with_pdbs_come_first_if_there_is_no_room_for_all():
     copy = plan(known, "copy", 5)
     assert copy.applications == [guarded, everywhere]
     assert copy.omitted_workload_count == 1
+
+
+def test_omitted_workload_takes_no_room():
+    oversized = application("oversized", MAX_PODS_PER_NODE + 1)
+    small = application("small", namespace="blog")
+    budget = {"metadata": {"namespace": "shop", "name": "oversized"}}
+    known = Production("prod", [*planes(1), *workers(1)], applications=[oversized, small], budgets=[budget])
+    assert plan(known, "copy", 5).applications == [small]

@@ -31,7 +31,7 @@ def test_node_keeps_user_labels_and_taints_only():
         {"key": "gpu", "value": "yes", "effect": "NoSchedule"},
         {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute", "timeAdded": "2027-01-01T00:00:00Z"},
     ]
-    found = production.node(node(labels={"zone": "a"}, taints=taints, unschedulable=True), ())
+    found = production.parse_node(node(labels={"zone": "a"}, taints=taints, unschedulable=True), ())
     assert (found.version, found.labels, found.taints, found.cordoned) == ("1.36.3", {"zone": "a"}, taints[:1], True)
 
 
@@ -45,7 +45,7 @@ def test_only_flags_that_mean_the_same_elsewhere_are_taken():
         static_pod("kube-apiserver", "--other=1", on="n2"),
         static_pod("etcd"),
     ]
-    found = production.node(node(labels=CONTROL_PLANE), pods)
+    found = production.parse_node(node(labels=CONTROL_PLANE), pods)
     assert found.control_plane
     assert found.flags == {"kube-apiserver": {"profiling": "false", "v": "2"}}
 
@@ -55,10 +55,10 @@ def test_flags_that_need_a_file_are_left_out():
         "--enable-admission-plugins=NodeRestriction,EventRateLimit", "--admission-control-config-file=/etc/a.yaml",
         "--authorization-mode=Node,RBAC,Webhook", "--secure-port=8443", "--node-cidr-mask-size-ipv6=64",
     )  # fmt: skip
-    assert production.flags(flags) == {
+    assert production.manifest_flags(flags) == {
         "enable-admission-plugins": "NodeRestriction", "authorization-mode": "Node,RBAC",
     }  # fmt: skip
-    assert production.flags(["--enable-admission-plugins=EventRateLimit"]) == {}
+    assert production.manifest_flags(["--enable-admission-plugins=EventRateLimit"]) == {}
 
 
 @pytest.mark.parametrize(
@@ -68,9 +68,11 @@ def test_flags_that_need_a_file_are_left_out():
 def test_flags_of_kubeadms_settings_are_read_and_written_in_both_forms(version, given):
     settings = {"apiVersion": f"kubeadm.k8s.io/{version}", "scheduler": {}, "apiServer": {"extraArgs": given}}
     text = yaml.safe_dump(settings)
-    assert production.arguments(text)["kube-apiserver"] == {"profiling": "false"}
-    changed = production.with_arguments(text, {"kube-apiserver": {"profiling": "true"}, "kube-scheduler": {"v": "2"}})
-    assert production.arguments(changed) == {
+    assert production.kubeadm_extra_args(text)["kube-apiserver"] == {"profiling": "false"}
+    changed = production.with_kubeadm_extra_args(
+        text, {"kube-apiserver": {"profiling": "true"}, "kube-scheduler": {"v": "2"}}
+    )
+    assert production.kubeadm_extra_args(changed) == {
         "kube-apiserver": {"profiling": "true"}, "kube-controller-manager": {}, "kube-scheduler": {"v": "2"},
     }  # fmt: skip
     assert type(yaml.safe_load(changed)["apiServer"]["extraArgs"]) is type(given)
@@ -78,8 +80,8 @@ def test_flags_of_kubeadms_settings_are_read_and_written_in_both_forms(version, 
 
 def test_a_manifest_gets_the_flags_that_it_lacks_and_stays_the_same_text_if_it_has_them():
     manifest = yaml.safe_dump({"spec": {"containers": [{"command": ["kube-apiserver", "--v=1", "--a=b=c"]}]}})
-    assert production.with_flags(manifest, {"v": "1", "a": "b=c"}) == manifest
-    changed = yaml.safe_load(production.with_flags(manifest, {"v": "2", "new": ""}))
+    assert production.with_manifest_flags(manifest, {"v": "1", "a": "b=c"}) == manifest
+    changed = yaml.safe_load(production.with_manifest_flags(manifest, {"v": "2", "new": ""}))
     assert changed["spec"]["containers"][0]["command"] == ["kube-apiserver", "--a=b=c", "--v=2", "--new="]
 
 
@@ -93,7 +95,7 @@ def test_workload_keeps_its_scheduling_rules_and_none_of_its_secrets():
         "metadata": {"namespace": "shop", "name": "web", "annotations": {"last": "hunter2"}},
         "spec": {"replicas": 3, "selector": {}, "template": {"metadata": {"labels": {"app": "web"}}, "spec": pod}},
     }
-    found = production.application("Deployment", item)
+    found = production.reduce_workload("Deployment", item)
     assert "hunter2" not in json.dumps(found)
     assert found["metadata"] == {"namespace": "shop", "name": "web"}
     assert found["spec"]["replicas"] == 3
@@ -104,8 +106,8 @@ def test_workload_keeps_its_scheduling_rules_and_none_of_its_secrets():
 
 
 def test_a_saved_cluster_loads_in_any_encoding():
-    known = production.Production("prod", [production.node(node(), ())], budgets=[
-        production.budget({"metadata": {"namespace": "shop", "name": "web"}, "spec": {"minAvailable": 1}})
+    known = production.Production("prod", [production.parse_node(node(), ())], budgets=[
+        production.reduce_pdb({"metadata": {"namespace": "shop", "name": "web"}, "spec": {"minAvailable": 1}})
     ])  # fmt: skip
     text = msgspec.json.encode(known)
     assert production.load(text) == known
@@ -129,7 +131,7 @@ def test_a_workload_without_an_empty_dir_gets_no_volumes():
     template = {"metadata": {}, "spec": {"volumes": [{"name": "keys", "secret": {}}]}}
     item = {"metadata": {"namespace": "shop", "name": "web"}, "spec": {"template": template}}
 
-    workload = production.application("Deployment", item)
+    workload = production.reduce_workload("Deployment", item)
 
     assert workload["spec"]["template"]["spec"] == {}
 
@@ -137,4 +139,4 @@ def test_a_workload_without_an_empty_dir_gets_no_volumes():
 def test_bare_flag_is_true_and_a_separate_value_is_kept():
     command = ["kube-apiserver", "--profiling", "--v", "2", "--tls-cert-file", "/a.crt", "--runtime-config="]
 
-    assert production.flags(command) == {"profiling": "true", "v": "2", "runtime-config": ""}
+    assert production.manifest_flags(command) == {"profiling": "true", "v": "2", "runtime-config": ""}

@@ -34,8 +34,8 @@ def placed(stored, **spec):
     ("stored", "outcome"),
     [
         (volume(), ClaimOutcome(volume="disk")),
-        (volume(OWN), ClaimOutcome(volume="disk", deleted_claim_uid="old")),
-        (volume({**OWN, "uid": None}, "Delete"), ClaimOutcome(volume="disk", deleted_claim_uid=None)),
+        (volume(OWN), ClaimOutcome(volume="disk", claim_ref_uid="old")),
+        (volume({**OWN, "uid": None}, "Delete"), ClaimOutcome(volume="disk", claim_ref_uid=None)),
         (None, ClaimOutcome(why_lost="volume disk no longer exists")),
         (volume(OWN, "Delete"), ClaimOutcome(why_lost="volume disk is being deleted")),
         (volume(OWN, deletionTimestamp="now"), ClaimOutcome(why_lost="volume disk is being deleted")),
@@ -115,3 +115,8 @@ def test_existing_unbound_pvc_is_explained(status, stored, why):
 )
 def test_the_classes_that_objects_need_are_known(spec, needed):
     assert list(needed_classes({"spec": spec})) == needed
+
+
+@pytest.mark.parametrize("spec", ["text", {"template": "text"}, {"jobTemplate": ["a"]}, {"template": {"spec": "text"}}])
+def test_custom_resource_with_other_field_types_needs_no_class(spec):
+    assert list(needed_classes({"spec": spec})) == []
