@@ -30,7 +30,8 @@ from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
 from orchestrator.maintenance.holds.gate import HoldGate, announce_undo
 from orchestrator.maintenance.playbooks.lock import PlaybookLease, PlaybookLock
-from orchestrator.maintenance.undo import has_begun_work, undo, undo_or_abandon, undoes_everything, would_undo
+from orchestrator.maintenance.undo import has_begun_work, plan_abandon, undoes_everything, would_undo
+from orchestrator.maintenance.undo import undo as plan_undo
 from orchestrator.output.console import stopping_text
 
 DONE = 0
@@ -54,7 +55,7 @@ class RunOutcome:
 class App(Connection):
     """A cluster, and the runs that change it."""
 
-    started_journal: Journal | None = None  # the first run that this process worked on. A second one may undo it
+    started_journal: Journal | None = None  # this process's first run, even if it later starts an undo run
     _dead_run: str | None = None  # a run that this process undoes, and whose own process has exited
     start_process: Callable[..., ChildProcess[Any]] = ChildProcess  # starts the commands of a playbook
     _start_thread = staticmethod(in_thread)  # starts the thread that renews a lock
@@ -189,8 +190,10 @@ class App(Connection):
             )
         self.use_cluster_of_run(stored)
 
-        make_plan = undo_or_abandon if abandon and not stored.ended else undo
-        plan = make_plan(stored.run, stored.plan, stored.history)
+        if abandon and not stored.ended:
+            plan = plan_abandon(stored.run, stored.plan, stored.history)
+        else:
+            plan = plan_undo(stored.run, stored.plan, stored.history)
         if self.settings.dry_run is DryRun.NONE and (unfinished_undo := runs.unfinished(plan)):
             return self.resume(unfinished_undo)
         owner_exited = runs.owner_process_dead(stored.run)  # must be checked before this process opens the journal
@@ -268,6 +271,7 @@ class App(Connection):
         if _lock_location(plan) == "api":
             return self._api_lock(plan)
 
+        # The first node by name, so that every process with these nodes looks for the lock on the same host.
         node = _explicit_lock_node(plan) or min(plan.nodes())
         return NodeLock(self.host(node), self.clock)
 
@@ -310,7 +314,7 @@ class App(Connection):
         if _lock_location(plan) != "both":
             return contextlib.nullcontext()
 
-        # Unless the plan names the node for its lock, as a backup does, expect it to revert etcd, and so the Lease.
+        # A restore reverts etcd, including the Lease. Plans that choose their lock node, such as backups, do not.
         may_revert_etcd = not _explicit_lock_node(plan)
         store = self._api_lock(plan)
         sink = FilteredSink(self.sink)
@@ -330,10 +334,9 @@ class App(Connection):
 
     def needs_confirmation(self, plan: Plan) -> bool:
         """Return whether the user must confirm the plan: it changes several nodes, or can lose data."""
-        # A step asks for confirmation with `NEEDS_CONFIRMATION`, or with a `cluster_name` that the user has to type.
-        risky = any(s.params.cluster_name or s.params.NEEDS_CONFIRMATION for s in plan.steps()) or _ignores_budgets(
-            plan
-        )
+        must_type_cluster_name = any(step.params.cluster_name for step in plan.steps())
+        step_needs_confirmation = any(step.params.NEEDS_CONFIRMATION for step in plan.steps())
+        risky = must_type_cluster_name or step_needs_confirmation or _ignores_budgets(plan)
         return not self.settings.yes and (risky or len(plan.nodes()) > 1)
 
     def _ask(self, plan: Plan) -> None:

@@ -1,9 +1,6 @@
 """The plan that undoes a run, and whether `undo` is worth suggesting. Stored plans call an undo `release`.
 
-`run_kind` returns what a kind of run declares:
-- `undo`: the name of the function that plans its undo, for `load`; "" if it cannot be undone.
-- `maintenance`: it takes nodes out of service one after another.
-- `keeps_versions`: its undo only returns nodes to service, and keeps what was installed.
+Each kind of run names the function that plans its undo in `Run.undo`. A kind without a planner cannot be undone.
 """
 
 from __future__ import annotations
@@ -16,12 +13,12 @@ from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import History, Plan, display_title
 from orchestrator.errors import OrchestratorError, Refused
-from orchestrator.features import Run, load, run_kind
+from orchestrator.features import FunctionName, Run, load, run_kind
 from orchestrator.maintenance.packages.hold_steps import hold_again
 from orchestrator.maintenance.probe.cleanup_steps import remove_probes
 
-#: The default for all kinds of runs.
-_UNCORDON_PLANNER = Run().undo
+#: The name of the default planner, which only returns nodes to service.
+_UNCORDON_PLANNER: FunctionName = Run().undo
 _CORDON = "node.cordon"
 _UNCORDON = "node.return"
 _BASELINE = "cluster.baseline"
@@ -31,18 +28,21 @@ _UNDO_CHILD_RUN = "playbook.release"
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Return the plan that undoes what `run` has done so far."""
-    if not run_kind(plan.kind).undo:
+    planner = run_kind(plan.kind).undo
+    if not planner:
         raise Refused(
             f"run {run} ({display_title(plan.title)}) cannot be undone",
             remedy=f"to finish it: {suggest.orchestrator('resume', run)}",
         )
-    return _plan_with(run_kind(plan.kind).undo, run, plan, history)
+    return _plan_with(planner, run, plan, history)
 
 
-def undo_or_abandon(run: str, plan: Plan, history: History) -> Plan:
-    """Return the plan of `undo --abandon`. If maintenance cannot be undone, its nodes still return to service.
+def plan_abandon(run: str, plan: Plan, history: History) -> Plan:
+    """Return the plan of `undo --abandon`, which is the normal undo if that is possible.
 
-    Other runs that refuse an undo cannot be abandoned: only `resume` restarts the components that they stopped.
+    - The kind of run has no planner: only delete its probe pods.
+    - The planner refuses, and the run is node-by-node maintenance: only return the nodes to service.
+    - The planner refuses any other run: raise Refused. Only `resume` restarts the components that the run stopped.
     """
     kind = run_kind(plan.kind)
     if not kind.undo:
@@ -64,12 +64,16 @@ def _plan_with(planner: str, run: str, plan: Plan, history: History) -> Plan:
 
 
 def undoes_everything(kind: str, undo_plan: Plan) -> bool:
-    """Return whether this plan covers all changes of a run. If none of its steps is needed, the run left nothing."""
+    """Return whether this plan covers all changes that a run of this kind makes."""
     declared = run_kind(kind)
-    if declared.keeps_versions:
+    if declared.keeps_versions:  # the nodes return to service, but what was installed stays
         return False
-    # The default undo only knows about cordons, so it has no steps for other work.
-    return declared.undo != _UNCORDON_PLANNER or bool(undo_plan.waves)
+    has_own_planner = declared.undo != _UNCORDON_PLANNER
+    if has_own_planner:
+        return True
+    # The default planner only knows about cordons. If it finds any, they were the run's work, as in a drain.
+    # If it finds none, the run did some other work, which stays.
+    return bool(undo_plan.waves)
 
 
 def has_begun_work(run: Contents) -> bool:
@@ -78,27 +82,30 @@ def has_begun_work(run: Contents) -> bool:
 
 
 def would_undo(run: str) -> bool:
-    """Return whether undoing a run would change anything, according to its journal."""
+    """Return whether undoing a run would change anything, according to its journal.
+
+    This chooses the hint below a run's error. A damaged journal must not hide that error, so it leads to a guess.
+    """
     try:
         contents = journal.read(runs.directory(run))
-    except OrchestratorError:
+    except OrchestratorError:  # unreadable: go by whether this kind of run has a planner
         return bool(run_kind(runs.kind_of(run)).undo)
     try:
         undo_plan = undo(run, contents.plan, contents.history)
-    except OrchestratorError:
+    except OrchestratorError:  # the undo would be refused
         return False
-    except KeyError:  # the journal lacks a fact. That must not hide the error that is being reported
+    except KeyError:  # there is a planner, but the journal lacks a fact for it
         return True
     if any(step.action == _UNDO_CHILD_RUN for step in undo_plan.steps()):
         return any(would_undo(child.id) for child in runs.listing() if child.playbook == run and child.open)
-    changed = {step.node for step in undo_plan.steps()}
+    nodes_to_undo = {step.node for step in undo_plan.steps()}
     if run_kind(contents.plan.kind).keeps_versions:
         back_in_service = {node for node, cordoned in _still_cordoned_by_node(contents).items() if not cordoned}
-        changed -= back_in_service
-    return bool(changed)
+        nodes_to_undo -= back_in_service
+    return bool(nodes_to_undo)
 
 
-def would_stay_open(run: str) -> bool:
+def has_only_irreversible_changes(run: str) -> bool:
     """Return whether the run has made changes, and `undo` would revert none of them.
 
     Raise Refused if the run is past the point at which it can be undone or abandoned.
@@ -108,7 +115,8 @@ def would_stay_open(run: str) -> bool:
         return False
     if not run_kind(contents.plan.kind).undo:
         return True
-    return not undoes_everything(contents.plan.kind, undo(run, contents.plan, contents.history))
+    undo_plan = undo(run, contents.plan, contents.history)  # may raise Refused
+    return not undoes_everything(contents.plan.kind, undo_plan)
 
 
 def _still_cordoned_by_node(run: Contents) -> dict[str, bool]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -15,7 +15,7 @@ MIN_GAP_S = 5.0
 MIN_GAP_SHARE = 0.2
 #: The time until an unchanged line is repeated. It doubles each time.
 FIRST_REPEAT_S = 60.0
-#: Reasons that last only a moment, in events without the field `passing`.
+#: A pod only waits a moment for these: "waiting for its turn", "waiting for the server's answer".
 TRANSIENT_REASONS = frozenset({"its turn", "the server's answer"})
 _STEP_CHANGES = frozenset({"step.started", "step.finished", "step.skipped", "step.failed"})
 _NUMBER = re.compile(r"\d+")
@@ -27,7 +27,7 @@ _DURATION = re.compile(r"\b(\d+(\.\d+)? ?(s|min|m|h|d))+\b")
 class _Line:
     """The last line about a wait."""
 
-    content: object  # what the line said
+    fingerprint: object  # what the line said, without the parts that change all the time
     since: float  # when the wait began
     shown_at: float  # when the line was shown
     repeat_after_s: float  # the time until the line is repeated
@@ -55,77 +55,93 @@ class Pace:
         if event.name == "step.waiting" and event.fields.get("action") == "cluster.gate":
             event = replace(event, name="gate.waiting")
         fields = event.fields
-        wait = _WaitKey(event.name, str(fields.get("node", "")))
+        key = _WaitKey(event.name, str(fields.get("node", "")))
         if event.name in _STEP_CHANGES:
-            self._last_lines = {key: line for key, line in self._last_lines.items() if key.node != wait.node}
+            self._last_lines = {other: line for other, line in self._last_lines.items() if other.node != key.node}
             return event
         if event.name == "drain.progress":
-            return self._throttle_drain(event, wait)
+            return self._throttle_drain(event, key)
         if event.name in ("gate.waiting", "etcd.waiting"):
             reason = _DURATION.sub("", str(fields["why"]))
         elif event.name == "retry.scheduled":
-            # Details in parentheses, such as the request, vary during a single outage.
-            reason = "API down" if fields.get("api_down") else _DURATION.sub("", str(fields["why"])).partition(" (")[0]
+            reason = _retry_reason(fields)
         else:
             return event
         now = self._clock.now()
-        if not self._is_due(wait, reason, now):
+        if not self._is_due(key, reason, now):
             return None
-        self._record_shown(wait, reason, now)
+        self._record_shown(key, reason, now)
         return event
 
-    def _throttle_drain(self, event: Event, wait: _WaitKey) -> Event | None:
-        fields = event.fields
-        last = self._last_lines.get(wait)
-        waiting = [w for w in fields["waiting"] if not _is_transient(w)]
-        causes = sorted(_NUMBER.sub("", cause["says"]) for w in waiting for cause in w.get("causes", ()))
-        content = (fields["left"], *sorted(_reason(w) for w in waiting), *causes)
-        has_transient_waits = len(waiting) < len(fields["waiting"])
-        if has_transient_waits and last and last.pods_left == fields["left"]:
-            return None  # the next event has a lasting reason
-        if fields["left"]:  # the last line of a drain, with no pods left, is always shown
+    def _throttle_drain(self, event: Event, key: _WaitKey) -> Event | None:
+        pods_left = event.fields["left"]
+        all_waits = event.fields["waiting"]
+        lasting_waits = [wait for wait in all_waits if not _is_transient(wait)]
+        has_transient_waits = len(lasting_waits) < len(all_waits)
+        last = self._last_lines.get(key)
+        if has_transient_waits and last and last.pods_left == pods_left:
+            return None  # no progress to show; wait for an event in which every pod has a lasting reason
+        if pods_left:  # the last line of a drain, with no pods left, is always shown
+            fingerprint = _drain_fingerprint(pods_left, lasting_waits)
             now = self._clock.now()
-            if not self._is_due(wait, content, now):
+            if not self._is_due(key, fingerprint, now):
                 return None
-            self._record_shown(wait, content, now, pods_left=fields["left"])
-        return replace(event, fields={**fields, "waiting": [self._explain_once(w) for w in waiting]})
+            self._record_shown(key, fingerprint, now, pods_left=pods_left)
+        shown_waits = [self._explain_once(wait) for wait in lasting_waits]
+        return replace(event, fields={**event.fields, "waiting": shown_waits})
 
-    def _is_due(self, wait: _WaitKey, content: object, now: float) -> bool:
-        last = self._last_lines.get(wait)
+    def _is_due(self, key: _WaitKey, fingerprint: object, now: float) -> bool:
+        last = self._last_lines.get(key)
         if last is None:
             return True
-        if content == last.content:
+        if fingerprint == last.fingerprint:
             gap_s = last.repeat_after_s
-        elif wait.event_name == "retry.scheduled":
+        elif key.event_name == "retry.scheduled":
             gap_s = 0.0  # a new error is shown at once
         else:
             gap_s = max(MIN_GAP_S, MIN_GAP_SHARE * (now - last.since))
         return now - last.shown_at >= gap_s
 
-    def _record_shown(self, wait: _WaitKey, content: object, now: float, pods_left: int = 0) -> None:
-        last = self._last_lines.get(wait)
-        self._last_lines[wait] = _Line(
-            content,
+    def _record_shown(self, key: _WaitKey, fingerprint: object, now: float, pods_left: int = 0) -> None:
+        last = self._last_lines.get(key)
+        self._last_lines[key] = _Line(
+            fingerprint,
             since=last.since if last else now,
             shown_at=now,
-            repeat_after_s=2 * last.repeat_after_s if last and content == last.content else FIRST_REPEAT_S,
+            repeat_after_s=2 * last.repeat_after_s if last and fingerprint == last.fingerprint else FIRST_REPEAT_S,
             pods_left=pods_left,
         )
 
-    def _explain_once(self, waiting: Mapping[str, Any]) -> Mapping[str, Any]:
+    def _explain_once(self, wait: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the wait with all its details the first time, and later only up to the first semicolon."""
-        reason = _reason(waiting)
+        reason = _reason(wait)
         if reason not in self._explained_reasons:
             self._explained_reasons.add(reason)
-            return waiting
-        texts = {key: str(waiting[key]).partition(";")[0] for key in ("why", "waiting_for") if key in waiting}
-        return {**waiting, **texts}
+            return wait
+        texts = {key: str(wait[key]).partition(";")[0] for key in ("why", "waiting_for") if key in wait}
+        return {**wait, **texts}
 
 
-def _is_transient(waiting: Mapping[str, Any]) -> bool:
-    return bool(waiting.get("passing", waiting["why"] in TRANSIENT_REASONS))
+def _retry_reason(fields: Mapping[str, Any]) -> str:
+    if fields.get("api_down"):
+        return "API down"
+    # Details in parentheses, such as the request, vary during a single outage.
+    reason, _, _details = _DURATION.sub("", str(fields["why"])).partition(" (")
+    return reason
 
 
-def _reason(waiting: Mapping[str, Any]) -> str:
+def _drain_fingerprint(pods_left: int, waits: Sequence[Mapping[str, Any]]) -> object:
+    reasons = sorted(_reason(wait) for wait in waits)
+    causes = sorted(_NUMBER.sub("", cause["says"]) for wait in waits for cause in wait.get("causes", ()))
+    return (pods_left, *reasons, *causes)
+
+
+def _is_transient(wait: Mapping[str, Any]) -> bool:
+    if "passing" in wait:  # the drain says itself whether this wait will soon be over
+        return bool(wait["passing"])
+    return wait["why"] in TRANSIENT_REASONS
+
+
+def _reason(wait: Mapping[str, Any]) -> str:
     """Return what identifies a wait: the PDB that blocks it, or else its message without durations."""
-    return str(waiting["budget"] or _DURATION.sub("", str(waiting["why"])))
+    return str(wait["budget"] or _DURATION.sub("", str(wait["why"])))

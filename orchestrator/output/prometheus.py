@@ -9,15 +9,18 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 
 _NAME = r"[a-zA-Z_:][a-zA-Z0-9_:]*"
 _LABEL = r'[a-zA-Z_][a-zA-Z0-9_]*="(?:[^"\\]|\\[\\"n])*"'
 #: A `# HELP` or `# TYPE` comment, or a sample: `NAME{LABELS} VALUE`.
 _LINE = re.compile(
     rf"# (?P<comment>HELP|TYPE) (?P<described>{_NAME}) .+"
-    rf"|(?P<name>{_NAME})(?P<labels>\{{{_LABEL}(?:,{_LABEL})*\}})? (?:[-+]?[0-9][-+.0-9e]*|NaN|[-+]Inf)"
+    rf"|(?P<name>{_NAME})(?:\{{{_LABEL}(?:,{_LABEL})*\}})? (?:[-+]?[0-9][-+.0-9e]*|NaN|[-+]Inf)"
 )
+#: Larger floats are written with an exponent, instead of with twenty digits or more.
+_MAX_PLAIN_INTEGER = 10**19 - 1
 
 
 def gauge(name: str, text: str, samples: Iterable[tuple[Mapping[str, str], float | None]]) -> str:
@@ -25,14 +28,35 @@ def gauge(name: str, text: str, samples: Iterable[tuple[Mapping[str, str], float
 
     `samples` has labels and values. None, negative and infinite values are left out.
     """
-    known = [(labels, number) for labels, value in samples if (number := _number(value))]
-    if not known:
+    sample_lines = [
+        f"{name}{_format_labels(labels)} {_format_value(value)}"
+        for labels, value in samples
+        if value is not None and math.isfinite(value) and value >= 0
+    ]
+    if not sample_lines:
         return ""
-    lines = [f"# HELP {name} {text}", f"# TYPE {name} gauge"]
-    for labels, number in known:
-        pairs = ",".join(f'{label}="{escaped(value)}"' for label, value in labels.items())
-        lines.append(f"{name}{{{pairs}}} {number}")
+    lines = [f"# HELP {name} {text}", f"# TYPE {name} gauge", *sample_lines]
     return "".join(f"{line}\n" for line in lines)
+
+
+@dataclass(frozen=True, slots=True)
+class _Line:
+    metric: str
+    key: str  # unique within the metric: `HELP`, `TYPE`, or a sample's name with its labels
+    text: str
+
+
+def _valid_lines(text: str) -> Iterator[_Line]:
+    *complete_lines, _cut_off = text.split("\n")
+    for line in complete_lines:
+        parts = _LINE.fullmatch(line)
+        if parts is None:
+            continue
+        if parts["comment"]:
+            yield _Line(metric=parts["described"], key=parts["comment"], text=line)
+        else:
+            series, _, _value = line.rpartition(" ")
+            yield _Line(metric=parts["name"], key=series, text=line)
 
 
 def merge(previous: str, new: str, *, without: Collection[str] = ()) -> str:
@@ -40,14 +64,10 @@ def merge(previous: str, new: str, *, without: Collection[str] = ()) -> str:
 
     Damaged lines of `previous` are dropped, and so are the series in `without` (names with their labels).
     """
-    metrics: dict[str, dict[str, str]] = {}  # metric name -> its lines, by `HELP`, `TYPE` or labels
-    for text, dropped in ((previous, without), (new, ())):
-        for line in text.split("\n")[:-1]:  # the rest after the last line feed was cut off
-            parts = _LINE.fullmatch(line)
-            series = line.rpartition(" ")[0]
-            if parts and series not in dropped:
-                metric_lines = metrics.setdefault(parts["described"] or parts["name"], {})
-                metric_lines[parts["comment"] or parts["labels"] or ""] = line
+    kept = [line for line in _valid_lines(previous) if line.key not in without]
+    metrics: dict[str, dict[str, str]] = {}  # metric name -> its lines, by their keys
+    for parsed in (*kept, *_valid_lines(new)):
+        metrics.setdefault(parsed.metric, {})[parsed.key] = parsed.text
     merged: list[str] = []
     for metric_lines in metrics.values():
         comments = [line for line in metric_lines.values() if line.startswith("#")]
@@ -64,7 +84,11 @@ def escaped(value: str) -> str:
     return valid.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
 
 
-def _number(value: float | None) -> str:
-    if value is None or not math.isfinite(value) or value < 0:
-        return ""
-    return str(int(value)) if value == int(value) and value < 10**19 else repr(value)
+def _format_labels(labels: Mapping[str, str]) -> str:
+    pairs = ",".join(f'{label}="{escaped(value)}"' for label, value in labels.items())
+    return "{" + pairs + "}" if pairs else ""
+
+
+def _format_value(value: float) -> str:
+    is_plain_integer = value == int(value) and value <= _MAX_PLAIN_INTEGER
+    return str(int(value)) if is_plain_integer else repr(value)

@@ -32,7 +32,7 @@ from orchestrator.engine.plan import (
 from orchestrator.errors import CommandFailed, Interrupted, Paused
 from orchestrator.maintenance.playbooks.held_output import program_output
 from orchestrator.maintenance.reports.saved import save
-from orchestrator.maintenance.undo import would_stay_open
+from orchestrator.maintenance.undo import has_only_irreversible_changes
 
 #: Seconds between two checks on a running command.
 _POLL_S = 0.2
@@ -189,7 +189,7 @@ class UndoCommand(Converge):
         child = run_of(step.params.plan, step.params.step)
         if child is None or not child.open:
             return self.Facts(resumable_run="")
-        return self.Facts(resumable_run=child.id, irreversible=would_stay_open(child.id))
+        return self.Facts(resumable_run=child.id, irreversible=has_only_irreversible_changes(child.id))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the command has no run left that could be resumed."""

@@ -21,8 +21,9 @@ from typing import BinaryIO
 
 from orchestrator.errors import SnapshotInvalid
 
-#: An element of a leaf page: flags, key, and the start and end of the value. On a branch page, the first two are the
-#: child's page number and first key. This is a plain tuple for speed: a database has millions of them.
+#: An element of a page. This is a plain tuple for speed: a database has millions of them.
+#: - On a leaf page: (flags, key, start of the value, end of the value).
+#: - On a branch page: (the child's page number, the child's first key, unused, unused).
 _Element = tuple[int, bytes, int, int]
 
 #: bbolt uses the page size of the machine. Source: Go's ports to Linux.
@@ -142,31 +143,31 @@ class MetaPage:
     txid: int  # the id of the transaction that wrote it
 
 
-def newest_meta(source: Source, size_bytes: int) -> MetaPage:
-    """Return the valid meta page with the higher transaction id. The database in the file has `size_bytes`."""
-    # Source: bbolt `db.go`: if the first is damaged, the second is looked for after one page of each usual size.
-    if size_bytes < 3 * PAGE_SIZES[0]:
-        raise source.invalid(f"has {size_bytes} bytes of data, too few for two meta pages and a bucket page")
+def newest_meta(source: Source, database_bytes: int) -> MetaPage:
+    """Return the valid meta page with the higher transaction id. `database_bytes` excludes any trailer."""
+    if database_bytes < 3 * PAGE_SIZES[0]:
+        raise source.invalid(f"has {database_bytes} bytes of data, too few for two meta pages and a bucket page")
     first = _meta_or_problem(source.read(0, _HEADER.size + _META.size))
     if isinstance(first, MetaPage):
-        metas = [first, *_second_metas(source, size_bytes, (first.page_size_bytes,))]
+        metas = [first, *_second_metas(source, database_bytes, (first.page_size_bytes,))]
     else:
-        metas = list(_second_metas(source, size_bytes, PAGE_SIZES))
+        # The page size is unknown, so try each usual one as the offset of the second. Source: bbolt `db.go`.
+        metas = list(_second_metas(source, database_bytes, PAGE_SIZES))
         if not metas:
             raise source.invalid(f"has no valid meta page; the one at byte 0 {first}")
     best = max(metas, key=lambda meta: meta.txid)
-    if best.high_water * best.page_size_bytes > size_bytes:
+    if best.high_water * best.page_size_bytes > database_bytes:
         raise source.invalid(
             f"is truncated: its meta page lists {best.high_water} pages of {best.page_size_bytes} bytes,"
-            f" but it has only {size_bytes} bytes"
+            f" but it has only {database_bytes} bytes"
         )
     return best
 
 
-def _second_metas(source: Source, size_bytes: int, page_sizes: tuple[int, ...]) -> Iterator[MetaPage]:
+def _second_metas(source: Source, database_bytes: int, page_sizes: tuple[int, ...]) -> Iterator[MetaPage]:
     """Try each page size, and yield the second meta page if it is valid with that size."""
     for page_size in page_sizes:
-        if page_size + _HEADER.size + _META.size > size_bytes:
+        if page_size + _HEADER.size + _META.size > database_bytes:
             continue
         meta = _meta_or_problem(source.read(page_size, _HEADER.size + _META.size))
         if isinstance(meta, MetaPage) and meta.page_size_bytes == page_size:
@@ -224,13 +225,13 @@ class Leaf:
 class Walk:
     """Reads a database once: each page may be read at most once."""
 
-    def __init__(self, source: Source, size_bytes: int) -> None:
-        self.meta = newest_meta(source, size_bytes)
+    def __init__(self, source: Source, database_bytes: int) -> None:
+        self.meta = newest_meta(source, database_bytes)
         self._source = source
         self._page_states = bytearray(self.meta.high_water)  # 512 KiB for 2 GiB
         self._mark_visited(0, pages=min(_META_PAGES, self.meta.high_water))  # a damaged file may claim fewer pages
         if self.meta.freelist is not None:
-            self._mark_free(self.meta.freelist)
+            self._read_freelist(self.meta.freelist)
 
     def invalid(self, number: int, what: str) -> SnapshotInvalid:
         return self._source.invalid(f"is damaged: page {number} {what}")
@@ -292,9 +293,9 @@ class Walk:
                 stack.append((page, first_key, upper_bound, depth + 1))
                 upper_bound = first_key
 
-    def _check_range(self, number: int, pairs: list[_Element], low: bytes, high: bytes | None) -> None:
-        _, first, _, _ = pairs[0]
-        _, last, _, _ = pairs[-1]
+    def _check_range(self, number: int, elements: list[_Element], low: bytes, high: bytes | None) -> None:
+        _, first, _, _ = elements[0]
+        _, last, _, _ = elements[-1]
         if first < low:
             raise self.invalid(number, f"begins with key {first[:32].hex()}, below its parent's {low[:32].hex()}")
         if high is not None and last >= high:
@@ -331,9 +332,9 @@ class Walk:
             raise self.invalid(number, f"(length {pages}) is in use and {state}")
 
     def _parse_elements(self, number: int, body: bytes, count: int, *, branch: bool = False) -> list[_Element]:
-        """Return the pairs of a leaf page: flags, key, start and end of the value; or page and first key of children.
+        """Return the pairs of a leaf page, or the children of a branch page.
 
-        Keys must be strictly ascending. Pairs may neither overlap nor leave the page.
+        Keys must be strictly ascending. Elements may neither overlap nor leave the page.
         """
         noun, nouns = ("child", "children") if branch else ("pair", "pairs")
         element_offset = _HEADER.size
@@ -343,49 +344,59 @@ class Walk:
             raise self.invalid(number, "has 0 children")
         if used_until > size:
             raise self.invalid(number, f"has {count} {nouns}, too many for its {size} bytes")
-        elements = memoryview(body)[element_offset:used_until]
-        rows: Iterator[tuple[int, int, int, int]] = _LEAF_ELEMENT.iter_unpack(elements)
+        table = memoryview(body)[element_offset:used_until]
+        rows: Iterator[tuple[int, int, int, int]]
         if branch:
-            rows = ((page, position, length, 0) for position, length, page in _BRANCH_ELEMENT.iter_unpack(elements))
+            # Shaped like a leaf's rows, so that one loop checks both: the child replaces the flags, with no value.
+            rows = ((child, position, length, 0) for position, length, child in _BRANCH_ELEMENT.iter_unpack(table))
+        else:
+            rows = _LEAF_ELEMENT.iter_unpack(table)
         previous_key = b""
-        pairs: list[_Element] = []
+        elements: list[_Element] = []
         for flags_or_child, position, key_size, value_size in rows:
             start = element_offset + position
             value_start = start + key_size
             stop = value_start + value_size
             if start < used_until or stop > size or key_size > MAX_KEY_BYTES:
                 extent = f"at bytes {start} to {stop}, not in {used_until} to {size}"
-                raise self.invalid(number, f"has {noun} {len(pairs)} {extent}")
+                raise self.invalid(number, f"has {noun} {len(elements)} {extent}")
             key = body[start:value_start]
             if key <= previous_key:
                 raise self.invalid(number, f"has key {key[:32].hex()} after {previous_key[:32].hex()}: out of order")
-            pairs.append((flags_or_child, key, value_start, stop))
+            elements.append((flags_or_child, key, value_start, stop))
             previous_key = key
             used_until = stop
             element_offset += _ELEMENT_BYTES
-        return pairs
+        return elements
 
-    def _mark_free(self, number: int) -> None:
-        """Mark the free pages, which must not be in use."""
-        # Source: bbolt: if the count is 65535, the first entry holds the real count.
+    def _read_freelist(self, freelist_page: int) -> None:
+        """Mark the pages in the free list as free. None of them may be in use."""
+        list_start, list_end = self._visit_freelist_page(freelist_page)
+        for offset in range(list_start, list_end, _CHUNK_BYTES):
+            chunk = self._source.read(offset, min(_CHUNK_BYTES, list_end - offset))
+            for (page,) in struct.iter_unpack("<Q", chunk):
+                if page >= len(self._page_states) or self._page_states[page] != _UNVISITED:
+                    raise self.invalid(freelist_page, f"lists page {page} as free, but it is in use or out of range")
+                self._page_states[page] = _FREE
+
+    def _visit_freelist_page(self, number: int) -> tuple[int, int]:
+        """Check the page's header. Return the file offsets at which its list of page numbers starts and ends."""
         size = self.meta.page_size_bytes
         self._check_unvisited(number, pages=1)
         claimed_number, flags, count, overflow = _HEADER.unpack(self._source.read(number * size, _HEADER.size))
         if claimed_number != number or flags != _FREELIST:
             problem = f"has flags {flags:#x} and claims to be page {claimed_number}, but must be the free list"
             raise self.invalid(number, problem)
-        self._check_unvisited(number, overflow + 1)
-        offset = number * size + _HEADER.size
-        stop = (number + overflow + 1) * size
+        pages = overflow + 1
+        self._check_unvisited(number, pages)
+        list_start = number * size + _HEADER.size
+        # Source: bbolt: if the count is 65535, the first entry holds the real count.
         if count == 0xFFFF:
-            (count,) = struct.unpack("<Q", self._source.read(offset, _PAGE_NUMBER_BYTES))
-            offset += _PAGE_NUMBER_BYTES
-        if count * _PAGE_NUMBER_BYTES > stop - offset:
-            raise self.invalid(number, f"lists {count} free pages, too many for its {overflow + 1} pages")
-        self._mark_visited(number, overflow + 1)
-        stop = offset + count * _PAGE_NUMBER_BYTES
-        for begin in range(offset, stop, _CHUNK_BYTES):
-            for (page,) in struct.iter_unpack("<Q", self._source.read(begin, min(_CHUNK_BYTES, stop - begin))):
-                if page >= len(self._page_states) or self._page_states[page]:
-                    raise self.invalid(number, f"lists page {page} as free, but it is in use or out of range")
-                self._page_states[page] = _FREE
+            (count,) = struct.unpack("<Q", self._source.read(list_start, _PAGE_NUMBER_BYTES))
+            list_start += _PAGE_NUMBER_BYTES
+        list_end = list_start + count * _PAGE_NUMBER_BYTES
+        page_end = (number + pages) * size
+        if list_end > page_end:
+            raise self.invalid(number, f"lists {count} free pages, too many for its {pages} pages")
+        self._mark_visited(number, pages)
+        return list_start, list_end

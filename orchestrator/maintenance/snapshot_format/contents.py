@@ -9,7 +9,7 @@ from __future__ import annotations
 import heapq
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -40,7 +40,7 @@ _ENCRYPTED = re.compile(rb"k8s:enc:([a-z0-9]{1,32}):(v[0-9]{1,3}):([^:]{1,253}):
 # Source: Kubernetes 1.37, `pkg/kubeapiserver/default_storage_factory_builder.go` and k8s.io/apiserver
 # `DefaultStorageFactory.ResourcePrefix`: built-in resources are stored by their name alone, whatever their group.
 _BUILT_IN = {
-    # The last two are the list of API servers, which no client sees.
+    # MasterLease and PeerServerLease record the running API servers. No client sees them.
     "": "ConfigMap Endpoints:endpoints Event LimitRange Namespace Node PersistentVolume PersistentVolumeClaim Pod "
     "PodTemplate RangeAllocation:ranges ReplicationController ResourceQuota Secret Service ServiceAccount "
     "MasterLease PeerServerLease",
@@ -117,7 +117,11 @@ class Key(msgspec.Struct, frozen=True, gc=False):
     @property
     def custom(self) -> bool:
         """The object is stored like a custom resource, which includes objects of aggregated API servers."""
-        return bool(self.group) and self.kind == f"{self.resource}.{self.group}"
+        return _is_custom(self.kind, self.group, self.resource)
+
+
+def _is_custom(kind: str, group: str, resource: str) -> bool:
+    return bool(group) and kind == f"{resource}.{group}"
 
 
 def find_root(path: Path, *, trailer: bool = True) -> str:
@@ -226,60 +230,101 @@ def count_objects(path: Path, *, trailer: bool = True, max_namespaces: int = MAX
 
     Memory use is bounded, whatever the file contains.
     """
-    kinds: dict[tuple[str, str, str], Kind] = {}
-    namespace_entries = 0
-    forms: Counter[str] = Counter()
-    ciphers: Counter[Cipher] = Counter()
-    largest: list[tuple[int, bytes]] = []
     root = find_root(path, trailer=trailer)
+    counter = _ObjectCounter(root, max_namespaces)
     for entry in entries(path, trailer=trailer):
-        key = parse_key(entry.key, root)
-        size_bytes = len(entry.key) + len(entry.value)
-        cipher = parse_cipher(entry.value)
-        name = (key.kind, key.group, key.resource)
-        if name not in kinds and len(kinds) >= MAX_KINDS:
-            name = (OTHER, "", "")
-        kind = kinds.setdefault(name, Kind(*name, objects=0, size_bytes=0, encrypted=0, namespaces={}))
+        counter.add(entry.key, entry.value)
+    return counter.totals()
+
+
+class _ObjectCounter:
+    """The running totals of `count_objects`. Past their limits, new kinds, namespaces and ciphers count as `OTHER`."""
+
+    def __init__(self, root: str, max_namespaces: int) -> None:
+        self._root = root
+        self._namespaces_left = max_namespaces  # for all kinds together
+        self._kinds: dict[tuple[str, str, str], Kind] = {}  # by kind, group and resource
+        self._forms: Counter[str] = Counter()
+        self._ciphers: Counter[Cipher] = Counter()
+        self._largest: list[tuple[int, bytes]] = []  # a heap of sizes and keys, with the smallest on top
+
+    def add(self, stored_key: bytes, value: bytes) -> None:
+        key = parse_key(stored_key, self._root)
+        size_bytes = len(stored_key) + len(value)
+        kind = self._kind_of(key)
         kind.objects += 1
         kind.size_bytes += size_bytes
-        namespace = key.namespace
-        if namespace not in kind.namespaces:
-            namespace = namespace if namespace_entries < max_namespaces else OTHER
-            namespace_entries += 1
-        kind.namespaces[namespace] = kind.namespaces.get(namespace, 0) + 1
-        forms[form_of(entry.value)] += 1
-        if cipher:
+        self._count_namespace(kind, key.namespace)
+
+        self._forms[form_of(value)] += 1
+        if cipher := parse_cipher(value):
             kind.encrypted += 1
-            if cipher not in ciphers and len(ciphers) >= MAX_CIPHERS:
-                cipher = Cipher(OTHER)
-            ciphers[cipher] += 1
-        heapq.heappush(largest, (size_bytes, entry.key))
-        if len(largest) > LARGEST:
-            heapq.heappop(largest)
-    ordered = [kinds[name] for name in sorted(kinds)]
+            self._count_cipher(cipher)
+
+        heapq.heappush(self._largest, (size_bytes, stored_key))
+        if len(self._largest) > LARGEST:
+            heapq.heappop(self._largest)
+
+    def _kind_of(self, key: Key) -> Kind:
+        kind_id = (key.kind, key.group, key.resource)
+        if kind_id in self._kinds:
+            return self._kinds[kind_id]
+        if len(self._kinds) >= MAX_KINDS:
+            kind_id = (OTHER, "", "")
+        return self._kinds.setdefault(kind_id, Kind(*kind_id, objects=0, size_bytes=0, encrypted=0, namespaces={}))
+
+    def _count_namespace(self, kind: Kind, namespace: str) -> None:
+        if namespace not in kind.namespaces:
+            if self._namespaces_left > 0:
+                self._namespaces_left -= 1
+            else:
+                namespace = OTHER
+        kind.namespaces[namespace] = kind.namespaces.get(namespace, 0) + 1
+
+    def _count_cipher(self, cipher: Cipher) -> None:
+        if cipher not in self._ciphers and len(self._ciphers) >= MAX_CIPHERS:
+            cipher = Cipher(OTHER)
+        self._ciphers[cipher] += 1
+
+    def totals(self) -> ObjectCounts:
+        kinds = tuple(self._kinds[kind_id] for kind_id in sorted(self._kinds))
+        for kind in kinds:
+            kind.namespaces = dict(sorted(kind.namespaces.items()))
+        largest = sorted(self._largest, key=_largest_first)
+        return ObjectCounts(
+            objects=sum(kind.objects for kind in kinds),
+            size_bytes=sum(kind.size_bytes for kind in kinds),
+            kinds=kinds,
+            forms=dict(sorted(self._forms.items())),
+            ciphers=dict(sorted(self._ciphers.items())),
+            largest=tuple((parse_key(stored_key, self._root), size_bytes) for size_bytes, stored_key in largest),
+            groups=_objects_by_custom_group(kinds),
+        )
+
+
+def _largest_first(size_and_key: tuple[int, bytes]) -> tuple[int, bytes]:
+    size_bytes, stored_key = size_and_key
+    return -size_bytes, stored_key
+
+
+def _objects_by_custom_group(kinds: Iterable[Kind]) -> dict[str, int]:
     groups: Counter[str] = Counter()
-    for kind in ordered:
-        kind.namespaces = dict(sorted(kind.namespaces.items()))
-        if Key(kind.kind, kind.group, kind.resource, namespace="", name="").custom:
+    for kind in kinds:
+        if _is_custom(kind.kind, kind.group, kind.resource):
             groups[kind.group] += kind.objects
-    size_of = {stored_key: size for size, stored_key in largest}
-    largest_first = sorted(size_of, key=lambda stored_key: (-size_of[stored_key], stored_key))
-    return ObjectCounts(
-        objects=sum(kind.objects for kind in ordered),
-        size_bytes=sum(kind.size_bytes for kind in ordered),
-        kinds=tuple(ordered),
-        forms=dict(sorted(forms.items())),
-        ciphers=dict(sorted(ciphers.items())),
-        largest=tuple((parse_key(stored_key, root), size_of[stored_key]) for stored_key in largest_first),
-        groups=dict(groups),
-    )
+    return dict(groups)
 
 
 # ---- ConfigMaps -----------------------------------------------------------------------------------------------
 
-#: Tags of the fields 1 and 2, if they have a length. Source: protobuf's encoding, "Message structure".
-_FIELD_1 = 0x0A
-_FIELD_2 = 0x12
+# The tag of a length-delimited field is 0x0A for field 1, and 0x12 for field 2.
+# Source: protobuf's encoding, "Message structure".
+#: Source: k8s.io/apimachinery, `runtime.Unknown`: the object is field 2, after `k8s` and a zero byte.
+_WRAPPED_OBJECT = 0x12
+#: Source: k8s.io/api, core/v1: `data` is field 2 of a ConfigMap.
+_CONFIG_MAP_DATA = 0x12
+_ENTRY_KEY = 0x0A
+_ENTRY_VALUE = 0x12
 
 
 def kubeadm_configuration(path: Path, *, trailer: bool = True) -> str:
@@ -288,26 +333,27 @@ def kubeadm_configuration(path: Path, *, trailer: bool = True) -> str:
 
 
 def config_map(path: Path, name: str, *, trailer: bool = True) -> dict[str, str]:
-    """Return the data of the ConfigMap `NAMESPACE/NAME`; empty if there is none, or it is encrypted at rest."""
-    # Source: k8s.io/api, core/v1: `data` is field 2 of a ConfigMap.
+    """Return the data of the ConfigMap `NAMESPACE/NAME`; empty if there is none, or it is encrypted at rest.
+
+    Only for small ConfigMaps: one with `mvcc.MAX_FIELDS` keys or more is treated as damaged, and is empty too.
+    """
     root = find_root(path, trailer=trailer)
     key = f"{root}configmaps/{name}".encode()
     value = next((entry.value for entry in entries(path, trailer=trailer, prefix=key) if entry.key == key), b"")
     try:
-        return _string_map(value) if form_of(value) == "protobuf" else {}
+        return _config_map_data(value) if form_of(value) == "protobuf" else {}
     except ValueError:
         return {}
 
 
-def _string_map(value: bytes) -> dict[str, str]:
-    """Parse field 2 of an object as a map of strings."""
-    # Source: k8s.io/apimachinery, `runtime.Unknown`: the object is field 2, after `k8s` and a zero byte.
+def _config_map_data(value: bytes) -> dict[str, str]:
+    """Parse the `data` of a ConfigMap that is stored as protobuf."""
     strings = {}
     for tag, start, stop in fields(value, len(_PROTOBUF_MAGIC), len(value)):
-        if tag != _FIELD_2:
+        if tag != _WRAPPED_OBJECT:
             continue
         for entry_tag, entry_start, entry_stop in fields(value, start, stop):
-            if entry_tag == _FIELD_2:
+            if entry_tag == _CONFIG_MAP_DATA:
                 key, text = _map_entry(value, entry_start, entry_stop)
                 strings[key] = text
     return strings
@@ -316,4 +362,4 @@ def _string_map(value: bytes) -> dict[str, str]:
 def _map_entry(message: bytes, start: int, stop: int) -> tuple[str, str]:
     """Parse the key and the value of one entry of a protobuf map."""
     by_tag = {tag: message[begin:end].decode() for tag, begin, end in fields(message, start, stop)}
-    return by_tag.get(_FIELD_1, ""), by_tag.get(_FIELD_2, "")
+    return by_tag.get(_ENTRY_KEY, ""), by_tag.get(_ENTRY_VALUE, "")

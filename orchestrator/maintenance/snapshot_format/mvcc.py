@@ -34,6 +34,7 @@ _SHARDS = 256
 #: Reserved prefix IDs: for deleted keys, and for keys that are counted as `OTHER`.
 _DELETED_ID = 0
 _OTHER_ID = 1
+_FIRST_PREFIX_ID = 2
 #: Tags of mvccpb.KeyValue.
 _KEY = 0x0A
 _MOD_REVISION = 0x18
@@ -42,6 +43,7 @@ _VALUE = 0x2A
 _VARINT = 0
 _LENGTH_DELIMITED = 2
 _FIXED_LENGTHS = {1: 8, 5: 4}  # wire type -> length in bytes
+_TRUNCATED_FIELD = "a field that goes beyond its end"
 
 
 class KeyValue(msgspec.Struct, frozen=True, gc=False):
@@ -52,7 +54,7 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False):
     mod_revision: int
 
 
-def check_revision(revision: bytes) -> int:
+def parse_revision(revision: bytes) -> int:
     """Validate a stored revision, and return its main part. etcd writes 8 bytes, `_` and 8 bytes of the sub part."""
     # Both parts are signed, so a first byte above 0x7F would make them negative.
     if (
@@ -70,8 +72,9 @@ def check_revision(revision: bytes) -> int:
 def fields(body: bytes, offset: int, stop: int) -> list[tuple[int, int, int]]:
     """Parse the fields of a protobuf message, without those of fixed length.
 
-    Return for each field the tag (number and wire type), and where its content begins and ends; for a number its value,
-    twice.
+    A tag combines a field's number and wire type. Fields are plain triples for speed:
+    - length-delimited: (tag, start, end) of its content in `body`.
+    - varint: (tag, value, value).
     """
     parsed: list[tuple[int, int, int]] = []
     try:
@@ -79,21 +82,21 @@ def fields(body: bytes, offset: int, stop: int) -> list[tuple[int, int, int]]:
         while offset < stop and len(parsed) <= MAX_FIELDS:
             tag, offset = _varint(body, offset) if body[offset] > 0x7F else (body[offset], offset + 1)
             wire_type = tag & 7
-            if wire_type in _FIXED_LENGTHS:
-                offset += _FIXED_LENGTHS[wire_type]
-                continue
-            if wire_type not in {_VARINT, _LENGTH_DELIMITED}:
-                raise ValueError(f"a field of kind {wire_type}")
-            value, offset = _varint(body, offset) if body[offset] > 0x7F else (body[offset], offset + 1)
             if wire_type == _LENGTH_DELIMITED:
-                parsed.append((tag, offset, offset + value))
-                offset += value
-            else:
+                length, offset = _varint(body, offset) if body[offset] > 0x7F else (body[offset], offset + 1)
+                parsed.append((tag, offset, offset + length))
+                offset += length
+            elif wire_type == _VARINT:
+                value, offset = _varint(body, offset) if body[offset] > 0x7F else (body[offset], offset + 1)
                 parsed.append((tag, value, value))
+            elif wire_type in _FIXED_LENGTHS:
+                offset += _FIXED_LENGTHS[wire_type]
+            else:
+                raise ValueError(f"a field of kind {wire_type}")
     except IndexError:
-        offset = stop + 1  # truncated: reported below
+        raise ValueError(_TRUNCATED_FIELD) from None
     if offset > stop:
-        raise ValueError("a field that goes beyond its end")
+        raise ValueError(_TRUNCATED_FIELD)
     if len(parsed) > MAX_FIELDS:
         raise ValueError(f"more than {MAX_FIELDS} fields")
     return parsed
@@ -132,25 +135,26 @@ class KeyCounter:
     def __init__(self) -> None:
         self.revision = 0
         self._id_by_prefix: dict[bytes, int] = {}
+        # `_hashes[shard][i]` and `_prefix_ids[shard][i]` describe one record. All records of a key share a shard.
         self._hashes = [array("q") for _ in range(_SHARDS)]
         self._prefix_ids = [array("H") for _ in range(_SHARDS)]
 
     def add(self, walk: Walk, leaf: Leaf) -> None:
+        # Local names are faster than attributes, and the loop runs for each of millions of records.
         hashes = self._hashes
         prefix_ids = self._prefix_ids
         id_by_prefix = self._id_by_prefix
         body = leaf.body
-        revision = b""
         for _, revision, start, stop in leaf.pairs:
             try:
-                self.revision = check_revision(revision)
+                self.revision = parse_revision(revision)
                 key = _client_key(body, start, stop)
             except ValueError as err:
                 raise _damaged(walk, leaf, revision, err) from err
             if not key:
                 continue
             key_hash = hash(key)
-            shard = key_hash & (_SHARDS - 1)
+            shard = key_hash % _SHARDS
             hashes[shard].append(key_hash)
             if len(revision) == _TOMBSTONE_BYTES:
                 prefix_ids[shard].append(_DELETED_ID)
@@ -175,7 +179,9 @@ class KeyCounter:
     def _assign_id(self, prefix: bytes) -> int:
         if not prefix or len(self._id_by_prefix) >= MAX_PREFIXES:
             return _OTHER_ID
-        return self._id_by_prefix.setdefault(prefix, len(self._id_by_prefix) + _OTHER_ID + 1)
+        new_id = _FIRST_PREFIX_ID + len(self._id_by_prefix)
+        self._id_by_prefix[prefix] = new_id
+        return new_id
 
 
 def prefix_of(key: bytes) -> bytes:
@@ -184,7 +190,9 @@ def prefix_of(key: bytes) -> bytes:
     parts = key.split(b"/", 4)
     if len(parts) < 3 or parts[0]:  # too short, or without a leading slash
         return b""
-    prefix = b"/".join(parts[: 4 if b"." in parts[2] else 3])
+    has_group = b"." in parts[2]
+    depth = 4 if has_group else 3
+    prefix = b"/".join(parts[:depth])
     return prefix if len(prefix) <= MAX_PREFIX_BYTES else b""
 
 
@@ -200,40 +208,43 @@ def has_record(walk: Walk, bucket: Bucket, key: bytes) -> bool:
     return False
 
 
-def last_records(walk: Walk, bucket: Bucket, prefix: bytes) -> bytearray:
-    """Mark the last record of each key that begins with `prefix`: return a byte for each record, 1 for these."""
+def newest_record_mask(walk: Walk, bucket: Bucket, prefix: bytes) -> bytearray:
+    """Return a mask over all records: 1 where a record is the newest of its key, and the key begins with `prefix`."""
+    # `hashes[shard][i]` is the key of a record, and `indexes[shard][i]` is that record's position in the bucket.
     hashes = [array("q") for _ in range(_SHARDS)]
     indexes = [array("I") for _ in range(_SHARDS)]
     index = 0
     for leaf in walk.leaves(bucket):
         for _, revision, start, stop in leaf.pairs:
             try:
-                check_revision(revision)
+                parse_revision(revision)
                 key = _client_key(leaf.body, start, stop)
             except ValueError as err:
                 raise _damaged(walk, leaf, revision, err) from err
             if key and key.startswith(prefix):
                 key_hash = hash(key)
-                hashes[key_hash & (_SHARDS - 1)].append(key_hash)
-                indexes[key_hash & (_SHARDS - 1)].append(index)
+                shard = key_hash % _SHARDS
+                hashes[shard].append(key_hash)
+                indexes[shard].append(index)
             index += 1
-    last = bytearray(index)
+    is_newest = bytearray(index)
     for shard in range(_SHARDS):
-        for last_index in dict(zip(hashes[shard], indexes[shard], strict=True)).values():  # later records win
-            last[last_index] = 1
-    return last
+        newest_by_hash = dict(zip(hashes[shard], indexes[shard], strict=True))  # later records win
+        for newest_index in newest_by_hash.values():
+            is_newest[newest_index] = 1
+    return is_newest
 
 
-def live(walk: Walk, bucket: Bucket, last: bytearray) -> Iterator[KeyValue]:
-    """Return the live keys: the records that `last` marks, without those that delete a key."""
+def live(walk: Walk, bucket: Bucket, is_newest: bytearray) -> Iterator[KeyValue]:
+    """Return the live keys: the records that `newest_record_mask` has marked, without those that delete a key."""
     index = 0
     for leaf in walk.leaves(bucket):
-        if index + len(leaf.pairs) > len(last):
+        if index + len(leaf.pairs) > len(is_newest):
             raise walk.invalid(
                 leaf.number, "has records that were not there before: the file changed while it was being read"
             )
         for _, revision, start, stop in leaf.pairs:
-            if last[index] and len(revision) == _REVISION_BYTES:  # a tombstone is one byte longer
+            if is_newest[index] and len(revision) == _REVISION_BYTES:  # a tombstone is one byte longer
                 try:
                     yield _entry(leaf.body, start, stop)
                 except ValueError as err:

@@ -139,8 +139,8 @@ def entries(file: Path | BinaryIO, *, trailer: bool = True, prefix: bytes = b"")
         size_bytes = _database_bytes(source, trailer=trailer)
         first = bbolt.Walk(source, size_bytes)
         second = bbolt.Walk(source, size_bytes)
-        last = mvcc.last_records(first, _buckets(first, source)[b"key"], prefix)
-        yield from mvcc.live(second, _buckets(second, source)[b"key"], last)
+        is_newest = mvcc.newest_record_mask(first, _buckets(first, source)[b"key"], prefix)
+        yield from mvcc.live(second, _buckets(second, source)[b"key"], is_newest)
 
 
 def has_record(file: Path, key: bytes, *, trailer: bool = True) -> bool:
@@ -254,7 +254,7 @@ def _alarms(walk: Walk, bucket: Bucket | None) -> tuple[str, ...]:
 def _compacted_revision(walk: Walk, meta: _Meta, key: bytes) -> int:
     page, value = meta.get(key, (_NO_PAGE, b""))
     try:
-        return mvcc.check_revision(value) if value else 0
+        return mvcc.parse_revision(value) if value else 0
     except ValueError as err:
         raise walk.invalid(page, f"has a damaged {key.decode()}: {err}") from err
 

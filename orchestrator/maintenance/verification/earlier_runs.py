@@ -1,7 +1,6 @@
-"""What stopped an unfinished run still counts when the same command is started again.
+"""Carry an unfinished run's baseline, the cluster's health before it began, into the next run.
 
-In a run's journal, `history` has the steps that began, `done` those that finished, and `ended` says that the run is
-over. Its baseline is the cluster's health before it began.
+Otherwise the next run would mistake the earlier one's damage for preexisting problems, and ignore it.
 """
 
 from __future__ import annotations
@@ -29,7 +28,8 @@ _CHECK_ACTIONS = frozenset({HealthGate.name, ProbeNode.name, VerifyCluster.name,
 
 def unfinished_run(kind: str, server: str) -> Contents | None:
     """Return the cluster's last run of this kind, if it stopped in the middle of a step, or failed."""
-    last = next((run for run in runs.journals_of(kind, server) if run.done), None)
+    runs_with_finished_steps = (run for run in runs.journals_of(kind, server) if run.done)
+    last = next(runs_with_finished_steps, None)
     if last is None or last.ended:
         return None
     return last if _unfinished_actions(last) or last.state == "failed" else None
@@ -41,13 +41,19 @@ def _unfinished_actions(run: Contents) -> set[str]:
 
 
 def unfinished_upgrade(rollback: Plan, server: str) -> Contents | None:
-    """Return the upgrade whose damage a rollback has to repair, unless it leaves some of that upgrade in place."""
+    """Return the unfinished upgrade, if this rollback can be expected to restore the health from before it."""
     upgrade = unfinished_run("upgrade", server)
-    # In any other step, a node may be drained. The rollback keeps its cordon, so some pods may have no node.
-    if upgrade is None or _unfinished_actions(upgrade).isdisjoint({VerifyCluster.name, Soak.name}):
+    if upgrade is None:
         return None
+    stopped_in_verification = bool(_unfinished_actions(upgrade) & {VerifyCluster.name, Soak.name})
+    if not stopped_in_verification:
+        return None  # a node may still be drained. The rollback keeps its cordon, so some pods may have no node
     baseline = inherited_baseline(upgrade)
-    return upgrade if baseline and set(baseline.changed_nodes) <= set(rollback.nodes()) else None
+    if baseline is None:
+        return None
+    # A node that stays upgraded may also stay broken.
+    reverts_all_changed_nodes = set(baseline.changed_nodes) <= set(rollback.nodes())
+    return upgrade if reverts_all_changed_nodes else None
 
 
 def inherited_baseline(run: Contents) -> RunBaseline | None:
@@ -80,8 +86,9 @@ def broken_since(run: Contents, results: Iterable[CheckResult]) -> Iterator[Find
         if name not in earlier:
             continue
         # Older releases stored alerts by fingerprint, not by subject.
-        known = tuple(result.fingerprints.get(key, key) for key in earlier[name].preexisting_subjects)
-        earlier_check = replace(earlier[name], preexisting_subjects=known)
+        preexisting = tuple(result.fingerprints.get(key, key) for key in earlier[name].preexisting_subjects)
+        # Judge today's problems, but only excuse those that already existed before the earlier run.
+        earlier_check = replace(earlier[name], preexisting_subjects=preexisting)
         if failure := CheckResult(earlier_check, result.problems).failure:
             text = f"health check {name} has failed since run {run.run} began, which has not finished: {failure}"
             remedy = f"fix that, then continue that run: {suggest.orchestrator('resume', run.run)}"

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
 
 from orchestrator.kube.indexes import by_namespace, having
-from orchestrator.kube.model import CRASH_LOOP_S, Node, Pod, Workload
+from orchestrator.kube.model import CRASH_LOOP_S, Node, OwnerRef, Pod, Workload
 from orchestrator.maintenance.health.excuses import revisions, subject_of, workload_key
 
 #: A reboot or an outage of the API may restart a container once. More often than that is a crash loop.
@@ -48,23 +48,24 @@ def cluster_health(
 ) -> ClusterHealth:
     """Sum up a cluster. `restarting` has the UIDs of pods that are only Ready between their crashes."""
     key_by_uid = {workload.uid: workload_key(workload) for workload in workloads}
-    wanted: Counter[str] = Counter()
-    for workload in workloads:
-        if workload.kind in _KEEP_PODS_RUNNING and workload.wanted is not None:
-            wanted[key_by_uid[workload.uid]] += workload.wanted
-    pods_by_workload: dict[str, list[Pod]] = {key: [] for key in wanted}
-    daemons: ProblemsByNode = {}
+    # The pods of Jobs and the like are expected to complete.
+    lasting_pods = [pod for pod in pods if not pod.finished and not pod.completes and pod.deleting_since is None]
+    return ClusterHealth(
+        nodes=_node_health(nodes),
+        workloads=_workload_health(workloads, lasting_pods, key_by_uid, restarting),
+        daemons=_daemon_problems(lasting_pods, key_by_uid, restarting),
+        restarts={pod.uid: pod.restarts for pod in pods if pod.restarts},
+    )
+
+
+def _workload_health(
+    workloads: Collection[Workload], pods: Iterable[Pod], key_by_uid: Mapping[str, str], restarting: Collection[str]
+) -> dict[str, WorkloadHealth]:
+    desired = _desired_replicas(workloads, key_by_uid)
+    pods_by_workload: dict[str, list[Pod]] = {key: [] for key in desired}
     for pod in pods:
-        if pod.finished or pod.completes or pod.deleting_since is not None:  # `completes`: like a Job's pod
-            continue
-        if pod.mirror:  # its readiness lags behind, so only crashes count
-            if pod.waiting_reason == "CrashLoopBackOff" and not pod.ready:
-                daemons.setdefault(pod.node, {})[f"Pod {pod.key}"] = _pod_problem(pod, restarting)
-        elif owner := pod.controller:
-            key = key_by_uid.get(owner.uid, f"{owner.kind} {pod.namespace}/{owner.name}")
-            pods_by_workload.setdefault(key, []).append(pod)
-            if owner.kind == "DaemonSet" and (problem := _pod_problem(pod, restarting)):
-                daemons.setdefault(pod.node, {})[key] = problem
+        if not pod.mirror and (owner := pod.controller):
+            pods_by_workload.setdefault(_owner_key(owner, pod.namespace, key_by_uid), []).append(pod)
 
     revision_of = revisions(workloads)
     failures = {key_by_uid[workload.uid]: workload.failure for workload in workloads if workload.failure}
@@ -73,17 +74,39 @@ def cluster_health(
         problems = [problem for pod in workload_pods if (problem := _pod_problem(pod, restarting))]
         health[key] = WorkloadHealth(
             ready=len(workload_pods) - len(problems),
-            wanted=wanted.get(key, len(workload_pods)),
+            wanted=desired.get(key, len(workload_pods)),
             revision=revision_of.get(key, ""),
             why=problems[0] if problems else failures.get(key, ""),
             unschedulable=not any(pod.node for pod in workload_pods),
         )
-    return ClusterHealth(
-        nodes=_node_health(nodes),
-        workloads=health,
-        daemons=daemons,
-        restarts={pod.uid: pod.restarts for pod in pods if pod.restarts},
-    )
+    return health
+
+
+def _desired_replicas(workloads: Iterable[Workload], key_by_uid: Mapping[str, str]) -> Counter[str]:
+    """Add up the replicas by `workload_key`, which the ReplicaSets of one Deployment share."""
+    desired: Counter[str] = Counter()
+    for workload in workloads:
+        if workload.kind in _KEEP_PODS_RUNNING and workload.wanted is not None:
+            desired[key_by_uid[workload.uid]] += workload.wanted
+    return desired
+
+
+def _daemon_problems(pods: Iterable[Pod], key_by_uid: Mapping[str, str], restarting: Collection[str]) -> ProblemsByNode:
+    """Return the problems of each node's static pods and DaemonSet pods."""
+    problems: ProblemsByNode = {}
+    for pod in pods:
+        owner = pod.controller
+        if pod.mirror:  # its readiness lags behind, so only crashes count
+            if pod.waiting_reason == "CrashLoopBackOff" and not pod.ready:
+                problems.setdefault(pod.node, {})[f"Pod {pod.key}"] = _pod_problem(pod, restarting)
+        elif owner and owner.kind == "DaemonSet" and (problem := _pod_problem(pod, restarting)):
+            problems.setdefault(pod.node, {})[_owner_key(owner, pod.namespace, key_by_uid)] = problem
+    return problems
+
+
+def _owner_key(owner: OwnerRef, namespace: str, key_by_uid: Mapping[str, str]) -> str:
+    """Return the `workload_key` of a pod's controller, even if that is not among the known workloads."""
+    return key_by_uid.get(owner.uid) or f"{owner.kind} {namespace}/{owner.name}"
 
 
 class HealthTracker:
@@ -98,6 +121,7 @@ class HealthTracker:
         """Return the same as `cluster_health`. Only pods that have crashed can be `restarting`."""
         pods_in = by_namespace(pods)
         workloads_in = by_namespace(workloads)
+        # `having` filters through an incrementally updated index, instead of testing every object in every round.
         restarting_in = by_namespace(pod for pod in having(pods, _has_crashed) if pod.uid in restarting)
         total = ClusterHealth(nodes=_node_health(nodes))
         namespaces = {}
@@ -190,14 +214,14 @@ class RunScope:
 _PREEXISTING = "already before the run"
 
 
-def compare(before: ClusterHealth, now: ClusterHealth, scope: RunScope) -> list[Regression]:
-    """Return what is unhealthy, nodes first. What was deleted or scaled to zero is not."""
+def compare(before: ClusterHealth, after: ClusterHealth, scope: RunScope) -> list[Regression]:
+    """Return what is unhealthy, nodes first. Deleted and scaled-to-zero workloads are ignored."""
     regressions = [
-        *_node_regressions(before, now, scope),
-        *_daemon_regressions(before, now, scope),
-        *_workload_regressions(before, now, scope),
+        *_node_regressions(before, after, scope),
+        *_daemon_regressions(before, after, scope),
+        *_workload_regressions(before, after, scope),
     ]
-    for key, text in now.checks.items():
+    for key, text in after.checks.items():
         check_name, _, _ = key.partition(": ")
         regressions.append(Regression(check_name, text, _PREEXISTING if key in before.checks else ""))
     return [
@@ -206,8 +230,8 @@ def compare(before: ClusterHealth, now: ClusterHealth, scope: RunScope) -> list[
     ]
 
 
-def _node_regressions(before: ClusterHealth, now: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
-    for node, problems in now.nodes.items():
+def _node_regressions(before: ClusterHealth, after: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
+    for node, problems in after.nodes.items():
         for condition, text in problems.items():
             excuse = ""
             if condition in before.nodes.get(node, ()):
@@ -217,16 +241,16 @@ def _node_regressions(before: ClusterHealth, now: ClusterHealth, scope: RunScope
             yield Regression(node, f"{node} {text}", excuse)
 
 
-def _daemon_regressions(before: ClusterHealth, now: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
+def _daemon_regressions(before: ClusterHealth, after: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
     failing_anywhere = {key for problems in before.daemons.values() for key in problems}
-    for node, problems in now.daemons.items():
-        is_gone_or_leaving = node not in now.nodes
+    for node, problems in after.daemons.items():
+        is_gone_or_leaving = node not in after.nodes
         if node not in scope.changed_nodes or is_gone_or_leaving or node in scope.accepted:
             continue
         # A new node has no baseline, so what already failed on any node is excused there.
         known = before.daemons.get(node, ()) if node in before.nodes else failing_anywhere
         for key, problem in problems.items():
-            excuse = _PREEXISTING if key in known else _spec_change_excuse(key, before, now, scope)
+            excuse = _PREEXISTING if key in known else _spec_change_excuse(key, before, after, scope)
             yield Regression(subject_of(key), f"{key} fails on {node} ({problem})", excuse)
 
 
@@ -235,9 +259,9 @@ def _required_ready(previous: WorkloadHealth, current: WorkloadHealth) -> int:
     return max(1, min(previous.ready, current.wanted))
 
 
-def _workload_regressions(before: ClusterHealth, now: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
+def _workload_regressions(before: ClusterHealth, after: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
     for key, previous in before.workloads.items():
-        current = now.workloads.get(key)
+        current = after.workloads.get(key)
         if current is None or not current.wanted or current.ready >= _required_ready(previous, current):
             continue
         if not previous.ready:
@@ -247,40 +271,40 @@ def _workload_regressions(before: ClusterHealth, now: ClusterHealth, scope: RunS
         elif current.unschedulable and subject_of(key) in scope.displaced:
             excuse = "as forecast"
         else:
-            excuse = _spec_change_excuse(key, before, now, scope)
+            excuse = _spec_change_excuse(key, before, after, scope)
         why = f" ({current.why})" if current.why and not excuse else ""
         yield Regression(subject_of(key), f"{key} has {current.ready} of {current.wanted} pods Ready{why}", excuse)
 
 
-def _spec_change_excuse(key: str, before: ClusterHealth, now: ClusterHealth, scope: RunScope) -> str:
-    if key not in now.workloads:  # a static pod
+def _spec_change_excuse(key: str, before: ClusterHealth, after: ClusterHealth, scope: RunScope) -> str:
+    if key not in after.workloads:  # a static pod
         return ""
     if key not in before.workloads:
         return "created during the run"
-    changed = before.workloads[key].revision != now.workloads[key].revision
+    changed = before.workloads[key].revision != after.workloads[key].revision
     return "its spec has changed" if changed and scope.excuses_spec_changes else ""
 
 
-def with_earlier(now: ClusterHealth, earlier: ClusterHealth) -> ClusterHealth:
-    """Return the baseline of a run that follows an unfinished one: what has broken since then still counts."""
-    workloads = dict(now.workloads)
+def with_earlier(current: ClusterHealth, earlier: ClusterHealth) -> ClusterHealth:
+    """Merge an unfinished run's baseline into a new one, so that what broke since is still reported as a regression."""
+    workloads = dict(current.workloads)
     for key, previous in earlier.workloads.items():
         if key in workloads and previous.ready > workloads[key].ready:
             workloads[key] = previous
     return ClusterHealth(
-        nodes=_preexisting_problems(now.nodes, earlier.nodes, earlier_nodes=earlier.nodes),
+        nodes=_preexisting_problems(current.nodes, earlier.nodes, earlier_nodes=earlier.nodes),
         workloads=workloads,
-        daemons=_preexisting_problems(now.daemons, earlier.daemons, earlier_nodes=earlier.nodes),
+        daemons=_preexisting_problems(current.daemons, earlier.daemons, earlier_nodes=earlier.nodes),
         restarts=earlier.restarts,
-        checks={key: text for key, text in now.checks.items() if key in earlier.checks},
+        checks={key: text for key, text in current.checks.items() if key in earlier.checks},
     )
 
 
 def _preexisting_problems(
-    now: ProblemsByNode, earlier: ProblemsByNode, *, earlier_nodes: Collection[str]
+    current: ProblemsByNode, earlier: ProblemsByNode, *, earlier_nodes: Collection[str]
 ) -> ProblemsByNode:
     """Drop the problems that are new since the earlier run. A node that has joined since then keeps all of them."""
-    by_node = dict(now)
-    for node in set(earlier_nodes).intersection(now):
-        by_node[node] = {key: text for key, text in now[node].items() if key in earlier.get(node, ())}
+    by_node = dict(current)
+    for node in set(earlier_nodes).intersection(current):
+        by_node[node] = {key: text for key, text in current[node].items() if key in earlier.get(node, ())}
     return by_node

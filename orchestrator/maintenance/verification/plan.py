@@ -6,9 +6,9 @@ the work on some nodes. The sample is a few nodes that stand for the whole clust
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import pairwise
+from itertools import groupby
 from typing import Any
 
 import msgspec
@@ -53,12 +53,13 @@ def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
         waves = [*_check_earlier_run(plan, request), *_waves_with_checks(plan, request)]
     elif request.mode is Verification.BY_A_LATER_RUN:
         waves = list(plan.waves)  # the run leaves the cluster stopped, so it only records the baseline
-    else:
+    else:  # AT_THE_END or AFTER_A_REPAIR
         final = VerifyCluster.Params(changed=plan.nodes(), probes_sample=True, may_lack_access=True)
         last = list(plan.steps())[-1]
         waves = [*plan.waves, _single_step_wave(_step_next_to(last, final, request))]
 
-    cluster_checks = [step.params for step in replace(plan, waves=tuple(waves)).steps_of(VerifyCluster.Params)]
+    verified_plan = replace(plan, waves=tuple(waves))
+    cluster_checks = [step.params for step in verified_plan.steps_of(VerifyCluster.Params)]
     baseline = _step_next_to(first, _baseline_params(plan, cluster_checks, request), request)
     return replace(plan, waves=(_single_step_wave(baseline), *waves))
 
@@ -67,13 +68,17 @@ def _baseline_params(
     plan: Plan, cluster_checks: Collection[VerifyCluster.Params], request: VerificationRequest
 ) -> RecordBaseline.Params:
     """Return what to record before the run, so that the cluster checks can compare with it."""
-    changed_nodes = tuple(dict.fromkeys(node for check in cluster_checks for node in check.changed))
-    nodes_to_probe = changed_nodes if request.mode is Verification.EACH_NODE else ()
-    probes_before_run = request.mode in (Verification.EACH_NODE, Verification.AT_THE_END)
+    nodes_to_probe: tuple[str, ...] | None
+    if request.mode is Verification.EACH_NODE:
+        nodes_to_probe = tuple(dict.fromkeys(node for check in cluster_checks for node in check.changed))
+    elif request.mode is Verification.AT_THE_END:
+        nodes_to_probe = ()  # only the sample
+    else:  # AFTER_A_REPAIR or BY_A_LATER_RUN
+        nodes_to_probe = None  # no probes at all
     gates_run_user_checks = any(step.params.custom for step in plan.steps_of(HealthGate.Params))
     return RecordBaseline.Params(
         probes_enabled=request.probes_enabled,
-        nodes_to_probe=nodes_to_probe if probes_before_run else None,
+        nodes_to_probe=nodes_to_probe,
         probes_sample=any(check.probes_sample for check in cluster_checks),
         api_may_be_down=request.mode is not Verification.EACH_NODE,
         checks=() if gates_run_user_checks else request.checks,
@@ -85,8 +90,8 @@ def _baseline_params(
 def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
     """Check what an unfinished run has changed, unless this one starts with the same nodes, and so may repair them."""
     changed = request.earlier.changed_nodes if request.earlier else ()
-    first_nodes = next(filter(None, map(_nodes_finished_in, plan.waves)), ())
-    starts_with_changed_nodes = set(first_nodes) <= set(changed)
+    first_batch = next(iter(_batches(plan).values()), ())
+    starts_with_changed_nodes = set(first_batch) <= set(changed)
     if changed and not starts_with_changed_nodes:
         yield _single_step_wave(
             _step_next_to(next(plan.steps()), VerifyCluster.Params(changed=changed), request, id_suffix=":earlier")
@@ -95,25 +100,33 @@ def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wav
 
 def _waves_with_checks(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
     """Yield the plan's waves with a probe before each uncordon, and a cluster check after each batch of nodes."""
-    batches = {number: nodes for number, wave in enumerate(plan.waves) if (nodes := _nodes_finished_in(wave))}
-    last_control_plane_batches = _last_control_plane_batches(plan, batches)
+    batches = _batches(plan)
+    last_control_plane_batches = _last_control_plane_batches(plan, list(batches))
     last_batch = max(batches, default=None)
     for number, original in enumerate(plan.waves):
-        wave = Wave(tuple(_with_probe(lane, request) for lane in original.lanes))
+        lanes = [_with_timeouts(lane, request) for lane in original.lanes]
+        wave = Wave(tuple(_with_probe(lane, request) for lane in lanes))
         yield wave
         steps = [step for lane in wave.lanes for step in lane.steps]
-        changed = batches.get(number, ())
-        if number == last_batch:  # a fault that takes time to appear shows on the first nodes
+        nodes_to_probe = batches.get(number, ())
+        if number == last_batch:  # probe the first nodes again at the end, to catch delayed faults
             first_nodes = [node for nodes in batches.values() for node in nodes][:SAMPLE_SIZE]
-            changed = tuple(dict.fromkeys([*changed, *first_nodes]))
-        if changed or any(step.action in (REMOVE_NODE, _PAUSE, Soak.name) for step in steps):
+            nodes_to_probe = tuple(dict.fromkeys([*nodes_to_probe, *first_nodes]))
+        # These steps leave no node to probe, but the last check is out of date: a node is gone, or time has passed.
+        outdates_last_check = any(step.action in (REMOVE_NODE, _PAUSE, Soak.name) for step in steps)
+        if nodes_to_probe or outdates_last_check:
             params = VerifyCluster.Params(
-                changed=changed,
+                changed=nodes_to_probe,
                 probe_step_ids=tuple(step.id for step in steps if step.action == ProbeNode.name),
                 probes_sample=number in last_control_plane_batches,
                 precondition=True,  # a resumed run repeats the check
             )
             yield _single_step_wave(_step_next_to(steps[0], params, request))
+
+
+def _batches(plan: Plan) -> dict[int, tuple[str, ...]]:
+    """Return the number of each wave that finishes the work on some nodes, and those nodes."""
+    return {number: nodes for number, wave in enumerate(plan.waves) if (nodes := _nodes_finished_in(wave))}
 
 
 def _nodes_finished_in(wave: Wave) -> tuple[str, ...]:
@@ -129,25 +142,33 @@ def _nodes_finished_in(wave: Wave) -> tuple[str, ...]:
     return tuple(changed)
 
 
-def _last_control_plane_batches(plan: Plan, batches: Collection[int]) -> set[int]:
-    """Return the waves that finish a control plane's upgrade, which replaces kube-proxy and CoreDNS everywhere."""
+def _last_control_plane_batches(plan: Plan, batch_numbers: Sequence[int]) -> set[int]:
+    """Return the last batch of each consecutive series that upgrades the control plane.
+
+    That batch replaces kube-proxy and CoreDNS everywhere. An upgrade has one series for each minor version.
+    """
     control_planes = plan.control_planes
-    control_plane_batches: set[int] = set()
-    for number in batches:
-        steps = (step for lane in plan.waves[number].lanes if lane.node in control_planes for step in lane.steps)
-        if any(step.action in _CHANGE_COMPONENTS for step in steps):
-            control_plane_batches.add(number)
-    followed_by_another = {number for number, next_batch in pairwise(batches) if next_batch in control_plane_batches}
-    return control_plane_batches - followed_by_another
+
+    def upgrades_control_plane(number: int) -> bool:
+        lanes = [lane for lane in plan.waves[number].lanes if lane.node in control_planes]
+        return any(step.action in _CHANGE_COMPONENTS for lane in lanes for step in lane.steps)
+
+    all_series = groupby(batch_numbers, key=upgrades_control_plane)
+    return {max(series) for is_control_plane, series in all_series if is_control_plane}
 
 
 def _with_probe(lane: Lane, request: VerificationRequest) -> Lane:
-    steps = [_with_timeout(step, request) for step in lane.steps]
+    """Insert a probe before the step that returns the node to service."""
+    steps = list(lane.steps)
     back_in_service = next((step for step in steps if step.action in _BACK_IN_SERVICE), None)
     if back_in_service and request.probes_enabled:
         probe = ProbeNode.Params(only_if=back_in_service.params.only_if)
         steps.insert(steps.index(back_in_service), _step_next_to(back_in_service, probe, request))
     return Lane(lane.node, tuple(steps))
+
+
+def _with_timeouts(lane: Lane, request: VerificationRequest) -> Lane:
+    return Lane(lane.node, tuple(_with_timeout(step, request) for step in lane.steps))
 
 
 def _with_timeout(step: Step[Any], request: VerificationRequest) -> Step[Any]:

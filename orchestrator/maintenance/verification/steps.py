@@ -27,7 +27,7 @@ from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe
 from orchestrator.maintenance.verification.reading import check_problems, read_health
 from orchestrator.maintenance.verification.verifier import Verifier, run_probes
 
-#: One of this many schedulable nodes usually takes pods, which saves reading all nodes.
+#: To find a node that accepts pods, check this many before listing all nodes.
 _FIRST_NODES = 10
 
 
@@ -76,17 +76,28 @@ class RecordBaseline(RunOnce):
             run.note(notes.BASELINE, _baseline_without_api(params, why))
             return
 
-        baseline = RunBaseline(probes_enabled=params.probes_enabled, displaced=params.displaced)
         results = [result for result in first_results(writer, params.checks, self.clock.wall) if not result.error]
         health = replace(health, checks=check_problems(results))
+        # If Prometheus' Watchdog alert fires now, later checks require it, as proof that alerting still works.
+        checks = tuple(replace(result.check, needs_watchdog=result.has_watchdog) for result in results)
         probes = self._run_probe_pods(writer, params, run)
+
+        changed_nodes: tuple[str, ...] = ()
         if params.earlier and params.earlier.health:
             health = with_earlier(health, params.earlier.health)
-            baseline = replace(baseline, changed_nodes=params.earlier.changed_nodes)
+            changed_nodes = params.earlier.changed_nodes
+
         revisions = {key: workload.revision for key, workload in health.workloads.items()}
         run.note(FirstRevisions.NAME, FirstRevisions(revisions=revisions))
-        checks = tuple(replace(result.check, needs_watchdog=result.has_watchdog) for result in results)
-        run.note(notes.BASELINE, replace(baseline, health=health, probes=probes, checks=checks))
+        baseline = RunBaseline(
+            health=health,
+            checks=checks,
+            probes=probes,
+            probes_enabled=params.probes_enabled,
+            displaced=params.displaced,
+            changed_nodes=changed_nodes,
+        )
+        run.note(notes.BASELINE, baseline)
 
     def _run_probe_pods(self, writer: ClusterWriter, params: Params, run: StepContext) -> dict[str, ProbeResult] | None:
         """Return the probe results by node, or None. An earlier run's result is reused if its pod started."""
@@ -145,6 +156,7 @@ class ProbeNode(RunOnce):
         """No parameters."""
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> ChangedNodes:
+        """Only record the node as changed. The probe pod runs in `apply`."""
         return ChangedNodes(changed_nodes=(step.node,))
 
     def decide(self, facts: ChangedNodes, step: Step[Params], history: History) -> Decision:
@@ -152,10 +164,9 @@ class ProbeNode(RunOnce):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: ChangedNodes, run: StepContext) -> None:
         verifier = Verifier(writer, run, self.tools)
-        # If no other node takes pods, the pod network's own controllers may be waiting for this one.
-        probed = writer.node(step.node)
-        if _another_takes_pods(writer, probed):
-            verifier.wait_until_healthy(lambda: verifier.probe([writer.node(step.node)], cordoned=True))
+        if not _another_takes_pods(writer, writer.node(step.node)):
+            return  # skip the probe: the pod network's own controllers may be Pending until this node is uncordoned
+        verifier.wait_until_healthy(lambda: verifier.probe([writer.node(step.node)], cordoned=True))
 
 
 def _another_takes_pods(reader: ClusterReader, probed: Node) -> bool:
@@ -185,6 +196,7 @@ class VerifyCluster(RunOnce):
         may_lack_access: bool = False  # skip the comparison if this machine has no access to the API
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> ChangedNodes:
+        """Only record the nodes as changed. The probe pods run in `apply`."""
         return ChangedNodes(changed_nodes=step.params.changed)
 
     def decide(self, facts: ChangedNodes, step: Step[Params], history: History) -> Decision:
@@ -219,7 +231,7 @@ class VerifyCluster(RunOnce):
 def _why_unreadable(reader: ClusterReader, baseline: RunBaseline) -> str:
     """Return why this machine has no access to the API, unless that is an outage that began during the run.
 
-    Repairs also work without a kubeconfig, and one that is not updated loses its access when the CA is replaced.
+    That can be normal: repairs also work without a kubeconfig, and an old kubeconfig fails once the CA is replaced.
     """
     try:
         reader.schedulable(1)  # lists one node, only to test the access

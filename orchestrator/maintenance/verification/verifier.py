@@ -28,8 +28,8 @@ from orchestrator.maintenance.probe.facts import (
     why_checks_are_skipped,
 )
 from orchestrator.maintenance.probe.prober import START_S, Prober, may_be_blocked_by_policy
-from orchestrator.maintenance.verification import notes
-from orchestrator.maintenance.verification.facts import HealthTracker, Regression, RestartWatch, RunScope, compare
+from orchestrator.maintenance.verification import facts, notes
+from orchestrator.maintenance.verification.facts import HealthTracker, Regression, RestartWatch, RunScope
 from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe, RunBaseline
 from orchestrator.maintenance.verification.reading import check_problems, read_health
 from orchestrator.text import elapsed
@@ -50,8 +50,9 @@ def run_probes(
         return {}
     run.note(owner, ProbeMark(objects_may_exist=True))
     timeout_s = run.step.timeout_s or _DEFAULT_TIMEOUT_S
-    # This grows with the step's timeout, so that slow nodes only need a longer `recovery-timeout`.
-    pod_start_timeout_s = max(min(START_S, timeout_s), timeout_s / 10)
+    # A pod gets a tenth of the step's timeout to start, so that slow nodes only need a longer `recovery-timeout`.
+    minimum_s = min(START_S, timeout_s)
+    pod_start_timeout_s = max(timeout_s / 10, minimum_s)
     prober = Prober(writer, run.clock, owner, run.raise_if_stopping, pod_start_timeout_s)
     if not nodes:
         prober.clean_up()  # an earlier attempt may have left objects behind
@@ -86,13 +87,13 @@ class Verifier:
         self._checks_passed_on_any_node: set[str] = set()  # no policy blocks these: all probe pods are alike
 
     def compare(self) -> list[Regression]:
-        """Compare the whole cluster with the baseline."""
+        """Compare the whole cluster with the baseline, and update `self.summary` with what was compared."""
         before = self.baseline.health
         clock = self._run.clock
         if before is None:
             return []
         try:
-            now = read_health(
+            current = read_health(
                 self._writer, lambda pods: self._restarts.observe(pods, before, clock.now()), self._tracker
             )
         except ApiForbidden as err:  # another user has resumed the run
@@ -100,17 +101,19 @@ class Verifier:
             return []
         results = ask_all(self._writer, self.baseline.checks)
         check_errors = {f"{r.check.name}: error": f"{r.check.name} {r.failure}" for r in results if r.error}
-        regressions = compare(before, replace(now, checks=check_problems(results) | check_errors), self._scope)
+        current = replace(current, checks=check_problems(results) | check_errors)
+        regressions = facts.compare(before, current, self._scope)
+        deleted_nodes = before.nodes.keys() - current.nodes.keys()
         self.summary = HealthSummary(
-            nodes=len(now.nodes),
-            workloads=sum(1 for key, each in now.workloads.items() if each.wanted and key in before.workloads),
+            nodes=len(current.nodes),
+            workloads=sum(1 for key, each in current.workloads.items() if each.wanted and key in before.workloads),
             ignored=tuple(f"{each.text}: {each.excuse}" for each in regressions if each.excuse),
-            deleted=tuple(sorted((before.nodes.keys() - now.nodes.keys()).intersection(self._scope.changed_nodes))),
+            deleted=tuple(sorted(deleted_nodes.intersection(self._scope.changed_nodes))),
         )
         return [each for each in regressions if not each.excuse]
 
     def probe(self, nodes: Sequence[Node], *, cordoned: bool = False) -> list[Regression]:
-        """Probe the nodes that have not passed yet. On `cordoned` ones, what needs other workloads has to wait."""
+        """Probe the nodes that have not passed yet. With `cordoned`, tolerate missing DNS or webhook pods."""
         if not self.baseline.probes_enabled:
             return []
         before = self.baseline.probes
@@ -161,12 +164,19 @@ class Verifier:
         return self._run.clock.now() - self._began >= policy_after_s and may_be_blocked_by_policy(self._writer)
 
     def _record_pass(self, node: str, result: ProbeResult) -> None:
-        """Note that a node has passed. The reason for skipped checks comes from the result, or else the baseline."""
-        before = self.baseline.probes or {}
-        earlier = [before[node]] if node in before else before.values()
-        why = result.not_checked or next(filter(None, map(why_checks_are_skipped, earlier)), "")
+        why = result.not_checked or self._baseline_skip_reason(node)
         self._run.note(notes.PROBED + node, NodeProbe(step=self._run.step.id, passed=result.passed, not_checked=why))
         self.passed_nodes.add(node)
+
+    def _baseline_skip_reason(self, node: str) -> str:
+        """Return why the baseline makes a node's probes skip checks, or "". A new node uses any other node's reason."""
+        before = self.baseline.probes or {}
+        if node in before:
+            return why_checks_are_skipped(before[node])
+        for result in before.values():
+            if why := why_checks_are_skipped(result):
+                return why
+        return ""
 
     def attempt(self, check: Callable[[], list[Regression]]) -> list[Regression]:
         """Return what a check finds, and report it. A temporary error counts as a problem."""

@@ -31,3 +31,7 @@ def test_a_metric_can_be_left_out_and_its_help_goes_with_the_last_of_its_lines()
 
     assert merge(both, "", without=['run_ok{command="drain"}']) == gauge("run_ok", "Well.", [(OTHER, 1)])
     assert merge(gauge("run_ok", "Well.", [(ONE, 1)]), "", without=['run_ok{command="drain"}']) == ""
+
+
+def test_sample_without_labels_survives_a_merge():
+    assert merge("", gauge("run_ok", "Well.", [({}, 0)])).endswith("\nrun_ok 0\n")

@@ -59,3 +59,9 @@ def test_run_that_stops_the_cluster_only_records_a_baseline(plan):
     first, *rest = verified(plan, Verification.BY_A_LATER_RUN).steps()
 
     assert (first.action, first.params.nodes_to_probe, rest) == ("cluster.baseline", None, list(plan.steps()))
+
+
+def test_run_that_is_verified_at_the_end_only_probes_the_sample_first(plan):
+    first = next(verified(plan, Verification.AT_THE_END).steps())
+
+    assert (first.params.nodes_to_probe, first.params.probes_sample) == ((), True)
