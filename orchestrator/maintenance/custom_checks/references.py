@@ -25,29 +25,47 @@ _CONDITION_TYPES = jsonpath.parse(".status.conditions[*].type")
 
 def unseen_fields(check: HealthCheck, manifests: Manifests) -> Iterator[wait_for.FieldValue]:
     """Yield the fields and values that no object has. Only the schema can tell whether one could."""
-    other_paths = (check.reasons, check.updated)  # JSONPaths, or ""
-    other_fields = (wait_for.FieldValue(jsonpath.parse(text), _ANY_VALUE) for text in other_paths if text)
-    any_condition = wait_for.FieldValue(_CONDITION_TYPES, _ANY_VALUE)
-    for requirement in (*wait_for.requirements((*check.wait_for, *check.unless)), *other_fields):
-        field = requirement if isinstance(requirement, wait_for.FieldValue) else any_condition
-        values = (value for manifest in manifests for value in field.path.find(manifest))
-        if not any(field.value in (_ANY_VALUE, wait_for.format_like_go(value)) for value in values):
+    for field in _referenced_fields(check):
+        if not _any_object_has(field, manifests):
             yield field
+
+
+def _requirements(check: HealthCheck) -> Iterable[wait_for.Requirement]:
+    return wait_for.requirements(check.wait_for + check.unless)
+
+
+def _referenced_fields(check: HealthCheck) -> list[wait_for.FieldValue]:
+    fields = []
+    for requirement in _requirements(check):
+        if isinstance(requirement, wait_for.FieldValue):
+            fields.append(requirement)
+        else:  # a schema only shows whether the kind has conditions at all; `unknown_condition` checks the name
+            fields.append(wait_for.FieldValue(_CONDITION_TYPES, _ANY_VALUE))
+    json_paths = [jsonpath.parse(text) for text in (check.reasons, check.updated) if text]
+    return fields + [wait_for.FieldValue(path, _ANY_VALUE) for path in json_paths]
+
+
+def _any_object_has(field: wait_for.FieldValue, manifests: Manifests) -> bool:
+    values = (value for manifest in manifests for value in field.path.find(manifest))
+    return any(field.value is _ANY_VALUE or field.value == wait_for.format_like_go(value) for value in values)
 
 
 def unknown_condition(check: HealthCheck, resource: ResourceType, manifests: Manifests) -> str:
     """Describe a condition that this kind never has, or that is misspelled; "" if there is none."""
-    defined = _WORKLOAD_CONDITIONS.get(resource.full_name)  # None if the kind may have any condition
-    seen = (str(name) for manifest in manifests for name in _CONDITION_TYPES.find(manifest))
-    known = {name.casefold(): name for name in (*seen, *(defined or ()))}
-    for requirement in wait_for.requirements((*check.wait_for, *check.unless)):
-        if not isinstance(requirement, wait_for.StatusCondition) or requirement.name.casefold() in known:
+    has_fixed_conditions = resource.full_name in _WORKLOAD_CONDITIONS  # other kinds may have any condition
+    builtin = _WORKLOAD_CONDITIONS.get(resource.full_name, ())
+    observed = [str(name) for manifest in manifests for name in _CONDITION_TYPES.find(manifest)]
+    by_folded_name = {name.casefold(): name for name in (*observed, *builtin)}
+
+    required = [each.name for each in _requirements(check) if isinstance(each, wait_for.StatusCondition)]
+    for name in required:
+        if name.casefold() in by_folded_name:
             continue
-        missing = f"{resource.kind} has no condition `{requirement.name}`"
-        if meant := _misspelled(requirement.name.casefold(), known):
-            return f"{missing}: did you mean `{known[meant]}`?"
-        if defined is not None:
-            return f"{missing}, only {', '.join(defined)}" if defined else f"{missing}: use a JSONPath"
+        missing = f"{resource.kind} has no condition `{name}`"
+        if meant := _misspelled(name.casefold(), by_folded_name):
+            return f"{missing}: did you mean `{by_folded_name[meant]}`?"
+        if has_fixed_conditions:
+            return f"{missing}, only {', '.join(builtin)}" if builtin else f"{missing}: use a JSONPath"
     return ""
 
 

@@ -1,7 +1,4 @@
-"""Count how many pods may be evicted now, for each PDB and for each workload without one. Pure.
-
-An account keeps that count. The eviction queue uses both kinds through the same methods.
-"""
+"""Count how many pods may be evicted now, for each PDB and for each workload without one. Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +6,7 @@ import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from orchestrator.kube.workloads import ApplicationKey, replicated_application
 from orchestrator.maintenance.drain.waits import POD_LIST, waiting_for_new_pod
@@ -22,8 +19,29 @@ if TYPE_CHECKING:
 TRY_ANYWAY_S = 5.0
 
 
+class Allowance(Protocol):
+    """A limit on evictions. Pods wait while it is used up, but only until a deadline."""
+
+    @property
+    def why(self) -> str:
+        """What pods wait for while no eviction is allowed."""
+
+    @property
+    def try_anyway_at(self) -> float | None:
+        """The deadline of the current wait; None without a wait."""
+
+    def allows_eviction(self) -> bool:
+        """Return whether another pod may be evicted."""
+
+    def begin_wait(self, now: float) -> float:
+        """Begin a wait unless one is in progress, and return its deadline."""
+
+    def on_wait_expired(self, now: float) -> None:
+        """Record that an eviction is tried now although none is allowed."""
+
+
 @dataclass(slots=True)
-class BudgetAccount:
+class PdbAllowance:
     """What a PDB still allows. Evictions that its numbers do not show yet are subtracted.
 
     Source: policy/v1 `status.disruptedPods`: the server adds a pod there in the same write that decrements
@@ -52,30 +70,30 @@ class BudgetAccount:
         self.budget = budget
         self.in_flight -= budget.disrupted
         self.has_refused = False
-        self._cancel_attempt_if_allowed()
+        self._end_wait_if_allowed()
 
     def uncount(self, pod: str) -> None:
         """Stop counting a pod, by name: its eviction was refused, or the pod is gone."""
         self.in_flight.discard(pod)
-        self._cancel_attempt_if_allowed()
+        self._end_wait_if_allowed()
 
-    def schedule_attempt(self, now: float) -> float:
-        """Schedule an eviction although the PDB allows none, unless one is scheduled. Return its time."""
+    def begin_wait(self, now: float) -> float:
+        """Begin a wait unless one is in progress, and return its deadline."""
         if self.try_anyway_at is None:
             self.try_anyway_at = now + TRY_ANYWAY_S
         return self.try_anyway_at
 
-    def record_attempt(self, now: float) -> None:
-        """Note that an eviction is tried now although the PDB allows none."""
+    def on_wait_expired(self, now: float) -> None:
+        """Begin the next wait: the API server will probably refuse this eviction."""
         self.try_anyway_at = now + TRY_ANYWAY_S
 
-    def _cancel_attempt_if_allowed(self) -> None:
+    def _end_wait_if_allowed(self) -> None:
         if self.allows_eviction():
             self.try_anyway_at = None
 
 
 @dataclass(slots=True, eq=False)
-class WorkloadAccount:
+class WorkloadAllowance:
     """How many pods of a workload without a PDB may leave the node.
 
     With ready pods on other nodes, all may leave. Otherwise it acts like a PDB with `maxUnavailable: 50%`, so a single
@@ -89,11 +107,12 @@ class WorkloadAccount:
     hard_deadline: float
     evicted: Collection[str]  # UIDs of the pods that are evicted from any node
     ends_at: float  # when the protection ends
-    ready_on_node: set[str] = field(default_factory=set)  # UIDs of ready pods on the node that are not being evicted
+    #: UIDs of the ready pods on the node that are not being evicted. The eviction queue updates them.
+    ready_on_node: set[str] = field(default_factory=set)
     #: The other pods of the workload, by UID; None before the namespace was read.
     others: dict[str, Pod] | None = None
     ready_others: set[str] = field(default_factory=set)  # UIDs of the other pods that are ready
-    min_ready: int = 0
+    min_ready: int = 0  # how many pods have to stay ready, on all nodes together
     has_expired: bool = False  # the protection has ended
 
     @property
@@ -143,19 +162,19 @@ class WorkloadAccount:
     def _ready_elsewhere(self) -> int:
         return len(self.ready_others.difference(self.evicted))
 
-    def set_pods(self, pods: Iterable[Pod], now: float) -> None:
+    def set_pods(self, pods: Collection[Pod], now: float) -> None:
         """Record all `pods` of the namespace."""
         self.others = {}
         self.ready_others = set()
-        on_node = 0
         for pod in pods:
-            if pod.uid in self.uids_to_evict and pod.deleting_since is None and not pod.finished:
-                on_node += 1
             self.pod_changed(pod, now, gone=False)
-        # A pod that fits on no node will never be ready, so it is not a reason to keep one more.
-        schedulable_others = sum(pod.waiting_reason != "Unschedulable" for pod in self.others.values())
-        half_of_replicas = (on_node + schedulable_others) // 2
-        self.min_ready = 1 if self.ready_others else half_of_replicas  # with one ready elsewhere, all may leave
+        if self.ready_others:
+            self.min_ready = 1  # a ready pod elsewhere already meets this, so all pods may leave the node
+        else:
+            on_node = sum(self.covers(pod) and pod.deleting_since is None and not pod.finished for pod in pods)
+            # A pod that fits on no node will never be ready, so it is not a reason to keep one more.
+            schedulable_others = sum(pod.waiting_reason != "Unschedulable" for pod in self.others.values())
+            self.min_ready = (on_node + schedulable_others) // 2
         self.ends_at = min(self.hard_deadline, now + self.wait_limit_s)
 
     def pod_changed(self, pod: Pod, now: float, *, gone: bool) -> None:
@@ -173,11 +192,11 @@ class WorkloadAccount:
             self.ready_others.add(pod.uid)
             self.ends_at = min(self.hard_deadline, now + self.wait_limit_s)
 
-    def schedule_attempt(self, now: float) -> float:
-        """Return when the protection ends, which is always scheduled."""
+    def begin_wait(self, now: float) -> float:
+        """Return when the protection ends. That wait has been running since the drain began."""
         return self.ends_at
 
-    def record_attempt(self, now: float) -> None:
+    def on_wait_expired(self, now: float) -> None:
         """End the protection."""
         self.has_expired = True
 
@@ -186,33 +205,32 @@ class WorkloadAccount:
 class ReplacementWaits:
     """How long pods of workloads without a PDB wait for replacements."""
 
-    pods: Collection[str] = ()  # UIDs of the pods that fit on another node; only these can have replacements
+    replaceable_uids: Collection[str] = ()  # the pods that fit on another node
     wait_limit_s: float = 0.0  # how long a workload waits for its next ready replacement
-    ends_at: float = math.inf  # when all workloads stop waiting, on the queue's clock; infinity for never
+    hard_deadline: float = math.inf  # when all workloads stop waiting, on the queue's clock; infinity for never
     evicted: Collection[str] = ()  # UIDs of the pods that are evicted from any node; the caller updates them
 
 
-def workload_accounts(
-    pods: Iterable[Pod], budgets: Iterable[BudgetAccount], replacing: ReplacementWaits, now: float
-) -> dict[str, WorkloadAccount]:
-    """Return an account for each workload that waits for replacements and that no PDB covers."""
+def workload_allowances(
+    pods: Iterable[Pod], budgets: Iterable[PdbAllowance], replacing: ReplacementWaits, now: float
+) -> dict[str, WorkloadAllowance]:
+    """Return an allowance for each workload that waits for replacements and that no PDB covers."""
     by_workload: dict[ApplicationKey, list[Pod]] = defaultdict(list)
     for pod in pods:
-        if pod.uid in replacing.pods and (
-            identity := replicated_application(pod)
-        ):  # None if no other pod can replace it
+        identity = replicated_application(pod) if pod.uid in replacing.replaceable_uids else None
+        if identity:
             by_workload[identity].append(pod)
-    accounts = {}
+    allowances = {}
     for identity, on_node in by_workload.items():
         if any(each.budget.covers(pod) for each in budgets for pod in on_node):
             continue
-        account = WorkloadAccount(
+        allowance = WorkloadAllowance(
             identity,
             uids_to_evict=frozenset(pod.uid for pod in on_node),
             wait_limit_s=replacing.wait_limit_s,
-            hard_deadline=replacing.ends_at,
+            hard_deadline=replacing.hard_deadline,
             evicted=replacing.evicted,
-            ends_at=min(replacing.ends_at, now + replacing.wait_limit_s),
+            ends_at=min(replacing.hard_deadline, now + replacing.wait_limit_s),
         )
-        accounts[account.key] = account
-    return accounts
+        allowances[allowance.key] = allowance
+    return allowances

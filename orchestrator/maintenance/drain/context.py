@@ -1,4 +1,8 @@
-"""The inputs that all parts of one node's eviction loop share."""
+"""The inputs that all parts of one node's eviction loop share.
+
+A drain can move a pod: it detaches the pod from its ReplicaSet by a label change, so that the replacement starts while
+the pod still serves. Another label change takes a pod out of its Services.
+"""
 
 from __future__ import annotations
 
@@ -65,8 +69,10 @@ class DrainContext:
         grace_s: float | None = self.params.grace_period_s
         if grace_s is None:
             grace_s = max(pod.grace_s for pod in self.pods)
-        wait_s = max(timeout_s * MIN_WAITING_SHARE, timeout_s - grace_s - _MARGIN_S)
-        return self.started_at + min(wait_s, timeout_s * MAX_WAITING_SHARE)
+        spare_s = timeout_s - grace_s - _MARGIN_S
+        shortest_s = timeout_s * MIN_WAITING_SHARE
+        longest_s = timeout_s * MAX_WAITING_SHARE
+        return self.started_at + min(max(shortest_s, spare_s), longest_s)
 
     def warn_continuing_without(self, what: str, why: str) -> None:
         """Warn that the drain continues without `what`."""

@@ -34,9 +34,9 @@ if TYPE_CHECKING:
 #: The timeout of one eviction request. API servers have taken 11 s when many pods share a PDB.
 EVICTION_TIMEOUT_S = 30.0
 MIN_EVICTION_TIMEOUT_S = 1.0
-#: Between a replacement that becomes ready and the next eviction. kube-proxy syncs at most once a second, so it would
-#: miss an eviction that follows immediately, and send connections to a pod that has exited. kubectl waits up to 5 s.
-RESYNC_S = 1.5
+#: The pause between a replacement becoming ready and the next eviction. kube-proxy syncs at most once a second, so it
+#: would miss an immediate eviction, and send connections to a pod that has exited. kubectl waits up to 5 s.
+KUBE_PROXY_SYNC_PAUSE_S = 1.5
 #: The drain continues with a warning if one of these tasks fails.
 _OPTIONAL_TASKS = frozenset({"watch.budgets", "watch.replacements", "explain"})
 
@@ -63,7 +63,7 @@ class NodeDrain:
                 self._iterate()
             self._finish()
         except OrchestratorError as err:
-            if not err.retryable:  # otherwise the API server is unreachable
+            if not err.retryable:  # a retryable error means that the API is down, so a cleanup would fail too
                 with suppress(OrchestratorError):  # after a lost lease or a second Ctrl-C, nothing may be changed
                     self._clean_up()
             raise
@@ -83,15 +83,25 @@ class NodeDrain:
             self._release_pods(now)
             self._start_evictions(now)
         self._evict_disconnected(now)
-        if self._queue.wants_replacements:
+        self._update_watches()
+        self._reporter.report_if_due(now)
+        self._process_results(self._idle_s(now))
+        self._skip_overdue_pods()
+
+    def _update_watches(self) -> None:
+        if self._queue.needs_cluster_wide_watch:
             self._watches.watch_all_pods()
         else:
             self._watches.watch_node_pods()
-        self._reporter.report_if_due(now)
-        self._handle_result(self._drain.workers.take(self._idle_s(now)))
+
+    def _process_results(self, timeout_s: float) -> None:
+        """Wait for one result, and then handle all that have arrived."""
+        self._handle_result(self._drain.workers.take(timeout_s))
         while (result := self._drain.workers.take(timeout_s=0)) is not None:
             self._handle_result(result)
-        for key, why in self._queue.expire_overdue(run.clock.wall()).items():
+
+    def _skip_overdue_pods(self) -> None:
+        for key, why in self._queue.expire_overdue(self._drain.run.clock.wall()).items():
             self._drain.warn_continuing_without(f"waiting for {key} to be deleted", why)
 
     def _deadline(self) -> float:
@@ -131,11 +141,11 @@ class NodeDrain:
             due = tuple(self._queue.pop_due(now))
             drain.shared.evicted.update(pod.uid for pod in due)
         for pod in due:
-            if self._disconnector.needs_preparation(pod):
+            if self._disconnector.needs_disconnect(pod):
                 drain.run.guard()
-                self._disconnector.prepare(pod, self._request_timeout_s())
+                self._disconnector.disconnect(pod, self._request_timeout_s())
             elif self._must_wait_for_kube_proxy(pod):
-                self._evict_after_pause(pod, min(RESYNC_S, drain.waits_end_at - now))
+                self._evict_after_pause(pod, min(KUBE_PROXY_SYNC_PAUSE_S, drain.waits_end_at - now))
             else:
                 self._evict(pod)
         for workload in self._queue.pop_unreplaced():
@@ -146,6 +156,7 @@ class NodeDrain:
         return may_exit_immediately and self._queue.waited_for_replacement(pod)
 
     def _evict_disconnected(self, now: float) -> None:
+        self._disconnector.poll_endpoints(now)
         for pod in self._disconnector.pop_due(now):
             self._evict(pod)
 
@@ -168,13 +179,13 @@ class NodeDrain:
 
         def evict() -> events.Answered:
             answer = remove(pod, grace_s=drain.params.grace_period_s, timeout_s=timeout_s)
-            self._disconnector.restore(pod)
+            self._disconnector.restore_service_labels(pod)
             return events.Answered(pod, answer)
 
         drain.workers.submit(pod.key, evict)
 
     def _request_timeout_s(self) -> float:
-        # Pods that have left their Services are evicted even after the deadline.
+        # There is a minimum because pods that have left their Services are evicted even after the deadline.
         left_s = self._deadline() - self._drain.run.clock.now()
         return min(EVICTION_TIMEOUT_S, max(MIN_EVICTION_TIMEOUT_S, left_s))
 
@@ -224,7 +235,7 @@ class NodeDrain:
 
     def _on_task_failed(self, task: TaskFailed) -> None:
         if task.name not in _OPTIONAL_TASKS:
-            self._queue.request_failed(task.name)  # a task about a pod is named after the pod's key
+            self._queue.api_call_failed(task.name)  # a task about a pod is named after the pod's key
             raise task.error
         self._drain.warn_continuing_without(task.name, describe_error(task.error))
 
@@ -265,6 +276,7 @@ class NodeDrain:
 
     def _await_in_flight_calls(self) -> None:
         """Wait for the answers to label changes and evictions, and evict the pods that have left their Services."""
+        # An eviction in flight would race with restoring labels or withdrawing requests. Otherwise, it does not matter.
         needs_clean_up = self._mover.has_relabeled or self._requester is not None
         while self._mover.is_relabeling or (needs_clean_up and self._queue.is_evicting):
             self._drain.run.guard()
@@ -287,7 +299,7 @@ def _create_queue(drain: DrainContext, budgets: tuple[Budget, ...]) -> EvictionQ
         evict_terminating=drain.params.grace_period_s is not None,
         skip_wait_s=drain.params.skip_wait_for_delete_timeout_s,
         replacing=_replacement_waits(drain),
-        held=deferral.held_back_pods(drain),
+        initial_states=deferral.held_back_pods(drain),
         now=drain.started_at,
     )
 
@@ -296,7 +308,7 @@ def _replacement_waits(drain: DrainContext) -> ReplacementWaits:
     """Return which pods may wait for replacements on other nodes, and for how long."""
     wait_limit_s = drain.params.replacement_timeout_s
     if not wait_limit_s or drain.params.disable_eviction:
-        return ReplacementWaits(pods=())
+        return ReplacementWaits(replaceable_uids=())
     # A pod can be replaced if another node can run the new pod, and admission control will not reject it (`futile`).
     replaceable = {
         pod.uid for pod in drain.pods if drain.strategy(pod).fits_elsewhere and not drain.strategy(pod).futile

@@ -4,11 +4,10 @@
 
 The queue follows the numbers of each PDB, so the API server rarely refuses an eviction (429), and the
 next pod is evicted as soon as its PDB allows it. A workload without a PDB has similar numbers
-(`accounts.WorkloadAccount`). They come from a list of the pods in its namespace (`pop_due_namespaces`), and then
+(`accounts.WorkloadAllowance`). They come from a list of the pods in its namespace (`pop_due_namespaces`), and then
 from a watch if pods have to wait for replacements.
 
-An account holds these numbers for one PDB or one workload. They may be stale, so an eviction is eventually tried even
-if an account allows none. To move a pod is to detach it from its ReplicaSet, so that its replacement starts first.
+These numbers may be stale, so an eviction is eventually tried even if they allow none.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ import heapq
 import itertools
 import math
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple, Protocol
@@ -25,10 +24,11 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, EvictionAnswer, Gone, TryLater
 from orchestrator.maintenance.drain.accounts import (
     TRY_ANYWAY_S,
-    BudgetAccount,
+    Allowance,
+    PdbAllowance,
     ReplacementWaits,
-    WorkloadAccount,
-    workload_accounts,
+    WorkloadAllowance,
+    workload_allowances,
 )
 from orchestrator.maintenance.drain.waits import MOVES_FIRST, RESPONSE, TURN, WAITING_FOR, waiting_for_new_pod
 from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S
@@ -44,13 +44,17 @@ RETRY_FIRST_S = 0.5
 RETRY_MAX_S = 5.0
 
 
+#: The keys of the allowances that must permit a pod's eviction. Pods with the same ones share a queue.
+QueueKey = tuple[str, ...]
+
+
 class State(StrEnum):
     """The progress of one pod."""
 
-    MOVING = "moving"  # waits for its replacement to become ready
-    HELD = "held"  # waits for its turn to leave its Services
-    DEFERRED = "deferred"  # its workload will be down, so it waits for the moves, whose new pods may need it
-    WAITING = "waiting"
+    MOVING = "moving"  # is detached from its ReplicaSet, and serves until its replacement is ready
+    AWAITING_SURGE = "awaiting-surge"  # waits until maxSurge lets it leave its Services
+    AWAITING_MOVES = "awaiting-moves"  # deferred: its workload will be down, and the moves' new pods may need it
+    QUEUED = "queued"  # waits for its allowances, for a free slot or for a retry
     EVICTING = "evicting"  # its eviction is being prepared or sent
     REQUESTED = "requested"  # has an EvictionRequest, and waits for its responders
     DISCONNECTED = "disconnected"  # out of its Services, until its last requests are answered
@@ -60,12 +64,10 @@ class State(StrEnum):
     KEPT = "kept"  # not evicted, because a replacement fails
 
 
-#: What pods wait for in the states that belong to moves.
-_MOVE_REASONS = {
-    State.HELD: f"{WAITING_FOR}maxSurge to allow another pod to leave its Services",
-    State.DEFERRED: MOVES_FIRST,
-    State.DISCONNECTED: f"{WAITING_FOR}in-flight requests to finish",
-}
+_HELD_BACK = (State.MOVING, State.AWAITING_SURGE, State.AWAITING_MOVES)
+_EVICTION_NOT_STARTED = (*_HELD_BACK, State.QUEUED, State.KEPT)
+_AWAITING_ANSWER = (State.EVICTING, State.DISCONNECTED, State.REQUESTED)
+_NO_LONGER_WAITING = (State.TERMINATING, State.GONE, State.DENIED, State.KEPT)
 
 
 @dataclass(slots=True, eq=False)
@@ -75,20 +77,26 @@ class _Item:
     pod: Pod
     state: State
     since: float
-    workload: WorkloadAccount | None
-    counted_by: tuple[str, ...] = ()  # the keys of the accounts that count the pod
-    limited_by: tuple[str, ...] = ()  # those that must allow its eviction; each combination has a queue
+    workload: WorkloadAllowance | None
+    counted_by: tuple[str, ...] = ()  # the keys of the allowances that count the pod
+    limited_by: QueueKey = ()  # `counted_by` while the pod serves; otherwise empty, because it needs no allowance
     tries: int = 0
     why: str = ""
     remedy: str = ""
     overlapping_since: float | None = None  # since when it is refused because several PDBs cover it
     budgets_at_eviction: tuple[Budget, ...] = ()  # its PDBs as they were when its eviction began
 
-    def update_account(self) -> None:
+    def limiting_allowances(self) -> QueueKey:
+        """Return what `limited_by` should be for the latest version of the pod."""
+        # Source: `eviction.go`: pending, finished and terminating pods bypass PDBs; pods that are not ready go when the
+        # PDB is met, whatever it allows.
+        return self.counted_by if serves(self.pod) else ()
+
+    def update_allowance(self) -> None:
         """Tell the workload whether this pod is ready and stays."""
         if self.workload is None:
             return
-        if self.state is State.WAITING and self.pod.ready and self.pod.deleting_since is None:
+        if self.state is State.QUEUED and self.pod.ready and self.pod.deleting_since is None:
             self.workload.ready_on_node.add(self.pod.uid)
         else:
             self.workload.ready_on_node.discard(self.pod.uid)
@@ -103,17 +111,11 @@ class Waiting:
     pods: tuple[str, ...]
     since: float  # when the first pod began to wait
     unready: tuple[Pod, ...] = ()  # unready replacements, if the pods do not wait for a PDB
-    application: str = ""  # the key of the workload whose replacements they wait for; `State.MOVING` for moves; or ""
+    workload_key: str = ""  # of the workload without a PDB whose replacements they wait for, or ""
+    is_moving: bool = False  # they serve until their own replacements are ready
+    is_late: bool = False  # they are still terminating after their grace period
     remedy: str = ""  # what would unblock them, or ""
     until: float = math.inf  # when they are evicted even without a replacement
-
-
-class _WaitCause(NamedTuple):
-    """What a pod waits for. Exactly one field is set."""
-
-    is_moving: bool = False
-    account_key: str = ""  # of the account that allows no eviction
-    message: str = ""  # anything else
 
 
 class _Retry(NamedTuple):
@@ -153,7 +155,7 @@ class QueueView(Protocol):
     def pods_in(self, state: State) -> list[Pod]:
         """Return the pods in this state."""
 
-    def next_phase(self) -> list[Pod]:
+    def releasable_deferred_pods(self) -> list[Pod]:
         """Return the deferred pods, once the moves are over."""
 
     def progress(self) -> Progress:
@@ -169,6 +171,11 @@ class QueueView(Protocol):
         """Return when a PDB last allowed an eviction."""
 
 
+def _begin_waits(exhausted: Iterable[Allowance], now: float) -> float:
+    """Begin the wait for each allowance unless it is in progress, and return the last deadline."""
+    return max(allowance.begin_wait(now) for allowance in exhausted)
+
+
 class EvictionQueue:
     """The evictions of one node. `now` is always on the same clock."""
 
@@ -181,31 +188,31 @@ class EvictionQueue:
         evict_terminating: bool = False,  # also evict pods that are terminating, to change their grace period
         skip_wait_s: int = 0,  # do not wait for pods whose grace period ended longer ago than this; 0 waits for all
         replacing: ReplacementWaits | None = None,
-        held: Mapping[str, State] | None = None,  # UID -> the state of the pods that stay until `release`
+        initial_states: Mapping[str, State] | None = None,  # by UID, for the pods that stay until `release`
         now: float,
     ) -> None:
         pods = tuple(pods)
         self._items: dict[str, _Item] = {}  # by UID
         self._count = dict.fromkeys(State, 0)
-        self._queues: dict[tuple[str, ...], deque[_Item]] = {}  # by `_Item.limited_by`
-        self._queues_that_waited: set[tuple[str, ...]] = set()  # for a replacement
+        self._queues: dict[QueueKey, deque[_Item]] = {}
+        self._queues_that_waited: set[QueueKey] = set()  # for a replacement
         self._retries: list[_Retry] = []  # a heap, the earliest first
         self._sequence = itertools.count()
         self._finalizing: dict[str, _Item] = {}  # terminated pods with finalizers, by UID
 
-        self._budgets = {budget.key: BudgetAccount(budget) for budget in budgets}
-        self._workloads = workload_accounts(pods, self._budgets.values(), replacing or ReplacementWaits(), now)
-        self._read_namespace_at = {account.identity.namespace: now for account in self._workloads.values()}
-        self._unreplaced: list[WorkloadAccount] = []
+        self._budgets = {budget.key: PdbAllowance(budget) for budget in budgets}
+        self._workloads = workload_allowances(pods, self._budgets.values(), replacing or ReplacementWaits(), now)
+        self._read_namespace_at = {allowance.identity.namespace: now for allowance in self._workloads.values()}
+        self._unreplaced: list[WorkloadAllowance] = []
 
         self._max_parallel = parallel
         self._current_parallel = parallel  # lower while the API server is overloaded
         self._evict_terminating = evict_terminating
         self._skip_wait_s = skip_wait_s
-        self._held_back_states = held or {}
+        self._held_back_states = initial_states or {}
 
         self.wants_budgets = False  # an unknown PDB refused an eviction, so the caller has to watch PDBs
-        self.wants_replacements = State.MOVING in self._held_back_states.values()  # the caller has to watch all pods
+        self.needs_cluster_wide_watch = State.MOVING in self._held_back_states.values()  # for replacements
         self.starting_replacements: tuple[Pod, ...] = ()  # what the moving pods wait for; the caller sets it
         self.last_delayed_at = now  # the last eviction that the drain itself, and not a PDB, has delayed
         for pod in pods:
@@ -215,36 +222,36 @@ class EvictionQueue:
         if pod.deleting_since is not None and not self._evict_terminating:
             state = State.TERMINATING
         else:
-            state = self._held_back_states.get(pod.uid, State.WAITING)
-        workload = next((account for account in self._workloads.values() if account.covers(pod)), None)
+            state = self._held_back_states.get(pod.uid, State.QUEUED)
+        workload = next((allowance for allowance in self._workloads.values() if allowance.covers(pod)), None)
         item = _Item(pod, state, now, workload)
         self._items[pod.uid] = item
         self._count[state] += 1
-        item.update_account()
+        item.update_allowance()
         self._track_finalizers(item)
-        if state is State.WAITING:
+        if state is State.QUEUED:
             self._enqueue(item)
 
     def release(self, uid: str, now: float, *, has_waited: bool = False) -> None:
-        """Evict a pod that was moving, held or deferred, as soon as its PDB allows it.
+        """Evict a pod that was held back, as soon as its PDB allows it.
 
         A pod that `has_waited` for a replacement does not wait for one again.
         """
         item = self._items[uid]
-        if item.state in (State.MOVING, State.HELD, State.DEFERRED):
+        if item.state in _HELD_BACK:
             if has_waited:
                 item.workload = None
-            self._set_state(item, State.WAITING, now)
+            self._set_state(item, State.QUEUED, now)
             self._enqueue(item)
 
     def keep(self, uid: str) -> None:
         """Do not evict a pod that was moving or deferred."""
-        if self._items[uid].state in (State.MOVING, State.DEFERRED):
+        if self._items[uid].state in (State.MOVING, State.AWAITING_MOVES):
             self._set_state(self._items[uid], State.KEPT)
 
-    def next_phase(self) -> list[Pod]:
+    def releasable_deferred_pods(self) -> list[Pod]:
         """Return the deferred pods, once no pod waits for its replacement. Each needs `release` or `keep`."""
-        return [] if self._count[State.MOVING] else self.pods_in(State.DEFERRED)
+        return [] if self._count[State.MOVING] else self.pods_in(State.AWAITING_MOVES)
 
     def pods_in(self, state: State) -> list[Pod]:
         """Return the latest versions of the pods that are in this state."""
@@ -256,7 +263,7 @@ class EvictionQueue:
 
     def budgets_covering(self, pod: Pod) -> tuple[Budget, ...]:
         """Return the latest state of the PDBs that covered a pod when it was queued."""
-        return tuple(account.budget for account in self._budgets_of(self._items[pod.uid].counted_by))
+        return tuple(allowance.budget for allowance in self._budgets_of(self._items[pod.uid].counted_by))
 
     def left_services(self, uid: str) -> None:
         """Record that a pod has left its Services, and is evicted soon. It does not count toward `parallel`."""
@@ -264,7 +271,7 @@ class EvictionQueue:
             self._set_state(self._items[uid], State.DISCONNECTED)
 
     def request_sent(self, uid: str, now: float) -> None:
-        """Record that a pod has an EvictionRequest. Its accounts count it as evicted, unless `answered` says no."""
+        """Record that a pod has an EvictionRequest. Its allowances count it as evicted, unless `answered` says no."""
         item = self._items[uid]
         if item.state in (State.EVICTING, State.DISCONNECTED):
             item.why = ""
@@ -280,21 +287,23 @@ class EvictionQueue:
             self._enqueue(heapq.heappop(self._retries).item)
         for limited_by, queue in tuple(self._queues.items()):
             while queue and self._count[State.EVICTING] < self._current_parallel:
-                if queue[0].state is not State.WAITING:
+                if queue[0].state is not State.QUEUED:
                     queue.popleft()
                     continue
-                exhausted = [account for account in map(self._account, limited_by) if not account.allows_eviction()]
-                attempt_times = [account.schedule_attempt(now) for account in exhausted]
-                if max(attempt_times, default=now) > now:
-                    self._record_wait(limited_by, exhausted)
-                    break
-                self._override_accounts(exhausted, now)
+                exhausted = [
+                    allowance for allowance in map(self._allowance, limited_by) if not allowance.allows_eviction()
+                ]
+                if exhausted:
+                    if now < _begin_waits(exhausted, now):
+                        self._record_wait(limited_by, exhausted)
+                        break
+                    self._override_allowances(exhausted, now)
                 item = queue.popleft()
                 self._mark_evicting(item, limited_by)
                 yield item.pod
 
-    def pop_unreplaced(self) -> Iterator[WorkloadAccount]:
-        """Yield each workload once whose last ready pods are evicted without replacements."""
+    def pop_unreplaced(self) -> Iterator[WorkloadAllowance]:
+        """Yield the workloads whose last ready pods are evicted without replacements. Each is yielded only once."""
         while self._unreplaced:
             yield self._unreplaced.pop()
 
@@ -314,7 +323,7 @@ class EvictionQueue:
         for workload in self._workloads.values():
             if workload.identity.namespace == namespace:
                 workload.set_pods(seen, now)
-                self.wants_replacements |= workload.needs_replacements
+                self.needs_cluster_wide_watch |= workload.needs_replacements
 
     def next_at(self, now: float) -> float | None:
         """Return the time of the next eviction or read; None if only an event can allow one."""
@@ -322,11 +331,13 @@ class EvictionQueue:
         if self._count[State.EVICTING] < self._current_parallel:
             if self._retries:
                 times.append(self._retries[0].at)
-            for limited_by, queue in self._queues.items():
-                if queue:
-                    attempt_times = (self._account(key).try_anyway_at for key in limited_by)
-                    times.append(max((at for at in attempt_times if at is not None), default=now))
+            times += [self._queue_due_at(key, now) for key, queue in self._queues.items() if queue]
         return max(now, min(times)) if times else None
+
+    def _queue_due_at(self, limited_by: QueueKey, now: float) -> float:
+        """Return when the last wait of a queue expires; `now` if it waits for nothing."""
+        deadlines = (self._allowance(key).try_anyway_at for key in limited_by)
+        return max((at for at in deadlines if at is not None), default=now)
 
     @property
     def is_evicting(self) -> bool:
@@ -343,18 +354,18 @@ class EvictionQueue:
         """Whether all pods that are left have been evicted."""
         return self._count[State.GONE] + self._count[State.TERMINATING] == len(self._items)
 
-    def request_failed(self, key: str) -> None:
-        """Record that a request about a pod has failed, so that nobody waits for its answer."""
+    def api_call_failed(self, key: str) -> None:
+        """Stop waiting for the answer about a pod. It is not retried, because the error ends the drain."""
         for item in self._items.values():
             if item.pod.key == key and item.state in (State.EVICTING, State.DISCONNECTED):
-                self._set_state(item, State.WAITING)
+                self._set_state(item, State.QUEUED)
 
     def answered(self, uid: str, answer: EvictionAnswer, now: float) -> None:
         """Record the API server's answer to an eviction."""
         item = self._items[uid]
         if not isinstance(answer, Evicted):
             self._uncount(item)
-        if item.state not in (State.EVICTING, State.DISCONNECTED, State.REQUESTED):
+        if item.state not in _AWAITING_ANSWER:
             return
         match answer:
             case Evicted():
@@ -379,7 +390,7 @@ class EvictionQueue:
                 workload.pod_changed(change.pod, now, gone=change.gone)
             return False
         item.pod = change.pod
-        item.update_account()
+        item.update_allowance()
         self._track_finalizers(item)
         if change.gone:
             self._uncount(item)
@@ -387,25 +398,25 @@ class EvictionQueue:
             return True
         if item.state in (State.REQUESTED, State.DISCONNECTED) and change.pod.deleting_since is not None:
             self._on_evicted(item, now)
-        elif item.state in (State.WAITING, State.MOVING, State.HELD, State.DEFERRED, State.KEPT):
+        elif item.state in _EVICTION_NOT_STARTED:
             if change.pod.deleting_since is not None and not self._evict_terminating:
                 self._set_state(item, State.TERMINATING, now)
-            elif item.state is State.WAITING:
+            elif item.state is State.QUEUED:
                 self._requeue(item)
         return False
 
     def budget_changed(self, budget: Budget) -> None:
         """Record a change of a PDB."""
-        account = self._budgets.get(budget.key)
-        if account is None or account.budget.selector != budget.selector:
+        allowance = self._budgets.get(budget.key)
+        if allowance is None or allowance.budget.selector != budget.selector:
             # The PDB may cover different pods now, so all are sorted into queues again.
-            self._budgets[budget.key] = BudgetAccount(budget)
+            self._budgets[budget.key] = PdbAllowance(budget)
             queued = [item for queue in self._queues.values() for item in queue]
             self._queues = {}
             for item in queued:
                 self._enqueue(item)
         else:
-            account.update(budget)
+            allowance.update(budget)
 
     def expire_overdue(self, wall: float) -> dict[str, str]:
         """Stop waiting for terminated pods that finalizers keep and, with `skip_wait_s`, for overdue pods.
@@ -430,98 +441,45 @@ class EvictionQueue:
         leaving = self.pods_in(State.TERMINATING)
         denied = [item for item in self._items.values() if item.state is State.DENIED]
         ends = [pod.deleting_since + pod.deletion_grace_s for pod in leaving if pod.deleting_since is not None]
+        describer = _WaitDescriber(self._items.values(), self._budgets, self._workloads, self.starting_replacements)
         return Progress(
             total=len(self._items),
             gone=self._count[State.GONE],
             terminating=tuple(pod.key for pod in leaving),
             grace_ends_at=max(ends, default=None),
-            waiting=self._waiting(),
+            waiting=describer.groups(),
             denied=tuple(Denial(item.pod.key, item.why, item.remedy) for item in denied),
         )
 
     def budget(self, key: str) -> Budget | None:
         """Return the latest state of a PDB."""
-        account = self._budgets.get(key)
-        return account.budget if account else None
+        allowance = self._budgets.get(key)
+        return allowance.budget if allowance else None
 
     def granted_at(self, key: str) -> float:
         """Return when a PDB last allowed an eviction; minus infinity if never."""
-        account = self._budgets.get(key)
-        return account.granted_at if account else -math.inf
+        allowance = self._budgets.get(key)
+        return allowance.granted_at if allowance else -math.inf
 
-    def _waiting(self) -> tuple[Waiting, ...]:
-        groups: dict[_WaitCause, list[_Item]] = defaultdict(list)
-        for item in self._items.values():
-            if item.state in (*_MOVE_REASONS, State.MOVING, State.WAITING, State.EVICTING, State.REQUESTED):
-                groups[self._wait_cause(item)].append(item)
-        return tuple(self._describe_group(cause, items) for cause, items in groups.items())
-
-    def _describe_group(self, cause: _WaitCause, items: list[_Item]) -> Waiting:
-        key = cause.account_key
-        waiting = Waiting(
-            self._describe_cause(cause),
-            budget=key if key in self._budgets else "",
-            pods=tuple(item.pod.key for item in items),
-            since=min(item.since for item in items),
-            remedy=next((item.remedy for item in items if item.remedy), ""),
-        )
-        if account := self._workloads.get(key):
-            return replace(waiting, application=key, unready=account.unready, until=account.ends_at)
-        if cause.is_moving:
-            return replace(waiting, application=State.MOVING, unready=self.starting_replacements)
-        return waiting
-
-    def _wait_cause(self, item: _Item) -> _WaitCause:
-        if item.state is State.MOVING:
-            return _WaitCause(is_moving=True)
-        if item.state in _MOVE_REASONS:
-            return _WaitCause(message=_MOVE_REASONS[item.state])
-        for key in self._limiting_accounts(item):
-            if item.state is State.WAITING and not self._account(key).allows_eviction():
-                return _WaitCause(account_key=key)
-        if item.why:
-            return _WaitCause(message=item.why)
-        return _WaitCause(message=TURN if item.state is State.WAITING else RESPONSE)
-
-    def _describe_cause(self, cause: _WaitCause) -> str:
-        if cause.is_moving:
-            deployments = {deployment_of(pod) for pod in self.pods_in(State.MOVING)}
-            return waiting_for_new_pod(sorted(deployments), "the old one")
-        if cause.account_key:
-            budget = self.budget(cause.account_key)
-            return self._account(cause.account_key).why + (self._describe_interrupted(budget) if budget else "")
-        return cause.message
-
-    def _describe_interrupted(self, budget: Budget) -> str:
-        """Explain pods that a PDB counts as gone though nobody deletes them; "" without such pods."""
-        # Source: eviction.go: the server subtracts a pod from its PDB, then deletes the pod. A client that dies in
-        # between ends the request. The disruption controller adds the pod again after `DeletionTimeout`, 2 minutes.
-        waiting = (pod for pod in self.pods_in(State.WAITING) if pod.deleting_since is None)
-        count = sum(pod.namespace == budget.namespace and pod.name in budget.disrupted for pod in waiting)
-        if not count:
-            return ""
-        evictions = "1 interrupted eviction" if count == 1 else f"{count} interrupted evictions"
-        return f"; it still counts {evictions}, which Kubernetes corrects within 2 minutes"
-
-    def _account(self, key: str) -> BudgetAccount | WorkloadAccount:
+    def _allowance(self, key: str) -> PdbAllowance | WorkloadAllowance:
         return self._budgets.get(key) or self._workloads[key]
 
-    def _budgets_of(self, keys: Iterable[str]) -> Iterator[BudgetAccount]:
+    def _budgets_of(self, keys: Iterable[str]) -> Iterator[PdbAllowance]:
         return (self._budgets[key] for key in keys if key in self._budgets)
 
     def _enqueue(self, item: _Item) -> None:
         # Match PDBs against the labels that the pod had before its move.
         pod = replace(item.pod, labels=original_labels(item.pod)) if item.pod.move else item.pod
-        item.counted_by = tuple(key for key, account in self._budgets.items() if account.budget.covers(pod))
+        item.counted_by = tuple(key for key, allowance in self._budgets.items() if allowance.budget.covers(pod))
         if item.workload:
             item.counted_by += (item.workload.key,)
-        item.limited_by = self._limiting_accounts(item)
+        item.limited_by = item.limiting_allowances()
         self._queues.setdefault(item.limited_by, deque()).append(item)
 
     def _requeue(self, item: _Item) -> None:
         """Move an item to the right queue after a change. Delayed items are queued when their time comes."""
         queue = self._queues.get(item.limited_by, deque())
-        if self._limiting_accounts(item) != item.limited_by and item in queue:
+        if item.limiting_allowances() != item.limited_by and item in queue:
             queue.remove(item)
             self._enqueue(item)
 
@@ -534,66 +492,63 @@ class EvictionQueue:
         self._count[item.state] -= 1
         self._count[state] += 1
         item.state = state
-        item.update_account()
+        item.update_allowance()
         if now is not None:
             item.since = now
 
-    def _limiting_accounts(self, item: _Item) -> tuple[str, ...]:
-        """Return the accounts that have to allow the eviction; none if the API server ignores PDBs for this pod."""
-        # Source: `eviction.go`: pending, finished and terminating pods bypass PDBs; pods that are not ready go when the
-        # PDB is met, whatever it allows.
-        return item.counted_by if serves(item.pod) else ()
+    def _override_allowances(self, exhausted: Iterable[Allowance], now: float) -> None:
+        """Record that an eviction is tried although these allowances are used up, because their wait is over."""
+        for allowance in exhausted:
+            allowance.on_wait_expired(now)
+            if isinstance(allowance, WorkloadAllowance):
+                self._unreplaced.append(allowance)
 
-    def _override_accounts(self, exhausted: list[BudgetAccount | WorkloadAccount], now: float) -> None:
-        """Record that an eviction is tried although these accounts allow none, because their wait is over."""
-        for account in exhausted:
-            account.record_attempt(now)
-            if isinstance(account, WorkloadAccount):
-                self._unreplaced.append(account)
-
-    def _mark_evicting(self, item: _Item, limited_by: tuple[str, ...]) -> None:
+    def _mark_evicting(self, item: _Item, limited_by: QueueKey) -> None:
         self._set_state(item, State.EVICTING)
         item.tries += 1
         item.budgets_at_eviction = self.budgets_covering(item.pod)
-        for account in self._budgets_of(limited_by):
-            account.in_flight.add(item.pod.name)
+        for allowance in self._budgets_of(limited_by):
+            allowance.in_flight.add(item.pod.name)
 
-    def _record_wait(self, limited_by: tuple[str, ...], exhausted: list[BudgetAccount | WorkloadAccount]) -> None:
-        for account in exhausted:
-            if isinstance(account, BudgetAccount):
+    def _record_wait(self, limited_by: QueueKey, exhausted: list[PdbAllowance | WorkloadAllowance]) -> None:
+        for allowance in exhausted:
+            if isinstance(allowance, PdbAllowance):
                 self._queues_that_waited.add(limited_by)
-            elif account.needs_replacements:  # otherwise its namespace is being read
+            elif allowance.needs_replacements:  # otherwise its namespace is being read
                 self._queues_that_waited.add(limited_by)
-                self.wants_replacements = True
+                self.needs_cluster_wide_watch = True
 
     def _uncount(self, item: _Item) -> None:
-        for account in self._budgets_of(item.counted_by):
-            account.uncount(item.pod.name)
+        for allowance in self._budgets_of(item.counted_by):
+            allowance.uncount(item.pod.name)
 
     def _on_evicted(self, item: _Item, now: float) -> None:
-        # A pod without its labels never appears in `disruptedPods`. If its PDB has changed since the eviction began,
-        # the new numbers already leave the pod out.
-        if item.state is State.DISCONNECTED and item.budgets_at_eviction != self.budgets_covering(item.pod):
+        # A disconnected pod no longer matches its PDB's selector, so it never appears in `disruptedPods`.
+        if item.state is State.DISCONNECTED and self._pdb_already_excludes(item):
             self._uncount(item)
-        for account in self._budgets_of(item.counted_by):
-            account.granted_at = now
+        for allowance in self._budgets_of(item.counted_by):
+            allowance.granted_at = now
         is_paced_by_drain = item.workload is not None or item.pod.uid in self._held_back_states
         if is_paced_by_drain:
             self.last_delayed_at = now
         self._set_state(item, State.TERMINATING, now)
 
+    def _pdb_already_excludes(self, item: _Item) -> bool:
+        """Return whether the PDB of a disconnected pod has been updated since the pod's eviction began."""
+        return item.budgets_at_eviction != self.budgets_covering(item.pod)
+
     def _on_budget_exhausted(self, item: _Item, answer: BudgetExhausted, now: float) -> None:
         item.overlapping_since = None
         key = f"{item.pod.namespace}/{answer.budget}"
-        account = self._budgets.get(key)
-        if account is None:
+        allowance = self._budgets.get(key)
+        if allowance is None:
             self.wants_budgets = True
         else:
-            account.has_refused = True
-            account.try_anyway_at = now + (answer.retry_after_s or TRY_ANYWAY_S)
-        can_wait_for_pdb_update = answer.retry_after_s is None and key in self._limiting_accounts(item)
+            allowance.has_refused = True
+            allowance.try_anyway_at = now + (answer.retry_after_s or TRY_ANYWAY_S)
+        can_wait_for_pdb_update = answer.retry_after_s is None and key in item.limiting_allowances()
         if can_wait_for_pdb_update:
-            self._set_state(item, State.WAITING)
+            self._set_state(item, State.QUEUED)
             self._enqueue(item)
         else:
             if not item.pod.ready:
@@ -607,7 +562,7 @@ class EvictionQueue:
         if answer.overlapping:  # several PDBs cover the pod: retry for a while, in case somebody replaces a PDB
             if item.overlapping_since is None:
                 item.overlapping_since = now
-            names = ", ".join(account.budget.name for account in self._budgets_of(item.counted_by))
+            names = ", ".join(allowance.budget.name for allowance in self._budgets_of(item.counted_by))
             if names:
                 why = f"matched by several PDBs ({names}), so the API server refuses to evict it"
             if now - item.overlapping_since > OVERLAP_S:
@@ -619,8 +574,95 @@ class EvictionQueue:
 
     def _schedule_retry(self, item: _Item, why: str, retry_after_s: float | None, now: float) -> None:
         item.why = why
-        self._set_state(item, State.WAITING)
+        self._set_state(item, State.QUEUED)
         if retry_after_s is None:
             doublings = min(item.tries - 1, 32)  # a float overflows after 1,023
             retry_after_s = min(RETRY_MAX_S, RETRY_FIRST_S * 2**doublings)
         heapq.heappush(self._retries, _Retry(now + retry_after_s, next(self._sequence), item))
+
+
+# ---- what pods wait for ----------------------------------------------------------------------------------------------
+
+#: What pods wait for in the states that belong to moves.
+_MOVE_REASONS = {
+    State.AWAITING_SURGE: f"{WAITING_FOR}maxSurge to allow another pod to leave its Services",
+    State.AWAITING_MOVES: MOVES_FIRST,
+    State.DISCONNECTED: f"{WAITING_FOR}in-flight requests to finish",
+}
+
+
+class _WaitCause(NamedTuple):
+    """What a pod waits for. Exactly one field is set."""
+
+    is_moving: bool = False
+    allowance_key: str = ""  # of the allowance that is used up
+    message: str = ""  # anything else
+
+
+@dataclass(frozen=True, slots=True)
+class _WaitDescriber:
+    """Groups the pods of a queue by what they wait for, and describes that. It changes nothing."""
+
+    items: Collection[_Item]
+    budgets: Mapping[str, PdbAllowance]
+    workloads: Mapping[str, WorkloadAllowance]
+    starting_replacements: tuple[Pod, ...]
+
+    def groups(self) -> tuple[Waiting, ...]:
+        groups: dict[_WaitCause, list[_Item]] = defaultdict(list)
+        for item in self.items:
+            if item.state not in _NO_LONGER_WAITING:
+                groups[self._wait_cause(item)].append(item)
+        return tuple(self._describe_group(cause, items) for cause, items in groups.items())
+
+    def _describe_group(self, cause: _WaitCause, items: list[_Item]) -> Waiting:
+        key = cause.allowance_key
+        waiting = Waiting(
+            self._describe_cause(cause),
+            budget=key if key in self.budgets else "",
+            pods=tuple(item.pod.key for item in items),
+            since=min(item.since for item in items),
+            remedy=next((item.remedy for item in items if item.remedy), ""),
+        )
+        if allowance := self.workloads.get(key):
+            return replace(waiting, workload_key=key, unready=allowance.unready, until=allowance.ends_at)
+        if cause.is_moving:
+            return replace(waiting, is_moving=True, unready=self.starting_replacements)
+        return waiting
+
+    def _wait_cause(self, item: _Item) -> _WaitCause:
+        if item.state is State.MOVING:
+            return _WaitCause(is_moving=True)
+        if item.state in _MOVE_REASONS:
+            return _WaitCause(message=_MOVE_REASONS[item.state])
+        for key in item.limiting_allowances():
+            allowance = self.budgets.get(key) or self.workloads[key]
+            if item.state is State.QUEUED and not allowance.allows_eviction():
+                return _WaitCause(allowance_key=key)
+        if item.why:
+            return _WaitCause(message=item.why)
+        return _WaitCause(message=TURN if item.state is State.QUEUED else RESPONSE)
+
+    def _describe_cause(self, cause: _WaitCause) -> str:
+        if cause.is_moving:
+            deployments = {deployment_of(pod) for pod in self._pods_in(State.MOVING)}
+            return waiting_for_new_pod(sorted(deployments), "the old one")
+        if pdb := self.budgets.get(cause.allowance_key):
+            return pdb.why + self._describe_aborted_evictions(pdb.budget)
+        if cause.allowance_key:
+            return self.workloads[cause.allowance_key].why
+        return cause.message
+
+    def _describe_aborted_evictions(self, budget: Budget) -> str:
+        """Explain pods that a PDB counts as gone though nobody deletes them; "" without such pods."""
+        # Source: eviction.go: the server subtracts a pod from its PDB, then deletes the pod. A client that dies in
+        # between ends the request. The disruption controller adds the pod again after `DeletionTimeout`, 2 minutes.
+        waiting = (pod for pod in self._pods_in(State.QUEUED) if pod.deleting_since is None)
+        count = sum(pod.namespace == budget.namespace and pod.name in budget.disrupted for pod in waiting)
+        if not count:
+            return ""
+        evictions = "1 interrupted eviction" if count == 1 else f"{count} interrupted evictions"
+        return f"; it still counts {evictions}, which Kubernetes corrects within 2 minutes"
+
+    def _pods_in(self, state: State) -> list[Pod]:
+        return [item.pod for item in self.items if item.state is state]

@@ -1,6 +1,6 @@
 """Evict pods through EvictionRequests, so that their responders can act first: `--eviction-requests`.
 
-A responder is a controller that a pod lists to handle its eviction. Requests to the API run in workers, which return an
+A responder is a controller that a pod lists to handle its eviction. API calls run in workers, which return an
 event, or a callback that the drain's loop runs in its own thread.
 """
 
@@ -36,7 +36,7 @@ READ_S = 1.0
 #: How long a request may go unhandled. Kubernetes 1.37 stores requests, but has no controller for them. A new
 #: leader of the controller managers takes over after 15 s.
 UNHANDLED_TIMEOUT_S = 30.0
-#: The controller skips a responder after 20 minutes without a heartbeat. If it does not, it is gone as well.
+#: The controller skips a responder after 20 minutes without a heartbeat. After 25, assume that it is down too.
 #: Source: k8s.io/api 0.38, `lifecycle/v1alpha1/types.go`, Eviction.
 HEARTBEAT_TIMEOUT_S = 25 * 60.0
 #: The last responder of each pod. It calls the eviction API, and reports immediately. Source: Kubernetes 1.38,
@@ -80,11 +80,14 @@ class Requester:
 
     def applies_to(self, pod: Pod) -> bool:
         """Return whether `pod` gets a request."""
-        # Source: the evictor leaves the object of a finished pod in place. A request has no grace period, so
-        # pods without responders are evicted directly if `--grace-period` is set.
-        wanted = bool(pod.responders) or self._drain.params.grace_period_s is None
-        running = not pod.finished and pod.deleting_since is None
-        return self._enabled and wanted and running and pod.uid not in self._fallbacks
+        if not self._enabled or pod.uid in self._fallbacks:
+            return False
+        # Source: the evictor leaves the object of a finished pod in place.
+        if pod.finished or pod.deleting_since is not None:
+            return False
+        # A request has no grace period, so only a direct eviction can apply `--grace-period`.
+        needs_direct_eviction = self._drain.params.grace_period_s is not None and not pod.responders
+        return not needs_direct_eviction
 
     def request(self, pod: Pod, timeout_s: float) -> None:
         """Request the eviction of `pod`."""
@@ -131,8 +134,10 @@ class Requester:
             request = by_pod.get(pod.uid)
             if request is None:  # somebody has deleted it, or it is newer than this list
                 self._notify(Answered(pod, _REQUEUE))
-            elif request.evicted or request.failure:
-                self._fall_back(pod, request.failure)  # a responder may also end a pod, and leave its object
+            elif request.failure:
+                self._fall_back(pod, request.failure)
+            elif request.evicted:  # a responder has stopped the pod, but the Pod object still has to be deleted
+                self._fall_back(pod)
             elif _is_being_handled(request, self._drain.run.clock.wall()):
                 self._handled_at[pod.uid] = now
                 report = shorten(request.responder_message, MAX_REPORT_LENGTH) or "no report yet"
@@ -140,12 +145,14 @@ class Requester:
             elif now - self._handled_at[pod.uid] < UNHANDLED_TIMEOUT_S:
                 self._notify(RequestPending(pod, f"{WAITING_FOR}a controller to handle the EvictionRequest"))
             else:
-                if self._enabled:
-                    self._drain.warn_continuing_without(
-                        "EvictionRequests", f"no controller has handled them for {elapsed(UNHANDLED_TIMEOUT_S)}"
-                    )
-                self.disable()
+                self._give_up_on_requests()
                 self._fall_back(pod)
+
+    def _give_up_on_requests(self) -> None:
+        if self._enabled:
+            why = f"no controller has handled them for {elapsed(UNHANDLED_TIMEOUT_S)}"
+            self._drain.warn_continuing_without("EvictionRequests", why)
+        self.disable()
 
     def _fall_back(self, pod: Pod, why: str | None = None) -> None:
         """Fall back to an ordinary eviction. Warn if that bypasses the pod's responders."""

@@ -43,16 +43,14 @@ def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Seque
     """Summarize the forecast for evicting `pods` from `node`."""
     surveyed = survey.strategies_on(node)
     strategies = {pod.key: surveyed.get(pod.key, PLAIN_EVICTION) for pod in pods}
-    requires_moves = any(strategy.move_required for strategy in strategies.values())
-    if requires_moves and "deployments" in survey.facts.unread:
-        # Repeat the failed read of all namespaces to raise its error: `--move-first always` needs Deployments.
-        reader.deployments(namespace="")
+    if any(strategy.move_required for strategy in strategies.values()):  # `--move-first always`
+        _require_deployments_readable(reader, survey)
 
     unschedulable = [pod for pod in pods if _needs_another_node(pod) and not strategies[pod.key].fits_elsewhere]
-    unavailable = {}
+    degradations = {}
     if unschedulable:
         other_nodes = [each for each in survey.facts.nodes if each.name != node]
-        unavailable[f"another node for {count(len(unschedulable), 'pod')}"] = why_no_node(other_nodes)
+        degradations[f"another node for {count(len(unschedulable), 'pod')}"] = why_no_node(other_nodes)
 
     evicted_directly = [pod for pod in pods if pod.ready and not strategies[pod.key].moves_first]
     return Expectations(
@@ -62,8 +60,14 @@ def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Seque
         unmovable=_unmovable(strategies),
         without_room=_serving_workloads(unschedulable),
         notes=_blocking_budgets(survey, node, evicted_directly),
-        unavailable=unavailable,
+        unavailable=degradations,
     )
+
+
+def _require_deployments_readable(reader: KubeReader, survey: DrainSurvey) -> None:
+    """Raise the API's error if the survey could not list Deployments, by repeating that request."""
+    if "deployments" in survey.facts.unread:
+        reader.deployments(namespace="")
 
 
 def _needs_another_node(pod: Pod) -> bool:
@@ -83,7 +87,7 @@ def _impacts_on(survey: DrainSurvey, node: str) -> list[tuple[str, PodImpact]]:
     for workload in survey.forecast.applications:
         for impact in workload.impacts:
             if impact.node == node:
-                by_pod[impact.name] = (workload.name, impact)
+                by_pod[impact.name] = (workload.name, impact)  # a later impact on the same pod wins
     return list(by_pod.values())
 
 

@@ -1,14 +1,11 @@
-"""Find out why pods wait during a drain, and what would unblock them.
-
-A `Waiting` is a group of pods that wait for the same thing. Its `budget` is the key of a PDB, and its `application`
-that of a workload; either may be "". A PDB is "closed" while it allows no eviction.
-"""
+"""Find out why pods wait during a drain, and what would unblock them."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 
 from orchestrator.errors import ApiForbidden
 from orchestrator.kube.causes import Cause, find_causes, find_warnings, remedies
@@ -25,17 +22,25 @@ EXPLAIN_AFTER_S = 2.0
 EXPLAIN_EVERY_S = 10.0
 #: Pods that still run this long after their grace period are explained.
 LATE_S = 5.0
-#: The message for such pods. It also identifies their group, in place of a workload's key.
-LATE = "still terminating after the grace period"
 
 
-def _why_no_node(reader: KubeReader, drained: str) -> str | None:
+def _explanation_key(waiting: Waiting) -> str:
+    """Identify what a group of pods waits for; "" if there is nothing to investigate."""
+    if waiting.is_late:
+        return "late"
+    if waiting.is_moving:
+        return "moving"
+    return waiting.budget or waiting.workload_key
+
+
+def _why_others_are_unschedulable(reader: KubeReader, drained: str) -> str | None:
     """Describe what keeps pods off the other nodes, if none of them is schedulable."""
     try:
         others = [node for node in reader.nodes() if node.name != drained]
     except ApiForbidden:  # as when a run is resumed
         return None
-    return why_no_node(others) if all(map(obstacles, others)) else None
+    has_schedulable_node = any(not obstacles(node) for node in others)
+    return None if has_schedulable_node else why_no_node(others)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +50,7 @@ class Explanation:
     unready: tuple[Pod, ...] = ()  # unready pods of the PDB
     no_node: str | None = None  # why the pending ones fit on no node
     causes: tuple[Cause, ...] = ()  # what Kubernetes says
-    missing: bool = False  # no pod is unready: a controller cannot create its pods
+    cannot_create_pods: bool = False  # no pod is unready, but a controller reports a failure
 
 
 class Explanations:
@@ -56,10 +61,8 @@ class Explanations:
         self._queue = queue
         self._clock = drain.run.clock
         self._pods = {pod.key: pod for pod in drain.pods}
-        #: The keys of the pods whose PDB is closed on purpose, and opens during the drain.
-        self._on_demand = {pod.key for pod in drain.pods if drain.strategy(pod).opens_on_demand}
         self._investigated_at: dict[str, float] = {}
-        self.found: dict[str, Explanation] = {}  # by PDB or workload
+        self.found: dict[str, Explanation] = {}  # by `_explanation_key`
 
     def progress(self) -> Progress:
         """Return the progress. Pods that still run after their grace period wait for something, too."""
@@ -68,57 +71,70 @@ class Explanations:
         late_s = 0.0 if progress.grace_ends_at is None else clock.wall() - progress.grace_ends_at
         if late_s < LATE_S:
             return progress
-        waits = Waiting(why=LATE, budget="", pods=progress.terminating, since=clock.now() - late_s, application=LATE)
+        waits = Waiting(
+            why="still terminating after the grace period",
+            budget="",
+            pods=progress.terminating,
+            since=clock.now() - late_s,
+            is_late=True,
+        )
         return replace(progress, waiting=(*progress.waiting, waits))
 
     def investigate(self, waiting: Waiting, now: float) -> None:
         """Find out why a PDB or a workload has no ready pods to spare, to report it."""
-        key = waiting.budget or waiting.application
-        budget = self._queue.budget(waiting.budget) if waiting.budget else None
-        if not key:
-            return
-        stalled_since = max(waiting.since, self._queue.granted_at(waiting.budget))
-        again_at = self._investigated_at.get(key, -math.inf) + EXPLAIN_EVERY_S
-        if now < max(stalled_since + EXPLAIN_AFTER_S, again_at):
+        key = _explanation_key(waiting)
+        if not key or not self._is_due(waiting, now):
             return
         self._investigated_at[key] = now
+        budget = self._queue.budget(waiting.budget) if waiting.budget else None
 
         def explain() -> Callable[[], None]:
             explanation = self._read_explanation(waiting, budget)
-            return lambda: self.found.update({key: explanation})
+            return partial(self._store, key, explanation)  # the loop calls this in its own thread
 
         self._drain.workers.submit("explain", explain)
+
+    def _is_due(self, waiting: Waiting, now: float) -> bool:
+        last_progress_at = max(waiting.since, self._queue.granted_at(waiting.budget))
+        if now < last_progress_at + EXPLAIN_AFTER_S:
+            return False
+        investigated_at = self._investigated_at.get(_explanation_key(waiting), -math.inf)
+        return now >= investigated_at + EXPLAIN_EVERY_S
+
+    def _store(self, key: str, explanation: Explanation) -> None:
+        self.found[key] = explanation
 
     def _read_explanation(self, waiting: Waiting, budget: Budget | None) -> Explanation:
         reader = self._drain.writer
         waiting_pods = [self._pods[key] for key in waiting.pods]
-        if waiting.application == LATE:
+        if waiting.is_late:
             return Explanation(causes=find_warnings(reader, waiting_pods))
         pods = reader.pods_of(budget) if budget else waiting.unready
         unready = tuple(pod for pod in pods if not pod.ready and not pod.finished)
         unschedulable = any(pod.waiting_reason == "Unschedulable" for pod in unready)
-        no_node = _why_no_node(reader, self._drain.node) if unschedulable else None
+        no_node = _why_others_are_unschedulable(reader, self._drain.node) if unschedulable else None
         causes = find_causes(reader, unready, waiting_pods)
         unready_of_pdb = unready if budget else ()  # those of a workload are in `waiting.unready`, and more recent
-        return Explanation(unready_of_pdb, no_node, causes, missing=bool(causes) and not unready)
+        return Explanation(unready_of_pdb, no_node, causes, cannot_create_pods=bool(causes) and not unready)
 
     def of(self, waiting: Waiting) -> Explanation:
         """Return what has been found out so far."""
-        return self.found.get(waiting.budget or waiting.application) or Explanation()
+        return self.found.get(_explanation_key(waiting)) or Explanation()
 
     def _lacks_pods(self, waiting: Waiting) -> bool:
-        """Return whether a PDB needs all its pods only because some are missing.
+        """Return whether the PDB is blocked by missing replicas, and not by its spec."""
+        spec_allows_evictions = self._queue.granted_at(waiting.budget) > -math.inf  # it has allowed one in this drain
+        return self.of(waiting).cannot_create_pods or spec_allows_evictions
 
-        It does if a controller cannot create pods, and if the PDB let some of them go during this drain.
-        """
-        has_allowed_eviction = self._queue.granted_at(waiting.budget) > -math.inf
-        return self.of(waiting).missing or has_allowed_eviction
+    def _operator_will_open_pdb(self, waiting: Waiting) -> bool:
+        """Return whether the PDB blocks evictions on purpose, until its operator has reacted to the drain."""
+        return all(self._drain.strategy(self._pods[key]).opens_on_demand for key in waiting.pods)
 
     def why(self, waiting: Waiting) -> str:
         """Describe what pods wait for, with the unready pods of their PDB or workload."""
         found = self.of(waiting)
         why = with_missing_pods(waiting.why) if self._lacks_pods(waiting) else waiting.why
-        if self._on_demand.issuperset(waiting.pods):
+        if self._operator_will_open_pdb(waiting):
             why = opening_on_demand(why)
         parts = [why, describe_unready(found.unready or waiting.unready, self._clock.wall())]
         if found.no_node:
@@ -128,7 +144,7 @@ class Explanations:
     def lines(self, progress: Progress) -> list[str]:
         """Return what each of the pods that are left waits for, then what Kubernetes says about that."""
         lines = [f"  {names(waiting.pods)}: {self.why(waiting)}" for waiting in progress.waiting]
-        is_late = any(waiting.application == LATE for waiting in progress.waiting)
+        is_late = any(waiting.is_late for waiting in progress.waiting)
         if progress.terminating and not is_late:
             lines.append(f"  {names(progress.terminating)}: still terminating")
         lines += [f"  {denial.pod}: {denial.why}" for denial in progress.denied]
@@ -144,7 +160,7 @@ class Explanations:
         for waiting in progress.waiting:
             budget = self._queue.budget(waiting.budget)
             blocker = why_closed(budget) if budget else None
-            may_open = self._lacks_pods(waiting) or self._on_demand.issuperset(waiting.pods)
+            may_open = self._lacks_pods(waiting) or self._operator_will_open_pdb(waiting)
             if blocker and blocker.is_permanent and not may_open:
                 hints.append(f"PDB {waiting.budget}: {blocker.remedy}")
         hints += [waiting.remedy for waiting in progress.waiting if waiting.remedy]

@@ -57,10 +57,13 @@ class _WorkloadPods:
         return [pod for pod in unready if _is_stuck(pod)]
 
     @property
+    def is_scheduled(self) -> bool:
+        return any(pod.node for pod in self.after)
+
+    @property
     def awaits_scheduling(self) -> bool:
         """Whether none of its pods has a node, although one may still be created or scheduled."""
-        is_scheduled = any(pod.node for pod in self.after)
-        return not is_scheduled and not self.are_all_stuck
+        return not self.is_scheduled and not self.are_all_stuck
 
     @property
     def are_all_stuck(self) -> bool:
@@ -69,32 +72,35 @@ class _WorkloadPods:
     @property
     def is_down(self) -> bool:
         """Whether it had a ready pod, and now has none that is ready or starting."""
-        # A workload that still awaits scheduling has already had SCHEDULING_TIMEOUT_S to schedule a pod.
-        return bool(self.ready_before) and (self.awaits_scheduling or self.are_all_stuck)
+        # By now, it has had SCHEDULING_TIMEOUT_S to schedule a pod.
+        return bool(self.ready_before) and (not self.is_scheduled or self.are_all_stuck)
 
 
 def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[Pod], run: StepContext) -> None:
     """Report each workload of the `evicted` pods that is down, or has fewer ready pods or zones than `before`."""
     evicted_by_workload = {workload_key_of(pod): pod for pod in evicted if _expects_replacement(pod)}
-    neighbors = in_namespaces(before.pods, (key.namespace for key in evicted_by_workload))
-    ready_before = _by_workload(filter(serves, neighbors), evicted_by_workload)
+    pods_before = in_namespaces(before.pods, (key.namespace for key in evicted_by_workload))
+    ready_before = _group_by_workload(filter(serves, pods_before))
     try:
         workloads = _read_workloads(reader, evicted_by_workload, ready_before, run)
     except ApiError:  # this report must not change the result of the drain
         return
     zones = {node.name: node.labels[ZONE] for node in before.nodes if ZONE in node.labels}
     starting = []
-    for each in workloads:
-        if each.is_down:
-            run.emit("drain.stopped", level="warning", why=f"{each.name} is down: {_why(reader, each, each.after)}")
-        elif each.ready_count < len(each.ready_before) and each.stuck:
-            status = f"{each.name} has {each.ready_count} of {len(each.ready_before)} pods Ready"
-            why = f"{status}: {_why(reader, each, each.stuck)}"
-            run.emit("drain.reduced", level="warning", workload=each.name, why=why)
-        elif each.ready_count < len(each.ready_before):
-            starting.append({"workload": each.name, "ready": each.ready_count, "before": len(each.ready_before)})
-        if lost := _lost_zones(each, zones):
-            run.emit("drain.reduced", level="warning", workload=each.name, why=lost)
+    for workload in workloads:
+        if workload.is_down:
+            why = f"{workload.name} is down: {_why(reader, workload, workload.after)}"
+            run.emit("drain.stopped", level="warning", why=why)
+        elif workload.ready_count < len(workload.ready_before) and workload.stuck:
+            status = f"{workload.name} has {workload.ready_count} of {len(workload.ready_before)} pods Ready"
+            why = f"{status}: {_why(reader, workload, workload.stuck)}"
+            run.emit("drain.reduced", level="warning", workload=workload.name, why=why)
+        elif workload.ready_count < len(workload.ready_before):
+            starting.append(
+                {"workload": workload.name, "ready": workload.ready_count, "before": len(workload.ready_before)}
+            )
+        if lost := _lost_zones(workload, zones):
+            run.emit("drain.reduced", level="warning", workload=workload.name, why=lost)
     if starting:
         run.emit("drain.starting", workloads=starting)
 
@@ -120,14 +126,20 @@ def _read_workloads(
     deadline = run.clock.now() + SCHEDULING_TIMEOUT_S
     while to_read:
         pods = pods_in_namespaces(reader, {key.namespace for key in to_read})
-        after = _by_workload((pod for pod in pods if pod.deleting_since is None and not pod.finished), to_read)
+        after = _group_by_workload(pod for pod in pods if pod.deleting_since is None and not pod.finished)
         for key in to_read:
             found[key] = _WorkloadPods(f"{key.namespace}/{key.name}", evicted_by_workload[key], before[key], after[key])
         to_read = {key for key in to_read if found[key].awaits_scheduling}
         if not to_read or run.clock.now() >= deadline or run.is_stop_requested():
             break
         run.clock.sleep(PAUSE_S)
-    return [found[key] for key in sorted(found) if found[key].after or not _is_scaled_to_zero(reader, key)]
+
+    workloads = []
+    for key in sorted(found):
+        is_empty_on_purpose = not found[key].after and _is_scaled_to_zero(reader, key)
+        if not is_empty_on_purpose:
+            workloads.append(found[key])
+    return workloads
 
 
 def _is_scaled_to_zero(reader: KubeReader, workload: ApplicationKey) -> bool:
@@ -139,13 +151,11 @@ def _is_scaled_to_zero(reader: KubeReader, workload: ApplicationKey) -> bool:
         return False
 
 
-def _by_workload(pods: Iterable[Pod], wanted: Iterable[ApplicationKey]) -> _ByWorkload:
-    """Group the pods in the namespaces of the `wanted` workloads. A workload without pods maps to an empty list."""
-    namespaces = {key.namespace for key in wanted}
+def _group_by_workload(pods: Iterable[Pod]) -> _ByWorkload:
+    """Group the pods. A workload without pods maps to an empty list."""
     found = defaultdict(list)
     for pod in pods:
-        if pod.namespace in namespaces:
-            found[workload_key_of(pod)].append(pod)
+        found[workload_key_of(pod)].append(pod)
     return found
 
 

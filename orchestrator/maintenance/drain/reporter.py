@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from orchestrator.errors import GoalNotReached, Refused
-from orchestrator.maintenance.drain.accounts import WorkloadAccount
+from orchestrator.maintenance.drain.accounts import WorkloadAllowance
 from orchestrator.maintenance.drain.context import DrainContext
 from orchestrator.maintenance.drain.eviction_queue import Denial, Progress, QueueView, Waiting
 from orchestrator.maintenance.drain.explanations import Explanation, Explanations, describe_unready
@@ -78,7 +78,7 @@ class Reporter:
             fields["limit_s"] = round(waiting.until - waiting.since)
         return fields
 
-    def warn_unreplaced(self, workload: WorkloadAccount) -> None:
+    def warn_unreplaced(self, workload: WorkloadAllowance) -> None:
         """Warn that a workload loses its last Ready pods without a replacement."""
         unready = describe_unready(workload.unready, self._drain.run.clock.wall()) or "no new pod was created"
         causes = self._explanations.found.get(workload.key, Explanation()).causes

@@ -18,14 +18,17 @@ START_S = 2.0
 
 
 class SharedState:
-    """What the concurrent drains of this process share."""
+    """What the concurrent drains of this process share.
+
+    Each runs in its own thread, so the methods iterate over copies of the dictionaries.
+    """
 
     def __init__(self) -> None:
         #: UIDs of evicted pods, so that no drain counts on a pod that another removes.
         self.evicted: set[str] = set()
         #: Deployment -> the `MoveQueue` that may move its pods now, so that two drains respect maxSurge and the PDB.
         self.deployment_locks: dict[tuple[str, str], object] = {}
-        self.lock = threading.Lock()
+        self.lock = threading.Lock()  # held while a drain chooses its next pods and adds them to `evicted`
         self.moving: set[str] = set()  # the nodes whose drains have yet to finish their moves
         self.kept: dict[str, KeptPods] = {}  # node -> the pods that stay on it because a move has failed
         self._started_steps: set[str] = set()  # IDs of steps: an upgrade may drain a node several times
@@ -38,8 +41,11 @@ class SharedState:
 
     @contextmanager
     def probing(self, node: str, step: str, clock: Clock) -> Iterator[None]:
-        """Expect the drain of a node. Probing a full node can take longer than draining a small one."""
-        if step in self._started_steps:  # this probe verifies a drain
+        """Count the node as about to drain, during its probe and for `START_S` afterwards.
+
+        Probing a full node can take longer than draining a small one, which still has to wait for this node's moves.
+        """
+        if step in self._started_steps:  # the probe after `apply`
             yield
             return
         self._expected_until[node] = math.inf

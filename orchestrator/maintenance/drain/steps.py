@@ -18,7 +18,7 @@ from orchestrator import suggest
 from orchestrator.engine.actions import Converge, Tools
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Plan, Step, recorded
 from orchestrator.errors import ApiForbidden, GoalNotReached, Refused
-from orchestrator.kube.model import Pod
+from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.protocols import BudgetExhausted, Evicted, EvictionAnswer, KubeDryRun, KubeReader, KubeWriter
 from orchestrator.maintenance.drain import interruption
 from orchestrator.maintenance.drain.context import DrainContext
@@ -132,21 +132,16 @@ class Drain(Converge):
         node = reader.node(step.node)
         requests, requests_error = _count_requests(reader, step)
         expected = expectations(reader, read_survey(), step.node, to_evict) if to_evict else Expectations()
-
-        unavailable = dict(expected.unavailable)  # what the drain has to do without -> why
-        if to_evict and node.lost:
-            unavailable = {"its kubelet": "pods cannot terminate until it is back", **unavailable}
-        if to_evict and requests_error is not None:
-            unavailable["EvictionRequests"] = str(requests_error)
-        expected = msgspec.structs.replace(expected, unavailable=unavailable)
+        if to_evict:
+            expected = _with_degradations(expected, node, requests_error)
 
         interrupted = [pod for pod in to_evict if is_interrupted(pod, step.params.interrupt)]
-        strategies = read_survey().strategies_on(step.node) if interrupted else {}
-        stranded = [pod for pod in interrupted if not strategies.get(pod.key, PLAIN_EVICTION).fits_elsewhere]
+        stranded = _without_other_node(interrupted, read_survey(), step.node) if interrupted else []
 
         blockers = classified.having(PodAction.REFUSE)
         reasons = [reason for verdict in blockers for reason in verdict.reasons]
-        refused = {verdict.pod.key: _reason_texts(verdict) for verdict in blockers if not verdict.is_fixable_blocker}
+        fixable = _reasons_by_pod(verdict for verdict in blockers if verdict.is_fixable_blocker)
+        refused = _reasons_by_pod(verdict for verdict in blockers if not verdict.is_fixable_blocker)
         refused |= interruption.refusals(reader, interrupted, classified.budgets)
         _, *last_groups = groups(to_evict, step.params.evict_last)
         return self.Facts(
@@ -154,9 +149,7 @@ class Drain(Converge):
             unschedulable=node.unschedulable,
             evict=[pod.key for pod in to_evict],
             refused=refused,
-            fixable_blockers={
-                verdict.pod.key: _reason_texts(verdict) for verdict in blockers if verdict.is_fixable_blocker
-            },
+            fixable_blockers=fixable,
             flags=sorted({reason.flag for reason in reasons if reason.flag}),
             remedies=sorted({reason.remedy for reason in reasons if reason.remedy}),
             ignoring_cordon=_ignoring_cordon(to_evict),
@@ -173,14 +166,15 @@ class Drain(Converge):
 
     def decide(self, facts: Facts, step: Step[DrainParams], history: History) -> Decision:
         """Return Blocked if a pod must not be evicted, or if the node is schedulable."""
-        if refused := _blocking_pods(facts, has_started=step.params.cordon in history):
-            return refusal(step.node, refused, flags=facts.flags, remedies=facts.remedies)
+        if blocking := _blocking_pods(facts, cordon_has_run=step.params.cordon in history):
+            return refusal(step.node, blocking, flags=facts.flags, remedies=facts.remedies)
         if facts.unmovable:  # `--move-first always` requires a move that is impossible
             flag = "--move-first-of NAMESPACE/NAME=auto" if step.params.move_first_of else "--move-first auto"
             remedy = f"to evict these pods without replacing them first, use {flag}"
             return refusal(step.node, facts.unmovable, remedies=[remedy])
         recreated = _recreated_on_node(facts.ignoring_cordon, recorded(history, step.id, self.Facts))
-        pods_left = len(facts.evict) + len(facts.fixable_blockers) + len(facts.refused) - len(recreated)
+        awaited_job_pods = facts.refused  # any other refused pod has blocked the drain above
+        pods_left = len(facts.evict) + len(facts.fixable_blockers) + len(awaited_job_pods) - len(recreated)
         what = "; ".join(_describe(facts, step.params, pods_left, recreated))
         if not facts.unschedulable:
             return Blocked(
@@ -198,14 +192,21 @@ class Drain(Converge):
         sets_conditions = step.params.node_conditions
         conditions = self._conditions.around_drain(writer, step.node, run) if sets_conditions else nullcontext()
         with self._shared.draining(step.node, step.id), conditions:
-            # First the ordinary pods, then those of `--interrupt`, and last the pods that serve their volumes.
             if step.params.interrupt or facts.has_storage_pods:
-                self._evict_groups(writer, step, run, facts, skip_storage_pods=True)
-            if step.params.interrupt:
-                self._delete_interrupted(writer, step, run, facts)
-            self._evict_groups(writer, step, run, facts)
+                self._evict_storage_pods_last(writer, step, run, facts)
+            else:
+                self._evict_groups(writer, step, run, facts)
             if facts.requests is not None:
                 withdraw(writer, step.node, run)
+
+    def _evict_storage_pods_last(
+        self, writer: KubeWriter, step: Step[DrainParams], run: StepContext, facts: Facts
+    ) -> None:
+        """Remove the ordinary pods, then those of `--interrupt`, and last the pods that serve their volumes."""
+        self._evict_groups(writer, step, run, facts, skip_storage_pods=True)
+        if step.params.interrupt:
+            self._delete_interrupted(writer, step, run, facts)
+        self._evict_groups(writer, step, run, facts)  # only the storage pods are left
 
     def _evict_groups(
         self,
@@ -219,12 +220,9 @@ class Drain(Converge):
         """Evict the pods in the order of `--evict-last`, except those of `--interrupt`."""
         selectors = (None, *step.params.evict_last)  # the first group has the pods that no selector matches
         for index, selector in enumerate(selectors):
+            # List the pods again: they may have changed while the previous group was evicted.
             classified = classify_pods(writer, step.node, step.params, run.clock.wall())
-            remaining = [
-                each.pod for each in classified.verdicts if each.outcome is PodAction.EVICT or each.is_fixable_blocker
-            ]
-            remaining = _without_recreated(remaining, run.first_facts(facts))
-            remaining = [pod for pod in remaining if not is_interrupted(pod, step.params.interrupt)]
+            remaining = _remaining_pods(classified, step.params, run.first_facts(facts))
             if skip_storage_pods:
                 remaining = [pod for pod in remaining if not serves_volumes(pod)]
             pod_groups = groups(remaining, step.params.evict_last)
@@ -274,8 +272,8 @@ class Drain(Converge):
         strategies = surveyed.strategies_on(step.node)
         # Warn once about each permission or admission policy that prevents moves.
         obstacles = (strategies.get(pod.key, PLAIN_EVICTION).obstacle for pod in pods)
-        refusals = {obstacle.why for obstacle in obstacles if obstacle and obstacle.access_denied}
-        for why in sorted(refusals - self._warned):
+        move_denials = {obstacle.why for obstacle in obstacles if obstacle and obstacle.access_denied}
+        for why in sorted(move_denials - self._warned):
             self._warned.add(why)
             run.emit("drain.degraded", level="warning", what=MOVES, why=why)
         try:
@@ -309,21 +307,49 @@ class Drain(Converge):
                     shared=self._shared,
                 )
                 NodeDrain(drain, classified).run()
-        # `failed`: the Deployments whose replacements fail. `spared`: the pods that no other node can run, which are
-        # kept too after a failed move on any node.
+        self._raise_if_pods_must_stay(writer, step.node, run, strategies)
+
+        # Any pod that is still kept was waiting for a failed move that has since recovered, so it can go now.
         kept = self._shared.kept[step.node]
-        if kept.failed or (kept.without_other_node and self._shared.has_failed_move):
-            raise kept.error(step.node, strategies, stranded_workloads(writer, run.history()))
-        if spared := tuple(
-            pod for pod in pods if pod.key in kept.without_other_node
-        ):  # the replacement has recovered after all
+        kept_pods = tuple(pod for pod in pods if pod.key in kept.without_other_node)
+        if kept_pods:
             kept.without_other_node.clear()
-            self._run_eviction_loops(writer, step, run, classified, spared, strategies)
+            self._run_eviction_loops(writer, step, run, classified, kept_pods, strategies)
+
+    def _raise_if_pods_must_stay(
+        self, writer: KubeWriter, node: str, run: StepContext, strategies: Mapping[str, EvictionStrategy]
+    ) -> None:
+        """Raise if a move has failed here, or if one has failed elsewhere and some pods can only run here."""
+        kept = self._shared.kept[node]
+        if kept.failed or (kept.without_other_node and self._shared.has_failed_move):
+            raise kept.error(node, strategies, stranded_workloads(writer, run.history()))
 
 
-def _blocking_pods(facts: Drain.Facts, *, has_started: bool) -> dict[str, list[str]]:
+def _with_degradations(expected: Expectations, node: Node, requests_error: ApiForbidden | None) -> Expectations:
+    """Add what the drain has to do without, besides what the forecast has found."""
+    degradations = {}
+    if node.lost:
+        degradations["its kubelet"] = "pods cannot terminate until it is back"
+    degradations.update(expected.unavailable)
+    if requests_error is not None:
+        degradations["EvictionRequests"] = str(requests_error)
+    return msgspec.structs.replace(expected, unavailable=degradations)
+
+
+def _without_other_node(pods: Iterable[Pod], survey: DrainSurvey, node: str) -> list[Pod]:
+    strategies = survey.strategies_on(node)
+    return [pod for pod in pods if not strategies.get(pod.key, PLAIN_EVICTION).fits_elsewhere]
+
+
+def _remaining_pods(classified: ClassifiedPods, params: DrainParams, first_facts: Drain.Facts) -> list[Pod]:
+    """Return the pods that are still to be evicted. Those of `--interrupt` are deleted instead."""
+    pods = [each.pod for each in classified.verdicts if each.outcome is PodAction.EVICT or each.is_fixable_blocker]
+    return [pod for pod in _without_recreated(pods, first_facts) if not is_interrupted(pod, params.interrupt)]
+
+
+def _blocking_pods(facts: Drain.Facts, *, cordon_has_run: bool) -> dict[str, list[str]]:
     """Return the pods that block the drain, with the reasons."""
-    if has_started:  # then the drain waits for problems that somebody can fix at any time
+    if cordon_has_run:  # then the drain waits for problems that somebody can fix at any time
         return facts.refused
     blocking = facts.refused | facts.fixable_blockers
     # Jobs finish before the drain, so they need no flag, and no PDB blocks them.
@@ -355,8 +381,8 @@ def _workload_names(pods: Iterable[Pod]) -> list[str]:
     return sorted({workload_name(pod) for pod in pods})
 
 
-def _reason_texts(verdict: PodVerdict) -> list[str]:
-    return [reason.text for reason in verdict.reasons]
+def _reasons_by_pod(verdicts: Iterable[PodVerdict]) -> dict[str, list[str]]:
+    return {verdict.pod.key: [reason.text for reason in verdict.reasons] for verdict in verdicts}
 
 
 def _count_requests(reader: KubeReader, step: Step[DrainParams]) -> tuple[int | None, ApiForbidden | None]:

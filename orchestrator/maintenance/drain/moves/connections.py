@@ -1,7 +1,7 @@
 """Take a pod out of its Services before its eviction, so that a pod that exits immediately loses no requests.
 
-The control plane lists the pods of each Service in EndpointSlices, which can take seconds on a busy cluster. Each node
-follows them on its own, and there is no way to ask when it has. So a pause follows.
+The control plane lists the pods of each Service in EndpointSlices, which can take seconds on a busy cluster. kube-proxy
+does not report when it has applied them, so a fixed pause follows.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ DNS_S = 30.0
 MIN_QUIET_S = 1.2
 #: The polling interval for EndpointSlices, and how long to poll before the drain continues anyway.
 POLL_S = 0.1
-RETRY_TIMEOUT_S = 10.0
+ENDPOINTS_TIMEOUT_S = 10.0
 
 
 def quiet_s(strategy: EvictionStrategy, rounds: int = 1) -> float:
@@ -43,20 +43,28 @@ def quiet_s(strategy: EvictionStrategy, rounds: int = 1) -> float:
     return QUIET_S if rounds == 1 else MIN_QUIET_S
 
 
-def leave(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[str, str], others: Iterable[Pod]) -> bool:
-    """Change the `labels` by which Services select `pod`. Return False if the pod is gone.
+def leave(
+    writer: KubeWriter, pod: Pod, record: MoveRecord, service_labels: Mapping[str, str], ready_siblings: Iterable[Pod]
+) -> bool:
+    """Change the labels by which Services select `pod`. Return False if the pod is gone.
 
-    The pod also loses its pod-template-hash. `record` is stored on it, with the original labels. One of the `others`,
-    the ready pods of its Deployment, is annotated, which makes their PDB count its pods again.
+    `record` is stored on the pod, with the original labels.
     """
-    changes = {HASH_LABEL: None, **dict.fromkeys(labels, DISCONNECTED_VALUE)}
-    original_labels = {**record.labels, **labels}
+    # Without its pod-template-hash, the pod stays out of its ReplicaSet when the Service labels are restored.
+    changes = {HASH_LABEL: None, **dict.fromkeys(service_labels, DISCONNECTED_VALUE)}
+    original_labels = {**record.labels, **service_labels}
     if writer.relabel(pod, changes, replace(record, labels=original_labels)) is None:
         return False
-    for other in others:
-        if writer.note_replacement(other, pod):  # False if `other` is gone
-            break
+    _trigger_pdb_recount(writer, pod, ready_siblings)
     return True
+
+
+def _trigger_pdb_recount(writer: KubeWriter, pod: Pod, ready_siblings: Iterable[Pod]) -> None:
+    """Annotate any one sibling: a change to a pod makes its PDB count its pods again."""
+    for sibling in ready_siblings:
+        still_exists = writer.note_replacement(sibling, pod)
+        if still_exists:
+            return
 
 
 def restore(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[str, str]) -> None:
@@ -72,20 +80,20 @@ def await_connected(reader: KubeReader, pods: Sequence[Pod], clock: Clock, until
     """Wait until these ready pods of a namespace get connections, but not beyond `until`."""
     uids = {pod.uid for pod in pods}
     has_waited = _poll_endpoints(reader, pods[0].namespace, uids.issubset, clock, until)
-    if has_waited:
+    if has_waited:  # otherwise, the move queue has already waited for PROPAGATION_S since they became ready
         clock.sleep(max(0.0, min(PROPAGATION_S, until - clock.now())))
 
 
 def await_disconnected(reader: KubeReader, pod: Pod, clock: Clock) -> None:
     """Wait until no EndpointSlice lists the pod."""
-    _poll_endpoints(reader, pod.namespace, lambda uids: pod.uid not in uids, clock, clock.now() + RETRY_TIMEOUT_S)
+    _poll_endpoints(reader, pod.namespace, lambda uids: pod.uid not in uids, clock, clock.now() + ENDPOINTS_TIMEOUT_S)
 
 
 def _poll_endpoints(
     reader: KubeReader, namespace: str, reached: Callable[[frozenset[str]], bool], clock: Clock, until: float
 ) -> bool:
     """Poll the EndpointSlices until `reached`, if the user may read them. Return whether that took any waiting."""
-    ends_at = min(until, clock.now() + RETRY_TIMEOUT_S)
+    ends_at = min(until, clock.now() + ENDPOINTS_TIMEOUT_S)
     waited = False
     try:
         while not reached(reader.connected_pods(namespace)) and clock.now() < ends_at:

@@ -82,7 +82,7 @@ def delay_of(new: Iterable[Pod], refusal: Refusal | None) -> Delay:
     return min(map(delay_of_pod, new), default=missing)
 
 
-def wait_limit_s(delay: Delay, strategy: EvictionStrategy, *, may_stop_first: bool) -> float:
+def max_delay_s(delay: Delay, strategy: EvictionStrategy, *, may_stop_first: bool) -> float:
     """Return how long the delay may last. `may_stop_first`: a rollout would stop all old pods first."""
     if delay is Delay.NO_NODE and strategy.autoscaled:
         return math.inf

@@ -5,12 +5,12 @@ or a callback that the loop runs in its own thread.
 
 A pod goes through these stages:
 
-1. `require_preparation` marks it. It is still in its Services.
-2. `prepare` changes its labels, and `_on_left_services` tracks it as a `_DisconnectedPod`. A pod that has to keep its
+1. `mark_for_disconnect` marks it. It is still in its Services.
+2. `disconnect` changes its labels, and `_on_left_services` tracks it as a `_DisconnectedPod`. A pod that must keep its
    labels goes to `_evict_without_relabeling` instead, and skips the other stages.
 3. `_on_endpoints_read` finds it in no EndpointSlice, and sets `evict_at` to the end of its pause.
 4. `pop_due` sets `is_evicting` and yields it for eviction, or reconnects it if its PDB is no longer met.
-5. `restore` puts its labels back, and stops tracking it.
+5. `restore_service_labels` puts its labels back, and stops tracking it.
 """
 
 from __future__ import annotations
@@ -66,6 +66,18 @@ class _DisconnectedPod:
         return self.evict_at is None and not self.is_evicting
 
 
+@dataclass(frozen=True, slots=True)
+class _DisconnectTask:
+    """What a worker needs from the queues, which only the loop's thread may read."""
+
+    pod: Pod
+    ready_siblings: tuple[Pod, ...]
+    record: MoveRecord
+    labels: Mapping[str, str]  # empty if the pod has to stay in its Services
+    has_budget: bool
+    needs_dry_run: bool
+
+
 class Disconnector:
     """Changes the Service labels of pods, waits for the EndpointSlices and the pause, and restores the labels."""
 
@@ -75,60 +87,70 @@ class Disconnector:
         self._evictions = evictions
         self._moves = moves
         self._notify = notify
-        self._to_prepare: set[str] = set()  # UIDs of the pods for which `prepare` comes before the eviction
+        self._marked: set[str] = set()  # UIDs of the pods for which `disconnect` comes before the eviction
         self._disconnected: dict[str, _DisconnectedPod] = {}  # by UID
         self._read_at: dict[str, float] = defaultdict(float)  # when to read the EndpointSlices of a namespace
         self._dry_run_passed: set[str] = set()  # Deployments
         self._refused: set[str] = set()  # Deployments whose pods may not leave their Services
         self.has_relabeled = False  # a pod may have left its Services
 
-    def require_preparation(self, pod: Pod) -> None:
-        """Record that the pod has to be prepared for its eviction, if it is in a Service."""
+    def mark_for_disconnect(self, pod: Pod) -> None:
+        """Record that the pod has to leave its Services before its eviction, if it is in any."""
         if self._drain.strategy(pod).in_service:
-            self._to_prepare.add(pod.uid)
+            self._marked.add(pod.uid)
 
-    def cancel_preparation(self, pod: Pod) -> None:
-        """Record that the pod needs no preparation any more."""
-        self._to_prepare.discard(pod.uid)
+    def cancel_disconnect(self, pod: Pod) -> None:
+        """Record that the pod is evicted without `disconnect`."""
+        self._marked.discard(pod.uid)
 
-    def needs_preparation(self, pod: Pod) -> bool:
-        """Return whether `prepare` comes before the eviction of the pod."""
-        return pod.uid in self._to_prepare
+    def needs_disconnect(self, pod: Pod) -> bool:
+        """Return whether `disconnect` comes before the eviction of the pod."""
+        return pod.uid in self._marked
 
-    def prepare(self, pod: Pod, timeout_s: float) -> None:
+    def disconnect(self, pod: Pod, timeout_s: float) -> None:
         """Wait until the replacement gets connections, and take the pod out of its Services if that is safe.
 
         A pod that keeps its labels is evicted next; `pop_due` yields the others after a pause. A pod without these
         labels counts for no PDB and may escape a webhook, so a dry run of the eviction has to succeed first.
         """
-        drain = self._drain
-        ready_siblings = self._moves.ready_siblings(pod)
-        record = record_of_move(pod, self._moves.serving_before(pod), drain.run.run, self._clock.wall())
-        labels = self._labels_to_change(pod)
         has_budget = bool(self._evictions.budgets_covering(pod))
-        needs_dry_run = has_budget or workload_of(pod) not in self._dry_run_passed
-        if labels:
+        task = _DisconnectTask(
+            pod,
+            ready_siblings=self._moves.ready_siblings(pod),
+            record=record_of_move(pod, self._moves.serving_before(pod), self._drain.run.run, self._clock.wall()),
+            labels=self._labels_to_change(pod),
+            has_budget=has_budget,
+            # Without a PDB, one dry run for each Deployment is enough.
+            needs_dry_run=has_budget or workload_of(pod) not in self._dry_run_passed,
+        )
+        if task.labels:
             self.has_relabeled = True
+        self._drain.workers.submit(pod.key, partial(self._disconnect_in_worker, task, timeout_s))
 
-        def disconnect() -> TaskResult:
-            if drain.strategy(pod).moves_first and ready_siblings:
-                connections.await_connected(drain.writer, ready_siblings, self._clock, drain.waits_end_at)
-            if not labels:
-                return partial(self._evict_without_relabeling, pod)
-            if needs_dry_run and not drain.params.disable_eviction:
-                answer = drain.writer.would_evict(pod, grace_s=None, timeout_s=timeout_s)
-                if not isinstance(answer, Evicted):
-                    return Answered(pod, answer)
-            to_annotate = ready_siblings if has_budget else ()  # a change to one of them makes the PDB count again
-            try:
-                exists = connections.leave(drain.writer, pod, record, labels, to_annotate)
-            except ApiError as err:
-                if not is_refusal(err):
-                    raise
-                return partial(self._on_relabel_refused, pod, describe_error(err))
-            return partial(self._on_left_services, pod, record) if exists else Answered(pod, Gone())
+    def _disconnect_in_worker(self, task: _DisconnectTask, timeout_s: float) -> TaskResult:
+        drain = self._drain
+        pod = task.pod
+        if drain.strategy(pod).moves_first and task.ready_siblings:
+            connections.await_connected(drain.writer, task.ready_siblings, self._clock, drain.waits_end_at)
+        if not task.labels:
+            return partial(self._evict_without_relabeling, pod)
+        if task.needs_dry_run and not drain.params.disable_eviction:
+            answer = drain.writer.would_evict(pod, grace_s=None, timeout_s=timeout_s)
+            if not isinstance(answer, Evicted):
+                return Answered(pod, answer)
+        return self._leave_services(task)
 
-        drain.workers.submit(pod.key, disconnect)
+    def _leave_services(self, task: _DisconnectTask) -> TaskResult:
+        to_annotate = task.ready_siblings if task.has_budget else ()  # a change to one makes the PDB count again
+        try:
+            exists = connections.leave(self._drain.writer, task.pod, task.record, task.labels, to_annotate)
+        except ApiError as err:
+            if not is_refusal(err):
+                raise
+            return partial(self._on_relabel_refused, task.pod, describe_error(err))
+        if not exists:
+            return Answered(task.pod, Gone())
+        return partial(self._on_left_services, task.pod, task.record)
 
     def _labels_to_change(self, pod: Pod) -> Mapping[str, str]:
         may_leave = self._clock.now() < self._drain.waits_end_at and workload_of(pod) not in self._refused
@@ -144,7 +166,7 @@ class Disconnector:
         self._evict_without_relabeling(pod)
 
     def _evict_without_relabeling(self, pod: Pod) -> None:
-        self.cancel_preparation(pod)
+        self.cancel_disconnect(pod)
         self._notify(EvictionDue(pod))
 
     def _on_left_services(self, pod: Pod, record: MoveRecord) -> None:
@@ -152,17 +174,20 @@ class Disconnector:
         pause_s = connections.quiet_s(strategy, self._moves.surge_rounds(pod))
         self._disconnected[pod.uid] = _DisconnectedPod(pod, record, strategy.service_labels, pause_s, self._clock.now())
         self._dry_run_passed.add(workload_of(pod))
-        self.cancel_preparation(pod)
+        self.cancel_disconnect(pod)
         self._notify(LeftServices(pod))
+
+    def poll_endpoints(self, now: float) -> None:
+        """Start the reads of EndpointSlices that are due."""
+        for namespace in self._unconfirmed_namespaces():
+            if self._read_at[namespace] <= now:
+                self._read_endpoints(namespace)
 
     def pop_due(self, now: float) -> Iterator[Pod]:
         """Yield the pods whose pause is over, each once.
 
-        The API server cannot check the PDB of such a pod. If that has too few pods by now, the pod serves again.
+        The API server cannot check the PDB of such a pod. So if the PDB is no longer met, reconnect the pod instead.
         """
-        for namespace in self._unconfirmed_namespaces():
-            if self._read_at[namespace] <= now:
-                self._read_endpoints(namespace)
         for entry in tuple(self._disconnected.values()):
             if self._due_at(entry) > now:
                 continue
@@ -174,7 +199,7 @@ class Disconnector:
                 self._drain.workers.submit(pod.key, partial(self._reconnect, pod))
 
     def next_at(self) -> float | None:
-        """Return when `pop_due` has something to do; None if it has not."""
+        """Return when `poll_endpoints` or `pop_due` has something to do; None if neither has."""
         times = [self._due_at(entry) for entry in tuple(self._disconnected.values())]
         times += [self._read_at[namespace] for namespace in self._unconfirmed_namespaces()]
         return min((at for at in times if at < math.inf), default=None)
@@ -183,14 +208,14 @@ class Disconnector:
         """Return whether the labels of the pod have yet to be restored."""
         return pod.uid in self._disconnected
 
-    def restore(self, pod: Pod) -> None:
+    def restore_service_labels(self, pod: Pod) -> None:
         """Restore the labels of the pod, if they were changed. Sends a request, so call it in a worker."""
         if entry := self._disconnected.pop(pod.uid, None):
             with suppress(ApiError):  # the pod's record has them, for `resume` and `undo`
                 connections.restore(self._drain.writer, entry.pod, entry.record, entry.labels)
 
     def _reconnect(self, pod: Pod) -> Answered:
-        self.restore(pod)
+        self.restore_service_labels(pod)
         return Answered(pod, _PDB_NO_LONGER_MET)
 
     def _due_at(self, entry: _DisconnectedPod) -> float:
@@ -198,7 +223,7 @@ class Disconnector:
             return math.inf
         evict_at = entry.evict_at
         if evict_at is None:  # do not wait forever for the EndpointSlices
-            evict_at = entry.left_at + connections.RETRY_TIMEOUT_S + entry.pause_s
+            evict_at = entry.left_at + connections.ENDPOINTS_TIMEOUT_S + entry.pause_s
         return min(self._drain.waits_end_at, evict_at)
 
     def _unconfirmed_namespaces(self) -> set[str]:

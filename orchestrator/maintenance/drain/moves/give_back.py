@@ -16,10 +16,10 @@ from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
 from orchestrator.maintenance.drain_rules.moved_pods import record_of_move
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from orchestrator.engine.actions import StepContext
-    from orchestrator.kube.model import Pod
+    from orchestrator.kube.model import MoveRecord, Pod
     from orchestrator.kube.protocols import KubeReader, KubeWriter
     from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 
@@ -44,33 +44,56 @@ def give_back(writer: KubeWriter, node: str, strategies: Mapping[str, EvictionSt
     pods = moving_pods(writer, node)
     movable = [(pod, strategy) for pod in pods if (strategy := strategies.get(pod.key)) and strategy.deployment]
     others = pods_in_namespaces(writer, {pod.namespace for pod, _ in movable})
-    # This queue starts nothing and waits for nothing. It only finds the pods with a ready replacement, however new.
-    moves = MoveQueue(movable, others, max_starting=0, wait_limit_s=0.0, ends_at=0.0, now=0.0, deployment_locks={})
-    replaced = {pod.uid for pod in moves.pop_replaced(now=math.inf)}
+    replaced = _replaced_pods(movable, others)
     evicted = set()
     for pod in pods:
         run.guard()
-        may_go = pod.uid in replaced and writer.would_evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
-        if may_go and _evict(writer, pod, strategies[pod.key], moves.ready_siblings(pod), run):
+        is_evicted = False
+        if pod.uid in replaced and writer.would_evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted():
+            is_evicted = _finish_move(writer, pod, strategies[pod.key], replaced[pod.uid], run)
+        if is_evicted:
             evicted.add(pod.key)
-        elif pod.move:
-            writer.relabel(pod, pod.move.labels, record=None)
+        else:
+            _revert_move(writer, pod)
     return evicted
 
 
-def _evict(writer: KubeWriter, pod: Pod, strategy: EvictionStrategy, others: Sequence[Pod], run: StepContext) -> bool:
+def _replaced_pods(movable: Sequence[tuple[Pod, EvictionStrategy]], others: Iterable[Pod]) -> dict[str, Sequence[Pod]]:
+    """Return UID -> ready siblings, for each pod that has a ready replacement, however new."""
+    # The queue only counts pods here, so it gets no slots and no time to wait.
+    moves = MoveQueue(movable, others, max_starting=0, wait_limit_s=0.0, ends_at=0.0, now=0.0, deployment_locks={})
+    return {pod.uid: moves.ready_siblings(pod) for pod in moves.pop_replaced(now=math.inf)}
+
+
+def _revert_move(writer: KubeWriter, pod: Pod) -> None:
+    assert pod.move is not None  # noqa: S101  it is one of `moving_pods`
+    writer.relabel(pod, pod.move.labels, record=None)
+
+
+def _finish_move(
+    writer: KubeWriter, pod: Pod, strategy: EvictionStrategy, ready_siblings: Sequence[Pod], run: StepContext
+) -> bool:
     """Evict a pod whose replacement serves, as a drain does. Return whether it is terminating or gone."""
     labels = strategy.service_labels
-    record = record_of_move(pod, serving=0, run=run.run, now=run.clock.wall())  # the values in `pod.move` win
-    if labels:
-        exists = connections.leave(writer, pod, record, labels, others)
-        if not exists:
-            return True
-        connections.await_disconnected(writer, pod, run.clock)
-    # The pause also lets the disruption controller update the PDB before the next eviction.
-    run.clock.sleep(connections.quiet_s(strategy) if labels else connections.MIN_QUIET_S)
+    if not labels:
+        return _evict_after_pause(writer, pod, connections.MIN_QUIET_S, run)
+
+    record = existing_record(pod)
+    exists = connections.leave(writer, pod, record, labels, ready_siblings)
+    if not exists:
+        return True
+    connections.await_disconnected(writer, pod, run.clock)
+    is_evicted = _evict_after_pause(writer, pod, connections.quiet_s(strategy), run)
+    connections.restore(writer, pod, record, labels)
+    return is_evicted
+
+
+def _evict_after_pause(writer: KubeWriter, pod: Pod, pause_s: float, run: StepContext) -> bool:
+    run.clock.sleep(pause_s)  # this also lets the disruption controller update the PDB after the previous eviction
     run.guard()
-    evicted = writer.evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
-    if labels:
-        connections.restore(writer, pod, record, labels)
-    return evicted
+    return writer.evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
+
+
+def existing_record(pod: Pod) -> MoveRecord:
+    """Return the record of a pod that has already left its ReplicaSet, without any Service labels."""
+    return record_of_move(pod, serving=0, run="", now=0.0)  # these three only apply to a new move

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -28,6 +30,7 @@ from orchestrator.maintenance.drain.explanations import describe_unready
 from orchestrator.maintenance.drain.kept_pods import FailedMove
 from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, Delay
 from orchestrator.maintenance.drain.moves.disconnector import Disconnector
+from orchestrator.maintenance.drain.moves.give_back import existing_record
 from orchestrator.maintenance.drain.moves.queue import MoveQueue, Overdue, WorkloadKey, workload_key
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
 from orchestrator.maintenance.drain.stranded import stranded_workloads
@@ -40,8 +43,6 @@ from orchestrator.maintenance.drain_rules.moved_pods import (
 from orchestrator.text import names
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
     from orchestrator.kube.model import Deployment, Pod, PodChange
     from orchestrator.kube.protocols import EvictionAnswer
 
@@ -51,6 +52,17 @@ SETTLED_S = 2.0
 READ_S = 2.0
 #: What a drain does without if pods may not leave their ReplicaSets.
 MOVES = "starting replacements before eviction"
+
+
+#: What a worker returns, for the loop to run in its own thread.
+LoopCallback = Callable[[], None]
+WorkerTask = Callable[[], LoopCallback | None]
+
+
+@dataclass(frozen=True, slots=True)
+class _DeploymentToRead:
+    name: str
+    stalled_replica_set: str | None  # its ReplicaSet, if that has not created the replacement
 
 
 class Mover:
@@ -63,8 +75,7 @@ class Mover:
         self._notify = notify
         self._uids = {pod.uid for pod in pods}
         #: By UID, for the pods that have left their ReplicaSets, including those of an interrupted run.
-        #: `record_of_move` takes `serving`, `run` and the time from `pod.move`, so these arguments are placeholders.
-        self._records = {pod.uid: record_of_move(pod, serving=0, run="", now=0.0) for pod in pods if pod.move}
+        self._records = {pod.uid: existing_record(pod) for pod in pods if pod.move}
         self._read_at: dict[WorkloadKey, float] = {}  # when to read each Deployment again
         self._warned_namespaces: set[str] = set()
         self._relabels_in_flight = 0  # requests in progress that change labels outside of an eviction
@@ -78,7 +89,7 @@ class Mover:
 
     @property
     def has_relabeled(self) -> bool:
-        """Whether a pod has left its ReplicaSet, and may still be there."""
+        """Whether a pod has left its ReplicaSet, and may still be on the node."""
         return bool(self._records) or self.disconnector.has_relabeled
 
     @property
@@ -86,10 +97,10 @@ class Mover:
         """Whether a change of labels is in progress."""
         return self._relabels_in_flight > 0
 
-    def _submit_relabel(self, pod: Pod, request: Callable[[], Callable[[], None] | None]) -> None:
+    def _submit_relabel(self, pod: Pod, request: WorkerTask) -> None:
         """Run a request in a worker, and count it until the loop has run the callback that it returns."""
 
-        def send() -> Callable[[], None]:
+        def send() -> LoopCallback:
             try:
                 callback = request()
             except OrchestratorError as err:
@@ -99,7 +110,7 @@ class Mover:
         self._relabels_in_flight += 1
         self._drain.workers.submit(pod.key, send)
 
-    def _on_relabel_done(self, callback: Callable[[], None] | None) -> None:
+    def _on_relabel_done(self, callback: LoopCallback | None) -> None:
         self._relabels_in_flight -= 1
         if callback:
             callback()
@@ -115,16 +126,16 @@ class Mover:
     def advance(self, now: float) -> None:
         """Start the moves that are due, and release the pods whose replacements serve or do not become ready."""
         for pod in self._moves.pop_replaced(now):
-            self.disconnector.require_preparation(pod)
+            self.disconnector.mark_for_disconnect(pod)
             self._report_move_ended(pod, replaced=True)
             self._notify(Released(pod, has_waited=True))
         for overdue in self._moves.pop_overdue(now):
             self._give_up(overdue)
-        self._evict_as_usual(self._moves.pop_unstarted_after_deadline(now))
+        self._release(self._moves.pop_unstarted_after_deadline(now))
         for pod in self._moves.begin_moves(now):
             self._leave_replica_set(pod)
         for pod in self._moves.begin_disconnects(now):
-            self.disconnector.require_preparation(pod)
+            self.disconnector.mark_for_disconnect(pod)
             self._notify(Released(pod))
         self._read_deployments(now)
 
@@ -138,11 +149,11 @@ class Mover:
         has_stopped_serving = self._moves.pod_changed(change, now)
         if has_stopped_serving:
             self._report_move_ended(pod)
-            self.disconnector.cancel_preparation(pod)
+            self.disconnector.cancel_disconnect(pod)
             self._notify(Released(pod))
             is_deleted = pod.deleting_since is not None  # by somebody else, or through an EvictionRequest
             if is_deleted and self.disconnector.is_disconnected(pod):
-                self._submit_relabel(pod, partial(self.disconnector.restore, pod))
+                self._submit_relabel(pod, partial(self.disconnector.restore_service_labels, pod))
 
     def starting_replacements(self) -> tuple[Pod, ...]:
         """Return the replacements that moving pods wait for."""
@@ -155,7 +166,7 @@ class Mover:
         self._report_move_started(pod)
         self._records[pod.uid] = record  # the request may take effect even if it fails
 
-        def leave() -> Callable[[], None]:
+        def leave() -> LoopCallback:
             try:
                 stored = self._drain.writer.relabel(pod, {HASH_LABEL: None}, record)
             except ApiError as err:
@@ -178,9 +189,9 @@ class Mover:
             self._drain.warn_continuing_without(MOVES, why)
         del self._records[pod.uid]
         self._report_move_ended(pod)
-        self._evict_as_usual((pod, *self._moves.abandon(pod)))
+        self._release((pod, *self._moves.abandon(pod)))
 
-    def _evict_as_usual(self, pods: Iterable[Pod]) -> None:
+    def _release(self, pods: Iterable[Pod]) -> None:
         for pod in pods:
             self._notify(Released(pod))
 
@@ -196,35 +207,37 @@ class Mover:
 
     def _read_deployments(self, now: float) -> None:
         """Read the Deployments of the moving pods again, with one request for each namespace."""
-        # Deployment -> its ReplicaSet if that has not created the replacement, else None.
-        deployments: dict[WorkloadKey, str | None] = {workload_key(pod): None for pod in self._awaiting_eviction()}
-        deployments.update(self._moves.deployments_awaiting_pods())
-        due: dict[str, dict[str, str | None]] = defaultdict(dict)
-        for (namespace, name), replica_set in deployments.items():
-            read_at = self._read_at.setdefault((namespace, name), now + READ_S)
+        keys = [workload_key(pod) for pod in self._awaiting_eviction()]
+        awaiting_pods = dict(self._moves.deployments_awaiting_pods())
+        keys.extend(awaiting_pods)
+
+        due_by_namespace: dict[str, list[_DeploymentToRead]] = defaultdict(list)
+        for key in keys:
+            read_at = self._read_at.setdefault(key, now + READ_S)
             if read_at <= now:
-                self._read_at[namespace, name] = math.inf  # until this read has finished
-                due[namespace][name] = replica_set
-        for namespace, stalled_replica_sets in due.items():
-            self._drain.workers.submit("read", partial(self._read_namespace, namespace, stalled_replica_sets))
+                self._read_at[key] = math.inf  # not again until this read has finished
+                namespace, name = key
+                due_by_namespace[namespace].append(_DeploymentToRead(name, stalled_replica_set=awaiting_pods.get(key)))
+        for namespace, due in due_by_namespace.items():
+            self._drain.workers.submit("read", partial(self._read_namespace, namespace, due))
 
     def _awaiting_eviction(self) -> list[Pod]:
         """Return the pods outside their ReplicaSets that only wait for their eviction, such as for a PDB."""
         if not self.has_relabeled:
             return []
-        return [pod for pod in self._evictions.pods_in(State.WAITING) if pod.move and pod.uid in self._uids]
+        return [pod for pod in self._evictions.pods_in(State.QUEUED) if pod.move and pod.uid in self._uids]
 
-    def _read_namespace(self, namespace: str, stalled_replica_sets: Mapping[str, str | None]) -> Callable[[], None]:
-        """Read these Deployments in a worker. Each maps to its ReplicaSet if that has created no pod."""
+    def _read_namespace(self, namespace: str, due: Sequence[_DeploymentToRead]) -> LoopCallback:
+        """In a worker, read these Deployments, and why their stalled ReplicaSets create no pods."""
         deployments = {each.name: each for each in self._drain.writer.deployments(namespace)}
         refusals = {}
-        for name, replica_set in stalled_replica_sets.items():
-            if replica_set is not None:
-                refusals[name] = self._drain.writer.creation_failure(namespace, replica_set)
+        for each in due:
+            if each.stalled_replica_set is not None:
+                refusals[each.name] = self._drain.writer.creation_failure(namespace, each.stalled_replica_set)
 
         def update() -> None:
-            for name in stalled_replica_sets:
-                self._on_deployment_read((namespace, name), deployments.get(name), refusals.get(name))
+            for each in due:
+                self._on_deployment_read((namespace, each.name), deployments.get(each.name), refusals.get(each.name))
 
         return update
 
@@ -233,18 +246,19 @@ class Mover:
         self._read_at[key] = now + READ_S
         stopped = self._moves.update_deployment(key, deployment, refusal, now)
         if deployment is not None and deployment.replicas == 0:
-            # A ReplicaSet that wants no pods deletes them despite their PDB, which would block an eviction.
+            # Return the pods, so that the ReplicaSet deletes them. Their PDB would block an eviction.
             blocked = [pod for pod in self._awaiting_eviction() if workload_key(pod) == key]
             for pod in (*stopped, *blocked):
-                self.disconnector.cancel_preparation(pod)
+                self.disconnector.cancel_disconnect(pod)
                 self._return_to_replica_set(pod)
         else:
             for pod in stopped:
-                self._evict_without_waiting(pod)
+                self._release_without_replacement(pod)
 
     def _give_up(self, overdue: Overdue) -> None:
         """Keep the working pods of a Deployment whose replacement fails; evict them in all other cases."""
         dependencies = self._dependencies_down_until_uncordon(overdue)
+        # Keeping the pods would deadlock if the replacement needs a workload that only returns after the drain.
         keep = overdue.keep and not dependencies
         name = f"{overdue.deployment.namespace}/{overdue.deployment.name}"
         if keep:
@@ -253,13 +267,13 @@ class Mover:
             self._drain.warn_continuing_without(f"a Ready new pod of Deployment {name}", why)
         for pod in overdue.pods:
             if not self._drain.strategy(pod).moves_first:  # it has only waited for its turn
-                self._evict_as_usual([pod])
+                self._release([pod])
             elif keep:
                 self._notify(Kept(pod))  # `give_back` follows at the end of the drain
             elif overdue.delay in NOT_CREATED:
                 self._return_to_replica_set(pod)
             else:
-                self._evict_without_waiting(pod)
+                self._release_without_replacement(pod)
 
     def _record_failure(self, deployment: str, overdue: Overdue) -> None:
         why = f"{FAILURES[overdue.delay]}: {overdue.message}"
@@ -286,21 +300,27 @@ class Mover:
         cannot_finish = self._drain.strategy(pod).move_required or self._drain.shared.has_failed_move
         if cannot_finish:
             return []
-        stranded = stranded_workloads(self._drain.writer, self._drain.run.history())
-        neighbors = [name for name in stranded if name.startswith(f"{pod.namespace}/")]
-        if not neighbors:
-            return []
-        if self._drain.params.disable_eviction:  # no PDB can block the drain
-            return neighbors
-        budgets = self._drain.writer.budgets()
-        is_blocked = any(each.covers(pod) and each.healthy - len(overdue.pods) < each.needed for each in budgets)
-        return [] if is_blocked else neighbors
+        stranded = self._stranded_in_namespace(pod.namespace)
+        if stranded and self._pdbs_allow_evicting(overdue.pods):
+            return stranded
+        return []
 
-    def _evict_without_waiting(self, pod: Pod) -> None:
-        """Evict a pod without waiting for anything. Its replacement stays in place."""
+    def _stranded_in_namespace(self, namespace: str) -> list[str]:
+        stranded = stranded_workloads(self._drain.writer, self._drain.run.history())
+        return [name for name in stranded if name.startswith(f"{namespace}/")]
+
+    def _pdbs_allow_evicting(self, pods: Sequence[Pod]) -> bool:
+        """Return whether all these pods of one Deployment can go without a replacement."""
+        if self._drain.params.disable_eviction:
+            return True
+        covering = [budget for budget in self._drain.writer.budgets() if budget.covers(pods[0])]
+        return all(budget.healthy - len(pods) >= budget.needed for budget in covering)
+
+    def _release_without_replacement(self, pod: Pod) -> None:
+        """End a move, and queue the pod for eviction without another wait for a replacement."""
         self._report_move_ended(pod)
         if lost_service_labels(pod):  # a killed run has changed them, and they have to be restored
-            self.disconnector.require_preparation(pod)
+            self.disconnector.mark_for_disconnect(pod)
         self._notify(Released(pod, has_waited=True))
 
     def _return_to_replica_set(self, pod: Pod) -> None:
@@ -311,10 +331,10 @@ class Mover:
         record = pod.move or self._records.get(pod.uid)
         self._report_move_ended(pod)
 
-        def give_back() -> Callable[[], None]:
+        def give_back() -> LoopCallback:
             if record and self._drain.writer.relabel(pod, record.labels, record=None):
                 self._drain.run.clock.sleep(SETTLED_S)
-            return lambda: self._evict_as_usual([pod])
+            return lambda: self._release([pod])
 
         self._drain.run.guard()
         self._submit_relabel(pod, give_back)

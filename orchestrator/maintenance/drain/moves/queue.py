@@ -1,8 +1,8 @@
 """The moves of one node: which pod leaves its ReplicaSet next, and which may be evicted now. Pure.
 
 `drain.moves.mover` reports events and the time to the queue, and sends the requests. A pod that only leaves its
-Services also leaves its ReplicaSet, so it takes its turn here too. A Deployment never has more pods than its `maxSurge`
-allows.
+Services also leaves its ReplicaSet, so it takes its turn here too. A Deployment's `maxSurge` limits how many of its
+pods do so at once.
 
 To *move* a pod is to detach it from its ReplicaSet, wait for the replacement, and only then evict it. `pod.move` is
 the record on a detached pod. In a pod's strategy, `move_required` stands for `--move-first always`: the pod is never
@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, Delay, delay_of, wait_limit_s
+from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, Delay, delay_of, max_delay_s
 from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, replica_set_of
 
 if TYPE_CHECKING:
@@ -78,7 +78,7 @@ class _Workload:
     def surge(self) -> int:
         """How many pods may be out of their ReplicaSets. Pods beyond `replicas` belong to a rollout, and count."""
         rollout_pods = max(0, self.deployment.pods - self.deployment.replicas)
-        return max(1, self.deployment.max_surge - rollout_pods)
+        return max(1, self.deployment.max_surge - rollout_pods)  # one may go even if a rollout uses all of maxSurge
 
     @property
     def min_ready_s(self) -> float:
@@ -98,19 +98,31 @@ class _Workload:
     def moves_in(self, *states: MoveState) -> list[_Move]:
         return [move for move in self.moves.values() if move.state in states]
 
-    def replaced_count(self, now: float) -> int:
-        """Return how many moving pods have a replacement that gets connections from every node."""
+    def surplus_serving(self, now: float) -> int:
+        """Return by how many the serving pods exceed those before the moves. That many old pods may be evicted.
+
+        With 3 pods before, and now 2 detached ones and 2 in the ReplicaSet, the surplus is 1.
+        """
         settled = sum(now - at >= self.min_ready_s for at in self.ready_at.values())
         serving_now = settled + self.awaiting_replacement  # detached pods still serve
-        return serving_now - self.serving_before
+        return max(0, serving_now - self.serving_before)
+
+    @property
+    def has_ready_replacement(self) -> bool:
+        """Whether a new pod is ready, even if not yet for `min_ready_s`."""
+        return len(self.ready_at) + self.awaiting_replacement > self.serving_before
+
+    def forget_pod(self, pod: Pod) -> None:
+        """Stop counting a pod as one of its ReplicaSets."""
+        self.pods.pop(pod.uid, None)
+        self.ready_at.pop(pod.uid, None)
 
     def record_pod(self, pod: Pod, now: float, *, gone: bool = False) -> None:
         """Record the state of one of its pods."""
         move = self.moves.get(pod.uid)
         is_detached = pod.move is not None or (move is not None and move.state in _IN_PROGRESS)
         if gone or is_detached or pod.finished or pod.deleting_since is not None:
-            self.pods.pop(pod.uid, None)
-            self.ready_at.pop(pod.uid, None)
+            self.forget_pod(pod)
             return
         self.pods[pod.uid] = pod
         if not pod.ready:
@@ -121,8 +133,7 @@ class _Workload:
 
     def update_delay(self, now: float) -> None:
         """Find out why the replacements are late, and since when."""
-        has_ready_replacement = self.replaced_count(now=math.inf) > 0  # even one that has not settled yet
-        delay = Delay.STARTING if has_ready_replacement else delay_of(self.starting, self.refusal)
+        delay = Delay.STARTING if self.has_ready_replacement else delay_of(self.starting, self.refusal)
         if delay is not self.delay:
             self.delay = delay
             self.delayed_since = now
@@ -163,25 +174,32 @@ class MoveQueue:
         deployment_locks: MutableMapping[WorkloadKey, object],  # the queue that holds each; drains share them
     ) -> None:
         self._max_starting = max_starting
-        self._wait_limit_s = wait_limit_s
+        self._replacement_timeout_s = wait_limit_s
         self._waits_end_at = ends_at
         self._failure_deadline = fails_at
         self._deployment_locks = deployment_locks
-        self._by_uid: dict[str, _Workload] = {}  # a pod that was given back may not show its Deployment for a moment
+        self._workload_by_pod_uid: dict[str, _Workload] = {}
         self._workloads: dict[WorkloadKey, _Workload] = {}
+        self._add_moves(pods)
+        self._record_existing_pods(others, now)
+
+    def _add_moves(self, pods: Iterable[tuple[Pod, EvictionStrategy]]) -> None:
         for pod, strategy in sorted(pods, key=_startup_s, reverse=True):  # the slowest get the first slots
             assert strategy.deployment is not None  # noqa: S101  no other pod has its labels changed
             workload = self._workloads.setdefault(workload_key(pod), _Workload(strategy.deployment))
-            self._by_uid[pod.uid] = workload
+            self._workload_by_pod_uid[pod.uid] = workload
             workload.moves[pod.uid] = _Move(pod, strategy, MoveState.REPLACING if pod.move else MoveState.WAITING)
+
+    def _record_existing_pods(self, pods: Iterable[Pod], now: float) -> None:
         members = defaultdict(list)
-        for pod in others:
+        for pod in pods:
             members[workload_key(pod)].append(pod)
         for key, workload in self._workloads.items():
             for pod in members[key]:
                 workload.record_pod(pod, _LONG_AGO)
             # An earlier run has recorded how many pods served.
-            records = [move.pod.move for move in workload.moves.values() if move.pod.move]
+            old_pods = [move.pod for move in workload.moves.values()]
+            records = [pod.move for pod in old_pods if pod.move]
             workload.serving_before = max((record.serving for record in records), default=0)
             workload.progress_at = workload.delayed_since = now
             workload.update_delay(now)
@@ -194,17 +212,18 @@ class MoveQueue:
         for workload in self._workloads.values():
             waiting = [move for move in workload.moves_in(MoveState.WAITING) if move.strategy.moves_first]
             in_time = [move for move in waiting if now < self._waits_end_at or move.strategy.move_required]
-            for move in self._reserve_surge(workload, in_time[: max(0, free_slots)]):
+            with_slot = in_time[: max(0, free_slots)]
+            for move in self._reserve_surge(workload, with_slot):
                 free_slots -= 1
                 move.state = MoveState.DETACHING
-                workload.record_pod(move.pod, now)
+                workload.forget_pod(move.pod)
                 yield move.pod
 
     def pop_replaced(self, now: float) -> Iterator[Pod]:
         """Yield the moving pods that may be evicted, because as many others serve as before."""
         for workload in self._workloads.values():
-            replaced_count = max(0, workload.replaced_count(now))
-            for move in workload.moves_in(MoveState.REPLACING)[:replaced_count]:
+            surplus = workload.surplus_serving(now)
+            for move in workload.moves_in(MoveState.REPLACING)[:surplus]:
                 move.state = MoveState.EVICTABLE
                 workload.update_delay(now)
                 yield move.pod
@@ -215,7 +234,7 @@ class MoveQueue:
             waiting = [move for move in workload.moves_in(MoveState.WAITING) if not move.strategy.moves_first]
             for move in self._reserve_surge(workload, waiting):
                 move.state = MoveState.EVICTABLE
-                workload.record_pod(move.pod, now)
+                workload.forget_pod(move.pod)
                 yield move.pod
 
     def _reserve_surge(self, workload: _Workload, waiting: list[_Move]) -> list[_Move]:
@@ -250,29 +269,34 @@ class MoveQueue:
                     yield move.pod
 
     def next_at(self, now: float) -> float | None:
-        """Return when something is due without any further event; None if nothing is waited for."""
+        """Return the first time after `now` at which something is due without an event; None if there is none."""
         times = []
         for workload in self._workloads.values():
             if workload.moves_in(MoveState.REPLACING):
-                times += [at + workload.min_ready_s for at in workload.ready_at.values()]
-                immediately = math.nextafter(now, math.inf)  # so that a missed deadline passes the filter below
+                settle_times = (at + workload.min_ready_s for at in workload.ready_at.values())
+                times += [at for at in settle_times if at > now]
+                immediately = math.nextafter(now, math.inf)
                 times.append(max(self._gives_up_at(workload), immediately))
-            if workload.moves_in(MoveState.WAITING):
+            if workload.moves_in(MoveState.WAITING) and now < self._waits_end_at:
                 times.append(self._waits_end_at)
-        return min((at for at in times if now < at < math.inf), default=None)
+        return min((at for at in times if at < math.inf), default=None)
 
     def _gives_up_at(self, workload: _Workload) -> float:
-        """Return when a Deployment stops waiting for its next replacement."""
+        """Return when a Deployment stops waiting for its next replacement.
+
+        With `--move-first always`, only a lasting failure of the replacement ends the wait. Otherwise, it ends when
+        the current delay has lasted too long, when there is no progress for too long, or when the drain is out of time.
+        """
         replacing = workload.moves_in(MoveState.REPLACING)
         if not replacing:
             return math.inf
         strategy = replacing[0].strategy
         # If a rollout may stop all old pods first, the new pod may be waiting for the old one's leader lease.
         may_stop_first = workload.deployment.max_unavailable >= workload.serving_before
-        delay_deadline = workload.delayed_since + wait_limit_s(workload.delay, strategy, may_stop_first=may_stop_first)
+        delay_deadline = workload.delayed_since + max_delay_s(workload.delay, strategy, may_stop_first=may_stop_first)
         if strategy.move_required:
             return delay_deadline if workload.delay in FAILURES else math.inf
-        progress_deadline = workload.progress_at + (self._wait_limit_s or math.inf)
+        progress_deadline = workload.progress_at + (self._replacement_timeout_s or math.inf)
         keeps_old_pods = _is_unaccepted_failure(workload.delay, strategy)
         drain_deadline = self._failure_deadline if keeps_old_pods else self._waits_end_at
         return min(delay_deadline, progress_deadline, drain_deadline)
@@ -281,7 +305,7 @@ class MoveQueue:
 
     def left_replica_set(self, pod: Pod, now: float) -> None:
         """Record that `pod` has left its ReplicaSet."""
-        workload = self._by_uid[pod.uid]
+        workload = self._workload_by_pod_uid[pod.uid]
         move = workload.moves[pod.uid]
         if move.state is MoveState.DETACHING:
             move.pod = pod
@@ -294,7 +318,7 @@ class MoveQueue:
 
         Source: `pkg/controller/controller_utils.go`, FilterActivePods: a Deployment does not count terminating pods.
         """
-        workload = self._by_uid[pod.uid]
+        workload = self._workload_by_pod_uid[pod.uid]
         workload.moves[pod.uid].state = MoveState.DONE
         self._unlock_if_idle(workload)
         for other in self._workloads.values():
@@ -303,7 +327,7 @@ class MoveQueue:
 
     def abandon(self, refused: Pod) -> tuple[Pod, ...]:
         """Record that a change of this pod is refused. Return the pods of its Deployment that have not begun."""
-        workload = self._by_uid[refused.uid]
+        workload = self._workload_by_pod_uid[refused.uid]
         workload.moves[refused.uid].state = MoveState.DONE
         workload.record_pod(refused, _LONG_AGO)
         return self._end_moves(workload, MoveState.WAITING)
@@ -311,13 +335,14 @@ class MoveQueue:
     def pod_changed(self, change: PodChange, now: float) -> bool:
         """Record a change of any pod. Return True if one of this queue's pods does not serve any more."""
         pod = change.pod
-        workload = self._by_uid.get(pod.uid) or self._workloads.get(workload_key(pod))
+        # By UID first: a pod that was given back may not show its Deployment for a moment.
+        workload = self._workload_by_pod_uid.get(pod.uid) or self._workloads.get(workload_key(pod))
         if workload is None:
             return False
         is_terminating = change.gone or pod.finished or pod.deleting_since is not None
-        # A pod that is only unready may recover, which matters if its replacement does not.
-        is_worth_keeping = pod.ready or workload.delay in FAILURES
-        stopped = pod.uid in workload.moves and (is_terminating or not is_worth_keeping)
+        # An unready old pod ends its move, unless its replacement is failing too: then it is kept, and may recover.
+        is_lost = not pod.ready and workload.delay not in FAILURES
+        stopped = pod.uid in workload.moves and (is_terminating or is_lost)
         if stopped:
             self.finish(pod, now)
         workload.record_pod(pod, now, gone=change.gone)
@@ -368,16 +393,16 @@ class MoveQueue:
 
     def serving_before(self, pod: Pod) -> int:
         """Return how many pods of the Deployment served when its moves began."""
-        return self._by_uid[pod.uid].serving_before
+        return self._workload_by_pod_uid[pod.uid].serving_before
 
     def surge_rounds(self, pod: Pod) -> int:
         """Return in how many rounds `maxSurge` lets the Deployment's pods leave the node."""
-        workload = self._by_uid[pod.uid]
+        workload = self._workload_by_pod_uid[pod.uid]
         return math.ceil(len(workload.moves) / workload.surge)
 
     def ready_siblings(self, pod: Pod) -> tuple[Pod, ...]:
         """Return the ready pods of the Deployment that stay."""
-        workload = self._by_uid[pod.uid]
+        workload = self._workload_by_pod_uid[pod.uid]
         return tuple(workload.pods[uid] for uid in workload.ready_at if uid not in workload.moves)
 
     def starting(self) -> tuple[Pod, ...]:

@@ -498,8 +498,8 @@ def test_a_request_that_had_no_answer_is_made_again():
     due(queue)
     queue.answered("web-0", Evicted(), 0.0)
 
-    queue.request_failed("default/web-0")
-    queue.request_failed("default/web-1")
+    queue.api_call_failed("default/web-0")
+    queue.api_call_failed("default/web-1")
 
     assert (queue.is_evicting, queue.progress().terminating) == (False, ("default/web-0",))
 
@@ -544,7 +544,7 @@ def test_a_pod_under_two_pdbs_is_tried_for_a_while_and_then_refused_with_both_na
 
 
 def test_a_pod_that_moves_stays_until_it_is_let_go_and_then_asks_its_pdb():
-    queue = start(pods(2), budget(1), held=dict.fromkeys(["web-0", "web-1"], State.MOVING))
+    queue = start(pods(2), budget(1), initial_states=dict.fromkeys(["web-0", "web-1"], State.MOVING))
     stays = due(queue)
 
     for uid in ("web-0", "web-1", "web-1"):
@@ -566,7 +566,7 @@ def test_a_pod_out_of_its_services_takes_no_place_of_other_evictions():
 
 
 def test_what_moving_pods_wait_for_is_said():
-    queue = start(pods(2), held=dict.fromkeys(["web-0"], State.MOVING))
+    queue = start(pods(2), initial_states=dict.fromkeys(["web-0"], State.MOVING))
     due(queue)
     queue.left_services("web-1")
 
@@ -577,7 +577,7 @@ def test_what_moving_pods_wait_for_is_said():
 
 
 def test_moving_pods_share_one_reason():
-    queue = start(pods(2), held=dict.fromkeys(["web-0", "web-1"], State.MOVING))
+    queue = start(pods(2), initial_states=dict.fromkeys(["web-0", "web-1"], State.MOVING))
 
     [waiting] = queue.progress().waiting
 
@@ -585,7 +585,7 @@ def test_moving_pods_share_one_reason():
 
 
 def test_a_pod_that_moves_and_changes_keeps_moving():
-    queue = start(pods(1), held=dict.fromkeys(["web-0"], State.MOVING))
+    queue = start(pods(1), initial_states=dict.fromkeys(["web-0"], State.MOVING))
 
     assert not queue.pod_changed(PodChange(pod(0, ready=False), gone=False), 1.0)
 
@@ -602,7 +602,7 @@ def test_the_hint_for_an_unready_pod_is_always_allow():
 
 
 def test_a_moving_pod_that_somebody_deletes_is_only_waited_for():
-    queue = start(pods(1), held=dict.fromkeys(["web-0"], State.MOVING))
+    queue = start(pods(1), initial_states=dict.fromkeys(["web-0"], State.MOVING))
 
     queue.pod_changed(PodChange(pod(0, deleting_since=1.0), gone=False), 1.0)
     queue.release("web-0", 2.0)
@@ -611,7 +611,7 @@ def test_a_moving_pod_that_somebody_deletes_is_only_waited_for():
 
 
 def test_a_kept_pod_is_not_evicted_and_does_not_hold_the_drain_up():
-    queue = start(pods(2), held={"web-0": State.MOVING})
+    queue = start(pods(2), initial_states={"web-0": State.MOVING})
 
     queue.keep("web-0")
     queue.keep("web-1")  # it is not moving
@@ -622,7 +622,7 @@ def test_a_kept_pod_is_not_evicted_and_does_not_hold_the_drain_up():
 
 
 def test_the_queue_records_when_it_last_evicted_a_pod_that_it_had_held_back():
-    queue = start(pods(1), held={"web-0": State.HELD})
+    queue = start(pods(1), initial_states={"web-0": State.AWAITING_SURGE})
     queue.release("web-0", 5.0)
     due(queue, 5.0)
 
@@ -653,12 +653,12 @@ def test_the_queue_knows_which_pods_had_to_wait_for_their_pdb():
 
 
 def test_deferred_pod_is_due_once_no_pod_is_moving():
-    queue = start(pods(2), held={"web-0": State.MOVING, "web-1": State.DEFERRED})
-    assert (due(queue), queue.next_phase()) == ([], [])
+    queue = start(pods(2), initial_states={"web-0": State.MOVING, "web-1": State.AWAITING_MOVES})
+    assert (due(queue), queue.releasable_deferred_pods()) == ([], [])
 
     queue.release("web-0", 1.0)
 
-    assert queue.next_phase() == [pod(1)]
+    assert queue.releasable_deferred_pods() == [pod(1)]
 
 
 def test_overlap_of_unknown_pdbs_is_reported_with_the_servers_message():

@@ -76,14 +76,14 @@ def test_the_others_go_as_their_replacements_become_ready():
     assert due(queue) == ["web-1", "web-2"]
     evicted(queue, "web-1", "web-2")
     assert due(queue) == []
-    assert queue.wants_replacements
+    assert queue.needs_cluster_wide_watch
 
     seen(queue, 1.0, pod(5, node="n2", ready=False), pod(6, node="n2", ready=False), pod(5, node="n2"))
 
     assert due(queue, 1.0) == ["web-3"]
     (waiting,) = (w for w in queue.progress().waiting if w.unready)
     assert "new web pod" in waiting.why
-    assert waiting.application == "default/Deployment/web"
+    assert waiting.workload_key == "default/Deployment/web"
     assert (waiting.budget, waiting.pods) == ("", ("default/web-4",))
     assert [p.name for p in waiting.unready] == ["web-6"]
 
@@ -94,7 +94,7 @@ def test_all_go_at_once_where_others_are_ready_elsewhere():
     look(queue, 0.0, *pods(1, 2, 3), pod(4, node="n2"))
 
     assert due(queue) == ["web-1", "web-2", "web-3"]
-    assert (queue.next_at(0.0), queue.wants_replacements) == (None, False)
+    assert (queue.next_at(0.0), queue.needs_cluster_wide_watch) == (None, False)
 
 
 def test_the_only_ready_pod_waits_for_one_that_is_starting():
@@ -131,7 +131,7 @@ def test_a_pod_whose_replacement_serves_already_waits_for_no_other():
     queue = EvictionQueue(
         pods(1, 2), budgets=(), parallel=16,
         replacing=ReplacementWaits({"web-1", "web-2"}, wait_limit_s=RETRY_TIMEOUT_S),
-        held={"web-1": State.MOVING}, now=0.0,
+        initial_states={"web-1": State.MOVING}, now=0.0,
     )  # fmt: skip
 
     queue.release("web-1", 0.0, has_waited=True)
@@ -186,7 +186,7 @@ def test_it_waits_for_each_next_replacement_as_long_again_and_then_no_more():
 
 
 def test_no_workload_waits_past_the_shared_deadline():
-    queue = start(pods(1, 2), ends_at=50.0)
+    queue = start(pods(1, 2), hard_deadline=50.0)
     look(queue, 0.0, *pods(1, 2))
     due(queue)
 
