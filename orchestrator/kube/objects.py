@@ -107,9 +107,8 @@ class ApiObjects(ApiReader):
         what = f"write {path}"
         if not exists:
             collection_path, _, _ = path.rpartition("/")
-            if _try_create(
-                lambda: self._send_until_answered("POST", collection_path, what, query=query, body=manifest)
-            ):
+            post = partial(self._send_until_answered, "POST", collection_path, what, query=query, body=manifest)
+            if _try_create(post):
                 return
         metadata = {key: value for key, value in manifest["metadata"].items() if key != "finalizers"}
         changes = {**manifest, "metadata": metadata}

@@ -90,6 +90,11 @@ class Container(Wire):
     env: msgspec.Raw = _NULL
 
     @property
+    def is_sidecar(self) -> bool:
+        """Whether this init container keeps running next to the containers."""
+        return self.restart_policy == "Always"
+
+    @property
     def mounts(self) -> list[VolumeMount]:
         """The volumes that it mounts."""
         return decoder(list[VolumeMount]).decode(self.volume_mounts) if bytes(self.volume_mounts) != NULL else []
@@ -152,12 +157,13 @@ class PodSpec(Wire):
         mounts = [mount for container in self.all_containers for mount in container.mounts]
         written = {mount.name for mount in mounts if not mount.read_only}
         read_only = {mount.name for mount in mounts} - written
+        # A volume without any mount counts as writable: it may be a raw block device.
         return tuple(storage for name, storage in volumes if name not in read_only)
 
     def scheduling(self) -> Scheduling:
         """Return the pod's scheduling constraints."""
         # Source: kube-scheduler, `util/utils.go`, GetHostPorts: those of containers and sidecars.
-        sidecars = (c for c in self.init_containers or () if c.restart_policy == "Always")
+        sidecars = (c for c in self.init_containers or () if c.is_sidecar)
         ports = tuple(
             HostPort(port.host_port, port.protocol or "TCP", _host_address(port))
             for container in (*(self.containers or ()), *sidecars)
@@ -350,27 +356,31 @@ class PodObject(Wire):
     def _why_not_ready(self) -> tuple[str, str]:
         """Return why the pod is not ready, as a reason and a message. Both are "" for most ready pods."""
         # Source: kubelet, `pkg/kubelet/status/generate.go`: the messages of `ContainersNotReady` and
-        # `ContainersNotInitialized` only list the containers; events say why. While an init container fails, the others
-        # wait with the reason `PodInitializing`.
+        # `ContainersNotInitialized` only list the containers; events say why.
         status = self.status
-        waiting = [
-            (container, container.state.waiting)
-            for container in status.all_containers
-            if container.state and container.state.waiting and container.state.waiting.reason
-        ]
-        for container, state in waiting:
-            if state.reason == "CrashLoopBackOff" and container.last_state and container.last_state.terminated:
-                return state.reason, str(container.last_state.terminated)
-            if state.reason != "PodInitializing":
-                return state.reason, state.message
-        if waiting:  # all of them with `PodInitializing`
-            _, state = waiting[0]
-            return state.reason, state.message
+        if waiting := _why_containers_wait(status):
+            return waiting.reason, waiting.message
         for condition in status.conditions or ():
             if condition.type in ("PodScheduled", "Ready") and condition.status == "False" and condition.reason:
                 only_lists_containers = condition.reason.startswith("ContainersNot")
                 return condition.reason, "" if only_lists_containers else condition.message
         return status.reason, status.message
+
+
+def _why_containers_wait(status: PodStatus) -> WaitingState | None:
+    """Return the most informative state of a waiting container; None if none is waiting."""
+    fallback: WaitingState | None = None
+    for container in status.all_containers:
+        waiting = container.state.waiting if container.state else None
+        if waiting is None or not waiting.reason:
+            continue
+        if waiting.reason == "CrashLoopBackOff" and container.last_state and container.last_state.terminated:
+            return WaitingState(reason=waiting.reason, message=str(container.last_state.terminated))
+        # Source: kubelet: while an init container fails, the others wait with the reason `PodInitializing`.
+        if waiting.reason != "PodInitializing":
+            return waiting
+        fallback = fallback or waiting
+    return fallback
 
 
 def _host_address(port: ContainerPort) -> str:
@@ -386,22 +396,35 @@ def _requests(spec: PodSpec) -> dict[str, float]:
     # Source: k8s.io/component-helpers, resource.PodRequests: the sum of containers and sidecars, or the maximum while
     # an init container runs next to the earlier sidecars. Requests of the pod as a whole replace this. The runtime's
     # overhead is added.
-    running: dict[str, float] = {}
-    sidecars: dict[str, float] = {}
-    init_peak: dict[str, float] = {}
-    for container in spec.containers or ():
-        _add(running, container.requests)
-    for container in spec.init_containers or ():
-        with_sidecars = dict(sidecars)
-        _add(with_sidecars, container.requests)
-        if container.restart_policy == "Always":
-            _add(running, container.requests)
-            sidecars = with_sidecars
-        init_peak = _max_by_resource(init_peak, with_sidecars)
-    requests = _max_by_resource(running, init_peak)
+    requests = _max_by_resource(_running_requests(spec), _peak_init_requests(spec))
     requests |= _amounts(spec.resources.requests if spec.resources else None)
     _add(requests, _amounts(spec.overhead))
     return requests
+
+
+def _running_requests(spec: PodSpec) -> dict[str, float]:
+    """Return the sum over containers and sidecars."""
+    total: dict[str, float] = {}
+    for container in spec.containers or ():
+        _add(total, container.requests)
+    for container in spec.init_containers or ():
+        if container.is_sidecar:
+            _add(total, container.requests)
+    return total
+
+
+def _peak_init_requests(spec: PodSpec) -> dict[str, float]:
+    """Return the most that any init container needs, together with the sidecars that started before it."""
+    peak: dict[str, float] = {}
+    earlier_sidecars: dict[str, float] = {}
+    for container in spec.init_containers or ():
+        if container.is_sidecar:
+            _add(earlier_sidecars, container.requests)
+        else:
+            needed = dict(earlier_sidecars)
+            _add(needed, container.requests)
+            peak = _max_by_resource(peak, needed)
+    return peak
 
 
 def _max_by_resource(first: Mapping[str, float], second: Mapping[str, float]) -> dict[str, float]:

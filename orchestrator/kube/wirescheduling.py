@@ -11,14 +11,15 @@ import msgspec
 
 from orchestrator.decoding import decoder
 from orchestrator.kube.model import PersistentVolume, Webhook
-from orchestrator.kube.scheduling import NO_RULES, NODE_NAME, HostPort, PodTerm, Scheduling, Spread
+from orchestrator.kube.scheduling import DEFAULT_SCHEDULER, NODE_NAME, HostPort, PodTerm, Scheduling, Spread
 from orchestrator.kube.selectors import Requirement, Selector
 from orchestrator.kube.wire import ObjectMeta, SelectorObject, Wire, is_shared
 
 NULL = b"null"
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
-#: Source: kube-scheduler, `plugins/volumezone`: labels of a volume that its nodes need, with `__` between values.
+#: A PV's zone or region label, current or deprecated -> the node label that must match.
+#: Source: kube-scheduler, `plugins/volumezone`. A PV's label may have several values, separated by `__`.
 _TOPOLOGY_LABELS = {
     f"{domain}/{level}": f"topology.kubernetes.io/{level}"
     for domain in ("topology.kubernetes.io", "failure-domain.beta.kubernetes.io")
@@ -125,8 +126,8 @@ class SpreadObject(Wire):
 
 @lru_cache(maxsize=4096)
 def read_scheduling(
-    affinity: bytes,
-    spread: bytes,
+    affinity_json: bytes,
+    spread_json: bytes,
     ports: tuple[HostPort, ...],
     scheduler: str,
     priority: int,
@@ -136,26 +137,26 @@ def read_scheduling(
 ) -> Scheduling:
     """Return a pod's constraints. Cached, since a workload's pods share them.
 
-    `affinity` and `spread` are JSON. `devices` is whether the pod claims devices by dynamic resource allocation.
+    `devices` is whether the pod claims devices by dynamic resource allocation.
     """
-    rules = decoder(Affinity).decode(affinity) if affinity != NULL else Affinity()
-    constraints = decoder(list[SpreadObject]).decode(spread) if spread != NULL else []
-    nodes = rules.node_affinity.required if rules.node_affinity else None
-    avoided = rules.pod_anti_affinity.preferred if rules.pod_anti_affinity else None
+    affinity = decoder(Affinity).decode(affinity_json) if affinity_json != NULL else Affinity()
+    constraints = decoder(list[SpreadObject]).decode(spread_json) if spread_json != NULL else []
+    required_node_affinity = affinity.node_affinity.required if affinity.node_affinity else None
+    preferred_anti_affinity = affinity.pod_anti_affinity.preferred if affinity.pod_anti_affinity else None
     return Scheduling(
-        node_terms=nodes.fact() if nodes else None,
-        affinity=rules.pod_affinity.fact() if rules.pod_affinity else (),
-        anti_affinity=rules.pod_anti_affinity.fact() if rules.pod_anti_affinity else (),
+        node_terms=required_node_affinity.fact() if required_node_affinity else None,
+        affinity=affinity.pod_affinity.fact() if affinity.pod_affinity else (),
+        anti_affinity=affinity.pod_anti_affinity.fact() if affinity.pod_anti_affinity else (),
         spread=tuple(each.fact() for each in constraints if each.when_unsatisfiable == "DoNotSchedule"),
         ports=ports,
-        scheduler=scheduler or NO_RULES.scheduler,  # the default scheduler
+        scheduler=scheduler or DEFAULT_SCHEDULER,
         priority=priority,
         preempts=preempts,
         devices=devices,
-        # The pods that it prefers to stay away from.
+        # Every spread constraint counts here, whether it is DoNotSchedule or ScheduleAnyway.
         avoided_pods=(
             *(each.term() for each in constraints),
-            *(each.pod_affinity_term.fact() for each in avoided or ()),
+            *(each.pod_affinity_term.fact() for each in preferred_anti_affinity or ()),
         ),
     )
 
@@ -241,6 +242,10 @@ class WebhookClient(Wire):
     service: Reference | None = None
 
 
+class MatchCondition(Wire):
+    """A CEL expression. It is not evaluated here: only its presence matters."""
+
+
 class WebhookObject(Wire):
     name: str = ""
     client_config: WebhookClient = msgspec.field(default_factory=WebhookClient)
@@ -248,7 +253,7 @@ class WebhookObject(Wire):
     rules: list[AdmissionRule] | None = None
     namespace_selector: SelectorObject | None = None
     object_selector: SelectorObject | None = None
-    match_conditions: list[Reference] | None = None
+    match_conditions: list[MatchCondition] | None = None
 
 
 class WebhooksObject(Wire):

@@ -75,21 +75,19 @@ class Application:
     wanted: int | None  # the desired number of replicas; None if unknown
     #: The names of its nodes, with the number of pods. Unscheduled pods are not counted.
     nodes: tuple[tuple[str, int], ...]
-    workload: Workload | None = None  # its controller; None for a pod without one, and for kinds that are not listed
-    newest: float = 0.0  # when the newest of its pods was created, or the application itself
+    workload: Workload | None = None  # its controller; None for a bare pod, or for a kind such as a CRD's
+    last_created_at: float = 0.0  # when the newest of its pods was created, or the application itself
 
     def missing_pod_count(self, now: float) -> int:
-        """Return how many pods have been missing for longer than their creation takes; 0 for Jobs, which finish.
-
-        A rollout has the desired number of pods at almost any moment, but a large number of pods is created gradually.
-        The controller's own count has to be too low as well, because it was read later than the pods.
-        """
+        """Return how many pods have been missing for longer than their creation takes; 0 for Jobs, which finish."""
         if self.workload is None or self.identity.kind not in _LONG_RUNNING or self.wanted is None:
             return 0
-        shortfall = self.wanted - max(self.pods, self.workload.pods)
-        has_settled = self.ready == self.pods and now - self.newest > CREATION_S
-        is_stuck = has_settled or bool(self.workload.failure)  # the message of a ReplicaFailure condition
-        return max(0, shortfall) if is_stuck else 0
+        # The controller was read after the pods, so it may already count new ones.
+        shortfall = max(0, self.wanted - max(self.pods, self.workload.pods))
+        # Many pods are created gradually, so a shortfall is normal while some are starting or new.
+        is_progressing = self.ready != self.pods or now - self.last_created_at <= CREATION_S
+        has_replica_failure = bool(self.workload.failure)
+        return shortfall if has_replica_failure or not is_progressing else 0
 
     @property
     def system(self) -> bool:
@@ -105,7 +103,7 @@ class Owners:
         self._root_owners: dict[tuple[str, str], ApplicationKey] = {}
 
     def is_missing(self, owner: OwnerRef) -> bool:
-        """Return whether `owner` does not exist. False for kinds that are not listed.
+        """Return whether `owner` does not exist. False if `KubeReader.workloads` does not read its kind.
 
         Read the workloads after the pods, or a new controller would seem to be missing.
         """
@@ -133,12 +131,12 @@ def applications(
     pods: Iterable[Pod], workloads: Iterable[Workload], owners: Owners | None = None
 ) -> tuple[Application, ...]:
     """Return all applications, by namespace, kind and name. Static and finished pods are ignored."""
-    listed = tuple(workloads)
-    owners = owners or Owners(listed)
-    by_name = {ApplicationKey(w.namespace, w.kind, w.name): w for w in listed}
+    all_workloads = tuple(workloads)
+    owners = owners or Owners(all_workloads)
+    by_name = {ApplicationKey(w.namespace, w.kind, w.name): w for w in all_workloads}
     pods_by_application: dict[ApplicationKey, list[Pod]] = {
         ApplicationKey(w.namespace, w.kind, w.name): []
-        for w in listed
+        for w in all_workloads
         if w.controller is None and w.kind in _LONG_RUNNING
     }
     for pod in pods:
@@ -159,5 +157,5 @@ def _application(identity: ApplicationKey, pods: list[Pod], workload: Workload |
         wanted=workload.wanted if workload else None,
         nodes=tuple(sorted(nodes.items())),
         workload=workload,
-        newest=max((*(p.created for p in pods), workload.created if workload else 0.0)),
+        last_created_at=max((*(p.created for p in pods), workload.created if workload else 0.0)),
     )

@@ -16,7 +16,15 @@ from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.shell import script
 
-#: The arguments are URLs of the API.
+#: The arguments are URLs of the API. It prints these sections:
+#:
+#:     endpoint URL HOSTNAME   the addresses that the hostname resolves to
+#:     addresses, links        the output of `ip -o address show` and `ip -o link show`
+#:     kube-vip                the address settings of a kube-vip process
+#:     unit, enabled           the output of `systemctl is-active` and `is-enabled` for keepalived
+#:     timer                   only if a handover has set a timer that will start keepalived
+#:     keepalived              only if a keepalived process exists
+#:     keepalived-words        its configuration, reduced to addresses, `}`, keywords, `priority=N` and `weight=N`
 ADDRESS = define("api-address", script(__file__, "describe_address.sh"), 30.0)
 
 KEEPALIVED = "keepalived"
@@ -45,9 +53,9 @@ class HostAddresses:
     endpoints: Mapping[str, int]  # IP address of the API -> its port
     assigned: Mapping[str, str]  # each of its addresses -> the interface
     managers: Mapping[str, str]  # address -> the program that would put it on this host
-    configured: frozenset[str]  # the addresses in keepalived's configuration, even if keepalived is stopped
+    keepalived_addresses: frozenset[str]  # those in its configuration, even if it is stopped
     keepalived_runs: bool  # as a service
-    enabled: bool  # keepalived starts at a boot
+    keepalived_enabled: bool  # it starts at a boot
     paused: bool  # this program has stopped keepalived, and a timer will start it
     #: keepalived would take the address after a boot, whether or not the API server is up.
     preempts_without_health_check: bool
@@ -55,46 +63,70 @@ class HostAddresses:
     interfaces: frozenset[str]  # with their alternative names; empty if they are unknown
 
 
+@dataclass(frozen=True, slots=True)
+class _Endpoint:
+    """A URL of the API, as a host resolves it."""
+
+    hostname: str
+    addresses: frozenset[str]
+    port: int
+
+
 def parse_addresses(node: str, answer: str) -> HostAddresses:
     """Parse the answer to `ADDRESS`."""
     parts = sections(answer)
     if "end" not in parts:
         raise FactUnreadable(f"{node}: cannot read its addresses", remedy=suggest.orchestrator("hosts check", node))
-    endpoints: dict[str, int] = {}
-    resolved: dict[str, frozenset[str]] = {}
-    for section in parts.get("endpoint", ()):
-        url = section.fields[0]
-        hostname = section.fields[-1]  # may be an IP address; the section's text is what it resolves to
-        port = re.search(r":(\d+)(/|$)", url)
-        resolved[hostname] = _parse_ips([hostname, *section.text.split()])
-        for address in sorted(resolved[hostname]):
-            endpoints.setdefault(address, int(port[1]) if port else _HTTPS_PORT)
-
-    # keepalived's configuration, reduced to addresses, closing braces, keywords, `priority=N` and `weight=N`.
+    endpoints = _parse_endpoints(parts)
     tokens = parts.text("keepalived-words").split()
-    configured = _virtual_ips(tokens)
-    runs = parts.text("unit") == "active"
-    paused = "timer" in parts
+    keepalived_addresses = _virtual_ips(tokens)
+    keepalived_runs = parts.text("unit") == "active"
+    keepalived_paused = "timer" in parts
 
-    managers = _keepalived_addresses(parts, configured, is_service=runs or paused)
-    managers |= _kube_vip_addresses(parts, resolved)
-    assigned: dict[str, str] = {}
-    for interface, address in _ASSIGNED_ADDRESS.findall(parts.text("addresses")):
-        assigned |= dict.fromkeys(_parse_ips([address]), interface)
+    manager_by_address = _managed_by_keepalived(
+        parts, keepalived_addresses, is_service=keepalived_runs or keepalived_paused
+    )
+    manager_by_address |= _managed_by_kube_vip(parts, {each.hostname: each.addresses for each in endpoints})
     preempts = "nopreempt" not in tokens
     has_health_check = any(token.startswith("track_") for token in tokens)
     return HostAddresses(
-        endpoints=endpoints,
-        assigned=assigned,
-        managers=managers,
-        configured=configured,
-        keepalived_runs=runs,
-        enabled=parts.text("enabled") == "enabled",
-        paused=paused,
+        endpoints=_port_by_address(endpoints),
+        assigned=_parse_assigned(parts.text("addresses")),
+        managers=manager_by_address,
+        keepalived_addresses=keepalived_addresses,
+        keepalived_runs=keepalived_runs,
+        keepalived_enabled=parts.text("enabled") == "enabled",
+        paused=keepalived_paused,
         preempts_without_health_check=preempts and not has_health_check,
         priority=_priority(tokens),
         interfaces=frozenset(_INTERFACE_NAME.findall(parts.text("links"))),
     )
+
+
+def _parse_endpoints(parts: Sections) -> list[_Endpoint]:
+    endpoints = []
+    for section in parts.get("endpoint", ()):
+        url = section.fields[0]
+        hostname = section.fields[-1]
+        addresses = _parse_ips([hostname, *section.text.split()])  # the hostname may itself be an IP address
+        port = re.search(r":(\d+)(/|$)", url)
+        endpoints.append(_Endpoint(hostname, addresses, int(port[1]) if port else _HTTPS_PORT))
+    return endpoints
+
+
+def _port_by_address(endpoints: Iterable[_Endpoint]) -> dict[str, int]:
+    ports: dict[str, int] = {}
+    for endpoint in endpoints:
+        for address in sorted(endpoint.addresses):
+            ports.setdefault(address, endpoint.port)
+    return ports
+
+
+def _parse_assigned(ip_output: str) -> dict[str, str]:
+    """Return the interface of each of the host's addresses."""
+    return {
+        address: interface for interface, text in _ASSIGNED_ADDRESS.findall(ip_output) for address in _parse_ips([text])
+    }
 
 
 def _virtual_ips(tokens: Sequence[str]) -> frozenset[str]:
@@ -104,7 +136,7 @@ def _virtual_ips(tokens: Sequence[str]) -> frozenset[str]:
     return _parse_ips(" ".join(blocks).split())
 
 
-def _keepalived_addresses(parts: Sections, configured: Iterable[str], *, is_service: bool) -> dict[str, str]:
+def _managed_by_keepalived(parts: Sections, configured: Iterable[str], *, is_service: bool) -> dict[str, str]:
     """Map keepalived's addresses to their manager. A keepalived process without a service is in a pod."""
     if is_service:
         return dict.fromkeys(configured, KEEPALIVED)
@@ -113,7 +145,7 @@ def _keepalived_addresses(parts: Sections, configured: Iterable[str], *, is_serv
     return {}
 
 
-def _kube_vip_addresses(parts: Sections, resolved: Mapping[str, frozenset[str]]) -> dict[str, str]:
+def _managed_by_kube_vip(parts: Sections, resolved: Mapping[str, frozenset[str]]) -> dict[str, str]:
     """Map kube-vip's addresses to their manager. `resolved` has the addresses of the API's DNS names."""
     # Source: kube-vip 1.2, `config_envvar.go`: `address` may be a DNS name, and `vip_address` is the older variable.
     managers: dict[str, str] = {}
@@ -168,9 +200,8 @@ class ApiAddress:
     holders: tuple[str, ...]  # the nodes that have it now
     managers: Mapping[str, str]  # node -> the program that would put the address there
     configured: tuple[str, ...] = ()  # the nodes whose keepalived has the address, even if it is stopped
-    nodes_ignoring_api_health: tuple[
-        str, ...
-    ] = ()  # the nodes whose keepalived may take it before their API server is up
+    #: The nodes whose keepalived may take the address before their API server is up.
+    nodes_ignoring_api_health: tuple[str, ...] = ()
 
     def successors(self, node: str) -> tuple[str, ...]:
         """Return the other nodes that can hold the address."""
@@ -199,14 +230,15 @@ def _is_shared(address: str, hosts: Mapping[str, HostAddresses]) -> bool:
 
 def _locate_address(address: str, port: int, hosts: Mapping[str, HostAddresses]) -> ApiAddress:
     """Return which nodes have an address, and which could take it."""
-    configured = {node: host for node, host in hosts.items() if address in host.configured}
-    competing = {node: host for node, host in configured.items() if address in host.managers}
+    manager_by_node = {node: host.managers[address] for node, host in hosts.items() if address in host.managers}
+    configured_nodes = tuple(node for node, host in hosts.items() if address in host.keepalived_addresses)
+    competing = {node: hosts[node] for node in configured_nodes if node in manager_by_node}
     return ApiAddress(
         address,
         port,
         holders=tuple(node for node, host in hosts.items() if address in host.assigned),
-        managers={node: host.managers[address] for node, host in hosts.items() if address in host.managers},
-        configured=tuple(configured),
+        managers=manager_by_node,
+        configured=configured_nodes,
         nodes_ignoring_api_health=tuple(
             node
             for node, host in competing.items()
@@ -219,4 +251,9 @@ def _always_wins(node: str, hosts: Mapping[str, HostAddresses]) -> bool:
     """Return whether a node has the highest priority even while its health checks fail."""
     priority = hosts[node].priority
     others = [host.priority for name, host in hosts.items() if name != node]
-    return bool(others) and all(priority and other and priority.failing > other.healthy for other in others)
+    return bool(others) and all(_outranks_while_failing(priority, other) for other in others)
+
+
+def _outranks_while_failing(priority: VrrpPriority | None, other: VrrpPriority | None) -> bool:
+    """Return whether a failing keepalived beats a healthy one. False if either priority is unknown."""
+    return priority is not None and other is not None and priority.failing > other.healthy

@@ -19,19 +19,9 @@ def describe(address: ApiAddress | None, stopping: Collection[str], *, reboots: 
     """Return what happens to the address while the API servers of these nodes stop; nothing if it is not affected."""
     if address is None:
         return []
-    holders = [node for node in address.holders if node in stopping]
     lines = []
-    if holders and not interrupting_holders(address, stopping):
-        lines.append(
-            f"The API's address {address.address} moves away from {holders[0]} first "
-            f"({address.managers[holders[0]]}); its clients reconnect within seconds."
-        )
-    elif holders and len(address.holders) > 1:
-        lines.append(f"API downtime: requests to {address.address} may fail until routers stop using a node.")
-    elif holders and address.successors(holders[0]):
-        lines.append(f"API downtime: until {address.address} moves away from {holders[0]}, which cannot hand it over.")
-    elif holders:
-        lines.append(f"API downtime: while {holders[0]} is down, because no other node can hold {address.address}.")
+    if stopping_holders := [node for node in address.holders if node in stopping]:
+        lines.append(_describe_handover(address, stopping_holders[0]))
     taking_too_early = [node for node in address.nodes_ignoring_api_health if node in stopping]
     if reboots and taking_too_early:
         lines.append(
@@ -39,3 +29,17 @@ def describe(address: ApiAddress | None, stopping: Collection[str], *, reboots: 
             f"{address.address} before the API server is up. It has no track_script, or one with too little weight."
         )
     return lines
+
+
+def _describe_handover(address: ApiAddress, holder: str) -> str:
+    """Return what happens when the API server stops on a node that has the address."""
+    if len(address.holders) > 1:
+        return f"API downtime: requests to {address.address} may fail until routers stop using a node."
+    if address.can_hand_over(holder):
+        return (
+            f"The API's address {address.address} moves away from {holder} first "
+            f"({address.managers[holder]}); its clients reconnect within seconds."
+        )
+    if address.successors(holder):
+        return f"API downtime: until {address.address} moves away from {holder}, which cannot hand it over."
+    return f"API downtime: while {holder} is down, because no other node can hold {address.address}."

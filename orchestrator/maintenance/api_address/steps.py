@@ -154,7 +154,7 @@ class DisableKeepalived(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = read_addresses(reader, step.node)
-        return self.Facts(would_run=host.keepalived_runs or host.paused or host.enabled)
+        return self.Facts(would_run=host.keepalived_runs or host.paused or host.keepalived_enabled)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Needed("stop and disable keepalived") if facts.would_run else Done("keepalived is disabled")

@@ -26,7 +26,7 @@ class StoredSnapshot:
     record: Record
     url: str
     file: str  # the file name of its record there
-    problem: str = ""  # how its files differ from the record; "" if all exist and have the right size
+    problem: str = ""  # a file is missing or has the wrong size, or the snapshot has no Kubernetes keys
 
     @property
     def is_complete(self) -> bool:
@@ -48,7 +48,8 @@ class Catalogue:
     url: str
     snapshots: tuple[StoredSnapshot, ...]  # those with a record, newest first
     invalid_records: tuple[tuple[str, str], ...] = ()  # file -> why it is not a valid record
-    files_without_record: tuple[str, ...] = ()  # `.db` and `.recovery.tar` files without a record
+    #: `.db` and `.recovery.tar` files without a record. Some, such as `etcd.db`, are also in `foreign_snapshots`.
+    files_without_record: tuple[str, ...] = ()
     #: Snapshots from other tools, newest first. Commands accept their file names.
     foreign_snapshots: tuple[StoreEntry, ...] = ()
 
@@ -75,17 +76,26 @@ def read(store: ReadOnlyStore) -> Catalogue:
         elif result is not None:
             snapshots.append(StoredSnapshot(result, store.url, name, _problem(result, sizes)))
             recorded.update(part.file for part in result.files)
-    others = [file for file in files if file.name not in recorded]
-    # `is_snapshot_name` matches only the names that this program generates.
-    foreign = (file for file in others if not records.is_snapshot_name(file.name) and looks_like_snapshot(file.name))
-    strays = (file.name for file in others if records.DATA in file.name or records.RECOVERY in file.name)
+    unrecorded = [file for file in files if file.name not in recorded]
+    files_without_record = [file.name for file in unrecorded if _has_backup_suffix(file.name)]
+    foreign = [file for file in unrecorded if _is_foreign_snapshot(file.name)]
     return Catalogue(
         store.url,
         snapshots=tuple(sorted(snapshots, key=lambda s: (-s.record.at, s.record.name))),
         invalid_records=tuple(invalid_records),
-        files_without_record=tuple(sorted(strays)),
+        files_without_record=tuple(sorted(files_without_record)),
         foreign_snapshots=tuple(sorted(foreign, key=lambda file: (-file.modified, file.name))),
     )
+
+
+def _has_backup_suffix(name: str) -> bool:
+    """Check for `.db` or `.recovery.tar`, which may be followed by more suffixes, as in `.db.zst.age`."""
+    return records.DATA in name or records.RECOVERY in name
+
+
+def _is_foreign_snapshot(name: str) -> bool:
+    is_named_by_orchestrator = records.is_snapshot_name(name)
+    return not is_named_by_orchestrator and looks_like_snapshot(name)
 
 
 def _read_record(store: ReadOnlyStore, name: str) -> Record | SnapshotInvalid | None:

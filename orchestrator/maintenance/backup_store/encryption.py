@@ -2,8 +2,7 @@
 
 Only this user can read the written files. If anything goes wrong, they are deleted.
 
-Encryption uses age: recipients are public keys, and identities are private keys. `ENCRYPTED` lists the headers that an
-age file can start with. A `Part` is the name, size and SHA-256 of a file.
+Encryption uses age: recipients are public keys, and identities are private keys.
 """
 
 from __future__ import annotations
@@ -147,14 +146,12 @@ class _OutputFile:
     """A file that is written, counted and hashed. Unless it is finished, it is deleted at the end of the block.
 
     pyrage replaces any exception of a callback, even KeyboardInterrupt, with its own: `failure` keeps the first one.
-    A target that is open already is never deleted.
+    A target that is open already is never deleted. `source` only appears in the error for exceeding `limit_bytes`.
     """
 
     def __init__(self, target: Path | IO[bytes], *, source: Path | None = None, limit_bytes: int | None = None) -> None:
         self.failure: BaseException | None = None
-        self._owns_file = isinstance(target, Path)
-        self._target_fd = None if isinstance(target, Path) else target.fileno()
-        self._path = target if isinstance(target, Path) else Path(f"/dev/fd/{self._target_fd}")
+        self._target = target
         self._source = source
         self._limit_bytes = limit_bytes
         self._size_bytes = 0
@@ -162,18 +159,25 @@ class _OutputFile:
         self._finished = False
         self._fd = -1
 
+    @property
+    def _display_path(self) -> Path:
+        return self._target if isinstance(self._target, Path) else Path(f"/dev/fd/{self._target.fileno()}")
+
     def __enter__(self) -> Self:
         try:
-            flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-            self._fd = os.open(self._path, flags, 0o600) if self._target_fd is None else os.dup(self._target_fd)
+            if isinstance(self._target, Path):
+                flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
+                self._fd = os.open(self._target, flags, 0o600)
+            else:
+                self._fd = os.dup(self._target.fileno())
         except OSError as err:
-            raise _unwritable(self._path, err) from err
+            raise _unwritable(self._display_path, err) from err
         return self
 
     def __exit__(self, *exception: object) -> None:
         os.close(self._fd)
-        if not self._finished and self._owns_file:
-            self._path.unlink(missing_ok=True)
+        if not self._finished and isinstance(self._target, Path):
+            self._target.unlink(missing_ok=True)
 
     def write(self, piece: bytes) -> int:
         try:
@@ -189,7 +193,7 @@ class _OutputFile:
                 self._size_bytes += written
                 rest = rest[written:]
         except OSError as err:
-            self.failure = _unwritable(self._path, err, written=self._size_bytes)
+            self.failure = _unwritable(self._display_path, err, written=self._size_bytes)
             raise self.failure from err
         except BaseException as err:
             self.failure = err
@@ -201,14 +205,14 @@ class _OutputFile:
 
     def finish(self) -> Part:
         """Sync the file and its directory to the disk, and keep the file."""
-        if self._owns_file:
+        if isinstance(self._target, Path):
             try:
                 fsync_file(self._fd)
-                fsync_directory(self._path.parent)
+                fsync_directory(self._target.parent)
             except OSError as err:
-                raise _unwritable(self._path, err, written=self._size_bytes) from err
+                raise _unwritable(self._display_path, err, written=self._size_bytes) from err
         self._finished = True
-        return Part(file=self._path.name, size_bytes=self._size_bytes, sha256=self._hash.hexdigest())
+        return Part(file=self._display_path.name, size_bytes=self._size_bytes, sha256=self._hash.hexdigest())
 
 
 class _Decompressor:
@@ -219,18 +223,14 @@ class _Decompressor:
         self.failure: BaseException | None = None
         self._zstd_error_type = zstd.ZstdError
         window_log2 = WINDOW_BYTES.bit_length() - 1
-        self._frame = zstd.ZstdDecompressor(options={zstd.DecompressionParameter.window_log_max: window_log2})
+        self._decompressor = zstd.ZstdDecompressor(options={zstd.DecompressionParameter.window_log_max: window_log2})
         self._sink = sink
         self._source = source
 
     def write(self, piece: bytes) -> int:
         try:
-            # A small piece may expand enormously, so the sink checks the limit after each chunk.
-            rest = piece
-            while not self._frame.eof and (rest or not self._frame.needs_input):
-                self._sink.write(self._frame.decompress(rest, PIECE_BYTES))
-                rest = self._frame.unused_data  # empty until the frame ends: the decompressor buffers its input
-            if rest:
+            trailing_bytes = self._decompress(piece)
+            if trailing_bytes:
                 raise self._invalid("there are extra bytes after its compressed data")
         except self._zstd_error_type as err:
             self.failure = self._invalid(f"its compressed data is damaged ({err})")
@@ -244,8 +244,18 @@ class _Decompressor:
         """Do nothing: `write` has no buffer."""
 
     def finish(self) -> None:
-        if not self._frame.eof:
+        if not self._decompressor.eof:
             raise self._invalid("its compressed data is truncated")
+
+    def _decompress(self, piece: bytes) -> bytes:
+        """Decompress a piece into the sink. Return any bytes that follow the end of the frame."""
+        if self._decompressor.eof:
+            return piece
+        # A small piece may expand enormously, so drain it in chunks, each of which the sink checks against its limit.
+        self._sink.write(self._decompressor.decompress(piece, PIECE_BYTES))
+        while not (self._decompressor.eof or self._decompressor.needs_input):
+            self._sink.write(self._decompressor.decompress(b"", PIECE_BYTES))
+        return bytes(self._decompressor.unused_data)
 
     def _invalid(self, why: str) -> SnapshotInvalid:
         return SnapshotInvalid(f"{self._source}: {why}", remedy=_DOWNLOAD_AGAIN)
@@ -261,8 +271,8 @@ class _IteratorReader(io.RawIOBase):
 
     def read(self, size: int = -1) -> bytes:
         try:
-            while not self._rest and (piece := next(self._pieces, b"")):
-                self._rest = memoryview(piece)
+            if not self._rest:
+                self._rest = memoryview(next(self._pieces, b""))
         except BaseException as err:
             self.failure = err
             raise

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 from collections.abc import Sequence
 from pathlib import Path
@@ -98,29 +97,43 @@ def read_identities(source: Path, paths: Sequence[Path]) -> list[Identity]:
 
 
 def _identities_in(path: Path) -> list[Identity]:
-    content = _read_secret(path)
-    # Normalize the encoding and line endings, which an editor may have changed.
-    with contextlib.suppress(UnicodeDecodeError):
-        content = "\n".join([*decode_text(content).strip().splitlines(), ""]).encode()
+    content = _normalize_text(_read_secret(path))
+    if content.startswith(AGE_HEADERS):
+        raise BadUsage(
+            f"{path} is itself encrypted", remedy=f"decrypt it into memory first: age -d {path} >/dev/shm/id"
+        )
     try:
-        is_pem_key = content.startswith(b"-----BEGIN") and not content.startswith(AGE_HEADERS)
-        if is_pem_key:
-            return [pyrage.ssh.Identity.from_buffer(_to_openssh(content) if content.startswith(_PKCS8) else content)]
-        lines = [line.strip() for line in content.decode("ascii", errors="replace").splitlines()]
-        if identities := [
-            pyrage.x25519.Identity.from_str(line) for line in lines if line.startswith(_AGE_IDENTITY_PREFIX)
-        ]:
-            return identities
+        if content.startswith(b"-----BEGIN"):
+            return [_parse_pem_identity(content)]
+        identities = _parse_age_identities(content)
     except (pyrage.IdentityError, ValueError, TypeError) as err:  # the last two come from `_to_openssh`
         raise BadUsage(
             f"cannot use the identity in {path}: {err}",
             remedy="use an age key (AGE-SECRET-KEY-1…), or an ed25519 or RSA SSH key, without a passphrase",
         ) from err
-    if content.startswith(AGE_HEADERS):
-        raise BadUsage(
-            f"{path} is itself encrypted", remedy=f"decrypt it into memory first: age -d {path} >/dev/shm/id"
-        )
-    raise BadUsage(f"{path} contains no identity", remedy="use a key file from age-keygen, or an SSH private key")
+    if not identities:
+        raise BadUsage(f"{path} contains no identity", remedy="use a key file from age-keygen, or an SSH private key")
+    return identities
+
+
+def _normalize_text(content: bytes) -> bytes:
+    """Convert to UTF-8 with Unix line endings, which an editor may have changed. Leave binary content as it is."""
+    try:
+        lines = decode_text(content).strip().splitlines()
+    except UnicodeDecodeError:
+        return content
+    return "".join(f"{line}\n" for line in lines).encode()
+
+
+def _parse_age_identities(content: bytes) -> list[Identity]:
+    lines = [line.strip() for line in content.decode("ascii", errors="replace").splitlines()]
+    return [pyrage.x25519.Identity.from_str(line) for line in lines if line.startswith(_AGE_IDENTITY_PREFIX)]
+
+
+def _parse_pem_identity(content: bytes) -> Identity:
+    if content.startswith(_PKCS8):
+        content = _to_openssh(content)
+    return pyrage.ssh.Identity.from_buffer(content)
 
 
 def _to_openssh(content: bytes) -> bytes:
@@ -134,7 +147,7 @@ def _to_openssh(content: bytes) -> bytes:
 
 
 def is_mounted_secret(status: os.stat_result, mount_flags: int) -> bool:
-    """Return whether a file is as private as a Secret can be in a pod that does not run as root."""
+    """Return whether a file looks like a Secret mounted with `fsGroup`, which a non-root pod needs to read it."""
     # Source: Kubernetes, `pkg/volume/volume_linux.go`: root stays the owner, and `fsGroup` adds the mode 0440.
     is_for_own_group = status.st_uid == 0 and status.st_gid == os.getegid()
     return is_for_own_group and status.st_mode & 0o777 == 0o440 and bool(mount_flags & os.ST_RDONLY)

@@ -32,6 +32,7 @@ _NAME = re.compile(r"[a-z0-9](?:[a-z0-9.-]{0,80}[a-z0-9])?-[0-9]{8}T[0-9]{6}Z-r[
 _REMEDY = "find out what wrote that file"
 #: Matches the start of a record, even a truncated one.
 _RECORD_START = re.compile(rb'\s*\{\s*"name"')
+_FORMAT_VERSION_KEY = b'"shape"'
 
 
 class Part(msgspec.Struct, frozen=True, kw_only=True):
@@ -92,13 +93,13 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     alarms: tuple[str, ...] = ()  # as text. They survive a restore
     recovery: Part | None = None  # the stored recovery set; None without one
     recipients: tuple[str, ...] = ()  # age public keys; none if the files are not encrypted
-    tool: str = ""
+    tool: str = ""  # the version of orchestrator that wrote it
     pin: str = ""  # why it is pinned; "" if it is not
     drill: Drill | None = None  # the last test restore; None without one
     hashed: KeyHash | None = None  # None if the member did not report the hash at this revision
     #: For a restore while the API is down. Empty for kubeadm's etcd, whose members are named after their nodes.
     hosts: tuple[RecordedHost, ...] = ()
-    verified: float = 0.0  # when this copy was last read completely since it was stored; 0.0 if never
+    verified: float = 0.0  # when this copy was last verified again after the backup; 0.0 if never
 
     @property
     def encrypted(self) -> bool:
@@ -115,7 +116,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def verified_at(self) -> float:
-        """When this copy was last read completely. That also happens when the snapshot is taken and stored."""
+        """When this copy was last verified: by the backup itself, or later."""
         return max(self.at, self.verified)
 
     @property
@@ -135,7 +136,7 @@ def backup_name(cluster: str, at: float) -> str:
 
 
 def split_name(file: str) -> tuple[str, str]:
-    """Return what precedes and follows the last `.db`: `prod.db1` and `.zst` for `prod.db1.db.zst`."""
+    """Split a file name at its last `.db`: `prod.db.zst` becomes `prod` and `.zst`."""
     stem, separator, ending = file.rpartition(DATA)
     return (stem, ending) if separator else (file, "")
 
@@ -147,7 +148,7 @@ def is_snapshot_name(file: str) -> bool:
 
 def is_record(content: bytes) -> bool:
     """Check whether a JSON file is a record, even a damaged one. Other tools write JSON files too."""
-    return bool(_RECORD_START.match(content)) or b'"shape"' in content
+    return bool(_RECORD_START.match(content)) or _FORMAT_VERSION_KEY in content
 
 
 def encode(record: msgspec.Struct) -> bytes:
@@ -157,8 +158,8 @@ def encode(record: msgspec.Struct) -> bytes:
 class _RecordVersion(msgspec.Struct):
     """The fields that records of every version have."""
 
-    shape: int = FORMAT_VERSION
-    tool: str = ""
+    format_version: int = msgspec.field(name="shape", default=FORMAT_VERSION)
+    tool_version: str = msgspec.field(name="tool", default="")
 
 
 def decode(content: bytes, file: str, where: str) -> Record:
@@ -181,10 +182,10 @@ def decode_as(kind: type[T], content: bytes, where: str, what: str) -> T:
     """Decode the record of a backup. Refuse a record in a newer format."""
     with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError):
         # If even the version cannot be decoded, the full decoding below reports the error.
-        version = decoder(_RecordVersion).decode(content)
-        if version.shape > FORMAT_VERSION:
+        header = decoder(_RecordVersion).decode(content)
+        if header.format_version > FORMAT_VERSION:
             raise SnapshotInvalid(
-                f"{where} was written by a newer version of orchestrator ({version.tool})",
+                f"{where} was written by a newer version of orchestrator ({header.tool_version})",
                 remedy="upgrade to that version or a newer one",
             )
     try:

@@ -74,6 +74,35 @@ class RetentionResult:
     reasons: tuple[str, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class _ClusterSnapshots:
+    """The snapshots of one cluster, newest first."""
+
+    records: Sequence[Record]
+    complete_names: Collection[str]
+    now: float
+
+    def is_good(self, record: Record) -> bool:
+        return record.name in self.complete_names and (record.drill is None or record.drill.ok)
+
+    @property
+    def past(self) -> list[Record]:
+        """Those that are not dated in the future."""
+        return [record for record in self.records if record.at <= self.now]
+
+    @property
+    def past_good(self) -> list[Record]:
+        return [record for record in self.past if self.is_good(record)]
+
+
+@dataclass(frozen=True, slots=True)
+class _OverLimit:
+    """The unprotected snapshots that exceed a limit, by name."""
+
+    deleted: dict[str, str]  # with the reason
+    spared_for_minimum: set[str]
+
+
 def evaluate(
     records: Sequence[Record],
     policy: RetentionPolicy,
@@ -84,15 +113,13 @@ def evaluate(
 ) -> tuple[RetentionResult, ...]:
     """Decide which snapshots to keep. The order of `records` does not matter; the result is newest first.
 
-    Each cluster has its own counts, limits and last good snapshot. A cluster is identified by its name and its CA, not
-    by etcd's cluster ID, which a restore changes. After the CA is replaced, older snapshots count as a separate
-    cluster, so too many are kept, never too few.
+    Each cluster has its own counts, limits and last good snapshot.
 
     If a record's time is after `now`, one of the two clocks is wrong. Until that time the snapshot is kept, and ignored
     by all rules and limits. So it cannot displace a good snapshot, and a clock that jumped back cannot delete one.
 
-    A snapshot that is damaged, or failed its last drill, is kept as long as a good one would be, but never displaces a
-    good one. If a cluster has no good snapshot, nothing is deleted, because the check itself may have failed.
+    A snapshot that is damaged, or failed its last drill, expires at the same time as a good one, but never displaces
+    one. If a cluster has no good snapshot, nothing is deleted, because the check itself may have failed.
 
     Args:
         records: All records at one destination. Their names are unique.
@@ -100,9 +127,6 @@ def evaluate(
         now: Seconds since the epoch.
         unfinished: Runs that have not completed. The snapshots taken before their changes are kept.
         complete_names: The names of the snapshots whose files are all present.
-
-    Source: etcd `server/etcdserver/api/membership`: a member's id is a hash of its peer URLs and the cluster token, the
-    cluster's id one of its members' ids; `etcdutl snapshot restore` needs a new token.
     """
     # Of two snapshots at the same time, the higher revision is the newer.
     newest_first = sorted(records, key=_age_order, reverse=True)
@@ -111,13 +135,17 @@ def evaluate(
         groups.setdefault(_cluster_key(record), []).append(record)
     results = {}
     for cluster, group in groups.items():
-        complete = [record for record in group if record.name in complete_names]
-        good_names = {record.name for record in complete if record.drill is None or record.drill.ok}
-        results[cluster] = _evaluate_cluster(group, policy, now, unfinished, good_names)
+        results[cluster] = _evaluate_cluster(_ClusterSnapshots(group, complete_names, now), policy, unfinished)
     return tuple(results[_cluster_key(record)][record.name] for record in newest_first)
 
 
 def _cluster_key(record: Record) -> tuple[str, str]:
+    """Identify a cluster by its name and its CA, because a restore changes etcd's cluster ID.
+
+    After the CA is replaced, older snapshots count as a separate cluster, so too many are kept, never too few.
+    """
+    # Source: etcd `server/etcdserver/api/membership`: the cluster ID is a hash of the member IDs, and each of those is
+    # a hash of peer URLs and the cluster token. `etcdutl snapshot restore` needs a new token.
     return record.cluster, record.ca_sha256
 
 
@@ -126,42 +154,48 @@ def _age_order(record: Record) -> tuple[float, int, str]:
 
 
 def _evaluate_cluster(
-    group: Sequence[Record],
-    policy: RetentionPolicy,
-    now: float,
-    unfinished: Collection[str],
-    good_names: Collection[str],
+    snapshots: _ClusterSnapshots, policy: RetentionPolicy, unfinished: Collection[str]
 ) -> Mapping[str, RetentionResult]:
-    """Return name -> result for one cluster's snapshots. `group` is newest first."""
-    past = [record for record in group if record.at <= now]
-    past_good = [record for record in past if record.name in good_names]
-    protected = _protected(group, past_good, now, unfinished)
+    """Return the result for each snapshot, by name."""
+    # 1. Select what is protected or kept by a counting rule.
+    protected = _protected(snapshots, unfinished)
+    reasons_to_keep = _reasons_to_keep(snapshots, policy, protected)
 
-    # Good snapshots compete only with each other, so that a damaged one cannot displace them.
-    kept_among_good = _kept_by_rules(past_good, policy)
-    kept_among_all = _kept_by_rules(past, policy)
-    reasons_to_keep = {}
-    for record in group:
-        kept_by_rules = kept_among_good if record.name in good_names else kept_among_all
-        reasons_to_keep[record.name] = protected.get(record.name, ()) + kept_by_rules.get(record.name, ())
+    # 2. Top the selection up to the minimum.
+    kept_for_minimum = _needed_for_minimum(snapshots.past_good, reasons_to_keep, policy.minimum)
+    selected = [record for record in snapshots.past if reasons_to_keep[record.name] or record.name in kept_for_minimum]
 
-    added_for_minimum = _needed_for_minimum(past_good, reasons_to_keep, policy.minimum)
-    selected = [record for record in past if reasons_to_keep[record.name] or record.name in added_for_minimum]
-    spared_for_minimum, deleted_by_limit = _apply_limits(selected, policy, now, protected, good_names)
+    # 3. Trim it to the limits, but not below the minimum.
+    over_limit = _apply_limits(snapshots, selected, policy, protected)
+    kept_for_minimum |= over_limit.spared_for_minimum
 
     results = {}
-    for record in group:
+    for record in snapshots.records:
         name = record.name
         reasons = reasons_to_keep[name]
-        if name in deleted_by_limit and name not in spared_for_minimum:
-            results[name] = RetentionResult(record, keep=False, reasons=(deleted_by_limit[name],))
-        elif name in added_for_minimum or name in spared_for_minimum:
+        if name in over_limit.deleted:
+            results[name] = RetentionResult(record, keep=False, reasons=(over_limit.deleted[name],))
+        elif name in kept_for_minimum:
             results[name] = RetentionResult(record, keep=True, reasons=(*reasons, f"minimum {policy.minimum}"))
         elif reasons:
             results[name] = RetentionResult(record, keep=True, reasons=reasons)
         else:
             results[name] = RetentionResult(record, keep=False, reasons=("no rule keeps it",))
     return results
+
+
+def _reasons_to_keep(
+    snapshots: _ClusterSnapshots, policy: RetentionPolicy, protected: Mapping[str, tuple[str, ...]]
+) -> dict[str, tuple[str, ...]]:
+    """Return, for every snapshot, its protections followed by the counting rules that keep it."""
+    # Good snapshots compete only with each other, so that a damaged one cannot displace them.
+    kept_among_good = _kept_by_rules(snapshots.past_good, policy)
+    kept_among_all = _kept_by_rules(snapshots.past, policy)
+    reasons = {}
+    for record in snapshots.records:
+        kept_by_rules = kept_among_good if snapshots.is_good(record) else kept_among_all
+        reasons[record.name] = protected.get(record.name, ()) + kept_by_rules.get(record.name, ())
+    return reasons
 
 
 def _needed_for_minimum(
@@ -174,17 +208,15 @@ def _needed_for_minimum(
     return set(not_kept[:shortfall])
 
 
-def _protected(
-    group: Sequence[Record], past_good: Sequence[Record], now: float, unfinished: Collection[str]
-) -> dict[str, tuple[str, ...]]:
+def _protected(snapshots: _ClusterSnapshots, unfinished: Collection[str]) -> dict[str, tuple[str, ...]]:
     """Return the snapshots that are kept regardless of rules and limits, with the reasons."""
-    last = past_good[0] if past_good else None
-    # After a clock jumped back, the newest snapshot has the highest revision, not the latest time. Revisions can only
-    # be compared within one cluster id.
-    same_id = [r for r in past_good if last and r.cluster_id == last.cluster_id]
-    highest_revision = max(same_id, key=lambda r: (r.revision, *_age_order(r)), default=None)
+    now = snapshots.now
+    good = snapshots.past_good
+    newest_good = good[0] if good else None
+    # After a clock jumped back, the newest snapshot has the highest revision, not the latest time.
+    highest_revision = _highest_revision(good, newest_good.cluster_id) if newest_good else None
     protected = {}
-    for record in group:
+    for record in snapshots.records:
         reasons = []
         if record.pin:
             reasons.append(f"pinned: {record.pin}")
@@ -193,15 +225,21 @@ def _protected(
             reasons.append(f"{record.reason}: run {record.run} has not completed")
         if record.at > now:
             reasons.append(f"dated {elapsed(record.at - now)} in the future: a clock is wrong")
-        elif last is None:
+        elif newest_good is None:
             reasons.append("its cluster has no good snapshot")
-        elif record.name == last.name:
+        elif record.name == newest_good.name:
             reasons.append("last good snapshot")
         elif highest_revision and record.name == highest_revision.name:
             reasons.append("last good snapshot by revision: a clock jumped back")
         if reasons:
             protected[record.name] = tuple(reasons)
     return protected
+
+
+def _highest_revision(records: Sequence[Record], cluster_id: str) -> Record:
+    """Return the snapshot with the highest revision. Revisions are only comparable within one etcd cluster ID."""
+    comparable = [record for record in records if record.cluster_id == cluster_id]
+    return max(comparable, key=lambda record: (record.revision, *_age_order(record)))
 
 
 def _kept_by_rules(records: Sequence[Record], policy: RetentionPolicy) -> dict[str, tuple[str, ...]]:
@@ -226,30 +264,33 @@ def _kept_by_rules(records: Sequence[Record], policy: RetentionPolicy) -> dict[s
 
 
 def _apply_limits(
-    kept: Sequence[Record], policy: RetentionPolicy, now: float, protected: Collection[str], good_names: Collection[str]
-) -> tuple[set[str], dict[str, str]]:
-    """Apply both limits, oldest first. Return what only the minimum keeps, and what to delete, with the reason."""
-    above_minimum = len([r for r in kept if r.name in good_names]) - policy.minimum
-    total = sum(stored_bytes(r) for r in kept)
-    spared_for_minimum: set[str] = set()
-    deleted_by_limit: dict[str, str] = {}
-    for record in reversed(kept):
-        if policy.max_age_s is not None and now - record.at > policy.max_age_s:
-            why = f"older than {format_age(policy.max_age_s)}"
-        elif policy.max_total_bytes is not None and total > policy.max_total_bytes:
-            why = f"total size over {_format_size(policy.max_total_bytes)}"
+    snapshots: _ClusterSnapshots, selected: Sequence[Record], policy: RetentionPolicy, protected: Collection[str]
+) -> _OverLimit:
+    """Apply `max-age` and `max-size` to the selected snapshots, oldest first."""
+    good_count = sum(snapshots.is_good(record) for record in selected)
+    total_bytes = sum(stored_bytes(record) for record in selected)
+    over_limit = _OverLimit(deleted={}, spared_for_minimum=set())
+    for record in reversed(selected):
+        why = _exceeded_limit(policy, age_s=snapshots.now - record.at, total_bytes=total_bytes)
+        if not why or record.name in protected:
+            continue
+        if snapshots.is_good(record) and good_count <= policy.minimum:
+            over_limit.spared_for_minimum.add(record.name)
         else:
-            continue
-        if record.name in protected:
-            continue
-        if record.name in good_names and above_minimum <= 0:
-            spared_for_minimum.add(record.name)
-            continue
-        deleted_by_limit[record.name] = why
-        total -= stored_bytes(record)
-        if record.name in good_names:
-            above_minimum -= 1
-    return spared_for_minimum, deleted_by_limit
+            over_limit.deleted[record.name] = why
+            total_bytes -= stored_bytes(record)
+            if snapshots.is_good(record):
+                good_count -= 1
+    return over_limit
+
+
+def _exceeded_limit(policy: RetentionPolicy, *, age_s: float, total_bytes: int) -> str:
+    """Describe the limit that is exceeded; "" if none is."""
+    if policy.max_age_s is not None and age_s > policy.max_age_s:
+        return f"older than {format_age(policy.max_age_s)}"
+    if policy.max_total_bytes is not None and total_bytes > policy.max_total_bytes:
+        return f"total size over {_format_size(policy.max_total_bytes)}"
+    return ""
 
 
 def stored_bytes(record: Record) -> int:
@@ -262,7 +303,7 @@ def stored_bytes(record: Record) -> int:
 def parse(text: str) -> RetentionPolicy:
     """Parse a policy such as `last=7,daily=7,min=3,max-age=400d,max-size=50GB`.
 
-    Missing rules keep nothing. `max-age` is a duration. Sizes are whole numbers in B, kB, MB, GB, TB, KiB and so on.
+    `max-age` is a duration. Sizes are whole numbers in B, kB, MB, GB, TB, KiB and so on.
     """
     if not text.strip():
         raise BadUsage(f"{FLAG} is empty", remedy=_REMEDY)
@@ -279,13 +320,13 @@ def parse(text: str) -> RetentionPolicy:
             raise BadUsage(f"{FLAG}: {rule} is given twice, as {given[rule]} and {number}", remedy="remove one of them")
         given[rule] = number
     counts = {rule: _parse_count(rule, number) for rule, number in given.items() if not rule.startswith("max-")}
-    named = [rule for rule in _COUNTING_RULES if rule in counts]
-    if named and not any(counts[rule] for rule in named):
-        raise BadUsage(f"{FLAG}: setting {', '.join(named)} to 0 would keep nothing", remedy=_REMEDY)
+    given_counting_rules = [rule for rule in _COUNTING_RULES if rule in counts]
+    if given_counting_rules and not any(counts[rule] for rule in given_counting_rules):
+        raise BadUsage(f"{FLAG}: setting {', '.join(given_counting_rules)} to 0 would keep nothing", remedy=_REMEDY)
     age = given.get("max-age")
     size = given.get("max-size")
     return RetentionPolicy(
-        **{rule: counts[rule] for rule in named},
+        **{rule: counts[rule] for rule in given_counting_rules},
         minimum=counts.get("min", 1),
         max_age_s=None if age is None else _parse_age(age),
         max_total_bytes=None if size is None else _parse_size(size),
@@ -304,7 +345,8 @@ def _parse_age(text: str) -> float:
     if text.startswith("-"):
         raise BadUsage(f"{FLAG}: max-age={text} is negative", remedy="use a positive duration, or omit max-age")
     seconds = long_duration(text, f"{FLAG} max-age")
-    # `m` is parsed as minutes, but `60m` or `1y6m` probably means months. Only after hours is `m` clearly minutes.
+    # `long_duration` refuses an ambiguous `m` only below an hour, but `60m` or `1y6m` probably means months too.
+    # Only after hours, as in `1h30m`, is it clearly minutes.
     if "m" in text and "h" not in text.lower():
         raise BadUsage(
             f'invalid {FLAG} max-age "{text}": m could mean minutes or months',

@@ -26,29 +26,63 @@ _EXIT_COMMAND_NOT_FOUND = 127
 _EXIT_MISSING = 44
 _EXIT_IS_DIRECTORY = 45
 
-# POSIX, except `stat -c`, `sync -d` and sha256sum, which GNU and BusyBox have. $1 is the directory.
-#: Writes standard input to the file $2, and deletes the file if that fails.
-_WRITE = (
-    'umask 077; mkdir -p -- "$1" && cd -- "$1" || exit; rm -f -- "$2"; set -C;'
-    ' { cat > "$2" && { sync -d -- "$2" 2>/dev/null || sync; }; } || { rc=$?; rm -f -- "$2"; exit $rc; }'
-)
-#: Renames $2 to $3. If $3 were a directory or a link to one, `mv` would move the file into it.
-_RENAME = (
-    f'cd -- "$1" || exit; if [ -L "$3" ]; then rm -f -- "$3"; fi;'
-    f' if [ -d "$3" ]; then exit {_EXIT_IS_DIRECTORY}; fi;'
-    ' mv -f -- "$2" "$3" && { sync -d . 2>/dev/null || sync; }'
-)
-#: Prints `SIZE MTIME ./NAME` for each regular file.
-_LIST = (
-    'if [ ! -e "$1" ]; then exit 0; fi; cd -- "$1" || exit;'
-    " find . ! -name . -prune -type f -exec stat -c '%s %Y %n' {} +"
-)
-_HASH = 'cd -- "$1" && sha256sum < "$2"'
-#: Prints up to $3 bytes of the regular file $2. Callers ask for one byte more than their limit, to detect larger files.
-_READ = f'cd -- "$1" 2>/dev/null && [ -f "$2" ] && [ ! -L "$2" ] || exit {_EXIT_MISSING}; head -c "$3" < "$2"'
-_REMOVE = 'if [ ! -e "$1" ]; then exit 0; fi; cd -- "$1" || exit; shift; rm -f -- "$@"'
+# POSIX, except `stat -c`, `sync -d` and sha256sum, which GNU and BusyBox have.
+
+#: Writes standard input to a new file, and deletes the file if that fails. With `set -C` (noclobber), the write cannot
+#: overwrite another file through a link that appears after the `rm`.
+_WRITE = """
+directory=$1 file=$2
+sync_file() { sync -d -- "$file" 2>/dev/null || sync; }
+umask 077
+mkdir -p -- "$directory" || exit
+cd -- "$directory" || exit
+rm -f -- "$file"
+set -C
+cat > "$file" && sync_file
+rc=$?
+if [ "$rc" -ne 0 ]; then rm -f -- "$file"; fi
+exit "$rc"
+"""
+#: Renames a file. If the target were a directory or a link to one, `mv` would move the file into it.
+_RENAME = f"""
+directory=$1 source=$2 target=$3
+cd -- "$directory" || exit
+if [ -L "$target" ]; then rm -f -- "$target"; fi
+if [ -d "$target" ]; then exit {_EXIT_IS_DIRECTORY}; fi
+mv -f -- "$source" "$target" || exit
+sync -d . 2>/dev/null || sync
+"""
+#: Prints `SIZE MTIME ./NAME` for each regular file. `! -name . -prune` is POSIX for `-maxdepth 1`.
+_LIST = """
+directory=$1
+if [ ! -e "$directory" ]; then exit 0; fi
+cd -- "$directory" || exit
+find . ! -name . -prune -type f -exec stat -c '%s %Y %n' {} +
+"""
+_HASH = """
+directory=$1 file=$2
+cd -- "$directory" && sha256sum < "$file"
+"""
+#: Prints the start of a regular file. Callers ask for one byte more than their limit, to detect larger files.
+_READ = f"""
+directory=$1 file=$2 max_bytes=$3
+cd -- "$directory" 2>/dev/null || exit {_EXIT_MISSING}
+if [ ! -f "$file" ] || [ -L "$file" ]; then exit {_EXIT_MISSING}; fi
+head -c "$max_bytes" < "$file"
+"""
+_REMOVE = """
+directory=$1
+shift
+if [ ! -e "$directory" ]; then exit 0; fi
+cd -- "$directory" || exit
+rm -f -- "$@"
+"""
 #: Runs df on the directory, or on its nearest parent that exists.
-_FREE = 'd=$1; while [ ! -e "$d" ]; do d=$(dirname -- "$d"); done; df -Pk -- "$d"'
+_FREE = """
+directory=$1
+while [ ! -e "$directory" ]; do directory=$(dirname -- "$directory"); done
+df -Pk -- "$directory"
+"""
 _NO_LIMIT = 1 << 62
 
 
@@ -87,7 +121,7 @@ class HostStore(StoreBase):
     def _put(self, source: Path | bytes, size_bytes: int, name: str, sha256: str) -> None:
         part = part_name(name)
         try:
-            result = self._run(_WRITE, part, stdin=source, size_bytes=size_bytes)
+            result = self._run(_WRITE, part, stdin=source, timeout_s=_transfer_timeout_s(size_bytes))
             self._check(result, f"cannot write {name} ({size_bytes} bytes)")
             self._verify_checksum(name, self._hash(part, size_bytes), sha256)
             renamed = self._run(_RENAME, part, name)
@@ -101,7 +135,7 @@ class HostStore(StoreBase):
 
     def _hash(self, name: str, size_bytes: int) -> str:
         """Return the SHA-256 of a file. If the machine has no sha256sum, the file is downloaded and hashed here."""
-        result = self._run(_HASH, name, size_bytes=size_bytes)
+        result = self._run(_HASH, name, timeout_s=_transfer_timeout_s(size_bytes))
         if result.rc == _EXIT_COMMAND_NOT_FOUND:
             with tempfile.TemporaryDirectory(prefix="orchestrator-") as scratch:
                 copy = Path(scratch) / "copy"
@@ -130,8 +164,11 @@ class HostStore(StoreBase):
             remedy=f"on {self._host.name}, run: ls -ld {directory}; df -h {directory}",
         )
 
-    def _run(self, script: str, *args: str, size_bytes: int = 0, timeout_s: float = 0.0, **options: Any) -> Completed:
-        """Run a script with the directory as $1. The default timeout allows for transferring `size_bytes`."""
+    def _run(self, script: str, *args: str, timeout_s: float = _BASE_TIMEOUT_S, **options: Any) -> Completed:
+        """Run a script with the directory as $1."""
         argv = command_line(script, [self._directory, *args])
-        timeout_s = timeout_s or _BASE_TIMEOUT_S + size_bytes / _MIN_BYTES_PER_S
         return self._host.run(argv, timeout_s=timeout_s, sudo=self._sudo, repeatable=True, **options)
+
+
+def _transfer_timeout_s(size_bytes: int) -> float:
+    return _BASE_TIMEOUT_S + size_bytes / _MIN_BYTES_PER_S

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from urllib.parse import unquote, urlsplit
+from typing import cast
+from urllib.parse import SplitResult, unquote, urlsplit
 
 from orchestrator.cluster.stores import Store
 from orchestrator.engine.host import Host
@@ -19,9 +19,13 @@ from orchestrator.maintenance.backup_store.destinations.object_store import CRED
 from orchestrator.maintenance.backup_store.destinations.sftp import AccountStore
 from orchestrator.maintenance.backup_store.records import DATA
 
+#: Returns the host for `sftp://[USER@]HOST[:PORT]` or for a node's name.
+HostResolver = Callable[[str], Host]
+
 _OBJECT_STORES = ("s3", "gs", "az", "abfs")
 _SCHEME = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
 _ON_A_NODE = re.compile(r"(?P<node>[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?):(?P<path>.*)", re.DOTALL)
+_HOST_AND_PORT = re.compile(r"(\[[^\]]+\]|[^:]+)(:[0-9]+)?")
 _SFTP_FORM = "sftp://[USER@]HOST[:PORT]/DIR"
 _FORMS = (
     f"use a directory, file:///DIR, {_SFTP_FORM}, NODE:/DIR,"
@@ -40,11 +44,10 @@ def parse_destination(text: str) -> Destination:
     return Destination(*split_file(text)) if text.endswith(DATA) else Destination(text, file="")
 
 
-def open_store(url: str, *, host: Callable[[str], Host] | None) -> Store:
+def open_store(url: str, *, host: HostResolver | None) -> Store:
     """Open the store of a URL; `_FORMS` lists the forms. Nothing is connected before the first use.
 
-    `host` returns the host of `sftp://[USER@]HOST[:PORT]` or of a node's name; None if hosts cannot be reached.
-    `sftp://HOST/~/DIR` is in the user's home directory.
+    With `host=None`, SFTP and NODE:/DIR destinations are refused. `sftp://HOST/~/DIR` is in the user's home directory.
     """
     if not url.strip() or "\0" in url or "\n" in url:
         raise BadUsage("the destination is empty or contains control characters", remedy=_FORMS)
@@ -68,6 +71,12 @@ def open_store(url: str, *, host: Callable[[str], Host] | None) -> Store:
             )
         return HostStore(_find_host(host, node, url), path, url, sudo=True)
     return DirectoryStore(Path(url).expanduser())
+
+
+def validate_destination(text: str) -> None:
+    """Raise BadUsage if a destination is invalid. Connect to nothing."""
+    unused_host = cast("Host", None)  # a store does not touch its host until it is read or written
+    open_store(parse_destination(text).url, host=lambda _: unused_host)
 
 
 def match_node_path(text: str) -> re.Match[str] | None:
@@ -124,16 +133,24 @@ def _split_query(text: str) -> tuple[str, str]:
 
 def _check_no_credentials(url: str, scheme: str) -> None:
     """Raise BadUsage if a URL has a password in it. The error does not repeat the password."""
-    authority = url.partition("://")[2].partition("/")[0]
-    user, at, _ = authority.rpartition("@")
-    has_password = ":" in user
-    allows_user = scheme in ("sftp", "az", "abfs")  # Azure has the container before the `@`
-    if at and (has_password or not allows_user):
+    if _has_credentials(url, scheme):
         remedies = CREDENTIALS | {"sftp": "use an SSH key, or an agent", "abfs": CREDENTIALS["az"]}
         raise BadUsage(
             f"a destination must not contain credentials, but this {scheme}:// URL has some before the @",
             remedy=f"remove them, and {remedies.get(scheme, CREDENTIALS['s3'])}",
         )
+
+
+def _has_credentials(url: str, scheme: str) -> bool:
+    authority, _, path = url.partition("://")[2].partition("/")
+    if "@" in authority:
+        has_password = ":" in authority.rpartition("@")[0]
+        allows_user = scheme in ("sftp", "az", "abfs")  # Azure has the container before the `@`
+        return has_password or not allows_user
+    if scheme == "sftp" and _HOST_AND_PORT.fullmatch(authority):
+        return False
+    # A slash in a password, as in `KEY:ab/cd@bucket`, moves the `@` into the path.
+    return ":" in authority.partition("?")[0] and "@" in path
 
 
 def _file_url_path(url: str) -> Path:
@@ -143,19 +160,25 @@ def _file_url_path(url: str) -> Path:
     return Path(unquote(parts.path))
 
 
-def _sftp_store(url: str, host: Callable[[str], Host] | None) -> Store:
+def _sftp_store(url: str, resolve_host: HostResolver | None) -> Store:
     parts = urlsplit(url)
     path = unquote(parts.path)
     directory = f"./{path.removeprefix('/~/')}" if path.startswith("/~/") else path
     if not parts.hostname or not directory.strip("/.") or parts.query or parts.fragment:
         raise BadUsage(f"{url} needs a host and a directory", remedy=f"use {_SFTP_FORM}")
-    with contextlib.suppress(ValueError):  # `parts.port` raises it for an invalid port
-        if parts.port != 0:
-            return AccountStore(_find_host(host, f"sftp://{parts.netloc}", url), directory, url)
-    raise BadUsage(f"{url} has an invalid port", remedy=f"use {_SFTP_FORM}")
+    if not _has_valid_port(parts):
+        raise BadUsage(f"{url} has an invalid port", remedy=f"use {_SFTP_FORM}")
+    return AccountStore(_find_host(resolve_host, f"sftp://{parts.netloc}", url), directory, url)
 
 
-def _find_host(host: Callable[[str], Host] | None, name: str, url: str) -> Host:
-    if host is None:
+def _has_valid_port(parts: SplitResult) -> bool:
+    try:
+        return parts.port != 0
+    except ValueError:  # not a number, or out of range
+        return False
+
+
+def _find_host(resolve_host: HostResolver | None, name: str, url: str) -> Host:
+    if resolve_host is None:
         raise BadUsage(f"{url} is on another machine, which cannot be reached from here", remedy=_FORMS)
-    return host(name)
+    return resolve_host(name)

@@ -1,16 +1,12 @@
-"""Compare how stored objects are encrypted with an API server's EncryptionConfiguration. Pure.
-
-A `Key` is a parsed etcd key, which identifies an object. A `NamedKey` is an encryption key. A `Cipher` is the provider,
-version and key name at the start of an encrypted value; None in its place means unencrypted (the `identity` provider).
-"""
+"""Compare how stored objects are encrypted with an API server's EncryptionConfiguration. Pure."""
 
 from __future__ import annotations
 
 import re
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from itertools import chain
+from typing import NamedTuple
 
 import msgspec
 import yaml
@@ -30,13 +26,13 @@ LIST_STORED = define("list-stored", script(__file__, "list_stored.sh"), 900.0)
 
 DEFAULT_PREFIX = ROOT.rstrip("/")
 #: A run of characters other than YAML punctuation. read_configuration.sh masks words by the same pattern.
-_WORD = re.compile(r"""[^][ \t\r\n{},:"'#*&|<>.!-]+""")
+_WORD = re.compile(r"""[^\[\] \t\r\n{},:"'#*&|<>.!-]+""")
 _SCHEMA_WORDS = "resources providers identity aescbc aesgcm secretbox kms keys name apiVersion v1 v2 null"
-#: No EncryptionConfiguration applies to the first three, and no supported API server reads the others.
 #: Source: k8s.io/apiserver, `apis/apiserver/validation`: only resources of the REST API can be encrypted.
-_IGNORED_KINDS = frozenset(
-    {"MasterLease", "PeerServerLease", "RangeAllocation", "PodSecurityPolicy", "PodSchedulingContext", OTHER}
-)
+_NEVER_ENCRYPTED_KINDS = frozenset({"MasterLease", "PeerServerLease", "RangeAllocation"})
+#: No supported API server reads these.
+_NEVER_READ_KINDS = frozenset({"PodSecurityPolicy", "PodSchedulingContext", OTHER})
+_IGNORED_KINDS = _NEVER_ENCRYPTED_KINDS | _NEVER_READ_KINDS
 
 
 # ---- what is stored ---------------------------------------------------------------------------------------------
@@ -46,8 +42,8 @@ _IGNORED_KINDS = frozenset(
 class StoredObjects:
     """The objects of one resource that are encrypted in the same way."""
 
-    sample: Key  # one of them
-    cipher: Cipher | None  # None if they are not encrypted
+    sample: Key  # the parsed etcd key of one of them
+    cipher: Cipher | None  # the provider and the name of the encryption key; None if they are not encrypted
     count: int
     etcd_key: bytes = b""  # of the sample
     value: bytes = field(default=b"", repr=False)  # of the sample, if it is encrypted and was read from a snapshot
@@ -58,8 +54,18 @@ class StoredObjects:
         return _resource_of(self.sample)
 
 
-def _resource_of(key: Key) -> str:
-    return f"{key.resource}.{key.group}" if key.group else key.resource
+@dataclass(slots=True)
+class _Group:
+    """The first object with some resource and cipher, and how many such objects have been seen."""
+
+    sample: Key
+    etcd_key: bytes
+    value: bytes = field(repr=False)
+    count: int = 0
+
+
+def _resource_of(object_key: Key) -> str:
+    return f"{object_key.resource}.{object_key.group}" if object_key.group else object_key.resource
 
 
 def group_stored(entries: Iterable[tuple[bytes, bytes]], prefix: str = DEFAULT_PREFIX) -> tuple[StoredObjects, ...]:
@@ -68,28 +74,26 @@ def group_stored(entries: Iterable[tuple[bytes, bytes]], prefix: str = DEFAULT_P
     What the API server does not read is left out, such as the objects of an aggregated API server that shares its etcd.
     """
     root = f"{prefix}/".encode()
-    counts: Counter[tuple[str, Cipher | None]] = Counter()
-    samples: dict[tuple[str, Cipher | None], StoredObjects] = {}
+    groups: dict[tuple[str, Cipher | None], _Group] = {}
     crds = set()
     for etcd_key, value in entries:
-        key = parse_key(ROOT.encode() + etcd_key.removeprefix(root))  # as if it were below `/registry/`
-        is_unknown = key.kind == key.resource  # `parse_key` puts an unknown path into both fields
-        if key.kind in _IGNORED_KINDS or is_unknown:
+        object_key = parse_key(ROOT.encode() + etcd_key.removeprefix(root))  # as if it were below `/registry/`
+        is_unknown = object_key.kind == object_key.resource  # `parse_key` puts an unknown path into both fields
+        if object_key.kind in _IGNORED_KINDS or is_unknown:
             continue
-        if key.kind == "CustomResourceDefinition":
-            crds.add(key.name)
+        if object_key.kind == "CustomResourceDefinition":
+            crds.add(object_key.name)
         cipher = parse_cipher(value)
-        resource_and_cipher = (_resource_of(key), cipher)
-        counts[resource_and_cipher] += 1
-        if resource_and_cipher not in samples:
-            samples[resource_and_cipher] = StoredObjects(
-                key, cipher, count=1, etcd_key=etcd_key, value=value if cipher else b""
-            )
+        resource_and_cipher = (_resource_of(object_key), cipher)
+        if resource_and_cipher not in groups:
+            groups[resource_and_cipher] = _Group(object_key, etcd_key, value if cipher else b"")
+        groups[resource_and_cipher].count += 1
     stored = []
-    for resource_and_cipher, objects in samples.items():
-        lacks_crd = objects.sample.custom and objects.resource not in crds
-        if not lacks_crd:
-            stored.append(replace(objects, count=counts[resource_and_cipher]))
+    for (resource, cipher), group in groups.items():
+        # A custom resource without a CRD belongs to an aggregated API server.
+        is_served = not group.sample.custom or resource in crds
+        if is_served:
+            stored.append(StoredObjects(group.sample, cipher, group.count, group.etcd_key, group.value))
     return tuple(sorted(stored, key=lambda objects: (objects.resource != "secrets", objects.resource)))
 
 
@@ -97,6 +101,8 @@ def group_stored(entries: Iterable[tuple[bytes, bytes]], prefix: str = DEFAULT_P
 
 
 class NamedKey(msgspec.Struct, frozen=True):
+    """An encryption key in an EncryptionConfiguration."""
+
     name: str
     secret: str = ""  # masked as `hiddenN` if the file was read from a host
 
@@ -113,8 +119,14 @@ class _Kms(msgspec.Struct, frozen=True, rename="camel"):
     api_version: str = "v1"
 
 
-#: The cipher and the key of the `identity` provider.
-_UNENCRYPTED = (None, None)
+class ReadableCipher(NamedTuple):
+    """A form of stored values that an API server can read."""
+
+    cipher: Cipher | None  # None for the `identity` provider
+    encryption_key: NamedKey | None  # None for `identity` and KMS, which have no key in the file
+
+
+_UNENCRYPTED = ReadableCipher(cipher=None, encryption_key=None)
 
 
 class _Provider(msgspec.Struct, frozen=True):
@@ -124,16 +136,20 @@ class _Provider(msgspec.Struct, frozen=True):
     secretbox: _Keys | None = None
     kms: _Kms | None = None
 
-    def ciphers(self) -> Iterator[tuple[Cipher | None, NamedKey | None]]:
-        """Yield what this provider reads, with the key if it is in the file."""
+    def ciphers(self) -> Iterator[ReadableCipher]:
+        """Yield what this provider reads."""
         if self.identity is not None:
             yield _UNENCRYPTED
-        # A name that is parsed from a stored value ends at its first colon, so cut these too. k3s uses timestamps.
         for provider, configured in (("aescbc", self.aescbc), ("aesgcm", self.aesgcm), ("secretbox", self.secretbox)):
-            for key in configured.keys if configured else ():
-                yield Cipher(provider, "v1", key.name.partition(":")[0]), key
+            for encryption_key in configured.keys if configured else ():
+                yield ReadableCipher(Cipher(provider, "v1", _stored_name(encryption_key.name)), encryption_key)
         if self.kms:
-            yield Cipher("kms", self.kms.api_version, self.kms.name.partition(":")[0]), None
+            yield ReadableCipher(Cipher("kms", self.kms.api_version, _stored_name(self.kms.name)), encryption_key=None)
+
+
+def _stored_name(key_name: str) -> str:
+    """Cut a name at its first colon, as `parse_cipher` does. k3s key names contain a timestamp, and so colons."""
+    return key_name.partition(":")[0]
 
 
 class _Entry(msgspec.Struct, frozen=True):
@@ -146,13 +162,13 @@ class EncryptionConfiguration(msgspec.Struct, frozen=True):
 
     resources: tuple[_Entry, ...] = ()
 
-    def ciphers_for(self, key: Key) -> tuple[tuple[Cipher | None, NamedKey | None], ...]:
-        """Return each cipher that the server reads for this object, with its key. None is `identity`."""
+    def ciphers_for(self, object_key: Key) -> tuple[ReadableCipher, ...]:
+        """Return each cipher that the server reads for this object."""
         # Source: k8s.io/apiserver, `encryptionconfig/config.go`: the providers of all entries for a resource add up.
         # `transformerFromOverrides` takes the resource's own, else those of its group, else those of `*.*`.
         entries = (
-            self._entries_for(key.resource, key.group)
-            or self._entries_for("*", key.group)
+            self._entries_for(object_key.resource, object_key.group)
+            or self._entries_for("*", object_key.group)
             or self._entries_for("*", "*")
         )
         if not entries:
@@ -168,7 +184,7 @@ class EncryptionConfiguration(msgspec.Struct, frozen=True):
         return tuple(objects for objects in stored if not self._can_read(objects))
 
     def _can_read(self, objects: StoredObjects) -> bool:
-        return objects.cipher in [cipher for cipher, _ in self.ciphers_for(objects.sample)]
+        return objects.cipher in [readable.cipher for readable in self.ciphers_for(objects.sample)]
 
 
 def _split_resource(name: str) -> tuple[str, str]:
@@ -192,7 +208,10 @@ def parse_configuration(text: str | bytes) -> EncryptionConfiguration | None:
 
 
 def visible_words(stored: Iterable[StoredObjects]) -> list[str]:
-    """Return the words of an EncryptionConfiguration that are needed to check these objects. They contain no secret."""
+    """Return the words of an EncryptionConfiguration that are needed to check these objects.
+
+    The host masks every other word before it sends the file, so no secret leaves it.
+    """
     words = set(_WORD.findall(_SCHEMA_WORDS))
     for objects in stored:
         words.update(_WORD.findall(objects.resource))
@@ -231,22 +250,23 @@ def _missing_cipher(cipher: Cipher | None, path: str, stored: Sequence[StoredObj
             f"{counted} are not encrypted, and {path} has no identity provider for them",
             f"add `- identity: {{}}` as their last provider in {path}",
         )
-    key = describe_cipher(cipher)
+    description = describe_cipher(cipher)
     if not path:
         return DecryptionProblem(
-            f"{counted} need {key}, but the API server has no --encryption-provider-config",
-            f"set --encryption-provider-config to a file with {key}",
+            f"{counted} need {description}, but the API server has no --encryption-provider-config",
+            f"set --encryption-provider-config to a file with {description}",
         )
     return DecryptionProblem(
-        f"{counted} need {key}, which {path} does not list for them", f"add {key} to {path}, after the current key"
+        f"{counted} need {description}, which {path} does not list for them",
+        f"add {description} to {path}, after the current key",
     )
 
 
 def wrong_secret(objects: StoredObjects, path: str, error: str = "") -> DecryptionProblem:
     """Return the problem of a key that has the right name and does not decrypt. `error` is the API server's."""
     cipher = objects.cipher or Cipher("identity")
-    key = describe_cipher(cipher)
-    text = f"{key} in {path} does not decrypt {objects.resource}" + (f" ({error})" if error else "")
+    description = describe_cipher(cipher)
+    text = f"{description} in {path} does not decrypt {objects.resource}" + (f" ({error})" if error else "")
     if cipher.provider == "kms":
         return DecryptionProblem(text, f'check that the plugin for "{cipher.key}" is running and still has the old key')
     return DecryptionProblem(
@@ -256,10 +276,10 @@ def wrong_secret(objects: StoredObjects, path: str, error: str = "") -> Decrypti
 
 def describe_cipher(cipher: Cipher) -> str:
     """Return a phrase such as `the aescbc key "k1"`."""
-    name = cipher.key if cipher.key.isprintable() else cipher.key.encode("unicode_escape").decode()
+    key_name = cipher.key if cipher.key.isprintable() else cipher.key.encode("unicode_escape").decode()
     if cipher.provider == "kms":
-        return f'the KMS {cipher.version} provider "{name}"'
-    return f'the {cipher.provider} key "{name}"'
+        return f'the KMS {cipher.version} provider "{key_name}"'
+    return f'the {cipher.provider} key "{key_name}"'
 
 
 def summarize(problems: Mapping[str, Sequence[DecryptionProblem]]) -> tuple[list[str], list[str]]:

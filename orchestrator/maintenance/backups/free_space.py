@@ -1,0 +1,77 @@
+"""Check that this machine and the destinations have enough space for a backup."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Sequence
+
+from orchestrator import suggest
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.errors import (
+    ApiError,
+    BackupError,
+    HostError,
+    Refused,
+)
+from orchestrator.maintenance.backup_store.destinations.url import (
+    open_store,
+    parse_destination,
+)
+from orchestrator.maintenance.backups.plan import BackupRequest
+from orchestrator.maintenance.backups.repository import default_directory
+from orchestrator.maintenance.backups.snapshot_steps import STAGING
+from orchestrator.maintenance.backups.steps import staged_files
+from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
+from orchestrator.text import size
+
+#: Local space for the downloaded snapshot and its compressed copy, as a multiple of the database size.
+_LOCAL_SPACE_FACTOR = 2.2
+#: The best compression ratio to expect, relative to the space that the database uses.
+_BEST_COMPRESSION_RATIO = 10
+
+
+def check_local(etcd: Etcd, node: str, superseded_plans: Sequence[str]) -> None:
+    """Refuse if this machine has too little space. The files of `superseded_plans` count as free."""
+    # Prefer this member's size: others may be many times as large if they were never defragmented.
+    status = etcd.hosts[node].status
+    size_bytes = status.db_size_bytes if status else max((s.db_size_bytes for s in etcd.facts.statuses), default=0)
+    directory = default_directory()
+    while not directory.exists():  # a dry run creates nothing
+        directory = directory.parent
+    free = shutil.disk_usage(directory).free
+    for plan in superseded_plans:
+        free += sum(path.stat().st_size for path in staged_files(default_directory() / STAGING, plan))
+    needed = _LOCAL_SPACE_FACTOR * size_bytes
+    if free < needed:
+        raise Refused(
+            f"{directory} has {size(free)} free, but the backup needs {size(needed)} for temporary files",
+            remedy="free up space there, or point XDG_STATE_HOME to another disk",
+        )
+
+
+def check_destinations(
+    reader: ClusterReader, request: BackupRequest, host: EtcdHost, log: Callable[[str], None]
+) -> None:
+    """Refuse if no destination has enough space. Log the full ones; the run reports unreachable ones."""
+    shortages = []
+    for url in request.destinations:
+        destination = parse_destination(url)
+        uncompressed = bool(destination.file) or request.level is None
+        needed = 0
+        if host.status:
+            needed = host.status.db_size_bytes if uncompressed else host.status.in_use_bytes // _BEST_COMPRESSION_RATIO
+        try:
+            free = reader.read_store(destination.url, host.node, open_store).free_bytes()
+        except (BackupError, HostError, ApiError):
+            continue
+        if free is not None and free < needed:
+            qualifier = "" if uncompressed else "at least "
+            shortages.append(f"{url} has {size(free)} free, but the snapshot needs {qualifier}{size(needed)}")
+    if len(shortages) == len(request.destinations):
+        raise Refused(
+            "; ".join(shortages),
+            remedy="choose another destination with --to, or free up space\n"
+            f"to see what could be deleted: {suggest.orchestrator('etcd prune --keep last=7 --dry-run')}",
+        )
+    for line in shortages:
+        log(line)
