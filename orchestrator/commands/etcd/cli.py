@@ -90,7 +90,7 @@ def defrag(
     member, API requests wait until it has finished.
     """
     app = application(common)
-    plan = defragment(app, share=above, min_bytes=min_freed_mb * 1_000_000)
+    plan = defragment(app, min_unused_fraction=above, min_bytes=min_freed_mb * 1_000_000)
     outcome = perform.run_plan(app, plan)
     members = f"{_needed_steps(outcome)} of {count(len(plan.nodes()), 'etcd member')}"
     if not _needed_steps(outcome):

@@ -17,26 +17,30 @@ from orchestrator.maintenance.etcd.status import survey
 
 def maintenance_order(etcd: Etcd) -> tuple[str, ...]:
     """Return the members' nodes, the leader's last. Refuse if a member does not respond, or its node is unknown."""
+    remedy = suggest.orchestrator("etcd status")
+    if not etcd.facts.members:
+        raise Refused("no etcd member responds", remedy=remedy)
     leaders = []
     followers = []
     for member in etcd.facts.members:
         status = etcd.facts.status_by_id.get(member.id)
+        if not status:
+            raise Refused(f"etcd member {member.label} does not respond", remedy=remedy)
         node = etcd.node_of(member)
-        if not status or not node or not etcd.hosts[node].tools.get("etcdctl"):
-            why = f"is on {node or 'an unknown node'}, which has no etcdctl" if status else "does not respond"
-            raise Refused(f"etcd member {member.label} {why}", remedy=suggest.orchestrator("etcd status"))
+        if not node:
+            raise Refused(f"etcd member {member.label} is on an unknown node, which has no etcdctl", remedy=remedy)
+        if not etcd.hosts[node].tools.get("etcdctl"):
+            raise Refused(f"etcd member {member.label} is on {node}, which has no etcdctl", remedy=remedy)
         if status.is_leader:
             leaders.append(node)
         else:
             followers.append(node)
-    if not etcd.facts.members:
-        raise Refused("no etcd member responds", remedy=suggest.orchestrator("etcd status"))
     return (*sorted(followers), *sorted(leaders))
 
 
-def defragment(app: Connection, *, share: float, min_bytes: int) -> Plan:
+def defragment(app: Connection, *, min_unused_fraction: float, min_bytes: int) -> Plan:
     """Return the plan that defragments all members. Raises like `maintenance_order`."""
-    return planner.defragment(maintenance_order(survey(app)), share=share, min_bytes=min_bytes)
+    return planner.defragment(maintenance_order(survey(app)), share=min_unused_fraction, min_bytes=min_bytes)
 
 
 def disarm(app: Connection, say: Callable[[str], None]) -> Plan:

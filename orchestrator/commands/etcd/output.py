@@ -33,7 +33,7 @@ def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
     if etcd.facts.members:
         lines += ["", *_members_table(etcd, wide=wide)]
     alarms = [f"alarm {alarm}" for alarm in etcd.facts.alarms]
-    problems = _troubles(etcd)
+    problems = _problems(etcd)
     if alarms:  # every member repeats an alarm in its health and its errors
         problems = [problem for problem in problems if not _is_alarm(problem)]
     if attention := [*_unreached(etcd), *alarms, *problems, *_duplicate_manifests(etcd)]:
@@ -53,14 +53,14 @@ def _is_alarm(problem: str) -> bool:
     return serves_reads_despite(problem)
 
 
-def _troubles(etcd: Etcd) -> list[str]:
+def _problems(etcd: Etcd) -> list[str]:
     """Return the problems. A stray on a known node comes first, with the command that repairs it."""
-    strays = stray_nodes(etcd)
-    describes_all_strays = bool(strays) and all(etcd.node_of(member) for member in etcd.facts.strays)
-    others = list(etcd.problems)
-    if describes_all_strays:  # do not report them twice
-        others = [problem for problem in others if not problem.endswith(STRAY)]
-    return [*(describe_stray(etcd, node) for node in strays), *others]
+    with_repair_hint = [describe_stray(etcd, node) for node in stray_nodes(etcd)]
+    some_stray_has_unknown_node = not all(etcd.node_of(member) for member in etcd.facts.strays)
+    if not with_repair_hint or some_stray_has_unknown_node:
+        return [*with_repair_hint, *etcd.problems]
+    # Each stray has been described, so drop the shorter messages about them.
+    return [*with_repair_hint, *(problem for problem in etcd.problems if not problem.endswith(STRAY))]
 
 
 def _unreached(etcd: Etcd) -> list[str]:
@@ -119,30 +119,39 @@ def _row(etcd: Etcd, member: Member) -> tuple[str, ...]:
 
 
 def _host_details(host: EtcdHost, at: float) -> Iterator[str]:
-    flags = host.flags
-    manifest = host.manifest
-    stopped = host.start_method == "stopped"
-    yield f"{host.node}  ({host.start_method}{', etcd ' + host.version if host.version else ''})"
-    rows = [
-        ("unit", host.service.unit if host.service else ""),
-        ("process", f"not running, but its {'unit' if host.service else 'manifest'} exists" if stopped else ""),
-        ("image", manifest.image if manifest and stopped else ""),
-        ("client URLs", flags.get("listen-client-urls", "")),
-        ("peer URLs", flags.get("listen-peer-urls", "")),
-        ("certificate", " ".join(filter(None, [flags.get("cert-file", ""), _expiry(host, at)]))),
-        ("key", flags.get("key-file", "")),
-        ("CA", flags.get("trusted-ca-file", "")),
-        ("peer TLS", " ".join(filter(None, (flags.get(name, "") for name in _PEER_FILES)))),
-        ("data", _data(host)),
-        ("WAL", flags.get("wal-dir", "")),
-        ("tools", ", ".join(sorted(host.tools)) or ("no etcdctl or etcdutl found" if host.runs else "")),
-        ("latency", _latency(host)),
-        ("defragmented", _defragmented(host, at)),
-        ("", "cannot read the data directory" if host.data_directory is None and not stopped else ""),
-    ]
-    for label, text in rows:
+    version = f", etcd {host.version}" if host.version else ""
+    yield f"{host.node}  ({host.start_method}{version})"
+    for label, text in _host_rows(host, at):
         if text:
             yield from wrapped(f"  {label:<{_LABEL_WIDTH}}{text}", _LABEL_WIDTH + 2)
+
+
+def _host_rows(host: EtcdHost, at: float) -> Iterator[tuple[str, str]]:
+    """Yield the label and the text of each detail. The text is empty if there is nothing to show."""
+    flags = host.flags
+    is_stopped = host.start_method == "stopped"
+    if host.service:
+        yield "unit", host.service.unit
+    if is_stopped:
+        yield "process", f"not running, but its {'unit' if host.service else 'manifest'} exists"
+    if is_stopped and host.manifest:
+        yield "image", host.manifest.image
+    yield "client URLs", flags.get("listen-client-urls", "")
+    yield "peer URLs", flags.get("listen-peer-urls", "")
+    yield "certificate", " ".join(filter(None, [flags.get("cert-file", ""), _expiry(host, at)]))
+    yield "key", flags.get("key-file", "")
+    yield "CA", flags.get("trusted-ca-file", "")
+    yield "peer TLS", " ".join(flags[name] for name in _PEER_FILES if flags.get(name))
+    yield "data", _data(host)
+    yield "WAL", flags.get("wal-dir", "")
+    if host.tools:
+        yield "tools", ", ".join(sorted(host.tools))
+    elif host.runs:
+        yield "tools", "no etcdctl or etcdutl found"
+    yield "latency", _latency(host)
+    yield "defragmented", _defragmented(host, at)
+    if host.data_directory is None and not is_stopped:
+        yield "", "cannot read the data directory"
 
 
 def _expiry(host: EtcdHost, at: float) -> str:
@@ -256,7 +265,7 @@ def document(etcd: Etcd) -> EtcdStatus:
         etcd,
         read_at=iso(etcd.at) or "",
         alarms=etcd.facts.alarms,
-        troubles=[*_unreached(etcd), *_troubles(etcd)],
+        troubles=[*_unreached(etcd), *_problems(etcd)],
         members=[_member_shape(etcd, m) for m in etcd.facts.members],
         hosts=[_host_shape(host) for host in etcd.hosts.values() if host.has_etcd],
     )

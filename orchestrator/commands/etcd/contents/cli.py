@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from dataclasses import dataclass
 from typing import Annotated
 
 import typer
@@ -72,8 +73,10 @@ def diff(
     with contextlib.ExitStack() as stack:
         older = stack.enter_context(open_verified(repository, before))
         if live:
-            live_etcd, after_side, notes = _read_live(app, repository, older)
-            changes = differ.compare_live(older.path, live_etcd.keys)
+            running = _read_live(app, repository)
+            after_side = report.Side(where=running.where, live=True, revision=running.contents.revision)
+            notes = _live_notes(older, running)
+            changes = differ.compare_live(older.path, running.contents.keys)
         else:
             newer = stack.enter_context(open_verified(repository, after))
             after_side = report.Side(where=newer.where, revision=newer.snapshot.revision)
@@ -93,31 +96,40 @@ def _cluster_notes(before: VerifiedSnapshot, after: VerifiedSnapshot) -> tuple[s
     return (f"{old.name} is from cluster {old.cluster}, but {new.name} is from a different cluster, {new.cluster}",)
 
 
-def _read_live(
-    app: App, repository: Repository, snapshot: VerifiedSnapshot
-) -> tuple[Live, report.Side, tuple[str, ...]]:
-    """Read the keys of a healthy member, and return warnings if it may not be comparable with the snapshot."""
+@dataclass(frozen=True, slots=True)
+class _RunningEtcd:
+    where: str
+    ca_sha256: str
+    contents: Live
+
+
+def _read_live(app: App, repository: Repository) -> _RunningEtcd:
+    """Read the keys of a healthy member."""
     etcd = read_status(app, repository, named=(), say=say)
     node = healthy_node(etcd)
     output = app.reader.ask(node, queries.ETCD_KEYS)
-    live = differ.parse_live(section.text for section in sections(output).get("keys", ()))
+    contents = differ.parse_live(section.text for section in sections(output).get("keys", ()))
+    return _RunningEtcd(f"live etcd on {node}, cluster {etcd.cluster}", etcd.hosts[node].ca_sha256, contents)
+
+
+def _live_notes(before: VerifiedSnapshot, running: _RunningEtcd) -> tuple[str, ...]:
+    """Return warnings if the running etcd may not be comparable with the snapshot."""
     notes = []
-    record = snapshot.record
-    ca_sha256 = etcd.hosts[node].ca_sha256
-    if record and ca_sha256 and record.ca_sha256 != ca_sha256:
+    record = before.record
+    if record and running.ca_sha256 and record.ca_sha256 != running.ca_sha256:
         notes.append(f"{record.name} is from a different cluster, {record.cluster}")
-    if live.revision < snapshot.snapshot.revision:
+    revision = running.contents.revision
+    if revision < before.snapshot.revision:
         notes.append(
-            f"etcd is at revision {live.revision}, behind the snapshot's {snapshot.snapshot.revision}: it was restored "
+            f"etcd is at revision {revision}, behind the snapshot's {before.snapshot.revision}: it was restored "
             "from an older snapshot or is a different etcd, so some changes may not be listed"
         )
-    where = f"live etcd on {node}, cluster {etcd.cluster}"
-    return live, report.Side(where=where, live=True, revision=live.revision), tuple(notes)
+    return tuple(notes)
 
 
 def healthy_node(etcd: Etcd) -> str:
     """Return the node of a healthy member, a follower if possible."""
-    if nodes := readable_nodes(etcd, is_healthy=lambda problem: not problem):
+    if nodes := readable_nodes(etcd, is_healthy=lambda problem: not problem):  # not even an alarm is tolerated
         return nodes[0]
     why = f"etcd is external ({etcd.external})" if etcd.external else "no etcd member is healthy"
     raise Refused(

@@ -28,7 +28,7 @@ from orchestrator.cli.output import discard, say, show, write
 from orchestrator.commands.etcd.drill import command as drills
 from orchestrator.commands.etcd.drill import extract as extracts
 from orchestrator.commands.etcd.drill import output as report
-from orchestrator.commands.etcd.drill.extract import parse_reference
+from orchestrator.commands.etcd.drill.extract import Extracted, Selection, parse_selection
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
 from orchestrator.maintenance.backups.repository import Repository
@@ -59,9 +59,9 @@ def drill(
     ] = False,
     node: OnNode = "",
     here: Here = False,
-    programs: BinaryDirs = None,
+    binary_dirs: BinaryDirs = None,
     encryption: Encryption = None,
-    trailer: HashCheck = True,
+    check_hash: HashCheck = True,
     metrics_file: MetricsFile = None,
     quiet: Quiet = False,
     *,
@@ -77,14 +77,14 @@ def drill(
         raise BadUsage(
             "--encryption-config requires --api-server", remedy="add --api-server, or omit --encryption-config"
         )
-    location = server_location(node, programs, encryption, here=here)
+    location = server_location(node, binary_dirs, encryption, here=here)
     app = application(common, quiet=quiet)
-    repository = Repository(app, source or (), identities=identity or (), trailer=trailer)
+    repository = Repository(app, source or (), identities=identity or (), trailer=check_hash)
     log = discard if quiet else say
     result = drills.drill(app, repository, snapshot, location, log, api_server=api_server, metrics_file=metrics_file)
     if not quiet or not common.output.for_people:
         show(common.output, result, report.drill(result))
-    drills.check(result)
+    drills.raise_if_failed(result)
 
 
 @command(
@@ -124,9 +124,9 @@ def extract(
     identity: Identity = None,
     node: OnNode = "",
     here: Here = False,
-    programs: BinaryDirs = None,
+    binary_dirs: BinaryDirs = None,
     encryption: Encryption = None,
-    trailer: HashCheck = True,
+    check_hash: HashCheck = True,
     quiet: Quiet = False,
     output: Annotated[
         OutputFormat, typer.Option("--output", "-o", metavar="FORMAT", help="yaml or json.")
@@ -139,38 +139,49 @@ def extract(
     The command starts a temporary etcd and API server from the snapshot, and removes them afterwards. They are isolated
     from everything except KMS plugins. The cluster is not changed.
     """
-    is_export_path = "/" in kind or kind.endswith(ARCHIVE)  # the argument is either a kind or a path
-    target = Path(kind) if namespace and not name and is_export_path else None
-    if target and output is OutputFormat.JSON:
+    log = discard if quiet else say
+
+    def read(wanted: Selection, *, keep_server_fields: bool) -> Extracted:
+        location = server_location(node, binary_dirs, encryption, here=here)
+        app = application(common, quiet=quiet)
+        repository = Repository(app, source or (), identities=identity or (), trailer=check_hash)
+        extracted = extracts.extract(
+            app, repository, snapshot, wanted, location, log, keep_server_fields=keep_server_fields
+        )
+        for note in extracted.notes:
+            log(f"note: {note}")
+        return extracted
+
+    target = _export_path(kind) if namespace and not name else None
+    if target is None:
+        extracted = read(parse_selection(kind, name, namespace), keep_server_fields=not clean)
+        serialize = manifests.all_as_json if output is OutputFormat.JSON else manifests.all_as_yaml
+        write(serialize(extracted.manifests))
+        return
+
+    if output is OutputFormat.JSON:
         raise BadUsage(
             "--output json cannot be used with a directory: the files are always YAML", remedy="omit --output"
         )
-    writer = open_new_export(target) if target else None
-    reference = parse_reference("" if target else kind, name, namespace)
-    location = server_location(node, programs, encryption, here=here)
-    app = application(common, quiet=quiet)
-    log = discard if quiet else say
-    repository = Repository(app, source or (), identities=identity or (), trailer=trailer)
-    keep_server_fields = not clean or target is not None  # for files, `write_objects` does the cleaning
-    extracted = extracts.extract(
-        app, repository, snapshot, reference, location, log, keep_server_fields=keep_server_fields
-    )
-    for note in extracted.notes:
-        log(f"note: {note}")
-    if writer:
-        with writer:
-            count = write_objects(
-                writer,
-                extracted.manifests,
-                extracted.resources,
-                namespace=namespace,
-                raw=not clean,
-                unread=extracted.unread,
-            )
-        log(f"wrote {count} objects to {target}, including Secret values")
-        return
-    serialize = manifests.all_as_json if output is OutputFormat.JSON else manifests.all_as_yaml
-    write(serialize(extracted.manifests))
+    writer = open_new_export(target)
+    whole_namespace = parse_selection(kind="", object_name="", namespace=namespace)
+    extracted = read(whole_namespace, keep_server_fields=True)  # `write_objects` does the cleaning
+    with writer:
+        count = write_objects(
+            writer,
+            extracted.manifests,
+            extracted.resources,
+            namespace=namespace,
+            raw=not clean,
+            unread=extracted.unread,
+        )
+    log(f"wrote {count} objects to {target}, including Secret values")
+
+
+def _export_path(kind_or_path: str) -> Path | None:
+    """Return the argument KIND|DIR as the path of a directory or an archive; None if it is a kind."""
+    is_path = "/" in kind_or_path or kind_or_path.endswith(ARCHIVE)
+    return Path(kind_or_path) if is_path else None
 
 
 def server_location(

@@ -23,10 +23,9 @@ from orchestrator.maintenance.snapshot_format import contents
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.shell import script
 
-#: Reads all objects, so that each is decrypted and decoded. The first page of a list says how many objects remain.
-#: Source: Kubernetes API concepts, "Retrieving large results sets in chunks": `continue`, `remainingItemCount`. Lists
-#: of built-in kinds begin with their metadata, those of custom resources end with their metadata: seen on 1.36 and
-#: 1.37.
+#: Lists all objects page by page, so that each is decrypted and decoded, and counts them by the lists' metadata.
+#: Source: Kubernetes API concepts, "Retrieving large results sets in chunks": `continue`, `remainingItemCount`. The
+#: metadata comes first in lists of built-in kinds, and last in those of custom resources: seen on 1.36 and 1.37.
 _READ_OBJECTS = script(__file__, "../../../maintenance/backups/drill/read_objects.sh")
 
 
@@ -50,7 +49,7 @@ def drill(
         location = server.resolve_location(app, location, copy, say)
         what = ", with a temporary API server" if api_server else ""
         say(f"restoring it into a temporary etcd on {location.where}{what}")
-        test_restore = _with_api_server if api_server else compare_keys
+        test_restore = _drill_with_api_server if api_server else compare_keys
         result = test_restore(location.connect(app), copy, location)
     if copy.stored is None:  # a plain file, not a copy at a destination whose record could be updated
         return replace(result, snapshot=name)
@@ -66,24 +65,29 @@ def drill(
 
 
 def try_restore(app: Connection, path: Path, expected: Snapshot, node: str, *, trailer: bool) -> None:
-    """Restore a local file into a temporary etcd on a node. Raise BackupError if the result differs from it."""
+    """Restore a local file into a temporary etcd on a node. Raise BackupError if the result differs from it.
+
+    With `trailer`, the file ends with a checksum.
+    """
     copy = VerifiedSnapshot(path, str(path), expected, record=None, trailer=trailer)
-    check(compare_keys(app.host(node), copy, server.ServerLocation(node)))
+    raise_if_failed(compare_keys(app.host(node), copy, server.ServerLocation(node)))
 
 
-def _with_api_server(host: Host, copy: VerifiedSnapshot, location: server.ServerLocation) -> DrillResult:
+def _drill_with_api_server(host: Host, copy: VerifiedSnapshot, location: server.ServerLocation) -> DrillResult:
     kinds = contents.count_objects(copy.path, trailer=copy.trailer).kinds
-    lines = [*(f"kind {name}" for name in results.objects_by_resource(kinds)), *server.server_input(copy)]
+    # The script counts each resource that a line `kind NAME` in its standard input asks for.
+    count_requests = [f"kind {name}" for name in results.objects_by_resource(kinds)]
+    script_input = [*count_requests, *server.server_input(copy)]
     output = server.run_on_temporary_server(
-        host, copy, location, _READ_OBJECTS, count_keys_arguments(copy.snapshot), lines
+        host, copy, location, _READ_OBJECTS, count_keys_arguments(copy.snapshot), script_input
     )
     result = results.compare(copy.path.name, location.node, output, copy.snapshot, copy.record)
-    if not result.wrong:
+    if not result.wrong:  # a bad snapshot is reported as such, even if the encryption keys were unreadable too
         results.check_decryption(sections(output), location.where)
     return results.add_api_server(result, output, kinds)
 
 
-def check(result: DrillResult) -> None:
+def raise_if_failed(result: DrillResult) -> None:
     """Raise BackupError if the drill failed."""
     if result.wrong:
         hint = "this snapshot may not be restorable: take a new one, and run the drill again"

@@ -39,6 +39,7 @@ _GET_NAMESPACE = script(__file__, "get_namespace.sh")
 _MAX_SUGGESTIONS = 5
 #: The number of names that are compared with a misspelled name.
 _MAX_COMPARED_NAMES = 20_000
+_MAX_ERROR_LENGTH = 300
 _KIND = re.compile(r"[A-Za-z][A-Za-z0-9.-]{0,316}")
 _NAME = re.compile(r"[^/%\s,]{1,253}")
 #: Captures the resource and the name in `Error from server (NotFound): deployments.apps "web" not found`.
@@ -81,7 +82,7 @@ class Extracted:
 def extract(
     app: Connection,
     repository: Repository,
-    name: str,
+    snapshot_name: str,
     wanted: Selection,
     location: server.ServerLocation,
     say: Callable[[str], None],
@@ -92,32 +93,50 @@ def extract(
 
     With `keep_server_fields`, the fields that the server wrote are kept.
     """
-    whole_namespace = not wanted.name
     say("reading the snapshot")
-    with open_verified(repository, name) as copy:
-        # Start no server for an object that cannot exist.
-        if whole_namespace:
-            _check_namespace(copy, wanted.namespace)
-        else:
-            _check_name(copy, wanted)
-        location = server.resolve_location(app, location, copy, say)
-        say(f"starting a temporary API server on {location.where}")
-        job = _GET_NAMESPACE if whole_namespace else _GET_OBJECT
-        arguments = [wanted.kind, wanted.namespace or NO_NAMESPACE]
+    with open_verified(repository, snapshot_name) as copy:
+        # Check the keys first, so that no server starts for something that cannot exist.
         if wanted.name:
-            arguments.append(wanted.name)
-        output = server.run_on_temporary_server(
-            location.connect(app), copy, location, job, arguments, server.server_input(copy)
-        )
-        if whole_namespace:
-            extracted = parse_namespace(output, wanted, location.where)
-            return extracted if keep_server_fields else _clean_namespace(extracted)
-        stored = parse_object(output, wanted, location.where)
-        if isinstance(stored, NotFound):
-            missing = replace(wanted, kind=stored.kind)
-            raise _not_found_error(copy, missing, _search_snapshot(copy, missing))
-    if keep_server_fields:
-        return Extracted((stored,))
+            _check_name(copy, wanted)
+            stored = _get_object(app, copy, wanted, _choose_location(app, location, copy, say))
+            return Extracted((stored,)) if keep_server_fields else _clean_object(stored)
+        _check_namespace(copy, wanted.namespace)
+        extracted = _get_namespace(app, copy, wanted, _choose_location(app, location, copy, say))
+        return extracted if keep_server_fields else _clean_namespace(extracted)
+
+
+def _choose_location(
+    app: Connection, requested: server.ServerLocation, copy: VerifiedSnapshot, say: Callable[[str], None]
+) -> server.ServerLocation:
+    location = server.resolve_location(app, requested, copy, say)
+    say(f"starting a temporary API server on {location.where}")
+    return location
+
+
+def _get_object(
+    app: Connection, copy: VerifiedSnapshot, wanted: Selection, location: server.ServerLocation
+) -> dict[str, Any]:
+    arguments = [wanted.kind, wanted.namespace or NO_NAMESPACE, wanted.name]
+    host = location.connect(app)
+    output = server.run_on_temporary_server(host, copy, location, _GET_OBJECT, arguments, server.server_input(copy))
+    stored = parse_object(output, wanted, location.where)
+    if isinstance(stored, NotFound):
+        missing = replace(wanted, kind=stored.kind)
+        raise _not_found_error(copy, missing, _search_snapshot(copy, missing))
+    return stored
+
+
+def _get_namespace(
+    app: Connection, copy: VerifiedSnapshot, wanted: Selection, location: server.ServerLocation
+) -> Extracted:
+    arguments = [wanted.kind, wanted.namespace]
+    host = location.connect(app)
+    output = server.run_on_temporary_server(host, copy, location, _GET_NAMESPACE, arguments, server.server_input(copy))
+    return parse_namespace(output, wanted, location.where)
+
+
+def _clean_object(stored: dict[str, Any]) -> Extracted:
+    """Prepare an object for `kubectl apply`."""
     clean = applicable(stored)
     return Extracted((clean.manifest,), clean.notes)
 
@@ -163,23 +182,29 @@ def _not_found_error(copy: VerifiedSnapshot, wanted: Selection, search: NameSear
 # ---- references and output ------------------------------------------------------------------------------------
 
 
-def parse_reference(kind: str, path: str, namespace: str = "") -> Selection:
-    """Parse a kind and `NAMESPACE/NAME` or `NAME`."""
-    if namespace and not path:
+def parse_selection(kind: str, object_name: str, namespace: str = "") -> Selection:
+    """Parse the arguments KIND and `[NAMESPACE/]NAME`, and `--namespace`."""
+    if namespace and not object_name:
         if not _NAME.fullmatch(namespace) or (kind and not _KIND.fullmatch(kind)):
             raise BadUsage(f"invalid --namespace={namespace} {kind}", remedy="pass a valid namespace name")
-        return Selection(kind, namespace, "")
-    if namespace and "/" in path:
-        raise BadUsage(f"--namespace={namespace} and {path} both specify a namespace", remedy="use only one of them")
-    full_path = f"{namespace}/{path}" if namespace else path
-    object_namespace, slash, name = full_path.rpartition("/")
-    has_invalid_namespace = slash and not _NAME.fullmatch(object_namespace)
-    if not _KIND.fullmatch(kind) or not _NAME.fullmatch(name) or has_invalid_namespace:
+        return Selection(kind, namespace, name="")
+    if "/" in object_name:
+        if namespace:
+            raise BadUsage(
+                f"--namespace={namespace} and {object_name} both specify a namespace", remedy="use only one of them"
+            )
+        namespace, name = object_name.rsplit("/", maxsplit=1)
+        namespace_is_valid = bool(_NAME.fullmatch(namespace))
+    else:
+        name = object_name
+        namespace_is_valid = not namespace or bool(_NAME.fullmatch(namespace))
+    if not (_KIND.fullmatch(kind) and _NAME.fullmatch(name) and namespace_is_valid):
+        typed = f"{kind} {object_name}"
         raise BadUsage(
-            f"invalid object {f'{kind} {path}'!r}",
+            f"invalid object {typed!r}",
             remedy="pass KIND NAMESPACE/NAME, such as `deployment shop/web`, or KIND NAME if cluster-scoped",
         )
-    return Selection(kind, object_namespace, name)
+    return Selection(kind, namespace, name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,41 +226,61 @@ class NameSearch:
 class _Candidates:
     """Objects that the user may have meant, as `Selection.text`."""
 
+    wanted: Selection
+    name_found: bool = False  # one has the wanted namespace and name
     same_name: list[str] = field(default_factory=list)
     same_namespace: dict[str, str] = field(default_factory=dict)  # by name
 
+    def consider(self, key: Key) -> None:
+        in_namespace = key.namespace == self.wanted.namespace
+        if key.name == self.wanted.name:
+            if in_namespace:
+                self.name_found = True
+            if len(self.same_name) < _MAX_SUGGESTIONS:
+                self.same_name.append(_describe(key))
+        elif in_namespace and len(self.same_namespace) < _MAX_COMPARED_NAMES:
+            self.same_namespace.setdefault(key.name, _describe(key))
+
+    def is_empty(self) -> bool:
+        return not self.same_name and not self.same_namespace
+
+    def with_close_names(self) -> tuple[str, ...]:
+        close_names = difflib.get_close_matches(self.wanted.name, self.same_namespace, _MAX_SUGGESTIONS)
+        return tuple(self.same_namespace[name] for name in close_names)
+
+
+def _describe(key: Key) -> str:
+    return Selection(key.kind, key.namespace, key.name).text
+
 
 def find_similar(keys: Iterable[Key], wanted: Selection) -> NameSearch:
-    """Find objects that are similar to a reference: of the same kind, unless the keys do not have this kind."""
-    name_found = False
-    same_kind = _Candidates()
-    other_kinds = _Candidates()
+    """Find the objects that the user may have meant, preferably of the wanted kind."""
+    same_kind = _Candidates(wanted)
+    other_kinds = _Candidates(wanted)
     for key in keys:
         candidates = same_kind if has_kind(key, wanted.kind) else other_kinds
-        text = Selection(key.kind, key.namespace, key.name).text
-        if key.name == wanted.name:
-            name_found = name_found or key.namespace == wanted.namespace
-            if len(candidates.same_name) < _MAX_SUGGESTIONS:
-                candidates.same_name.append(text)
-        elif key.namespace == wanted.namespace and len(candidates.same_namespace) < _MAX_COMPARED_NAMES:
-            candidates.same_namespace.setdefault(key.name, text)
-    best = same_kind if same_kind.same_name or same_kind.same_namespace else other_kinds
-    close_names = difflib.get_close_matches(wanted.name, best.same_namespace, _MAX_SUGGESTIONS)
+        candidates.consider(key)
     return NameSearch(
-        name_found,
+        name_found=same_kind.name_found or other_kinds.name_found,
         same_name=tuple(same_kind.same_name or other_kinds.same_name),
-        similar_name=tuple(best.same_namespace[name] for name in close_names),
+        # A kind without any candidate may be a short name, which matches no key.
+        similar_name=other_kinds.with_close_names() if same_kind.is_empty() else same_kind.with_close_names(),
     )
 
 
 def has_kind(key: Key, kind: str) -> bool:
-    """Whether an object has this kind. Short names such as `deploy` are not known."""
-    name, _, qualifier = kind.lower().partition(".")  # the qualifier is GROUP or VERSION.GROUP
-    known = {key.kind.lower(), key.resource, key.kind.lower().partition(".")[0]}  # a kind may end in .GROUP
-    if name not in known:
+    """Whether an object has a kind such as `Deployment`, `deployments.apps` or `deployments.v1.apps`.
+
+    Short names such as `deploy` are not known.
+    """
+    name, _, qualifier = kind.lower().partition(".")
+    key_kind_without_group = key.kind.lower().partition(".")[0]
+    if name not in (key_kind_without_group, key.resource):
         return False
-    _version, _, group = qualifier.partition(".")
-    return not qualifier or key.group in (qualifier, group)
+    if not qualifier or qualifier == key.group:
+        return True
+    _version, _, group_without_version = qualifier.partition(".")
+    return group_without_version == key.group
 
 
 def _unknown_kind_error(kind: str, api_resources: str) -> BadUsage:
@@ -254,16 +299,13 @@ def _unknown_kind_error(kind: str, api_resources: str) -> BadUsage:
 def parse_object(output: str, wanted: Selection, where: str) -> dict[str, Any] | NotFound:
     """Parse the output of `get_object.sh` into the object's manifest."""
     parts = sections(output)
-    _check_binaries_and_keys(parts, where)
+    _check_binaries_and_decryption(parts, where)
     if "object" in parts:
         return _decode(parts["object"][0].text, wanted)
-    _raise_errors_except_not_found(parts, wanted, where)
-    resource, name = _NOT_FOUND.findall(_kubectl_error(parts))[0]
-    namespace_is_missing = resource == "namespaces" and name != wanted.name
-    return NotFound(wanted.kind if namespace_is_missing else resource)
+    return _not_found_or_raise(parts, wanted, where)
 
 
-def _check_binaries_and_keys(parts: Sections, where: str) -> None:
+def _check_binaries_and_decryption(parts: Sections, where: str) -> None:
     require_binaries(parts, where)
     check_decryption(parts, where)
 
@@ -272,8 +314,8 @@ def _kubectl_error(parts: Sections) -> str:
     return " ".join(parts["said"][0].text.split())
 
 
-def _raise_errors_except_not_found(parts: Sections, wanted: Selection, where: str) -> None:
-    """Raise the reason why a script printed no objects, unless kubectl reported NotFound."""
+def _not_found_or_raise(parts: Sections, wanted: Selection, where: str) -> NotFound:
+    """Find out why a script printed no objects. Return kubectl's NotFound, and raise any other reason."""
     if "failed" in parts:
         raise BackupError(
             f"on {where}: {describe_failure(parts['failed'][0])}",
@@ -282,12 +324,15 @@ def _raise_errors_except_not_found(parts: Sections, wanted: Selection, where: st
     if "said" not in parts:
         raise BackupError(f"on {where}: the API server did not finish", remedy="try again")
     error = _kubectl_error(parts)
-    if _NOT_FOUND.search(error):
-        return
+    if not_found := _NOT_FOUND.search(error):
+        resource, name = not_found.groups()
+        # If the object's whole namespace is missing, the error names that namespace instead of the object.
+        namespace_is_missing = resource == "namespaces" and name != wanted.name
+        return NotFound(wanted.kind if namespace_is_missing else resource)
     if _NO_KIND.search(error):
         raise _unknown_kind_error(wanted.kind, parts["served"][0].text)
     raise BackupError(
-        f"cannot read {wanted.text} on {where}: {error[-300:]}",
+        f"cannot read {wanted.text} on {where}: {error[-_MAX_ERROR_LENGTH:]}",
         remedy=f"if the object is encrypted at rest with keys that this host lacks, {ENCRYPTION_HINT}",
     )
 
@@ -296,23 +341,36 @@ def parse_namespace(output: str, wanted: Selection, where: str) -> Extracted:
     """Parse the output of `get_namespace.sh`."""
     parts = sections(output)
     if "objects" not in parts or not parts["objects"][0].text.strip():
-        _check_binaries_and_keys(parts, where)
-        _raise_errors_except_not_found(parts, wanted, where)
-    error = _kubectl_error(parts)
+        _check_binaries_and_decryption(parts, where)
+        _not_found_or_raise(parts, wanted, where)  # after a NotFound, the missing list is reported as unreadable below
+    error = _kubectl_error(parts)[:_MAX_ERROR_LENGTH]
+    return Extracted(
+        manifests=_decode_namespace(parts, wanted),
+        notes=(f"some objects could not be read: {error}",) if error else (),
+        unread=error,
+        resources=_parse_api_resources(parts["served"][0].text),
+    )
+
+
+def _decode_namespace(parts: Sections, wanted: Selection) -> tuple[Mapping[str, Any], ...]:
+    """Return the objects. The Namespace itself comes first, unless only one kind is wanted."""
+    namespace_sections = [] if wanted.kind else parts.get("namespace", [])
     try:
         items = json.loads(parts["objects"][0].text)["items"]
-        # The Namespace object itself is included, unless only one kind is wanted.
-        namespace = [json.loads(section.text) for section in parts.get("namespace", ()) if not wanted.kind]
+        namespace = [json.loads(section.text) for section in namespace_sections]
     except (ValueError, KeyError, TypeError) as err:
         raise FactUnreadable(f"cannot read namespace {wanted.namespace}: {err}", remedy="try again") from err
+    return (*namespace, *items)
+
+
+def _parse_api_resources(text: str) -> dict[tuple[str, str], str]:
     resources = {}
-    for line in parts["served"][0].text.splitlines():
+    for line in text.splitlines():
         fields = line.split()
         if len(fields) >= 4:
             resource, *_short_names, api_version, _namespaced, kind = fields
             resources[api_version, kind] = resource
-    notes = (f"some objects could not be read: {error[:300]}",) if error else ()
-    return Extracted((*namespace, *items), notes, error[:300], resources)
+    return resources
 
 
 def _decode(text: str, wanted: Selection) -> dict[str, Any]:

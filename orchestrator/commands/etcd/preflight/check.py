@@ -28,7 +28,7 @@ def find_obstacles(
         output = reader.ask(node, facts.PREREQUISITES, *facts.BINARIES)
         obstacles: list[Finding] = []
         if node in restarted:
-            obstacles += facts.host_obstacles(hosts[node], output, members=members, now=now)
+            obstacles += facts.host_obstacles(hosts[node], output, member_count=members, now=now)
         has_api_server = bool(hosts[node].api_server_etcd_urls)
         if has_api_server:
             error, _ = parse_api(reader.ask(node, queries.API, queries.CHECK_ONCE))

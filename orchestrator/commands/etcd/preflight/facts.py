@@ -21,10 +21,10 @@ ACCEPT = "failed-preflight"
 PREREQUISITES = define("etcd-prerequisites", script(__file__, "describe_prerequisites.sh"), 60.0)
 
 #: The binaries that the scripts need to stop components and move etcd's data, apart from the most basic ones.
-_FOR_DATA = ("awk", "chown", "df", "find", "flock", "mountpoint", "nice", "stat", "sync", "systemctl")
+_REQUIRED_BINARIES = ("awk", "chown", "df", "find", "flock", "mountpoint", "nice", "stat", "sync", "systemctl")
 #: The health check of an API server needs one of these.
 _API_CLIENTS = ("kubectl", "curl")
-BINARIES = (*_FOR_DATA, *_API_CLIENTS)
+BINARIES = (*_REQUIRED_BINARIES, *_API_CLIENTS)
 
 #: Errors of the health check that no data in etcd can cure. `Forbidden` is not among them: a restore brings RBAC back.
 #: Source: Go's crypto/x509; kubectl's messages; curl(1), exit codes 58, 60 and 77.
@@ -36,15 +36,18 @@ _ERROR_CHARACTERS = 200
 
 
 def _obstacle(node: str, reason: str, text: str, remedy: str) -> Finding:
-    """Return why a later step would fail. One name accepts all reasons, such as `MissingBinary`."""
+    """Return why a later step would fail. `reason`, such as `MissingBinary`, is a prefix of the text.
+
+    All obstacles share the finding name FailedPreflight, so one --accept skips them all.
+    """
     return Finding(shown_name(ACCEPT), Severity.ERROR, node, f"{reason}: {text}", remedy)
 
 
-def host_obstacles(host: EtcdHost, output: str, *, members: int, now: float) -> Iterator[Finding]:
-    """Yield what prevents a run from restarting this host's components. `members` is etcd's size afterwards."""
+def host_obstacles(host: EtcdHost, output: str, *, member_count: int, now: float) -> Iterator[Finding]:
+    """Yield what prevents a run from restarting this host's components. `member_count` is the final one."""
     node = host.node
     parts = sections(output)
-    if missing := [name for name in _FOR_DATA if name in _missing_binaries(parts)]:
+    if missing := [name for name in _REQUIRED_BINARIES if name in _missing_binaries(parts)]:
         yield _obstacle(
             node, "MissingBinary", f"{node} has no {', '.join(missing)}", f"on {node}, install {' '.join(missing)}"
         )
@@ -59,7 +62,7 @@ def host_obstacles(host: EtcdHost, output: str, *, members: int, now: float) -> 
             node, "ExpiredCertificate", f"etcd's certificate on {node} has expired", remedy=host.renewal_hint
         )
     # A single member is reached on loopback.
-    if host.certificate_mismatch and members > 1:
+    if host.certificate_mismatch and member_count > 1:
         yield _obstacle(node, "CertificateAddress", host.certificate_mismatch, remedy=host.renewal_hint)
 
 

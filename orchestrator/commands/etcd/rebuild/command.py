@@ -1,8 +1,7 @@
 """Prepare a rebuild: read the snapshot and the recovery set, check the new machines, and build the plan.
 
 A recovery set is an encrypted archive of a control plane node's certificates, manifests and settings. A snapshot's
-record is the .json file next to it, which describes its cluster. `trailer` says whether a snapshot ends with its
-checksum.
+record is the .json file next to it, which describes its cluster.
 """
 
 from __future__ import annotations
@@ -33,6 +32,7 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, ApiUnreachable, BadUsage, OrchestratorError, Refused, SnapshotInvalid
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.backup_store import records
+from orchestrator.maintenance.backup_store.catalogue import StoredSnapshot
 from orchestrator.maintenance.backup_store.encryption import decrypt_to_memory
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups import recovery_archive
@@ -55,19 +55,47 @@ _OTHER_CA = (
 
 
 @dataclass(frozen=True, slots=True)
+class _LocalFile:
+    """A file on this machine that the user passed, or that was downloaded for this rebuild."""
+
+    path: Path
+    downloaded: bool
+
+    @classmethod
+    def in_staging(cls, name: str) -> _LocalFile:
+        return cls(default_directory() / STAGING / name, downloaded=True)
+
+    @property
+    def name_in_plan(self) -> str:
+        """Steps find a download relative to the snapshot directory, and any other file by its absolute path."""
+        return f"{STAGING}/{self.path.name}" if self.downloaded else str(self.path)
+
+
+@dataclass(frozen=True, slots=True)
 class _LocalSnapshot:
     """A verified snapshot on this machine, as it is stored."""
 
-    file: str  # its path, relative to `default_directory()` or absolute
+    file: _LocalFile
     display_name: str
     record: Record | None
     snapshot: Snapshot
 
 
+@dataclass(frozen=True, slots=True)
+class _Backup:
+    """What the control plane is rebuilt from."""
+
+    source: _LocalSnapshot
+    recovery_file: _LocalFile
+    recovery: RecoverySet
+    identities: tuple[Path, ...]  # the keys that decrypt both files
+    has_checksum: bool  # the snapshot ends with one
+
+
 def prepare(
     app: Connection,
     repository: Repository,
-    snapshot: str,
+    snapshot_name: str,
     onto: Sequence[str],
     recovery_set: Path | None,
     say: Callable[[str], None],
@@ -83,46 +111,42 @@ def prepare(
     with cleared_after_error(plan_name):
         _refuse_if_api_is_up(app, say)
         say("Verifying the snapshot and the recovery set")
-        identities = tuple(path.expanduser().absolute() for path in repository.identities)
-        source = _read_snapshot(repository, snapshot, plan_name, identities)
-        recovery_file, recovery = _read_recovery_set(repository, recovery_set, source, plan_name, identities)
+        backup = _read_backup(repository, snapshot_name, recovery_set, plan_name)
+        source = backup.source
         members = _members(source, onto)
-        control_planes = [_control_plane(member, recovery) for member in members]
-        _refuse_different_cas(recovery, source.record)
-        warnings = _warnings(source, recovery, members)
-        kubeconfig_ca = app.session.ca_sha256
-        if kubeconfig_ca and kubeconfig_ca != _ca_digest(recovery):
-            warnings += (_OTHER_CA,)
-        if decryption.ACCEPT not in accept:
-            with _decrypted(default_directory() / source.file, source.record, identities) as path:
-                warnings += require_keys_in_set(recovery, path, trailer=repository.trailer)
-        _check_files_can_be_rewritten(recovery, members)
+        control_planes = [_control_plane(member, backup.recovery) for member in members]
+        warnings = _check_backup(app, backup, members, accept)
+
         app.machines.add_nodes([Node.at(p.name, p.address, p.provider) for p in control_planes])
         say(f"Checking {count(len(members), 'machine')}")
-        _check_machines(app, recovery, source, members, plan_name)
-        upload = BringFiles.Params(
-            plan=plan_name,
-            cluster_name=source.record.cluster if source.record else cluster_name(recovery.info.configuration),
-            set=recovery_file,
-            snapshot=source.file,
-            identities=tuple(str(path) for path in identities),
-            members=tuple((member.name, member.peer, member.address) for member in members),
-            size_bytes=source.snapshot.size_bytes,
-        )
-        token = f"rebuilt-{secrets.token_hex(8)}"
-        # The revision is raised by `LARGE_REVISION_BUMP`, to exceed any that clients have seen.
-        data = RestoreMemberData.Params(
-            cluster=initial_cluster(control_planes), token=token, bump=LARGE_REVISION_BUMP, trailer=repository.trailer
-        )
-        plan = planner.rebuild(
-            control_planes,
-            upload,
-            data,
-            snapshot=source.display_name,
-            revision=source.snapshot.revision + LARGE_REVISION_BUMP,
-        )
+        _check_machines(app, backup.recovery, source, members, plan_name)
+
+        plan = _build_plan(plan_name, backup, control_planes)
         summary = rebuild_summary(plan, source.display_name, source.record, accepted=accept, now=app.clock.wall())
         return PreparedPlan(plan_name, plan, warnings, summary)
+
+
+def _build_plan(plan_name: str, backup: _Backup, control_planes: Sequence[ControlPlane]) -> Plan:
+    source = backup.source
+    upload_params = BringFiles.Params(
+        plan=plan_name,
+        cluster_name=source.record.cluster if source.record else cluster_name(backup.recovery.info.configuration),
+        set=backup.recovery_file.name_in_plan,
+        snapshot=source.file.name_in_plan,
+        identities=tuple(str(path) for path in backup.identities),
+        members=tuple((host.member, host.peer, host.address) for host in control_planes),
+        size_bytes=source.snapshot.size_bytes,
+    )
+    restore_params = RestoreMemberData.Params(
+        cluster=initial_cluster(control_planes),
+        token=f"rebuilt-{secrets.token_hex(8)}",
+        bump=LARGE_REVISION_BUMP,  # to exceed any revision that clients have seen
+        trailer=backup.has_checksum,
+    )
+    revision = source.snapshot.revision + LARGE_REVISION_BUMP
+    return planner.rebuild(
+        control_planes, upload_params, restore_params, snapshot=source.display_name, revision=revision
+    )
 
 
 def _refuse_if_api_is_up(app: Connection, say: Callable[[str], None]) -> None:
@@ -146,36 +170,48 @@ def _refuse_if_api_is_up(app: Connection, say: Callable[[str], None]) -> None:
 # ---- the snapshot and the recovery set --------------------------------------------------------------------------
 
 
+def _read_backup(repository: Repository, snapshot_name: str, recovery_set: Path | None, plan_name: str) -> _Backup:
+    identities = tuple(path.expanduser().absolute() for path in repository.identities)
+    source = _read_snapshot(repository, snapshot_name, plan_name, identities)
+    _require_kubeadm_etcd(source)
+    recovery_file = _locate_recovery_set(repository, recovery_set, source, plan_name)
+    recovery = _read_recovery_set(recovery_file.path, identities)
+    return _Backup(source, recovery_file, recovery, identities, has_checksum=repository.trailer)
+
+
 def _read_snapshot(repository: Repository, wanted: str, plan_name: str, identities: Sequence[Path]) -> _LocalSnapshot:
     """Verify the snapshot. Download it first if it is at a destination."""
-    path = Path(wanted)
-    if "/" in wanted or path.is_file():
-        if not path.is_file():
-            raise BadUsage(
-                f"no such file: {wanted}", remedy=f"pass a file, or a name from `{suggest.orchestrator('etcd list')}`"
-            )
-        record = read_record(path)
-        stored = path.absolute()
-        display_name = path.name
-        file = str(stored)
+    given = Path(wanted)
+    if given.is_file():
+        record = read_record(given)
+        display_name = given.name
+        file = _LocalFile(given.absolute(), downloaded=False)
+    elif "/" in wanted:
+        raise BadUsage(
+            f"no such file: {wanted}", remedy=f"pass a file, or a name from `{suggest.orchestrator('etcd list')}`"
+        )
     else:
-        found = repository.find(wanted)
-        if found.problem:
-            raise SnapshotInvalid(
-                f"{found.url}: {found.problem}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
-            )
-        record = found.record
-        display_name = found.record.name
-        _, ending = records.split_name(record.data.file)
-        file = f"{STAGING}/{plan_name}{records.DATA}{ending}"
-        stored = default_directory() / file
-        stored.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        repository.fetch(found.url, record.data, stored)
-    with _decrypted(stored, record, identities) as plain:
+        copy = repository.find(wanted)
+        record = copy.record
+        display_name = copy.record.name
+        file = _download_snapshot(repository, copy, plan_name)
+    with _decrypted(file.path, record, identities) as plain:
         snapshot = examine(plain, trailer=repository.trailer)
     if record and record.sha256 != snapshot.sha256:
         raise SnapshotInvalid(f"{wanted} differs from its record", remedy="use another snapshot")
     return _LocalSnapshot(file, display_name, record, snapshot)
+
+
+def _download_snapshot(repository: Repository, copy: StoredSnapshot, plan_name: str) -> _LocalFile:
+    if copy.problem:
+        raise SnapshotInvalid(
+            f"{copy.url}: {copy.problem}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
+        )
+    _, packing_suffix = records.split_name(copy.record.data.file)  # such as .zst.age
+    file = _LocalFile.in_staging(f"{plan_name}{records.DATA}{packing_suffix}")
+    file.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    repository.fetch(copy.url, copy.record.data, file.path)
+    return file
 
 
 @contextmanager
@@ -189,36 +225,39 @@ def _decrypted(stored: Path, record: Record | None, identities: Sequence[Path]) 
         yield Path(f"/dev/fd/{memory.fileno()}")
 
 
-def _read_recovery_set(
-    repository: Repository, given: Path | None, source: _LocalSnapshot, plan_name: str, identities: Sequence[Path]
-) -> tuple[str, RecoverySet]:
-    """Return the recovery set, and its file on this machine. Download it first if it is at a destination."""
-    record = source.record
-    is_service_or_external = bool(record and record.hosts)
+def _require_kubeadm_etcd(source: _LocalSnapshot) -> None:
+    is_service_or_external = bool(source.record and source.record.hosts)
     if is_service_or_external:
         raise Refused(
             f"--onto only rebuilds kubeadm's etcd, but {source.display_name} is from a service or an external etcd",
             remedy="set up the hosts with their old addresses, certificates and units; then restore without --onto",
         )
+
+
+def _locate_recovery_set(
+    repository: Repository, given: Path | None, source: _LocalSnapshot, plan_name: str
+) -> _LocalFile:
+    """Return the file of --recovery-set, or else the one next to the snapshot. Download that one if necessary."""
     if given is not None:
-        stored = given.expanduser().absolute()
-        file = str(stored)
-    elif record is None or record.recovery is None:
+        return _LocalFile(given.expanduser().absolute(), downloaded=False)
+    record = source.record
+    if record is None or record.recovery is None:
         raise BadUsage(
             f"there is no recovery set next to {source.display_name}",
             remedy="pass one with --recovery-set FILE. `etcd backup` only stores one if you give it a --recipient",
         )
-    elif Path(source.file).is_absolute():  # the snapshot was passed as a file, not downloaded
-        stored = Path(source.file).with_name(record.recovery.file)
-        file = str(stored)
-    else:
-        file = f"{STAGING}/{plan_name}{records.RECOVERY}.zst.age"
-        stored = default_directory() / file
-        repository.fetch(repository.find(record.name).url, record.recovery, stored)
-    if not stored.is_file():
-        raise BadUsage(f"no such file: {stored}", remedy="pass the set with --recovery-set NAME.recovery.tar.zst.age")
-    with decrypt_to_memory(stored, identities, recovery_archive.LIMIT_BYTES) as memory:
-        return file, recovery_archive.read(memory, stored.name)
+    if not source.file.downloaded:
+        return _LocalFile(source.file.path.with_name(record.recovery.file), downloaded=False)
+    file = _LocalFile.in_staging(f"{plan_name}{records.RECOVERY}.zst.age")
+    repository.fetch(repository.find(record.name).url, record.recovery, file.path)
+    return file
+
+
+def _read_recovery_set(path: Path, identities: Sequence[Path]) -> RecoverySet:
+    if not path.is_file():
+        raise BadUsage(f"no such file: {path}", remedy="pass the set with --recovery-set NAME.recovery.tar.zst.age")
+    with decrypt_to_memory(path, identities, recovery_archive.LIMIT_BYTES) as memory:
+        return recovery_archive.read(memory, path.name)
 
 
 def _members(source: _LocalSnapshot, onto: Sequence[str]) -> tuple[NewMember, ...]:
@@ -248,6 +287,25 @@ def _control_plane(member: NewMember, recovery: RecoverySet) -> ControlPlane:
 # ---- safety checks ----------------------------------------------------------------------------------------------
 
 
+def _check_backup(
+    app: Connection, backup: _Backup, members: Sequence[NewMember], accept: Collection[str]
+) -> tuple[str, ...]:
+    """Refuse a recovery set that does not fit the snapshot or the new members. Return the warnings."""
+    source = backup.source
+    recovery = backup.recovery
+    _refuse_different_cas(recovery, source.record)
+    warnings = list(_warnings(source, recovery, members))
+    kubeconfig_ca = app.session.ca_sha256
+    if kubeconfig_ca and kubeconfig_ca != _ca_digest(recovery):
+        warnings.append(_OTHER_CA)
+    if decryption.ACCEPT not in accept:
+        with _decrypted(source.file.path, source.record, backup.identities) as path:
+            kms_warnings = require_keys_in_set(recovery, path, trailer=backup.has_checksum)
+        warnings += kms_warnings
+    _check_files_can_be_rewritten(recovery, members)
+    return tuple(warnings)
+
+
 def _ca_digest(recovery: RecoverySet) -> str:
     return hashlib.sha256(recovery.files[f"{PKI}/ca.crt"].content).hexdigest()
 
@@ -263,19 +321,20 @@ def _refuse_different_cas(recovery: RecoverySet, record: Record | None) -> None:
 
 def _check_files_can_be_rewritten(recovery: RecoverySet, members: Sequence[NewMember]) -> None:
     """Pack each node's files as the run will, so that an error comes before any change."""
+    any_manifest_dir = "/tmp"  # noqa: S108  only a path inside the archive, which is discarded
     for member in members:
-        recovery_archive.pack_for_node(recovery, member, members, aside="/tmp")  # noqa: S108
+        recovery_archive.pack_for_node(recovery, member, members, any_manifest_dir)
 
 
 def _check_machines(
-    app: Connection, recovery: RecoverySet, source: _LocalSnapshot, members: Sequence[NewMember], plan: str
+    app: Connection, recovery: RecoverySet, source: _LocalSnapshot, members: Sequence[NewMember], plan_name: str
 ) -> None:
     """Refuse if a machine is in use, or does not match the recovery set."""
-    data = recovery.info.data
+    data_dir = recovery.info.data
     reader = app.reader
     machines = run_all(
         [member.name for member in members],
-        lambda node: parse_machine(node, reader.ask(node, REBUILD, plan, data, recovery.info.port)),
+        lambda node: parse_machine(node, reader.ask(node, REBUILD, plan_name, data_dir, recovery.info.port)),
     )
     problems = []
     for member in members:

@@ -1,7 +1,6 @@
 """Refuse a rebuild if the keys in the recovery set cannot decrypt the snapshot.
 
-A recovery set is an encrypted archive of a control plane node's certificates, manifests and settings. `trailer` says
-whether a snapshot ends with its checksum.
+A recovery set is an encrypted archive of a control plane node's certificates, manifests and settings.
 """
 
 from __future__ import annotations
@@ -17,14 +16,20 @@ from orchestrator.maintenance.backups.recovery_set import encryption_config_path
 
 
 def require_keys_in_set(recovery: RecoverySet, snapshot: Path, *, trailer: bool) -> tuple[str, ...]:
-    """Raise Refused if a key is missing or has a different secret. Return a warning for each KMS provider."""
+    """Raise Refused if a key is missing or has a different secret. Return a warning for each KMS provider.
+
+    With `trailer`, the snapshot ends with a checksum.
+    """
     server = recovery.info.manifests["kube-apiserver"]
-    stored = check.stored_in_snapshot(snapshot, trailer=trailer, prefix=server.flag("etcd-prefix"))
-    path = encryption_config_path(server.text)
-    configuration = facts.parse_configuration(recovery.files[path].content) if path else facts.EncryptionConfiguration()
-    problems = facts.find_problems(configuration, path, stored)
-    if configuration:
-        problems += find_wrong_secrets(configuration, path, stored)
+    object_groups = check.stored_in_snapshot(snapshot, trailer=trailer, prefix=server.flag("etcd-prefix"))
+    config_path = encryption_config_path(server.text)
+    if config_path:
+        configuration = facts.parse_configuration(recovery.files[config_path].content)
+    else:
+        configuration = facts.EncryptionConfiguration()
+    problems = facts.find_problems(configuration, config_path, object_groups)
+    if configuration is not None:  # otherwise the file is invalid, and has no keys to try
+        problems += find_wrong_secrets(configuration, config_path, object_groups)
     if problems:
         lines = [f"  {problem.text}" for problem in problems]
         raise Refused(
@@ -32,7 +37,7 @@ def require_keys_in_set(recovery: RecoverySet, snapshot: Path, *, trailer: bool)
             remedy="pass the set that was stored with the snapshot, with --recovery-set FILE\nto rebuild anyway, run:",
             with_flags=[accept_flag(check.ACCEPT)],
         )
-    plugins = {objects.cipher for objects in stored if objects.cipher and objects.cipher.provider == "kms"}
+    plugins = {group.cipher for group in object_groups if group.cipher and group.cipher.provider == "kms"}
     return tuple(
         f"the snapshot needs {facts.describe_cipher(cipher)}: its plugin has to run on the new machines"
         for cipher in sorted(plugins)

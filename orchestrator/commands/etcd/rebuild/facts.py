@@ -17,7 +17,8 @@ from orchestrator.shell import script
 
 #: etcd only records a storage version since 3.6.
 _DEFAULT_STORAGE_VERSION = "3.5.0"
-#: The state of a machine, and a rebuild's progress on it. Arguments: the plan's name and etcd's data directory.
+#: The state of a machine, and a rebuild's progress on it.
+#: Arguments: the plan's name, etcd's data directory, and any further ports that must be free.
 REBUILD = define("rebuild", script(__file__, "describe_machine.sh"), 30.0)
 
 #: Node objects with their condition, and how long ago each kubelet renewed its lease, from this host's own API server.
@@ -46,7 +47,7 @@ class MachineState(StepFacts, frozen=True):
     has_member_dir: bool = msgspec.field(name="member")  # etcd's data directory contains a member
     finished: bool = msgspec.field(name="ended")  # this plan has finished there
     kubelet_runs: bool
-    others: tuple[str, ...]  # other rebuilds that started here and did not finish
+    unfinished_rebuilds: tuple[str, ...] = msgspec.field(name="others")  # other plans that have begun there
 
 
 def parse_machine(node: str, output: str) -> MachineState:
@@ -74,44 +75,44 @@ def parse_machine(node: str, output: str) -> MachineState:
         has_member_dir="member" in parts,
         finished="ended" in parts,
         kubelet_runs=text("service") == "active",
-        others=tuple(text("others").split()),
+        unfinished_rebuilds=tuple(text("others").split()),
     )
 
 
 def machine_problems(host: MachineState, info: RecoverySetInfo, node: NewMember, storage: str) -> tuple[str, ...]:
     problems = [f"the machine is in use: found {item}" for item in host.occupied]
     problems += [f"{program} is running" for program in host.processes]
-    if host.others:
-        problems.append(f"{', '.join(host.others)} did not finish there: resume or undo it")
+    if host.unfinished_rebuilds:
+        problems.append(f"{', '.join(host.unfinished_rebuilds)} did not finish there: resume or undo it")
     if node.address not in host.addresses:
         known = ", ".join(host.addresses) or "none"
         problems.append(f"it needs {node.name}'s address {node.address}, but has {known}")
     short_names_differ = host.name.partition(".")[0] != node.name.partition(".")[0]
     if short_names_differ and not info.hostname_override:
         problems.append(f"its hostname is {host.name or 'unknown'}, not {node.name}")
-    return (*problems, *_version_problems(host, info, storage))
+    return (*problems, *_software_problems(host, info, storage))
 
 
-def _version_problems(host: MachineState, info: RecoverySetInfo, storage: str) -> Iterable[str]:
+def _software_problems(host: MachineState, info: RecoverySetInfo, storage: str) -> Iterable[str]:
     """Compare the machine's software with the recovery set."""
     server = info.manifests["kube-apiserver"]
-    etcd = info.manifests["etcd"].version
-    wanted = server.version
-    kubeadm = parse(host.kubeadm)
-    stored = parse(storage or _DEFAULT_STORAGE_VERSION)
-    if wanted is None:
+    kubernetes_version = server.version
+    if kubernetes_version is None:
         yield f"cannot determine the version of the recovery set's API server, {server.image}"
         return
-    if kubeadm is None or kubeadm.major_minor != wanted.major_minor:
-        yield f"kubeadm is {host.kubeadm or 'not installed'}, but the recovery set is from {wanted}"
-    if parse(host.kubelet) is None or kubelet_skew(host.kubelet, str(wanted)) is not Skew.WITHIN:
-        yield f"the kubelet is {host.kubelet or 'not installed'}, but the recovery set is from {wanted}"
+    kubeadm_version = parse(host.kubeadm)
+    if kubeadm_version is None or kubeadm_version.major_minor != kubernetes_version.major_minor:
+        yield f"kubeadm is {host.kubeadm or 'not installed'}, but the recovery set is from {kubernetes_version}"
+    if parse(host.kubelet) is None or kubelet_skew(host.kubelet, str(kubernetes_version)) is not Skew.WITHIN:
+        yield f"the kubelet is {host.kubelet or 'not installed'}, but the recovery set is from {kubernetes_version}"
     if not host.kubectl:
         yield "kubectl is not installed"
     if not host.runtime:
         yield "neither containerd nor CRI-O is running"
-    if etcd is not None and stored is not None and etcd.major_minor < stored.major_minor:
-        yield f"the recovery set's etcd {etcd} cannot read a snapshot with storage version {storage}"
+    etcd_version = info.manifests["etcd"].version
+    storage_version = parse(storage or _DEFAULT_STORAGE_VERSION)
+    if etcd_version and storage_version and etcd_version.major_minor < storage_version.major_minor:
+        yield f"the recovery set's etcd {etcd_version} cannot read a snapshot with storage version {storage}"
 
 
 # ---- kubelets ---------------------------------------------------------------------------------------------------
@@ -128,12 +129,15 @@ class KubeletHeartbeat:
 
 
 def parse_heartbeats(output: str) -> tuple[KubeletHeartbeat, ...] | None:
+    """Parse the answer to `KUBELETS`; None if the API server does not list nodes yet."""
     parts = sections(output)
     if "end" not in parts:
         return None
-    # A lease's fields are the node's name and the age. A node's are its name and its Ready status.
-    ages = {lease.fields[0]: int(lease.fields[1]) for lease in parts.get("lease", ()) if lease.fields[1:]}
-    return tuple(
-        KubeletHeartbeat(node.fields[0], ages.get(node.fields[0]), "True" in node.fields[1:], node.text.strip())
-        for node in parts.get("node", ())
-    )
+    renewed_leases = [lease.fields for lease in parts.get("lease", ()) if len(lease.fields) > 1]
+    age_s_by_node = {name: int(age_s) for name, age_s, *_ in renewed_leases}
+    heartbeats = []
+    for node in parts.get("node", ()):
+        name, *ready_status = node.fields
+        ready = "True" in ready_status
+        heartbeats.append(KubeletHeartbeat(name, age_s=age_s_by_node.get(name), ready=ready, why=node.text.strip()))
+    return tuple(heartbeats)

@@ -16,7 +16,14 @@ import msgspec
 from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.commands.etcd.rebuild.facts import KUBELETS, REBUILD, MachineState, parse_heartbeats, parse_machine
+from orchestrator.commands.etcd.rebuild.facts import (
+    KUBELETS,
+    REBUILD,
+    KubeletHeartbeat,
+    MachineState,
+    parse_heartbeats,
+    parse_machine,
+)
 from orchestrator.commands.etcd.restore.steps import RestoredMemberParams
 from orchestrator.engine.actions import StepContext, Tools, Wait
 from orchestrator.engine.host import STATE
@@ -75,8 +82,8 @@ class BringFiles(MachineStep):
     class Params(MachineParams, frozen=True, kw_only=True):
         NEEDS_CONFIRMATION = True  # the operator must confirm the plan, even for a single node
 
-        set: str  # the recovery set as it is stored, on this machine
-        snapshot: str  # the snapshot as it is stored, on this machine
+        set: str  # the recovery set as it is stored: a file on the operator's machine
+        snapshot: str  # the snapshot as it is stored: a file on the operator's machine
         identities: tuple[str, ...]  # files that decrypt both
         members: tuple[tuple[str, str, str], ...]  # name, peer URL and address of each member
         size_bytes: int  # the size of the decrypted snapshot
@@ -108,8 +115,8 @@ class BringFiles(MachineStep):
         if not _received_recovery_set(facts):
             members = [NewMember(*member) for member in params.members]
             own = next(m for m in members if m.name == params.name)
-            manifests = f"/etc/kubernetes/orchestrator-{params.plan}"
-            packed = recovery_archive.pack_for_node(self._recovery_set(writer, step), own, members, manifests)
+            manifest_dir = f"/etc/kubernetes/orchestrator-{params.plan}"
+            packed = recovery_archive.pack_for_node(self._recovery_set(writer, step), own, members, manifest_dir)
             run.guard()
             host = writer.host(step.node)
             host.write(f"{directory}/set.tar", packed, mode=0o600, owner="root:root", timeout_s=SEND_S)
@@ -147,7 +154,7 @@ class BringFiles(MachineStep):
 
 def is_plain(stored: Path) -> bool:
     """Return whether a file is neither compressed nor encrypted, judging by its name."""
-    return not {".zst", ".age"} & set(stored.suffixes[-2:])
+    return {".zst", ".age"}.isdisjoint(stored.suffixes[-2:])
 
 
 def _local_file(writer: ClusterWriter, name: str) -> Path:
@@ -243,6 +250,24 @@ class UndoRebuild(MachineStep):
         return {"keep": "yes" if step.params.keep else "no"}
 
 
+def _is_alive(kubelet: KubeletHeartbeat) -> bool:
+    """Judge a kubelet by its lease, because restored Node objects show as Ready."""
+    return kubelet.age_s is not None and kubelet.age_s <= HEARTBEAT_S
+
+
+def _control_plane_problems(nodes: Sequence[str], heartbeats: Sequence[KubeletHeartbeat]) -> list[str]:
+    kubelets = {kubelet.name: kubelet for kubelet in heartbeats if kubelet.name in nodes}
+    missing = [f"{name} has no Node object" for name in nodes if name not in kubelets]
+    unresponsive = []
+    unready = []
+    for name, kubelet in kubelets.items():
+        if not _is_alive(kubelet):
+            unresponsive.append(f"no heartbeat from {name} yet")
+        elif not kubelet.ready:
+            unready.append(f"{name} is not Ready: {kubelet.why}")
+    return [*missing, *unresponsive, *unready]
+
+
 class WaitForNodes(Wait):
     """Wait until all control plane nodes are Ready, and for the kubelets of surviving workers."""
 
@@ -254,7 +279,7 @@ class WaitForNodes(Wait):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         problems: list[str] = msgspec.field(name="wrong")  # what is wrong with the control plane nodes
-        unresponsive: list[str] = msgspec.field(name="silent")  # the workers without a heartbeat
+        unresponsive_workers: list[str] = msgspec.field(name="silent")  # those without a heartbeat
         running_kubelets: int = msgspec.field(name="heard")  # the number of kubelets with a heartbeat
         gave_up: bool = False  # the workers have been waited for long enough
 
@@ -263,32 +288,22 @@ class WaitForNodes(Wait):
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
-        self._waited: set[str] = set()
+        self._steps_that_gave_up: set[str] = set()  # `watch` adds their IDs, and `probe` passes that on to `decide`
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         heartbeats = parse_heartbeats(reader.ask(step.node, KUBELETS))
         if heartbeats is None:
-            return self.Facts(problems=["the API server does not list nodes yet"], unresponsive=[], running_kubelets=0)
+            return self.Facts(
+                problems=["the API server does not list nodes yet"], unresponsive_workers=[], running_kubelets=0
+            )
         expected_nodes = step.params.expected_nodes
-        # Restored Node objects show as Ready, so each kubelet has to renew its lease.
-        unresponsive = [kubelet.name for kubelet in heartbeats if kubelet.age_s is None or kubelet.age_s > HEARTBEAT_S]
-        problems = [
-            f"{name} has no Node object"
-            for name in expected_nodes
-            if name not in {kubelet.name for kubelet in heartbeats}
-        ]
-        problems += [f"no heartbeat from {name} yet" for name in unresponsive if name in expected_nodes]
-        problems += [
-            f"{kubelet.name} is not Ready: {kubelet.why}"
-            for kubelet in heartbeats
-            if kubelet.name in expected_nodes and kubelet.name not in unresponsive and not kubelet.ready
-        ]
-        workers = [name for name in unresponsive if name not in expected_nodes]
         return self.Facts(
-            problems=problems,
-            unresponsive=workers,
-            running_kubelets=len(heartbeats) - len(unresponsive),
-            gave_up=step.id in self._waited,
+            problems=_control_plane_problems(expected_nodes, heartbeats),
+            unresponsive_workers=[
+                each.name for each in heartbeats if each.name not in expected_nodes and not _is_alive(each)
+            ],
+            running_kubelets=len([each for each in heartbeats if _is_alive(each)]),
+            gave_up=step.id in self._steps_that_gave_up,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -297,21 +312,23 @@ class WaitForNodes(Wait):
             return Needed(self.describe(step))
         if facts.problems:
             return Needed("; ".join(facts.problems), again=True)
-        if facts.unresponsive and not facts.gave_up:
-            return Needed(f"no heartbeat from {', '.join(facts.unresponsive)} yet", again=True)
-        return Done(_without_heartbeat(facts.unresponsive) or f"{facts.running_kubelets} kubelets are running")
+        if facts.unresponsive_workers and not facts.gave_up:
+            return Needed(f"no heartbeat from {', '.join(facts.unresponsive_workers)} yet", again=True)
+        return Done(_without_heartbeat(facts.unresponsive_workers) or f"{facts.running_kubelets} kubelets are running")
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Give the workers `WORKERS_S` to reconnect, then warn about the missing ones."""
         start = self.clock.now()
-        unresponsive = facts.unresponsive
-        if facts.problems or not unresponsive:
+        unresponsive = facts.unresponsive_workers
+        if facts.problems:
+            return  # the workers' time starts once the control plane is Ready; until then, the runner keeps probing
+        if not unresponsive:
             return
         while unresponsive and self.clock.now() - start < WORKERS_S:
             run.guard()
             self.clock.sleep(PAUSE_S)  # long enough for the host's cached answer to expire
-            unresponsive = self.probe(reader, step).unresponsive
-        self._waited.add(step.id)
+            unresponsive = self.probe(reader, step).unresponsive_workers
+        self._steps_that_gave_up.add(step.id)
         if unresponsive:
             run.emit("rebuild.silent", level="warning", why=_without_heartbeat(unresponsive))
 

@@ -13,7 +13,7 @@ from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, Refused
 
-_CLEANUP_PLANNERS = {restores.KIND: restores.confirm, replacements.KIND: replacements.confirm}
+_CLEANUP_PLANNERS = {restores.KIND: restores.confirm, replacements.KIND: replacements.cleanup}
 #: The kinds of runs that keep old data.
 KINDS = tuple(_CLEANUP_PLANNERS)
 

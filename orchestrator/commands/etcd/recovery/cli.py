@@ -1,8 +1,4 @@
-"""`etcd restore`, `etcd replace-member` and `etcd cleanup`.
-
-`outcome.run` is the ID of the run, or "" if none was started, as in a dry run. In `perform.finish`, `done` is the
-outcome in the JSON result, and `shown` replaces it on the screen.
-"""
+"""`etcd restore`, `etcd replace-member` and `etcd cleanup`."""
 
 from __future__ import annotations
 
@@ -12,7 +8,7 @@ from dataclasses import replace
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import typer
 
@@ -45,12 +41,15 @@ from orchestrator.commands.etcd.restore import staging, verify
 from orchestrator.commands.etcd.restore.options import NEW_PATH, RestoreOptions
 from orchestrator.errors import BadUsage, GoalNotReached, Interrupted, Locked, OrchestratorError
 from orchestrator.maintenance.backups.repository import Repository
-from orchestrator.operations import App, RunOutcome
+from orchestrator.operations import WORK_NEEDED, App, RunOutcome
 from orchestrator.output import bodies
 from orchestrator.text import bare_node_name, elapsed
 
-#: The part of a hint from the first clause that mentions `resume`.
-_RESUME = re.compile(r"(?:^|[,;\n])[^,;\n]*\bresume\b.*", re.DOTALL)
+#: A clause that mentions `resume`, with the comma, semicolon or line break before it.
+_RESUME_CLAUSE = re.compile(r"(?:^|[,;\n])[^,;\n]*\bresume\b")
+#: Released values of `outcome`, which scripts may depend on.
+_CLEANED_UP_IN_JSON = "confirmed"
+_REPAIRED_IN_JSON = "cared for"
 _REBUILD = "Rebuild on new machines"
 _ADVANCED = "Advanced"
 
@@ -60,6 +59,14 @@ class DataDirMode(StrEnum):
 
     SWAP = "swap"
     NEW_PATH = "new-path"
+
+
+class ResultDetails(NamedTuple):
+    """What a run adds to its result, in the form that `orchestrator resume` expects of every kind of run."""
+
+    json_fields: dict[str, Any]
+    text: str
+    exit_code: int = 0
 
 
 @command(
@@ -112,7 +119,7 @@ def restore(
             help="The recovery set for --onto.",
         ),
     ] = None,
-    trailer: HashCheck = True,
+    check_hash: HashCheck = True,
     mode: Annotated[
         DataDirMode,
         typer.Option(
@@ -132,7 +139,7 @@ def restore(
             help="The directory for --data-dir-mode new-path.",
         ),
     ] = "",
-    confirm: Annotated[
+    cleanup_run: Annotated[
         str, typer.Option("--confirm", metavar="RUN", hidden=True, help="The old name of `etcd cleanup RUN`.")
     ] = "",
     *,
@@ -151,12 +158,33 @@ def restore(
     and addresses.
     """
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
-    if (snapshot and confirm) or not (snapshot or confirm):
-        problem = "a snapshot cannot be combined with --confirm" if confirm else "no snapshot was given"
-        raise BadUsage(problem, remedy=f"pass `last`, a file, or a name from `{suggest.orchestrator('etcd list')}`")
-    if confirm:
-        _delete_old_data(app, confirm, common.output, kinds=[planner.KIND])
+    hint = f"pass `last`, a file, or a name from `{suggest.orchestrator('etcd list')}`"
+    if cleanup_run:
+        if snapshot:
+            raise BadUsage("a snapshot cannot be combined with --confirm", remedy=hint)
+        _delete_old_data(app, cleanup_run, common.output, kinds=[planner.KIND])
         return
+    if not snapshot:
+        raise BadUsage("no snapshot was given", remedy=hint)
+    _check_data_dir_flags(mode, data_dir, onto)
+    repository = Repository(app, source or (), identities=identity or (), trailer=check_hash)
+    _check_rebuild_flags(onto, recovery_set, skip_nodes)
+
+    if onto:
+        prepared = rebuilds.prepare(app, repository, snapshot, onto, recovery_set, say, accept=accept or ())
+        _rebuild(app, prepared, common.output)
+    else:
+        options = RestoreOptions(
+            name=snapshot,
+            dead=tuple(skip_nodes or ()),
+            accept=tuple(accept or ()),
+            target=(data_dir or NEW_PATH) if mode is DataDirMode.NEW_PATH else "",
+        )
+        prepared = restores.prepare(app, repository, options, say, drill=common.dry_run is DryRunChoice.NONE)
+        _restore_in_place(app, prepared, common.output)
+
+
+def _check_data_dir_flags(mode: DataDirMode, data_dir: str, onto: list[str] | None) -> None:
     if onto and (data_dir or mode is not DataDirMode.SWAP):
         raise BadUsage(
             "--onto cannot be combined with --data-dir or --data-dir-mode new-path",
@@ -166,25 +194,19 @@ def restore(
         raise BadUsage(
             "--data-dir needs --data-dir-mode new-path", remedy="add that flag", with_flags=["--data-dir-mode new-path"]
         )
-    repository = Repository(app, source or (), identities=identity or (), trailer=trailer)
-    if onto or recovery_set:
-        if not onto:
-            raise BadUsage("--recovery-set needs --onto", remedy="add --onto NODE for each new machine")
-        if skip_nodes:
-            raise BadUsage(
-                "--onto cannot be combined with --skip-node",
-                remedy="remove --skip-node: only the nodes that you pass with --onto are rebuilt",
-            )
-        rebuild = rebuilds.prepare(app, repository, snapshot, onto, recovery_set, say, accept=accept or ())
-        _rebuild(app, rebuild, common.output)
-        return
-    options = RestoreOptions(
-        name=snapshot,
-        dead=tuple(skip_nodes or ()),
-        accept=tuple(accept or ()),
-        target=(data_dir or NEW_PATH) if mode is DataDirMode.NEW_PATH else "",
-    )
-    prepared = restores.prepare(app, repository, options, say, drill=common.dry_run is DryRunChoice.NONE)
+
+
+def _check_rebuild_flags(onto: list[str] | None, recovery_set: Path | None, skip_nodes: list[str] | None) -> None:
+    if recovery_set and not onto:
+        raise BadUsage("--recovery-set needs --onto", remedy="add --onto NODE for each new machine")
+    if onto and skip_nodes:
+        raise BadUsage(
+            "--onto cannot be combined with --skip-node",
+            remedy="remove --skip-node: only the nodes that you pass with --onto are rebuilt",
+        )
+
+
+def _restore_in_place(app: App, prepared: restores.PreparedPlan, output: Output) -> None:
     _announce(app, prepared)
     outcome = perform.run_plan_or_clean_up(
         app,
@@ -193,8 +215,28 @@ def restore(
         clear=partial(staging.clear, prepared.name),
         failed=partial(undo_failed_restore, app),
     )
-    json_fields, text = _report(app, outcome, took_s=outcome.took_s) if outcome.run else ({}, "")
-    perform.finish(app, outcome, common.output, done="restored", more=json_fields, table=text)
+    details = _report(app, outcome, took_s=outcome.took_s)
+    perform.finish(app, outcome, output, done="restored", more=details.json_fields, table=details.text)
+
+
+def _rebuild(app: App, prepared: restores.PreparedPlan, output: Output) -> None:
+    """Rebuild lost control plane nodes on new machines."""
+    _announce(app, prepared)
+
+    def add_progress(err: OrchestratorError) -> None:
+        for line in rebuilds.describe_progress(app, prepared.plan):
+            err.add_note(line)
+
+    clear = partial(staging.clear, prepared.name)
+    outcome = perform.run_plan_or_clean_up(
+        app, prepared.plan, summary=prepared.summary_for(app.cluster_label), clear=clear, failed=add_progress
+    )
+    lines = [
+        f"Rebuilt {', '.join(prepared.plan.nodes())} in {elapsed(outcome.took_s)}. The API is up.",
+        f"To check etcd: {suggest.orchestrator('etcd status')}",
+        f"To erase these machines again: {suggest.orchestrator('undo', outcome.run)}",
+    ]
+    perform.finish(app, outcome, output, done="rebuilt", table="\n".join(lines) if outcome.run else "")
 
 
 def _announce(app: App, prepared: restores.PreparedPlan) -> None:
@@ -221,45 +263,26 @@ def cleanup(run: RunId, *, common: Common) -> None:
 
 
 def _delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[str]) -> None:
-    """Delete the old data of a run of one of these kinds, show the result, and exit with its code."""
+    """Delete the old data of a run of one of these kinds, and show the result."""
     plan = cleanups.cleanup_plan(app, run, kinds)
     outcome = perform.run_plan(app, plan, summary=cleanups.summary(plan, app.cluster_label))
     if app.settings.dry_run is DryRun.NONE:
         verify.forget(app, plan)  # deletes the stored list of what the restore changed
-    text = "" if outcome.exit_code else cleanups.result_text(plan, has_run=bool(outcome.run))
-    perform.finish(app, outcome, output, done="confirmed", shown="cleaned up", table=text)
+    is_preview = outcome.exit_code == WORK_NEEDED
+    text = "" if is_preview else cleanups.result_text(plan, has_run=bool(outcome.run))
+    perform.finish(app, outcome, output, done=_CLEANED_UP_IN_JSON, shown="cleaned up", table=text)
 
 
-def _rebuild(app: App, prepared: restores.PreparedPlan, output: Output) -> None:
-    """Rebuild lost control plane nodes on new machines."""
-    _announce(app, prepared)
-
-    def add_progress(err: OrchestratorError) -> None:
-        for line in rebuilds.describe_progress(app, prepared.plan):
-            err.add_note(line)
-
-    clear = partial(staging.clear, prepared.name)
-    outcome = perform.run_plan_or_clean_up(
-        app, prepared.plan, summary=prepared.summary_for(app.cluster_label), clear=clear, failed=add_progress
-    )
-    lines = [
-        f"Rebuilt {', '.join(prepared.plan.nodes())} in {elapsed(outcome.took_s)}. The API is up.",
-        f"To check etcd: {suggest.orchestrator('etcd status')}",
-        f"To erase these machines again: {suggest.orchestrator('undo', outcome.run)}",
-    ]
-    perform.finish(app, outcome, output, done="rebuilt", table="\n".join(lines) if outcome.run else "")
+def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> ResultDetails:
+    """Inspect the cluster after a resumed restore, if its result will be `shown`."""
+    return _report(app, outcome) if shown else ResultDetails(json_fields={}, text="")
 
 
-def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
-    """Return what a resumed restore adds to its result: the JSON fields, the text, and the exit code."""
-    if not outcome.run or not shown:
-        return {}, "", 0
-    return *_report(app, outcome), 0
-
-
-def _report(app: App, outcome: RunOutcome, *, took_s: float | None = None) -> tuple[dict[str, Any], str]:
+def _report(app: App, outcome: RunOutcome, *, took_s: float | None = None) -> ResultDetails:
+    if not outcome.run:  # none was started, as in a dry run
+        return ResultDetails(json_fields={}, text="")
     cluster = verify.inspect_cluster(app, outcome.run, outcome.plan, discard if app.settings.quiet else say)
-    return {"restore": bodies.body(cluster)}, report.text(cluster, took_s=took_s)
+    return ResultDetails({"restore": bodies.body(cluster)}, report.text(cluster, took_s=took_s))
 
 
 def resume(app: App, run: str, continue_run: Callable[[str], RunOutcome]) -> RunOutcome:
@@ -286,10 +309,18 @@ def undo_failed_restore(app: App, err: OrchestratorError) -> None:
             app.undo(err.run, on_preview=lambda _: None)
             err.run = ""  # so that the error no longer offers to resume or undo the run
             err.add_note("the restore was undone: the cluster has its old data")
-            if (resume := _RESUME.search(err.remedy)) is not None:
-                err.remedy = f"{err.remedy[: resume.start()] or 'fix the cause'}, then restore again"
+            err.remedy = _hint_after_undo(err.remedy)
     except OrchestratorError as other:
         err.add_note(f"the restore could not be undone: {other}")
+
+
+def _hint_after_undo(hint: str) -> str:
+    """Turn "fix that on cp-1, then resume; or undo the run" into "fix that on cp-1, then restore again"."""
+    clause = _RESUME_CLAUSE.search(hint)
+    if clause is None:
+        return hint
+    first_step = hint[: clause.start()] or "fix the cause"
+    return f"{first_step}, then restore again"
 
 
 @command(
@@ -308,7 +339,7 @@ def replace_member(
             help="Override a safety check: HealthyMember, NoSpare or FailedPreflight. Can be repeated.",
         ),
     ] = None,
-    confirm: Annotated[
+    cleanup_run: Annotated[
         str, typer.Option("--confirm", metavar="RUN", hidden=True, help="The old name of `etcd cleanup RUN`.")
     ] = "",
     *,
@@ -323,37 +354,38 @@ def replace_member(
     `orchestrator etcd cleanup RUN` deletes the old data.
     """
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
-    if (node and confirm) or not (node or confirm):
-        problem = "a node cannot be combined with --confirm" if confirm else "no node was given"
-        raise BadUsage(
-            problem, remedy=f"pass the node of the lost member. To find it: {suggest.orchestrator('etcd status')}"
-        )
-    if confirm:
-        _delete_old_data(app, confirm, common.output, kinds=[member_planner.KIND])
+    hint = f"pass the node of the lost member. To find it: {suggest.orchestrator('etcd status')}"
+    if cleanup_run:
+        if node:
+            raise BadUsage("a node cannot be combined with --confirm", remedy=hint)
+        _delete_old_data(app, cleanup_run, common.output, kinds=[member_planner.KIND])
         return
+    if not node:
+        raise BadUsage("no node was given", remedy=hint)
     prepared = replacements.prepare(app, bare_node_name(node), tuple(accept or ()), say)
     _announce(app, prepared)
     outcome = perform.run_plan(app, prepared.plan, summary=prepared.summary_for(app.cluster_label))
-    code = _wait_for_pods(app, outcome) if outcome.run else 0
+    exit_code = _wait_for_pods(app, outcome) if outcome.run else 0
     text = result_text(prepared.plan, outcome.run, outcome.took_s) if outcome.run else ""
-    perform.finish(app, outcome, common.output, done="cared for", shown="repaired", table=text)
-    if code:
-        raise typer.Exit(code)
+    perform.finish(app, outcome, common.output, done=_REPAIRED_IN_JSON, shown="repaired", table=text)
+    if exit_code:
+        raise typer.Exit(exit_code)
 
 
-def replacement_result(app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
-    """Return what a resumed replacement adds to its result: no JSON fields, the last lines, and the exit code."""
+def replacement_result(app: App, outcome: RunOutcome, *, shown: bool) -> ResultDetails:
+    """Wait for the node's pods after a resumed replacement, even if its result will not be `shown`."""
     has_resumed_work = app.started_journal is not None
     text = result_text(outcome.plan, outcome.run, outcome.took_s) if shown and has_resumed_work else ""
-    return {}, text, _wait_for_pods(app, outcome)
+    exit_code = _wait_for_pods(app, outcome)
+    return ResultDetails(json_fields={}, text=text, exit_code=exit_code)
 
 
 def _wait_for_pods(app: App, outcome: RunOutcome) -> int:
     """Wait for the pods on the node of a replaced member, and return the exit code."""
-    missing = replacements.settle(app, outcome.plan, discard if app.settings.quiet else say)
-    if missing is None:
+    problem = replacements.wait_for_node_pods(app, outcome.plan, discard if app.settings.quiet else say)
+    if problem is None:
         return 0
-    warn(f"error: the member was replaced, but {missing}")
+    warn(f"error: the member was replaced, but {problem}")
     warn(f"hint: to see why: {suggest.orchestrator('status')}")
     warn(f"hint: to wait again: {suggest.orchestrator('resume', outcome.run)}")
     return GoalNotReached.exit_code

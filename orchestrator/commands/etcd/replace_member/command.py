@@ -42,6 +42,7 @@ from orchestrator.maintenance.etcd.members import (
     Member,
     MemberStatus,
     keys_differ,
+    quorum,
     serves_reads_despite,
 )
 from orchestrator.maintenance.etcd.quorum import ask_members
@@ -69,6 +70,10 @@ _SET_UP_AGAIN = (
 )
 
 
+def _hex_id(member: Member | MemberStatus) -> str:
+    return f"{member.id:x}"
+
+
 @dataclass(frozen=True, slots=True)
 class ClusterState:
     """The etcd cluster around a lost member."""
@@ -81,7 +86,7 @@ class ClusterState:
 
     @property
     def own_ids(self) -> tuple[str, ...]:
-        return tuple(f"{m.id:x}" for m in self.own_members)
+        return tuple(_hex_id(m) for m in self.own_members)
 
     @property
     def responding_nodes(self) -> tuple[str, ...]:
@@ -94,14 +99,17 @@ class ClusterState:
         return self.host.problem == STRAY
 
     @property
+    def other_members(self) -> tuple[Member, ...]:
+        return tuple(member for member in self.facts.members if member not in self.own_members)
+
+    @property
     def other_lost_ids(self) -> tuple[str, ...]:
         """The hex IDs of other members that do not respond either."""
-        others = (m for m in self.facts.members if m not in self.own_members)
-        return tuple(f"{m.id:x}" for m in others if m.id not in self.facts.status_by_id)
+        return tuple(_hex_id(m) for m in self.other_members if m.id not in self.facts.status_by_id)
 
     @property
     def other_statuses(self) -> tuple[MemberStatus, ...]:
-        return tuple(s for s in self.facts.statuses if f"{s.id:x}" not in self.own_ids)
+        return tuple(s for s in self.facts.statuses if _hex_id(s) not in self.own_ids)
 
 
 def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[str], None]) -> PreparedPlan:
@@ -120,38 +128,20 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     components_to_stop = KUBE_COMPONENTS if etcd_is_stacked else _dependent_components(state.host)
     if components_to_stop:
         refuse_own_api_server(app, _as_node(state, nodes), "which is stopped during the replacement")
-    _check_others(state, accept)
-    _refuse_different_keys(reader, state)
+    _check_other_members(reader, state, accept)
     only_needs_promotion = _is_started_learner(state)
     if not only_needs_promotion:
         _refuse_healthy_member(reader, state, accept)
         _check_host(state)
 
     plan_name = runs.new_id(planner.KIND, app.clock.wall())
-    member = MemberParams(
-        plan=plan_name,
-        data=_data_directory(state.host),
-        member=state.host.member_name,
-        peers=state.host.peer_urls,
-        others=state.responding_nodes,
-        old_ids=() if only_needs_promotion else state.own_ids,
-        # Behind a load balancer, requests may go to a stray's API server, which does not have the Lease.
-        without_api=bool(state.facts.alarms) or state.is_stray,
-        units=state.host.unit_args,
-    )
+    member = _member_params(plan_name, state, old_ids=() if only_needs_promotion else state.own_ids)
     _refuse_missing_files(reader, node, member, components_to_stop)
-    # This run will not take the Lease, so check here that no other run holds it.
     if member.without_api:
-        with contextlib.suppress(ApiError):  # no other run can continue without the API either
-            app.check_not_locked()
+        _refuse_if_lease_is_held(app)
     api_hosts = _usable_api_hosts(state, hosts)
     if preflight.ACCEPT not in accept:
-        checked = {name: hosts[name] for name in (node, *api_hosts)}
-        member_count = len(state.other_hosts) + 1
-        obstacles = preflight.find_obstacles(
-            reader, checked, restarted=[node], members=member_count, now=app.clock.wall()
-        )
-        refuse_unaccepted(obstacles, accepted=(), what="the replacement")
+        _run_preflight(app, state, {name: hosts[name] for name in (node, *api_hosts)})
 
     plan = planner.replace(
         node,
@@ -165,14 +155,42 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         servers=None if etcd_is_stacked else api_hosts,  # None: the same hosts as etcd
         hosts=recorded_hosts(app, hosts, unreachable),
     )
-    warnings = (
-        (f"the member on {node} is a learner that only needs promoting",) if only_needs_promotion else _warnings(state)
-    )
+    warnings = _warnings(state)
     exposed = exposed_workloads(reader, node) if components_to_stop and etcd_is_stacked else ()
     return PreparedPlan(plan_name, plan, warnings, summary(plan, accept, exposed))
 
 
-def settle(app: Connection, plan: Plan, say: Callable[[str], None]) -> str | None:
+def _member_params(plan_name: str, state: ClusterState, old_ids: tuple[str, ...]) -> MemberParams:
+    # The run's lock cannot be a Lease if an alarm makes etcd reject writes. Nor with a stray: behind a load balancer,
+    # requests may go to its API server, which does not have the Lease.
+    cannot_hold_lease = bool(state.facts.alarms) or state.is_stray
+    return MemberParams(
+        plan=plan_name,
+        data=_data_directory(state.host),
+        member=state.host.member_name,
+        peers=state.host.peer_urls,
+        others=state.responding_nodes,
+        old_ids=old_ids,
+        without_api=cannot_hold_lease,
+        units=state.host.unit_args,
+    )
+
+
+def _refuse_if_lease_is_held(app: Connection) -> None:
+    """Check for another run, which a run that does not take the Lease would not notice otherwise."""
+    with contextlib.suppress(ApiError):  # no other run can continue without the API either
+        app.check_not_locked()
+
+
+def _run_preflight(app: Connection, state: ClusterState, hosts: Mapping[str, EtcdHost]) -> None:
+    member_count = len(state.other_hosts) + 1
+    obstacles = preflight.find_obstacles(
+        app.reader, hosts, restarted=[state.node], members=member_count, now=app.clock.wall()
+    )
+    refuse_unaccepted(obstacles, accepted=(), what="the replacement")
+
+
+def wait_for_node_pods(app: Connection, plan: Plan, say: Callable[[str], None]) -> str | None:
     """After a replacement that restarted an API server, wait for its node's pods. Return what is still missing."""
     restarted = [step.node for step in plan.steps_of(StartMember.Params) if API_SERVER in step.params.names]
     return wait_for_pods(app.read_only, restarted[0], app.clock, say) if restarted else None
@@ -205,9 +223,9 @@ def _is_started_learner(state: ClusterState) -> bool:
 
 def _usable_api_hosts(state: ClusterState, hosts: Mapping[str, EtcdHost]) -> tuple[str, ...]:
     """Return the API server hosts, except those whose only member is lost as well."""
-    with_api_server = [name for name, host in hosts.items() if host.api_server_etcd_urls]
-    with_member = (state.node, *state.responding_nodes)
-    return tuple(name for name in with_api_server if name in with_member or not _uses_only_own_member(hosts[name]))
+    with_working_member = {state.node, *state.responding_nodes}  # after the replacement
+    cut_off = {name for name, host in hosts.items() if _uses_only_own_member(host)} - with_working_member
+    return tuple(name for name, host in hosts.items() if host.api_server_etcd_urls and name not in cut_off)
 
 
 def _uses_only_own_member(host: EtcdHost) -> bool:
@@ -218,18 +236,21 @@ def _uses_only_own_member(host: EtcdHost) -> bool:
 
 def _dependent_components(host: EtcdHost) -> tuple[str, ...]:
     """Return the components that have to stop with the host's member. An API server that uses others keeps running."""
+    # An API server's service that is down may have stopped with etcd. Then the run has to start it again.
     # Source: systemd.unit(5): with `Requires=`, a unit stops with etcd, and does not start with it.
-    api_service_is_down = API_SERVER in host.units and host.api_server_version is None
-    if not _uses_only_own_member(host) and not api_service_is_down:
+    api_server_is_service = API_SERVER in host.units
+    api_service_is_down = api_server_is_service and host.api_server_version is None
+    must_restart_api_server = _uses_only_own_member(host) or api_service_is_down
+    if not must_restart_api_server:
         return ()
     if unmanaged := host.unmanaged_components:
         raise Refused(
             f"{host.node}: {unmanaged[0]} is neither a static pod nor a systemd service",
             remedy="replace the member by hand",
         )
-    return (
-        tuple(name for name in KUBE_COMPONENTS if name in host.units) if API_SERVER in host.units else KUBE_COMPONENTS
-    )
+    if api_server_is_service:
+        return tuple(name for name in KUBE_COMPONENTS if name in host.units)
+    return KUBE_COMPONENTS
 
 
 def _find_host(name: str, hosts: Mapping[str, EtcdHost], unreachable: Mapping[str, str]) -> str:
@@ -277,30 +298,28 @@ def _read_and_check_state(
     if node in unreachable:
         remedy = _SET_UP_AGAIN if etcd_is_service else _replace_machine_hint(node)
         raise Refused(f"{node} is unreachable: {unreachable[node]}", remedy=remedy)
-    other_hosts = etcds.mark_strays(found)
-    host = other_hosts.pop(node)
+    hosts = etcds.mark_strays(found)
+    host = hosts[node]
+    other_hosts = {name: other for name, other in hosts.items() if name != node}
     _check_member_setup(node, host, other_hosts, etcd_is_service=etcd_is_service)
-    other_hosts = {name: other for name, other in other_hosts.items() if other.has_etcd}
-    reachable = (host, *other_hosts.values())
+
+    others_with_etcd = {name: other for name, other in other_hosts.items() if other.has_etcd}
+    reachable = (host, *others_with_etcd.values())
     _require_etcdctl(reachable)
-    _, facts = ask_members(reader, [name for name, other in other_hosts.items() if other.problem != STRAY])
-    # A service's member may not be named after its host, so it is matched by its peer URL.
-    working_members_are_reachable = etcd_is_service and _all_working_members_are_on(reachable, facts)
-    if not working_members_are_reachable:
-        _refuse_unreachable_hosts(unreachable, facts)
+    _, facts = ask_members(reader, [name for name, other in others_with_etcd.items() if other.problem != STRAY])
+    _refuse_unreachable_hosts(unreachable, reachable, facts, etcd_is_service=etcd_is_service)
     if not facts.members:
         raise Refused(
             "cannot list the etcd members: no other member responds, or quorum is lost",
             remedy=_status_or_restore_hint(),
         )
     # A control plane node whose member was removed, and not yet replaced, does not count.
-    other_hosts = {
-        name: h
-        for name, h in other_hosts.items()
-        if membership.members_of_node(facts.members, h.member_name, h.peer_urls)
-    }
-    own = membership.members_of_node(facts.members, host.member_name, host.peer_urls)
-    return ClusterState(node=node, host=host, other_hosts=other_hosts, facts=facts, own_members=own)
+    others_with_member = {name: other for name, other in others_with_etcd.items() if _members_on(other, facts)}
+    return ClusterState(node, host, other_hosts=others_with_member, facts=facts, own_members=_members_on(host, facts))
+
+
+def _members_on(host: EtcdHost, facts: EtcdFacts) -> tuple[Member, ...]:
+    return membership.members_of_node(facts.members, host.member_name, host.peer_urls)
 
 
 def _check_member_setup(
@@ -336,8 +355,13 @@ def _all_working_members_are_on(reachable: Sequence[EtcdHost], facts: EtcdFacts)
     return all(urls.intersection(member.peer_urls) for member in working)
 
 
-def _refuse_unreachable_hosts(unreachable: Mapping[str, str], facts: EtcdFacts) -> None:
-    """Refuse an unreachable host, unless the member with its name is down too."""
+def _refuse_unreachable_hosts(
+    unreachable: Mapping[str, str], reachable: Sequence[EtcdHost], facts: EtcdFacts, *, etcd_is_service: bool
+) -> None:
+    """Refuse an unreachable host, unless its member is down too."""
+    # A service's member may not be named after its host, so it is matched by its peer URL first.
+    if etcd_is_service and _all_working_members_are_on(reachable, facts):
+        return
     down_members = {m.name for m in facts.members if m.started and m.id not in facts.status_by_id}
     for name, error in unreachable.items():
         if name not in down_members:
@@ -353,8 +377,16 @@ def _data_directory(host: EtcdHost) -> str:
     return host.data or (host.manifest.data_dir if host.manifest else "")
 
 
-def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
-    """Refuse unless the others have a quorum without this member, and keep it if the new member fails."""
+def _check_other_members(reader: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
+    _refuse_duplicate_identity(state)
+    _refuse_unhealthy_others(state)
+    _refuse_unrelated_alarms(state)
+    if NO_SPARE not in accept:
+        _require_spare_member(state)
+    _refuse_different_keys(reader, state)
+
+
+def _refuse_duplicate_identity(state: ClusterState) -> None:
     for name, host in state.other_hosts.items():
         for member in state.own_members:
             if member.name == host.member_name or set(member.peer_urls) & set(host.peer_urls):
@@ -363,22 +395,32 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
                     remedy=f"compare --name and --initial-advertise-peer-urls in {host.settings} on "
                     f"{state.node} and {name}",
                 )
-    facts = state.facts
-    unhealthy = membership.obstacles_to_new_member(facts, state.own_ids)
+
+
+def _refuse_unhealthy_others(state: ClusterState) -> None:
+    unhealthy = membership.obstacles_to_new_member(state.facts, state.own_ids)
     if unhealthy:
         raise Refused(
             f"the replacement needs all other members, but not all are healthy: {'; '.join(unhealthy)}",
             remedy=_status_or_restore_hint(),
         )
-    for alarm in facts.alarms:
+
+
+def _refuse_unrelated_alarms(state: ClusterState) -> None:
+    """Refuse the alarms that replacing this member cannot resolve."""
+    for alarm in state.facts.alarms:
         if alarm.startswith(NOSPACE):
             raise Refused(f"etcd has an active alarm: {alarm}", remedy=suggest.orchestrator("etcd disarm"))
         # Source: etcd, `corrupt.go`: if no majority has equal hashes, the alarm is on member 0.
         member_id = alarm.rpartition(" ")[2]
         if member_id not in ("0", *state.own_ids):
             raise Refused(f"another member has an active alarm: {alarm}", remedy="replace that member first")
-    voters = len(facts.members) - len(state.own_members)
-    if not membership.tolerates_new_member(voters) and NO_SPARE not in accept:
+
+
+def _require_spare_member(state: ClusterState) -> None:
+    """Refuse unless the others keep their quorum if the new member fails."""
+    voters = len(state.other_members)
+    if not membership.tolerates_new_member(voters):
         raise Refused(
             f"only {voters} other member is left: once the new one votes, the API goes down if either of them fails",
             remedy=f"take a backup, and add a third member soon: {suggest.orchestrator('etcd backup')}\nthen run:",
@@ -407,7 +449,7 @@ def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
 def _own_status(state: ClusterState) -> MemberStatus | None:
     """Return the status of the node's member if it is in this cluster: a wiped member may have formed its own."""
     status = state.host.status
-    if status is None or f"{status.id:x}" not in state.own_ids:
+    if status is None or _hex_id(status) not in state.own_ids:
         return None
     in_same_cluster = any(other.cluster == status.cluster for other in state.other_statuses)
     return status if in_same_cluster else None
@@ -416,14 +458,7 @@ def _own_status(state: ClusterState) -> MemberStatus | None:
 def _refuse_healthy_member(reader: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
     """Refuse to replace a member that shows no sign of damage."""
     status = _own_status(state)
-    if HEALTHY in accept:
-        return
-    if status is None or state.facts.alarms or not serves_reads_despite(state.host.problem):
-        return
-    facts = state.facts
-    ignored_ids = [f"{m.id:x}" for m in facts.members if m not in state.own_members]
-    own_problems = membership.obstacles_to_new_member(facts, ignored_ids)
-    if own_problems:
+    if HEALTHY in accept or status is None or _shows_damage(state):
         return
     revision = min(s.revision for s in (*state.other_statuses, status))
     hash_by_node = hashes(reader, (state.node, *state.responding_nodes), revision)
@@ -435,6 +470,16 @@ def _refuse_healthy_member(reader: ClusterReader, state: ClusterState, accept: S
         remedy=f"to find the broken member: {suggest.orchestrator('etcd status')}\nto replace this one anyway, run:",
         with_flags=[accept_flag(HEALTHY)],
     )
+
+
+def _shows_damage(state: ClusterState) -> bool:
+    """Return whether etcd itself reports a problem, although the node's member responds."""
+    serves_reads = serves_reads_despite(state.host.problem)
+    if state.facts.alarms or not serves_reads:
+        return True
+    # With all other members left out, the obstacles that remain are this member's own problems.
+    other_ids = [_hex_id(member) for member in state.other_members]
+    return bool(membership.obstacles_to_new_member(state.facts, other_ids))
 
 
 def _check_host(state: ClusterState) -> None:
@@ -451,9 +496,15 @@ def _check_host(state: ClusterState) -> None:
     if host.service:
         _check_service(host, host.service)
     else:
-        membership.manifest_for_join(manifest_text, node)  # refuses now if it cannot edit the manifest
+        _check_manifest_is_editable(manifest_text, node)
     _check_etcd_version(state)
     _check_free_space(state)
+
+
+def _check_manifest_is_editable(manifest_text: str, node: str) -> None:
+    """Try the edit that the run will make, so that it is refused before anything stops."""
+    placeholder_member_list = node
+    membership.manifest_for_join(manifest_text, placeholder_member_list)
 
 
 def _check_etcd_version(state: ClusterState) -> None:
@@ -517,27 +568,29 @@ def _refuse_missing_files(
 
 def _snapshot_source(state: ClusterState) -> str:
     """Return the node to take the snapshot from: a follower if possible."""
-    leaders = {s.leader for s in state.other_statuses} & {s.id for s in state.other_statuses}
-
-    def leads(node: str) -> bool:
-        host = state.other_hosts[node]
-        return any(
-            m.id in leaders for m in membership.members_of_node(state.facts.members, host.member_name, host.peer_urls)
-        )
-
-    return min(state.responding_nodes, key=lambda node: (leads(node), node))
+    responding_ids = {status.id for status in state.other_statuses}
+    leader_ids = {status.leader for status in state.other_statuses if status.leader in responding_ids}
+    followers = []
+    for node in state.responding_nodes:
+        members = _members_on(state.other_hosts[node], state.facts)
+        if not any(member.id in leader_ids for member in members):
+            followers.append(node)
+    return min(followers or state.responding_nodes)
 
 
 def _warnings(state: ClusterState) -> tuple[str, ...]:
     node = state.node
+    if _is_started_learner(state):
+        return (f"the member on {node} is a learner that only needs promoting",)
     warnings = []
-    voters = [m.name for m in state.facts.members if m not in state.own_members]
+    voters = [member.name for member in state.other_members]
+    quorum_needs_all_voters = quorum(len(voters)) == len(voters)
     if state.other_lost_ids:
-        gone = ", ".join(m.name or f"{m.id:x}" for m in state.facts.members if f"{m.id:x}" in state.other_lost_ids)
+        gone = ", ".join(m.name or _hex_id(m) for m in state.other_members if _hex_id(m) in state.other_lost_ids)
         warnings.append(f"{gone} does not respond either: until both are replaced, no other member may fail")
     elif not membership.tolerates_new_member(len(voters)):
         warnings.append(f"from now on, etcd needs both members: {voters[0]} and {node}")
-    elif len(voters) % 2 == 0:
+    elif quorum_needs_all_voters:
         warnings.append(f"until the new member votes, none of {', '.join(voters)} may fail")
     if state.is_stray:
         warnings.append(f"{node} serves a different etcd cluster: what was written there stays only in its old data")

@@ -1,7 +1,6 @@
 """Plans that replace an etcd member, undo the replacement while that is possible, and delete the old data.
 
-`KUBE_COMPONENTS` are the API server, the controller manager and the scheduler. Journals store an undo as the kind
-`release`, and a cleanup as `confirm`.
+Journals store an undo as the kind `release`, and a cleanup as `confirm`.
 """
 
 from __future__ import annotations
@@ -9,6 +8,7 @@ from __future__ import annotations
 import msgspec
 
 from orchestrator import suggest
+from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.commands.etcd.replace_member import steps
 from orchestrator.commands.etcd.restore.plan import (
     ANY_REVISION,
@@ -31,13 +31,15 @@ from orchestrator.maintenance.components.static_pod_steps import KUBE_COMPONENTS
 from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.maintenance.rolling.steps import TidyHost
 
-#: Only etcd waits for a step that sets its data aside.
-_NO_STEP_ID = ""
 KIND = "replace-member"
 #: Seconds. etcd changes its members only after the others have been connected for five seconds.
 CHANGE_S = 120.0
 #: Seconds for the leader to send all data to a new member: several GB, over a slow link.
 SYNC_S = 3600.0
+#: Seconds to take the snapshot, and to move or delete a data directory. A restore has the same limits.
+_BACKUP_S = STAGE_S
+_DATA_DIR_S = SWAP_S
+_MEMBER_FIELDS = ("data", "member", "peers", "others", "old_ids", "without_api", "units")
 
 
 def replace(  # noqa: PLR0913  keyword arguments with defaults
@@ -46,63 +48,39 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
     snapshot_node: str,
     *,
     only_needs_promotion: bool = False,
-    stray: bool = False,
-    alarms: bool = False,
-    lost: tuple[str, ...] = (),
+    stray: bool = False,  # the node's etcd serves a different cluster
+    alarms: bool = False,  # etcd has an alarm, so it rejects writes
+    lost: tuple[str, ...] = (),  # the hex IDs of other members that do not respond either
     components_to_stop: tuple[str, ...] = KUBE_COMPONENTS,
-    servers: tuple[str, ...] | None = None,
-    hosts: tuple[RecordedHost, ...] = (),
+    servers: tuple[str, ...] | None = None,  # the API server hosts, if they differ from the etcd hosts
+    hosts: tuple[RecordedHost, ...] = (),  # for the snapshot's record
 ) -> Plan:
-    """Replace the member. Members change only after etcd has stopped on the node, so no two have the same address.
-
-    `lost` are the hex IDs of other members that do not respond either, and are not waited for.
-    `servers` are the API server hosts, if they differ from the etcd hosts.
-    `hosts` go into the snapshot's record. A `stray` serves a different cluster. With `alarms`, etcd rejects writes.
-    """
-    # Source: etcd's documentation, "Runtime reconfiguration": remove the old member first, then add the new one;
-    # "Learner": a learner counts for no quorum until it is promoted.
+    """Replace the member. Members change only after etcd has stopped on the node, so no two have the same address."""
     build = _MemberPlanBuilder(member)
     etcd_hosts = (*member.others, node)
     api_hosts = etcd_hosts if servers is None else servers
-    is_service = any(unit.startswith("etcd=") for unit in member.units)
     backup = TakeSnapshot.Params(
         file=f"{member.plan}-before.db",
         reason="pre-replace",
         hosts=hosts,
-        # The snapshot is checked against an API server host, which `snapshot_node` may not be.
+        # The snapshot is checked against an API server host. Others are only needed if `snapshot_node` is not one.
         control_planes=() if snapshot_node in api_hosts else api_hosts,
     )
-    stop_before_backup = stray  # every write that a stray accepts is lost
-    if not stop_before_backup:
-        build.add(snapshot_node, backup, STAGE_S)
+    if not stray:
+        build.add(snapshot_node, backup, _BACKUP_S)
     if not only_needs_promotion:
         stop_step_id = _add_stop_steps(build, node, components_to_stop)
-        if stop_before_backup:
-            build.add(snapshot_node, backup, STAGE_S)
-        set_aside_step_id = build.add(node, steps.SetDataAside.Params(stopped=stop_step_id), SWAP_S)
-        remove_step_id = build.add(node, steps.RemoveMember.Params(stopped=stop_step_id), CHANGE_S)
-        if alarms:  # until the old member's alarm is cleared, the API server rejects writes
-            build.add(snapshot_node, DisarmAlarms.Params(members=member.others, after=remove_step_id), CHANGE_S)
-        add_step_id = build.add(node, steps.AddLearner.Params(removed=remove_step_id), CHANGE_S)
-        if is_service:
-            build.add(node, steps.JoinByUnit.Params(added=add_step_id), FILE_S)
-        else:
-            build.add(node, steps.UpdateManifest.Params(stopped=stop_step_id, added=add_step_id), FILE_S)
-        build.add(node, steps.StartMember.Params(names=("etcd",), aside=set_aside_step_id), START_S)
+        if stray:  # it stops before the backup, because every write that it accepts is lost
+            build.add(snapshot_node, backup, _BACKUP_S)
+        _add_member_swap(build, node, member, stop_step_id, disarm_on=snapshot_node if alarms else None)
+
     build.add(node, steps.PromoteLearner.Params(), SYNC_S)
-    if is_service:
+    if steps.etcd_unit(member):
         build.add(node, steps.RemoveJoinFiles.Params(), FILE_S)
-    build.add(
-        member.others[0],
-        steps.WaitForMemberQuorum.Params(members=etcd_hosts, revision=ANY_REVISION, lost=lost),
-        QUORUM_S,
-    )
-    api_server, api_clients = components_to_stop[:1], components_to_stop[1:]
-    if api_server:
-        build.add(node, steps.StartMember.Params(names=api_server, aside=_NO_STEP_ID), START_S)
-        build.add(node, gate(api_hosts, "api"), GATE_S)
-    if api_clients:
-        build.add(node, steps.StartMember.Params(names=api_clients, aside=_NO_STEP_ID), START_S)
+    all_respond = steps.WaitForMemberQuorum.Params(members=etcd_hosts, revision=ANY_REVISION, lost=lost)
+    build.add(member.others[0], all_respond, QUORUM_S)
+    _add_restart_steps(build, node, components_to_stop, api_hosts)
+
     # etcd's health check cannot pass while another member is lost.
     final_checks = (gate(api_hosts, "api"),) if lost else last_gates(api_hosts, etcd_hosts)
     for check in final_checks:
@@ -116,6 +94,33 @@ def _add_stop_steps(build: PlanBuilder, node: str, clients: tuple[str, ...]) -> 
     if clients:
         build.add(node, steps.StopMember.Params(names=clients), STOP_S)
     return build.add(node, steps.StopMember.Params(names=("etcd",)), STOP_S)
+
+
+def _add_member_swap(
+    build: PlanBuilder, node: str, member: MemberParams, stop_step_id: str, *, disarm_on: str | None
+) -> None:
+    """Remove the stopped member, and start a learner in its place. Clear alarms through the node `disarm_on`."""
+    # Source: etcd's documentation, "Runtime reconfiguration": remove the old member first, then add the new one;
+    # "Learner": a learner counts for no quorum until it is promoted.
+    set_aside_step_id = build.add(node, steps.SetDataAside.Params(stop_step_id=stop_step_id), _DATA_DIR_S)
+    remove_step_id = build.add(node, steps.RemoveMember.Params(stop_step_id=stop_step_id), CHANGE_S)
+    if disarm_on:  # until the old member's alarm is cleared, the API server rejects writes
+        build.add(disarm_on, DisarmAlarms.Params(members=member.others, after=remove_step_id), CHANGE_S)
+    add_step_id = build.add(node, steps.AddLearner.Params(remove_step_id=remove_step_id), CHANGE_S)
+    if steps.etcd_unit(member):
+        build.add(node, steps.JoinByUnit.Params(add_step_id=add_step_id), FILE_S)
+    else:
+        build.add(node, steps.UpdateManifest.Params(stop_step_id=stop_step_id, add_step_id=add_step_id), FILE_S)
+    build.add(node, steps.StartMember.Params(names=("etcd",), aside=set_aside_step_id), START_S)
+
+
+def _add_restart_steps(build: PlanBuilder, node: str, components: tuple[str, ...], api_hosts: tuple[str, ...]) -> None:
+    """Start the API server, and its clients once it is healthy. None of them has data that was set `aside`."""
+    if API_SERVER in components:
+        build.add(node, steps.StartMember.Params(names=(API_SERVER,), aside=""), START_S)
+        build.add(node, gate(api_hosts, "api"), GATE_S)
+    if api_clients := tuple(name for name in components if name != API_SERVER):
+        build.add(node, steps.StartMember.Params(names=api_clients, aside=""), START_S)
 
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
@@ -136,26 +141,27 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     build = _MemberPlanBuilder(member, of_run=run)
     build.add(node, steps.RequireListedMember.Params(), FILE_S)
     if any(step.id in history for step in plan.steps_of(steps.SetDataAside.Params)):
-        build.add(node, steps.PutMemberDataBack.Params(), SWAP_S)
+        build.add(node, steps.PutMemberDataBack.Params(), _DATA_DIR_S)
     build.add(node, steps.ReturnStaticPods.Params(names=names), START_S)
     build.add(next(plan.steps_of(TakeSnapshot.Params)).node, TidyHost.Params(), FILE_S)
     return build.plan("release", f"release {run}")
 
 
 def _has_changed_members(plan: Plan, history: History) -> bool:
-    """Return whether a step has started that follows the removal of the old member, or the addition of the new one."""
-    had_old_member = any(step.params.old_ids for step in plan.steps_of(steps.AddLearner.Params))
-    old_was_removed = had_old_member and any(step.id in history for step in plan.steps_of(steps.AddLearner.Params))
+    """Return whether the journal proves a change. `history` has the steps that have started, finished or not."""
+    # AddLearner only starts after the removal, if there was an old member to remove.
+    old_was_removed = any(step.params.old_ids and step.id in history for step in plan.steps_of(steps.AddLearner.Params))
+    # StartMember only starts after the addition.
     new_was_added = any(step.id in history for step in plan.steps_of(steps.StartMember.Params))
     return old_was_removed or new_was_added
 
 
-def confirm(run: str, plan: Plan) -> Plan:
+def cleanup(run: str, plan: Plan) -> Plan:
     """Delete the old data, once the operator is satisfied with the new member."""
     node, member = _node_and_member(plan)
     build = _MemberPlanBuilder(member)
     if any(plan.steps_of(steps.SetDataAside.Params)):
-        build.add(node, steps.ForgetMemberData.Params(), SWAP_S)
+        build.add(node, steps.ForgetMemberData.Params(), _DATA_DIR_S)
     return build.plan("confirm", f"delete the old data of {run}")
 
 
@@ -173,6 +179,5 @@ class _MemberPlanBuilder(PlanBuilder):
 
     def step(self, node: str, params: P, timeout_s: float | None, mark: str = "") -> Step[P]:
         if isinstance(params, MemberParams):
-            same = ("data", "member", "peers", "others", "old_ids", "without_api", "units")
-            params = msgspec.structs.replace(params, **{name: getattr(self._member, name) for name in same})
+            params = msgspec.structs.replace(params, **{name: getattr(self._member, name) for name in _MEMBER_FIELDS})
         return super().step(node, params, timeout_s, mark)

@@ -3,10 +3,8 @@
 Nothing is deleted: manifests are moved next to the kubelet's directory, and data next to the data directory. The member
 list comes from the other members, because the old one may respond as a cluster of its own.
 
-`facts.manifests` lists the
-components that may run, and `facts.stopped_by_run` those that the run has stopped. `history.has_started` is false in a
-preview, which shows `Blocked(unblocked_by=STEP, preview_reason=TEXT)` as needed, with TEXT, if the earlier STEP is
-still to be done.
+A step may be blocked only because an earlier one has not run yet. It names that step in `unblocked_by`, and a preview
+then shows it as needed, with `preview_reason`.
 """
 
 from __future__ import annotations
@@ -43,11 +41,11 @@ from orchestrator.maintenance.etcd.membership import (
 from orchestrator.shell import script
 from orchestrator.text import size
 
-#: Reports the host's components, for `query_args`. Also whether the data directory exists, etcd's manifest, its missing
-#: certificates and keys, and, for a service, which members it will join.
+#: Reads `MemberHostFacts`. Arguments: `static_pods.query_args(params)`.
 MEMBER_HOST = define("member", script(__file__, "describe_member.sh"), 30.0)
 #: Seconds to read or write a small file on a host.
 FILE_S = 30.0
+_JOIN_FLAGS = "--initial-cluster with all members, --initial-cluster-state=existing"
 
 
 class MemberHostFacts(StaticPodFacts, frozen=True, kw_only=True):
@@ -79,6 +77,17 @@ def read_member_host(reader: ClusterReader, step: Step[Any]) -> MemberHostFacts:
     )
 
 
+def etcd_unit(params: MemberParams) -> str | None:
+    """Return the systemd unit of the member; None for a static pod."""
+    unit_by_component = dict(pair.split("=", 1) for pair in params.units)
+    return unit_by_component.get("etcd")
+
+
+def _is_preview(history: History) -> bool:
+    """In a preview, the facts still describe the old member, and not what the earlier steps will leave behind."""
+    return not history.has_started
+
+
 class MemberHostStep(static_pods.HostStep):
     undo_hint = ""  # errors do not suggest an undo, which is impossible once the old member is removed
 
@@ -99,8 +108,8 @@ class WaitForMemberQuorum(WaitForQuorum):
 class StopMember(MemberHostStep, static_pods.StopStaticPods):
     name = "member.stop"
     label = "stop components"
-    undo_hint = static_pods.HostStep.undo_hint
-    kill_after_s = 4  # the cluster keeps its data, so requests in flight should finish
+    undo_hint = static_pods.HostStep.undo_hint  # the old member is not removed yet, so an undo still works
+    kill_after_s = 4  # longer than in a restore: the cluster keeps its data, so requests in flight should finish
 
     class Params(MemberParams, frozen=True):
         names: tuple[str, ...]
@@ -117,14 +126,16 @@ class SetDataAside(MemberHostStep):
     shell = script(__file__, "set_data_aside.sh")
 
     class Params(MemberParams, frozen=True):
-        stopped: str  # the id of the step that stopped etcd
+        stop_step_id: str = msgspec.field(name="stopped")
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
         is_empty = facts.has_data_dir and not facts.has_member_dir
-        if is_empty and (facts.old_data_saved or history.has_started):
-            return Done("the old data was moved aside" if facts.old_data_saved else "there is no old data")
+        if is_empty and facts.old_data_saved:
+            return Done("the old data was moved aside")
+        if is_empty and not _is_preview(history):  # until it is stopped, etcd may still create data
+            return Done("there is no old data")
         return static_pods.needed_unless_running(
-            facts, step, f"move {step.params.data} aside", "etcd", stopped=step.params.stopped
+            facts, step, f"move {step.params.data} aside", "etcd", stopped=step.params.stop_step_id
         )
 
 
@@ -135,7 +146,7 @@ class RemoveMember(MemberListStep):
     label = "remove the old member"
 
     class Params(MemberParams, frozen=True):
-        stopped: str  # the id of the step that stopped etcd
+        stop_step_id: str = msgspec.field(name="stopped")
 
     class Facts(MemberListFacts, frozen=True, kw_only=True):
         runs: bool = False  # etcd is running on the node, or may start
@@ -153,12 +164,15 @@ class RemoveMember(MemberListStep):
             return Done("already removed from the etcd cluster")
         if facts.unhealthy:
             return Blocked("; ".join(facts.unhealthy), str(suggest.orchestrator("etcd status")))
-        then = f"remove member {', '.join(facts.old_ids)}"
+        planned_action = f"remove member {', '.join(facts.old_ids)}"
         if facts.runs:
             return Blocked(
-                f"{step.node}: etcd is running", "resume the run", unblocked_by=step.params.stopped, preview_reason=then
+                f"{step.node}: etcd is running",
+                "resume the run",
+                unblocked_by=step.params.stop_step_id,
+                preview_reason=planned_action,
             )
-        return Needed(then, again=True)
+        return Needed(planned_action, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Remove them, after a last check: the facts may be a second or two old."""
@@ -178,22 +192,29 @@ class AddLearner(MemberListStep):
     label = "add a learner"
 
     class Params(MemberParams, frozen=True):
-        removed: str  # the id of the step that removed the old member
+        remove_step_id: str = msgspec.field(name="removed")
 
     def decide(self, facts: MemberListFacts, step: Step[Params], history: History) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
         if facts.new_id:
             return Done(f"member {facts.new_id} is listed")
-        then = f"add a learner for {step.node}"
+        planned_action = f"add a learner for {step.node}"
         if facts.old_ids:
             why = f"member {', '.join(facts.old_ids)} is still listed"
-            return Blocked(why, "resume the run", unblocked_by=step.params.removed, preview_reason=then)
-        return Needed(then, again=True)
+            return Blocked(
+                why, "resume the run", unblocked_by=step.params.remove_step_id, preview_reason=planned_action
+            )
+        return Needed(planned_action, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberListFacts, run: StepContext) -> None:
         urls = ",".join(step.params.peers)
         change_members(writer, step, facts, run, "add", step.params.member, "--learner", f"--peer-urls={urls}")
+
+
+def _blocked_until_added(node: str, add_step_id: str) -> Blocked:
+    why = f"{node} is not in the member list"
+    return Blocked(why, "resume the run, which adds it first", unblocked_by=add_step_id, preview_reason=_JOIN_FLAGS)
 
 
 class UpdateManifest(MemberHostStep):
@@ -204,8 +225,8 @@ class UpdateManifest(MemberHostStep):
     shell = script(__file__, "copy_manifest.sh")
 
     class Params(MemberParams, frozen=True):
-        stopped: str  # the id of the step that stopped etcd
-        added: str  # the id of the step that added the new member
+        stop_step_id: str = msgspec.field(name="stopped")
+        add_step_id: str = msgspec.field(name="added")
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> MemberHostFacts:
         return msgspec.structs.replace(read_member_host(reader, step), member_list=read_member_list(reader, step))
@@ -215,20 +236,19 @@ class UpdateManifest(MemberHostStep):
             return blocked
         if not facts.manifest:
             return Blocked(f"{step.node} has no etcd.yaml", f"look in /etc/kubernetes/orchestrator-* on {step.node}")
-        then = "--initial-cluster with all members, --initial-cluster-state=existing"
         if not facts.member_list.new_id:
-            why = f"{step.node} is not in the member list"
-            return Blocked(
-                why, "resume the run, which adds it first", unblocked_by=step.params.added, preview_reason=then
-            )
-        if history.has_started and joins(facts.manifest, facts.member_list.cluster):
+            return _blocked_until_added(step.node, step.params.add_step_id)
+        if not _is_preview(history) and joins(facts.manifest, facts.member_list.cluster):
             return Done("etcd.yaml lists all members")
         if "etcd" in facts.manifests:
             why = f"{step.node}: etcd.yaml is in the kubelet's directory"
             return Blocked(
-                why, "resume the run, which stops etcd first", unblocked_by=step.params.stopped, preview_reason=then
+                why,
+                "resume the run, which stops etcd first",
+                unblocked_by=step.params.stop_step_id,
+                preview_reason=_JOIN_FLAGS,
             )
-        return Needed(then, again=True)
+        return Needed(_JOIN_FLAGS, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberHostFacts, run: StepContext) -> None:
         path, mode, owner = facts.manifest_stat
@@ -247,7 +267,7 @@ class JoinByUnit(MemberHostStep):
     shell = script(__file__, "join_by_unit.sh")
 
     class Params(MemberParams, frozen=True):
-        added: str  # the id of the step that added the new member
+        add_step_id: str = msgspec.field(name="added")
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> MemberHostFacts:
         return msgspec.structs.replace(read_member_host(reader, step), member_list=read_member_list(reader, step))
@@ -255,15 +275,11 @@ class JoinByUnit(MemberHostStep):
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
         if blocked := without_quorum(facts.member_list):
             return blocked
-        then = "--initial-cluster with all members, --initial-cluster-state=existing"
         if not facts.member_list.new_id:
-            why = f"{step.node} is not in the member list"
-            return Blocked(
-                why, "resume the run, which adds it first", unblocked_by=step.params.added, preview_reason=then
-            )
-        if history.has_started and facts.drop_in_members == facts.member_list.cluster:
+            return _blocked_until_added(step.node, step.params.add_step_id)
+        if not _is_preview(history) and facts.drop_in_members == facts.member_list.cluster:
             return Done("a drop-in lists all members")
-        return Needed(then, again=True)
+        return Needed(_JOIN_FLAGS, again=True)
 
     def arguments(self, step: Step[Params], facts: MemberHostFacts) -> Arguments:
         return {"cluster": facts.member_list.cluster}
@@ -271,7 +287,8 @@ class JoinByUnit(MemberHostStep):
     def stdin(self, writer: ClusterWriter, step: Step[Params], facts: MemberHostFacts) -> bytes:
         """Return the edited copy of etcd's --config-file, if the service has one."""
         configs = parse_etcd_configs(ask_privately(writer.host(step.node), ETCD_CONFIGS))
-        text = next((text for unit, text in configs.items() if f"etcd={unit}" in step.params.units), None)
+        unit = etcd_unit(step.params)
+        text = configs.get(unit) if unit else None
         return joining_config(text, facts.member_list.cluster).encode() if text else b""
 
 
@@ -286,7 +303,7 @@ class RemoveJoinFiles(MemberHostStep):
         """No parameters."""
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
-        if facts.drop_in_members or not history.has_started:
+        if facts.drop_in_members or _is_preview(history):  # a preview comes before the drop-in is added
             return Needed("the member no longer needs it")
         return Done("no drop-in is left")
 
@@ -302,8 +319,8 @@ class StartMember(MemberHostStep, static_pods.StartStaticPods):
 
     def decide(self, facts: StaticPodFacts, step: Step[Any], history: History) -> Decision:
         """Blocked if the new member would find data."""
-        is_about_to_start_etcd = bool(step.params.aside) and "etcd" not in facts.manifests
-        if history.has_started and is_about_to_start_etcd and facts.has_member_dir:
+        is_about_to_start_etcd = "etcd" in step.params.names and "etcd" not in facts.manifests
+        if not _is_preview(history) and is_about_to_start_etcd and facts.has_member_dir:
             why = f"{step.node}: {step.params.data} contains data again, because somebody started etcd there"
             return Blocked(why, "resume the run, which also moves that data aside", unblocked_by=step.params.aside)
         return super().decide(facts, step, history)
@@ -326,7 +343,7 @@ class PromoteLearner(MemberListStep):
             return blocked
         if facts.votes:
             return Done(f"member {facts.new_id} votes")
-        if not history.has_started:
+        if _is_preview(history):
             return Needed("once the new member is in sync")
         if not facts.new_id:
             return Blocked(
@@ -334,7 +351,7 @@ class PromoteLearner(MemberListStep):
             )
         why = "promote it to a voter"
         if facts.behind is None:
-            unit = dict(pair.split("=", 1) for pair in step.params.units).get("etcd")
+            unit = etcd_unit(step.params)
             log = f"`journalctl -u {unit}`" if unit else "etcd's log with `crictl logs`"
             why = f"the new member does not respond: check {log} on {step.node}"
         elif facts.behind > MAX_RAFT_LAG:
@@ -397,11 +414,11 @@ class ReturnStaticPods(MemberHostStep):
         names: tuple[str, ...]
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
-        waiting = [name for name in step.params.names if name in facts.stopped_by_run]
-        returned = "no unit is kept stopped" if step.params.units else "the manifests are in place"
-        if not waiting and facts.kubelet_stopped:
+        if still_stopped := [name for name in step.params.names if name in facts.stopped_by_run]:
+            return Needed(f"start {', '.join(still_stopped)}")
+        if facts.kubelet_stopped:
             return Needed("start the kubelet")
-        return Needed(f"start {', '.join(waiting)}") if waiting else Done(returned)
+        return Done("no unit is kept stopped" if step.params.units else "the manifests are in place")
 
     def arguments(self, step: Step[Params], facts: MemberHostFacts) -> Arguments:
         return {"names": step.params.names}

@@ -11,7 +11,7 @@ from orchestrator.commands.etcd.drill.extract import (
     has_kind,
     parse_namespace,
     parse_object,
-    parse_reference,
+    parse_selection,
 )
 from orchestrator.errors import BackupError, BadUsage, FactUnreadable
 from orchestrator.maintenance.snapshot_format.contents import parse_key
@@ -48,7 +48,7 @@ def failed(said):
     ],
 )
 def test_object_reference_is_parsed(kind, path, found):
-    assert parse_reference(kind, path) == found
+    assert parse_selection(kind, path) == found
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ def test_object_reference_is_parsed(kind, path, found):
 )  # fmt: skip
 def test_invalid_reference_is_refused(kind, path):
     with pytest.raises(BadUsage, match="invalid object"):
-        parse_reference(kind, path)
+        parse_selection(kind, path)
 
 
 @pytest.mark.parametrize(
@@ -213,7 +213,7 @@ def test_decryption_failure_suggests_encryption_config():
     ],
 )
 def test_namespace_flag_works_as_in_kubectl(words, found):
-    assert parse_reference(*words) == found
+    assert parse_selection(*words) == found
 
 
 def whole(*objects, said="", namespace=True):

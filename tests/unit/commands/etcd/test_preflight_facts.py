@@ -17,7 +17,9 @@ REFUSED = "readyz: The connection to the server 198.18.0.11:6443 was refused"
 
 
 def of_host(answer, host=STATIC, members=3):
-    return [obstacle.text.partition(":")[0] for obstacle in host_obstacles(host, answer, members=members, now=1000.0)]
+    return [
+        obstacle.text.partition(":")[0] for obstacle in host_obstacles(host, answer, member_count=members, now=1000.0)
+    ]
 
 
 def of_api_check(answer, error=REFUSED, now=0.0):

@@ -115,8 +115,8 @@ def test_undo_is_refused_once_the_old_member_was_removed(plan, number):
 
 
 def test_cleanup_deletes_the_old_data_only_on_that_node(plan):
-    assert steps(planner.confirm("run-1", plan)) == ["cp-3 member.forget"]
-    assert steps(planner.confirm("run-1", replaced(joined=True, old_ids=()))) == []
+    assert steps(planner.cleanup("run-1", plan)) == ["cp-3 member.forget"]
+    assert steps(planner.cleanup("run-1", replaced(joined=True, old_ids=()))) == []
 
 
 # ---- what steps decide by -------------------------------------------------------------------------------------------
@@ -187,7 +187,7 @@ def test_data_is_aside_once_an_empty_directory_is_in_its_place(plan, now, kind):
 
     assert isinstance(decision, kind)
     if kind is Blocked:
-        assert decision.unblocked_by == aside.params.stopped
+        assert decision.unblocked_by == aside.params.stop_step_id
 
 
 def test_preview_shows_that_the_data_will_be_moved_aside(plan):
@@ -337,7 +337,7 @@ def test_undo_puts_manifests_back_without_waiting_for_the_pods(plan, aside, kind
 )
 def test_old_data_is_deleted_only_while_etcd_is_running(plan, now, kind):
     assert isinstance(
-        decision_of(actions.ForgetMemberData(), now, step(planner.confirm("r", plan), "member.forget"), {}), kind
+        decision_of(actions.ForgetMemberData(), now, step(planner.cleanup("r", plan), "member.forget"), {}), kind
     )
 
 

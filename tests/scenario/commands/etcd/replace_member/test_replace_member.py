@@ -212,7 +212,7 @@ def test_undo_detects_a_removal_that_the_journal_does_not_show(world, plan):
 def test_cleanup_deletes_the_old_data_and_the_copy_of_the_manifest(world, plan):
     world.start(plan)
 
-    world.start(planner.confirm("run-1", plan), run="run-2")
+    world.start(planner.cleanup("run-1", plan), run="run-2")
 
     assert world.left() == []
     assert world.site.joined
@@ -400,6 +400,13 @@ def test_second_lost_member_means_no_quorum(world, desk):
         prepare(desk)
 
     assert "orchestrator etcd restore last" in caught.value.remedy
+
+
+@pytest.mark.parametrize(("members", "warns"), [(3, True), (5, False)])
+def test_warns_that_no_member_may_fail_only_if_the_quorum_needs_all(tmp_path, members, warns):
+    found = prepare(desk_of(RingWorld(tmp_path, planes=members)))
+
+    assert any("may fail" in warning for warning in found.warnings) is warns
 
 
 @pytest.mark.parametrize("cut", [False, True])
@@ -593,7 +600,7 @@ def test_only_a_successful_replacement_can_be_cleaned_up(plan, tmp_path, monkeyp
 
     if state == "ended":
         assert [s.action for s in cleanup("run-1").steps()] == ["member.forget"]
-        world.start(planner.confirm("run-1", plan), run="run-2")
+        world.start(planner.cleanup("run-1", plan), run="run-2")
         with pytest.raises(BadUsage, match="run-2"):
             cleanup("run-2")
     else:
