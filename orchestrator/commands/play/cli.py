@@ -52,8 +52,6 @@ from orchestrator.output.text import columns, count
 _WHEN_SUFFIXES = {"ok": "", "always": ", even after a failure", "failed": ", only after a failure"}
 #: Exit codes of a dry run that found no problem.
 _DRY_RUN_OK = (0, WORK_NEEDED)
-#: The commands that revert the contents of etcd, including the run lock.
-_REVERTS_ETCD = (("etcd", "restore"), ("etcd", "rebuild"))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -342,7 +340,7 @@ def _command(app: App, playbook: Playbook, task: Task, args: tuple[str, ...]) ->
         connection=tuple(inherited_flags),
         asks="--yes" in supported_flags,
         can_be_quiet="--quiet" in supported_flags,
-        reverts_etcd=args[:2] in _REVERTS_ETCD,
+        reverts_etcd=args[:2] == ("etcd", "restore"),  # including the run lock
     )
 
 

@@ -12,7 +12,6 @@ _RISKS = {
         "upgrade finish",
         "upgrade rollback",
         "etcd restore",
-        "etcd rebuild",
         "certificates renew",
         "certificates replace-ca",
     },

@@ -10,7 +10,6 @@ from orchestrator.commands.play.risks import describe_risks
     [
         ("upgrade rollback", "nodes are drained"),
         ("etcd restore --onto=cp-1", "the control plane restarts"),
-        ("etcd rebuild", "the control plane restarts"),
         ("certificates renew", "the control plane restarts"),
         ("certificates replace-ca", "the control plane restarts"),
         ("cluster stop", "the cluster stops"),
