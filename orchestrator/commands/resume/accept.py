@@ -1,7 +1,4 @@
-"""`resume --accept`: excuse a node or a workload for the rest of a run.
-
-Its name is the subject, as in `--accept Unhealthy=SUBJECT`. The baseline is the health before the run.
-"""
+"""`resume --accept Unhealthy=SUBJECT`: excuse a node or a workload for the rest of a run."""
 
 from __future__ import annotations
 
@@ -25,11 +22,19 @@ def accept_unhealthy(run: str, values: Sequence[str]) -> None:
     if lacks_subject:
         remedy = f"write --accept {UNHEALTHY}=NODE, or --accept {UNHEALTHY}=NAMESPACE/NAME"
         raise BadUsage(f"--accept {UNHEALTHY} needs the name of a node or a workload", remedy=remedy)
-    run = next((each.id for each in runs.listing() if each.playbook == run and each.open), run)
+    _record_subjects(_unfinished_step_run(run) or run, subjects)
+
+
+def _unfinished_step_run(playbook_run: str) -> str | None:
+    """Return the run of the step in which a playbook stopped; None if there is none, as for any other kind of run."""
+    return next((run.id for run in runs.listing() if run.playbook == playbook_run and run.open), None)
+
+
+def _record_subjects(run: str, subjects: Sequence[str]) -> None:
     contents = journal.read(runs.directory(run))
     if contents.ended:
         return
-    baseline = baseline_of(contents.history)
+    baseline = baseline_of(contents.history)  # the health before the run
     if baseline is None:
         raise BadUsage(f"run {run} has no health baseline, so there is nothing to accept", remedy="leave out --accept")
     for subject in subjects:
@@ -44,6 +49,7 @@ def _require_known(subject: str, contents: Contents, baseline: RunBaseline) -> N
     if baseline.health is None:
         return
     names = {*baseline.health.nodes, *contents.plan.nodes(), *map(subject_of, baseline.health.workloads)}
+    # A subject that an error of this run has suggested is valid, even if it is not in the baseline.
     errors = (record for record in journal.records(runs.directory(contents.run)) if record["kind"] == "failed")
     was_suggested = any(f"{UNHEALTHY}={subject}" in error["remedy"].split() for error in errors)
     if subject not in names and not was_suggested:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -17,6 +17,7 @@ from orchestrator.commands.resume.accept import accept_unhealthy
 from orchestrator.engine import runs as engine_runs
 from orchestrator.engine.plan import display_title
 from orchestrator.features import load, run_kind
+from orchestrator.operations import App, RunOutcome
 from orchestrator.text import elapsed
 
 _STOPPED_EXITS = {exit_code: MEANINGS[exit_code] for exit_code in (11, 20, 21, 30, 130)}
@@ -42,36 +43,48 @@ def resume(run: RunId, accept: Accept = None, quiet: Quiet = False, *, common: C
     The run keeps its options. Finished steps are skipped, and each remaining step gets its full timeout again. An etcd
     restore that fails early is undone automatically.
     """
-    run, state = resolve_last(run, log=discard if quiet else say)
+    run_or_prefix, state = resolve_last(run, log=discard if quiet else say)
     shows_result = not quiet or not common.output.for_people
     was_undone = state == "released"
     if was_undone:
-        document = {"kind": "RunResult", "run": run, "command": engine_runs.kind_of(run), "outcome": state}
+        document = _document(run_or_prefix, engine_runs.kind_of(run_or_prefix), state)
         if shows_result:
-            show(common.output, document, f"Run {run} was undone; there is nothing to resume.")
+            show(common.output, document, f"Run {run_or_prefix} was undone; there is nothing to resume.")
         return
-    run = engine_runs.resolve(run)
+
+    run_id = engine_runs.resolve(run_or_prefix)
     if accept:
-        accept_unhealthy(run, accept)
-    kind = run_kind(engine_runs.kind_of(run))
+        accept_unhealthy(run_id, accept)
+    kind = run_kind(engine_runs.kind_of(run_id))
     app = application(common, quiet=quiet, live=kind.shows_progress)
     # A kind of run can name functions that wrap the resume, and that add to its result. `load` imports them.
-    outcome = load(kind.resume)(app, run, app.resume) if kind.resume else app.resume(run)
+    if kind.resume:
+        wrapper = load(kind.resume)
+        outcome = wrapper(app, run_id, app.resume)
+    else:
+        outcome = app.resume(run_id)
+
     result_fields, details, exit_code = {}, "", 0
     if kind.result:
         result_fields, details, exit_code = load(kind.result)(app, outcome, shown=shows_result)
     if shows_result:
-        document = {"kind": "RunResult", "run": outcome.run, "command": outcome.plan.kind, "outcome": "finished"}
-        name = f"{outcome.run} ({display_title(outcome.plan.title)})"
-        line = f"Run {name} had already finished."
-        had_work_left = bool(app.started_journal)
-        if had_work_left:
-            line = f"Finished the rest of run {name} in {elapsed(outcome.took_s)}."
-        verification_fields, verification_text = verification_result(outcome) if had_work_left else ({}, "")
-        show(
-            common.output,
-            {**document, **result_fields, **verification_fields},
-            "\n".join(filter(None, (line, details, verification_text))),
-        )
+        _show_result(app, outcome, common, result_fields, details)
     if exit_code:
         raise typer.Exit(exit_code)
+
+
+def _show_result(app: App, outcome: RunOutcome, common: Common, result_fields: dict[str, Any], details: str) -> None:
+    document = _document(outcome.run, outcome.plan.kind, "finished") | result_fields
+    name = f"{outcome.run} ({display_title(outcome.plan.title)})"
+    had_work_left = bool(app.started_journal)
+    if had_work_left:
+        verification_fields, verification_text = verification_result(outcome)
+        document |= verification_fields
+        lines = [f"Finished the rest of run {name} in {elapsed(outcome.took_s)}.", details, verification_text]
+    else:
+        lines = [f"Run {name} had already finished.", details]
+    show(common.output, document, "\n".join(filter(None, lines)))
+
+
+def _document(run: str, kind: str, outcome: str) -> dict[str, Any]:
+    return {"kind": "RunResult", "run": run, "command": kind, "outcome": outcome}

@@ -24,7 +24,7 @@ from orchestrator.cli.options import Context, DryRunChoice, Kubeconfig
 from orchestrator.cli.output import say, write
 from orchestrator.cli.pod_settings import LocalSettings
 from orchestrator.commands.schedule.cron import Cron
-from orchestrator.commands.schedule.job import EXAMPLE, WAIT_FOR_LOCK, Job, weekly
+from orchestrator.commands.schedule.job import EXAMPLE, WAIT_FOR_LOCK, Job, parse_weekly
 from orchestrator.commands.schedule.manifest import SSH_SECRET, PodJob, manifests
 from orchestrator.commands.schedule.systemd import Systemd
 from orchestrator.engine.window import Window
@@ -137,7 +137,7 @@ def _install_job(job: Job, dry_run: DryRunChoice) -> None:
     if hint := scheduler.hint():
         say(hint)
     # Unlike systemd, cron catches up on a time that daylight saving time skips.
-    if isinstance(scheduler, Systemd) and (times := weekly(job.at)):
+    if isinstance(scheduler, Systemd) and (times := parse_weekly(job.at)):
         _warn_if_skipped(times)
 
 
@@ -181,14 +181,15 @@ def manifest(
     parsed, commands = playbooks.read_playbook(path, playbooks.given_variables(values or ()))
     choice = kubeconfigs.choose(str(kubeconfig) if kubeconfig else None, context)
     playbooks.check_cluster(choice, parsed, path)
-    times = weekly(at)
+    times = parse_weekly(at)
     if times is None:
         raise BadUsage(f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}' or --at 'sat,sun 22:30'")
     if time_zone not in available_timezones():
         raise BadUsage(f'invalid --time-zone "{time_zone}"', remedy="for example --time-zone Europe/Berlin")
     settings = LocalSettings.read(named_settings(ctx))
     root = ctx.find_root().command
-    # A playbook may identify its cluster by URL. The pod uses another URL, so this one becomes the cluster's name.
+    # A playbook may identify its cluster by URL. The pod uses another URL, so make this one the cluster's name:
+    # then the playbook's `cluster:` check still passes in the pod.
     cluster_name = parsed.cluster if "://" in parsed.cluster else choice.cluster
     context_name = choice.context or choice.cluster
     job = PodJob(
@@ -283,16 +284,16 @@ def _describe_settings(settings: LocalSettings) -> None:
 
 
 def _uses_ssh(root: Any, args: Sequence[str]) -> bool:
-    step, _ = find_command(root, args)
-    return "--ssh" in option_names(step)
+    click_command, _ = find_command(root, args)
+    return "--ssh" in option_names(click_command)
 
 
 def _with_drain_settings(args: tuple[str, ...], settings: LocalSettings, root: Any) -> tuple[str, ...]:
-    """Add the drain settings that a step does not override as flags, because permissions are derived from flags."""
-    step, command_words = find_command(root, args)
+    """Turn drain settings into flags, unless the step sets them itself. The pod's permissions follow from flags."""
+    click_command, command_words = find_command(root, args)
     given = {arg.partition("=")[0] for arg in args}
     flags = []
-    for option in step.params:
+    for option in click_command.params:
         if option.envvar not in DRAIN_VARIABLES.values():
             continue
         is_overridden = given & {*option.opts, *option.secondary_opts}
@@ -304,10 +305,10 @@ def _with_drain_settings(args: tuple[str, ...], settings: LocalSettings, root: A
 
 def _warn_if_skipped(times: Window) -> None:
     """Warn if daylight saving time skips this time. Source: systemd.time(7) and robfig/cron: then nothing runs."""
-    if instead := times.next_skipped(time.time()):
+    if replacement := times.next_skipped(time.time()):
         say(
-            f"warning: daylight saving time skips {times.opens:%H:%M} on {instead:%a %Y-%m-%d}, so nothing runs that "
-            f"day; use {instead:%H:%M} instead"
+            f"warning: daylight saving time skips {times.opens:%H:%M} on {replacement:%a %Y-%m-%d}, "
+            f"so nothing runs that day; use {replacement:%H:%M} instead"
         )
 
 

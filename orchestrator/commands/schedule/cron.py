@@ -11,7 +11,7 @@ from datetime import tzinfo
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
-from orchestrator.commands.schedule.job import EXAMPLE, Job, Scheduled, weekly
+from orchestrator.commands.schedule.job import EXAMPLE, Job, Scheduled, parse_weekly
 from orchestrator.commands.schedule.programs import check, run
 from orchestrator.engine.window import DAYS, Window
 from orchestrator.errors import BadUsage, Refused
@@ -44,7 +44,7 @@ class Cron:
 
     def files(self, job: Job) -> dict[str, str]:
         """Return what `install` would write, by location: one line in the crontab."""
-        times = weekly(job.at)
+        times = parse_weekly(job.at)
         if times is None:
             raise BadUsage(
                 f'invalid --at "{job.at}": systemd is not running here, and cron needs days and a time',
@@ -84,7 +84,7 @@ class Cron:
         fields, playbook = line.group("times", "playbook")
         at = " ".join(fields.split())
         next_run = ""
-        if local_times := weekly(at):
+        if local_times := parse_weekly(at):
             at = f"{_day_names(local_times)} {local_times.opens:%H:%M}"
             times = replace(local_times, zone=zone)
             next_start = times.moment(times.opens_at(self._wall()))

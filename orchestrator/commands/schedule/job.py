@@ -49,19 +49,13 @@ class Scheduled:
     location: str  # the path of the timer, or `crontab`
 
 
-def weekly(at: str) -> Window | None:
+def parse_weekly(at: str) -> Window | None:
     """Parse days and a time, such as `daily 03:00`, `sat,sun 10:30pm` or `30 22 * * 0,6`. Otherwise return None.
 
     The window begins at that time on these days, by the local clock.
     """
-    if cron := _CRON.fullmatch(at.strip()):
-        minute, hour, weekdays = cron.groups()
-        # Source: crontab(5): 0 and 7 are Sunday.
-        weekdays = weekdays.replace("0-7", "*")
-        # Replace the numbers with names. DAYS starts on Monday.
-        days = re.sub(r"\b[0-7]\b", lambda day: DAYS[(int(day[0]) - 1) % 7], weekdays).replace("*", "daily")
-        at = f"{days} {hour}:{int(minute):02}"
-    match = _WEEKLY.fullmatch(at.strip())
+    text = at.strip()
+    match = _WEEKLY.fullmatch(_cron_to_days_and_time(text) or text)
     if not match:
         return None
     days, start = match.groups()
@@ -69,3 +63,19 @@ def weekly(at: str) -> Window | None:
         return window.parse(f"{days} {start}-24:00")  # a window needs an end, but only its start is used
     except BadUsage:
         return None
+
+
+def _cron_to_days_and_time(text: str) -> str | None:
+    """Turn `30 22 * * 0,6` into `sun,sat 22:30`. Return None if the text is not a weekly cron expression."""
+    cron = _CRON.fullmatch(text)
+    if not cron:
+        return None
+    minute, hour, weekdays = cron.groups()
+    # Source: crontab(5): 0 and 7 are Sunday.
+    weekdays = weekdays.replace("0-7", "daily").replace("*", "daily")
+    days = re.sub(r"\b[0-7]\b", lambda number: _day_name(int(number[0])), weekdays)
+    return f"{days} {hour}:{int(minute):02}"
+
+
+def _day_name(cron_number: int) -> str:
+    return DAYS[(cron_number - 1) % 7]  # DAYS starts on Monday, which is 1 in cron

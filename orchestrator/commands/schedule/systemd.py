@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from orchestrator import suggest
-from orchestrator.commands.schedule.job import EXAMPLE, Job, Scheduled, weekly
+from orchestrator.commands.schedule.job import EXAMPLE, Job, Scheduled, parse_weekly
 from orchestrator.commands.schedule.programs import NOT_FOUND, check, run
 from orchestrator.engine.window import DAYS, Window
 from orchestrator.errors import BadUsage, Refused
@@ -213,7 +213,7 @@ def _unit_value(path: Path, key: str) -> str:
 
 
 def _calendar(at: str) -> str:
-    if times := weekly(at):
+    if times := parse_weekly(at):
         return on_calendar(times)
     checked = run("systemd-analyze", "calendar", at)
     if checked.returncode not in (0, NOT_FOUND):  # without systemd-analyze, the value is passed on unchecked

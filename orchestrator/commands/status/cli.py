@@ -78,7 +78,7 @@ def status(
     probe: Probe = False,
     metrics_file: MetricsFile = None,
     *,
-    several: FleetFlags,
+    fleet_flags: FleetFlags,
     common: Common,
 ) -> None:
     """Show a summary of the cluster, and what needs attention.
@@ -89,46 +89,47 @@ def status(
     With -v, it also shows which applications run where, why a node is empty or unschedulable, and why pods run on
     control plane nodes.
     """
-    if several.given:  # --fleet or --contexts
+    if fleet_flags.given:  # --fleet or --contexts
         refuse_with_fleet("--wait", "--hosts", "--probe", "--all", "--metrics-file")
-        show_fleet(several.clusters(common), common, check=check)
+        show_fleet(fleet_flags.clusters(common), common, check=check)
         return
     if metrics_file:
         check_output_file(metrics_file)
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S, quiet=wait is not None)
     checks = roll_settings().enabled_checks
     if wait is None:
-        cluster = status_command.status(app, checks)
+        report = status_command.status(app, checks)
     else:
-        # Treat the API server as one that has answered before, so that each attempt gives it time to come back.
+        # Retry connection errors from the first request on, because the API server may be restarting.
         # Accessing the session also fails at once if there is no kubeconfig.
         app.session.expects_api = True
         progress = sink(common.log_format, live=False)
-        cluster = wait_until_clear(lambda: status_command.status(app, checks), app.clock, progress, wait)
+        report = wait_until_clear(lambda: status_command.status(app, checks), app.clock, progress, wait)
     if hosts:
-        cluster = status_command.with_hosts(app, cluster)
+        report = status_command.with_hosts(app, report)
     if metrics_file:
-        _write_metrics(metrics_file, metrics.render(without_leftover_lock(cluster), stopped_since(app)))
-    text = status_output.status(cluster, verbose=common.verbose, everything=everything, wide=common.wide)
-    document = status_output.cluster_status(cluster)
+        _write_metrics(metrics_file, metrics.render(without_leftover_lock(report), stopped_since(app)))
+    text = status_output.status(report, verbose=common.verbose, everything=everything, wide=common.wide)
+    document = status_output.cluster_status(report)
     if probe:
         document, text = _with_probes(app, document, text)
     show(common.output, document, text)
-    _exit_on_problems(cluster, document, check=check or wait is not None)
+    _exit_on_problems(report, document, check=check or wait is not None)
 
 
-def _exit_on_problems(cluster: StatusReport, document: ClusterStatus, *, check: bool) -> None:
+def _exit_on_problems(report: StatusReport, document: ClusterStatus, *, check: bool) -> None:
     problems = []
     if failed := [each.node for each in document.probes if each.problem]:
         problems.append(f"the probe failed on {names(failed)}")
     elif document.probes and not any(each.passed for each in document.probes):
         problems.append("no node could be probed")
     if check:
-        if hint := attention.hint(cluster):
+        if hint := attention.hint(report):
             say(f"hint: {hint}")
-        problems.append(attention.summary(cluster.overview))
-    if any(problems):
-        say(f"needs attention: {'; '.join(filter(None, problems))}")
+        if summary := attention.summary(report.overview):
+            problems.append(summary)
+    if problems:
+        say(f"needs attention: {'; '.join(problems)}")
         raise typer.Exit(FAILED)
 
 
@@ -137,6 +138,7 @@ def _with_probes(app: Connection, document: ClusterStatus, text: str) -> tuple[C
 
     results = probe.probe_nodes(app)
     if any(result.failed for result in results.values()):
+        # "Nothing needs attention" would contradict the failed probe.
         text = text.replace(status_output.ALL_CLEAR, "The API reports no problems.")
     return replace(document, probes=probe.probe_shapes(results)), "\n".join([text, "", *probe.probe_lines(results)])
 

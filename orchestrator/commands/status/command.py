@@ -1,11 +1,8 @@
-"""Read the cluster for `status`. Nothing is changed.
-
-A trial is an upgrade in which the new control plane still emulates the old version.
-"""
+"""Read the cluster for `status`. Nothing is changed."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
 from orchestrator.cluster.connection import Connection
@@ -21,6 +18,7 @@ from orchestrator.kube.causes import MAX_CAUSES, newest_warning
 from orchestrator.kube.model import Node, Pod, Workload
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.kube.records import Records
+from orchestrator.kube.server_info import ServerInfo
 from orchestrator.maintenance.custom_checks.ask import first_results
 from orchestrator.maintenance.custom_checks.model import HealthCheck
 from orchestrator.text import printable_line
@@ -35,10 +33,45 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
     info = app.server_info()
     nodes = reader.nodes()
     pods = reader.pods()
+    cluster_overview = _read_overview(app, info, nodes, pods)
+
+    api_servers = [pod for pod in pods if _is_api_server(pod)]
+    server_flags = info.server_settings() if api_servers else []
+    trial = served_trial(server_flags)  # an upgrade in which the new control plane still emulates the old version
+    detached = control_plane.detached_api_servers(reader, nodes, api_servers, server_flags)
+    cluster_overview = replace(cluster_overview, detached_api_servers=detached)
+    cluster_overview = replace(
+        cluster_overview, etcd_looks_empty=control_plane.looks_empty(cluster_overview, api_servers)
+    )
+    if api_servers and not trial:  # a trial keeps the old add-ons on purpose
+        cluster_overview = replace(cluster_overview, outdated_addons=control_plane.old_addons(reader, cluster_overview))
+
+    read_at = app.clock.wall()
+    cluster_overview = _with_pod_events(reader, cluster_overview)
+    check_results = tuple(first_results(reader, checks))
+    cordoning_runs = {node.cordon.run for node in cluster_overview.nodes if node.cordon and node.cordon.run}
+    return StatusReport(
+        server=app.session.server,
+        context=app.session.choice.context,
+        at=read_at,
+        overview=replace(cluster_overview, checks=check_results),
+        server_expires=info.serving_certificate_expiry(),
+        credentials=info.credentials(),
+        backup=last_backup(app) if with_backup else NewestBackup(),
+        stopped_runs=_stopped_runs(cordoning_runs),
+        trial=trial,
+        unfinished=unfinished.without_hosts(app, info, nodes, pods, trial),
+        lock_holder=_lock_holder(app),
+        records=_holds_and_rollouts(app),
+    )
+
+
+def _read_overview(app: Connection, info: ServerInfo, nodes: Sequence[Node], pods: Sequence[Pod]) -> Overview:
+    reader = app.read_only
     budgets = reader.budgets()
     # Read after the pods, or a new controller would seem to be missing.
-    workloads = _with_failures(reader, reader.workloads())
-    cluster = overview(
+    workloads = _with_workload_events(reader, reader.workloads())
+    return overview(
         nodes,
         pods,
         budgets,
@@ -46,29 +79,6 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
         server_version=info.version(),
         etcd_answers=info.etcd_answers(),
         now=app.clock.wall(),
-    )
-    api_servers = [pod for pod in pods if _is_api_server(pod)]
-    server_flags = info.server_settings() if api_servers else []
-    trial = served_trial(server_flags)
-    cluster = replace(
-        cluster, detached_api_servers=control_plane.detached_api_servers(reader, nodes, api_servers, server_flags)
-    )
-    cluster = replace(cluster, etcd_looks_empty=control_plane.looks_empty(cluster, api_servers))
-    if api_servers and not trial:  # a trial keeps the old add-ons on purpose
-        cluster = replace(cluster, outdated_addons=control_plane.old_addons(reader, cluster))
-    return StatusReport(
-        server=app.session.server,
-        context=app.session.choice.context,
-        at=app.clock.wall(),
-        overview=replace(_with_warnings(reader, cluster), checks=tuple(first_results(reader, checks))),
-        server_expires=info.serving_certificate_expiry(),
-        credentials=info.credentials(),
-        backup=last_backup(app) if with_backup else NewestBackup(),
-        stopped_runs=_stopped_runs({node.cordon.run for node in cluster.nodes if node.cordon and node.cordon.run}),
-        trial=trial,
-        unfinished=unfinished.without_hosts(app, info, nodes, pods, trial),
-        lock_holder=_lock_holder(app),
-        records=_holds_and_rollouts(app),
     )
 
 
@@ -105,7 +115,7 @@ def _stopped_runs(run_ids: Collection[str]) -> dict[str, str]:
     return {run.id: run.playbook or run.id for run in open_runs}
 
 
-def _with_failures(reader: KubeReader, workloads: Iterable[Workload]) -> tuple[Workload, ...]:
+def _with_workload_events(reader: KubeReader, workloads: Iterable[Workload]) -> tuple[Workload, ...]:
     """Add events to the first StatefulSets and DaemonSets that lack pods: their status does not say why."""
     remaining_lookups = MAX_CAUSES
     result = []
@@ -120,13 +130,13 @@ def _with_failures(reader: KubeReader, workloads: Iterable[Workload]) -> tuple[W
     return tuple(result)
 
 
-def _with_warnings(reader: KubeReader, cluster: Overview) -> Overview:
+def _with_pod_events(reader: KubeReader, cluster_overview: Overview) -> Overview:
     """Add events to the first few pods that are not ready, if their conditions have no message."""
-    pods = list(cluster.unready)
+    pods = list(cluster_overview.unready)
     for index, pod in enumerate(pods[:MAX_CAUSES]):
         if pod.deleting_since is None and not pod.waiting_message:
             pods[index] = replace(pod, waiting_message=newest_warning(reader, pod.namespace, pod.uid))
-    return replace(cluster, unready=tuple(pods))
+    return replace(cluster_overview, unready=tuple(pods))
 
 
 def with_hosts(app: Connection, report: StatusReport) -> StatusReport:

@@ -41,18 +41,19 @@ def labeled_lines(records: Records) -> Iterator[tuple[str, str]]:
     if hold := blocking_decision(records, CLUSTER):
         yield "maintenance", f"{hold}. To lift the hold: `{hold.continue_command}`"
     for rollout in open_rollouts(records):
-        date = rollout.updated.partition("T")[0]
-        cluster_state = f"this cluster on {date}: {rollout.state}"
-        if rollout.why:
-            cluster_state += f" ({rollout.why})"
-        if rollout.approved_by:
-            cluster_state += f", approved by {rollout.approved_by}"
-        yield (
-            "rollout",
-            printable_line(
-                f"{rollout.name}: {blocking_decision(records, rollout.name) or _state(rollout)}; {cluster_state}"
-            ),
-        )
+        rollout_hold = blocking_decision(records, rollout.name)
+        rollout_state = str(rollout_hold) if rollout_hold else _state(rollout)
+        yield "rollout", printable_line(f"{rollout.name}: {rollout_state}; {_state_of_this_cluster(rollout)}")
+
+
+def _state_of_this_cluster(rollout: RolloutShape) -> str:
+    date = rollout.updated.partition("T")[0]
+    text = f"this cluster on {date}: {rollout.state}"
+    if rollout.why:
+        text += f" ({rollout.why})"
+    if rollout.approved_by:
+        text += f", approved by {rollout.approved_by}"
+    return text
 
 
 def summary(hold: HoldShape | None, rollouts: Sequence[RolloutShape]) -> str:

@@ -159,10 +159,11 @@ _SKEW = {
 
 
 def _kubelet_versions(overview: Overview) -> str:
-    counted = sorted(Counter((n.node.kubelet_version or "unknown", n.skew) for n in overview.nodes).items())
-    return (
-        ", ".join(f"{version} on {count(total, 'node')}{_SKEW[skew]}" for (version, skew), total in counted) or "none"
-    )
+    nodes_by_version = Counter((state.node.kubelet_version or "unknown", state.skew) for state in overview.nodes)
+    parts = []
+    for (version, skew), node_count in sorted(nodes_by_version.items()):
+        parts.append(f"{version} on {count(node_count, 'node')}{_SKEW[skew]}")
+    return ", ".join(parts) or "none"
 
 
 def _applications_line(overview: Overview) -> str:
@@ -272,9 +273,9 @@ def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], 
     for state in nodes:
         name = state.node.name
         if not state.node.ready:
-            yield f"node {name} {_state('NotReady', state.node.ready_since, at)} ({state.node.ready_reason})"
+            yield f"node {name} {_is_or_has_been('NotReady', state.node.ready_since, at)} ({state.node.ready_reason})"
         if state.cordon:
-            text = f"node {name} {_state(str(state.cordon), state.cordon.since, at)}"
+            text = f"node {name} {_is_or_has_been(str(state.cordon), state.cordon.since, at)}"
             if run := stopped_runs.get(state.cordon.run):
                 resume, undo = suggest.orchestrator("resume", run), suggest.orchestrator("undo", run)
                 text += f"; its run has not finished: `{resume}` or `{undo}`"
@@ -305,8 +306,8 @@ def _reboots(reboots: Mapping[str, RebootNeed] | None) -> list[str]:
     return [*due, *unknown] or ["no node needs a reboot"]
 
 
-def _state(state: str, since: float | None, at: float) -> str:
-    return f"is {state}" if since is None else f"has been {state} for {ago(at - since)}"
+def _is_or_has_been(description: str, since: float | None, at: float) -> str:
+    return f"is {description}" if since is None else f"has been {description} for {ago(at - since)}"
 
 
 def _unready_line(pod: Pod, at: float) -> str:
@@ -375,12 +376,14 @@ def _applications_table(applications: Sequence[Application], max_rows: int | Non
     shown, rest = _notable_first(applications, _lacks_ready_pods, max_rows)
     if not shown:
         return []
-    table = (
-        (a.identity.namespace, a.identity.name, a.identity.kind, _ready(a), names([n for n, _ in a.nodes]) or "-")
-        for a in shown
-    )
     header = ("NAMESPACE", "NAME", "KIND", "READY", "ON NODES")
-    return columns(header, table, optional=("KIND",), wide=wide) + rest
+    return columns(header, map(_application_row, shown), optional=("KIND",), wide=wide) + rest
+
+
+def _application_row(application: Application) -> tuple[str, ...]:
+    identity = application.identity
+    node_names = [node for node, _pod_count in application.nodes]
+    return identity.namespace, identity.name, identity.kind, _ready(application), names(node_names) or "-"
 
 
 def _lacks_ready_pods(application: Application) -> bool:
@@ -410,24 +413,20 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
     overview = status.overview
     credentials = status.credentials
     addons = overview.outdated_addons
+    # `build` copies the fields that are not passed from its positional sources, of which there may be several.
     return build(
         schema.ClusterStatus,
         read_at=iso(status.at),
         server=schema.ServerShape(status.server, status.context, overview.server_version),
         summary=summary(overview),
         nodes=[_node(n, (status.reboots or {}).get(n.node.name)) for n in overview.nodes],
-        applications=[
-            build(schema.ApplicationShape, a, a.identity, nodes=dict(a.nodes)) for a in overview.applications
-        ],
+        applications=[_application(application) for application in overview.applications],
         budgets=[
             build(schema.BudgetShape, pdb, pdb.budget, unready_pods=pdb.unready) for pdb in overview.blocking_budgets
         ],
         overlapping_budgets=overview.overlapping,
         unready_pods=[_unready(pod) for pod in overview.unready],
-        missing_pods=[
-            build(schema.MissingShape, m, m.application.identity, wanted=m.application.wanted or 0, missing=m.count)
-            for m in overview.missing
-        ],
+        missing_pods=[_missing(missing) for missing in overview.missing],
         etcd=build(
             schema.EtcdShape,
             overview.etcd,
@@ -493,6 +492,17 @@ def _cordon(cordon: NodeCordon) -> schema.CordonShape:
         run=cordon.run or None,
         manager=cordon.manager or None,
         since=iso(cordon.since),
+    )
+
+
+def _application(application: Application) -> schema.ApplicationShape:
+    return build(schema.ApplicationShape, application, application.identity, nodes=dict(application.nodes))
+
+
+def _missing(missing: MissingPods) -> schema.MissingShape:
+    application = missing.application
+    return build(
+        schema.MissingShape, missing, application.identity, wanted=application.wanted or 0, missing=missing.count
     )
 
 

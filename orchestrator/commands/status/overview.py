@@ -18,7 +18,7 @@ from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application, Owners, applications
 from orchestrator.maintenance.components.addons import OutdatedAddons
 from orchestrator.maintenance.custom_checks.model import CheckResult
-from orchestrator.maintenance.drain_rules.budgets import ClosedBudget, why_closed, with_missing_pods
+from orchestrator.maintenance.drain_rules.budgets import why_closed, with_missing_pods
 from orchestrator.maintenance.drain_rules.placement import REPELLING, NodeCordon, blocking_taints, cordon_of, obstacles
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.lookup import Lookup
@@ -146,9 +146,8 @@ class Overview:
     missing: tuple[MissingPods, ...] = ()  # applications with fewer pods than desired
     left_behind: tuple[Pod, ...] = ()  # pods that a drain detached from their ReplicaSets and did not evict
     checks: tuple[CheckResult, ...] = ()  # the user's health checks, and the built-in ones that apply
-    detached_api_servers: tuple[
-        str, ...
-    ] = ()  # nodes whose API server is ready, but is no endpoint of the `kubernetes` Service
+    #: Nodes whose API server is ready, but is not an endpoint of the `kubernetes` Service.
+    detached_api_servers: tuple[str, ...] = ()
     outdated_addons: OutdatedAddons | None = None
     etcd_looks_empty: bool = False  # the API server that answered seems to have a new, empty etcd
 
@@ -202,9 +201,12 @@ def overview(
     *,
     server_version: str,
     etcd_answers: bool | None,
-    now: float = math.inf,  # by default, no condition counts as recent
+    now: float = math.inf,
 ) -> Overview:
-    """Compute the overview. Conditions that have only just begun are ignored. Read `workloads` after the pods."""
+    """Compute the overview. Problems that began just before `now` are ignored; without `now`, all of them count.
+
+    The caller must have listed `workloads` after `pods`, or a new controller would seem to be missing.
+    """
     all_pods = tuple(pods)
     all_workloads = tuple(workloads)
     owners = Owners(all_workloads)
@@ -214,11 +216,9 @@ def overview(
         by_node[pod.node].append(pod)
     sorted_nodes = sorted(nodes, key=lambda n: n.name)
     all_applications = applications(active_pods, all_workloads, owners)
-    missing_counts = {}
-    for application in all_applications:
-        if count := application.missing_pod_count(now):
-            missing_counts[application.identity] = count
-    under_replicated = [pod for pod in active_pods if owners.identity(pod) in missing_counts]
+    missing = _missing_pods(all_applications, now)
+    lacking_pods = {each.application.identity for each in missing}
+    under_replicated = [pod for pod in active_pods if owners.identity(pod) in lacking_pods]
     blocking_budgets, overlapping = _pdb_problems(tuple(budgets), active_pods, under_replicated)
     return Overview(
         server_version=server_version,
@@ -226,19 +226,22 @@ def overview(
         applications=all_applications,
         static_pods=sum(p.mirror for p in active_pods),
         finished_pods=len(all_pods) - len(active_pods),
-        blocking_budgets=_mark_opened_by_operator(
-            blocking_budgets, ClusterFacts(nodes=(), pods=all_pods, workloads=all_workloads)
-        ),
+        blocking_budgets=_mark_opened_by_operator(blocking_budgets, all_pods, all_workloads),
         overlapping=overlapping,
         unready=tuple(sorted((p for p in active_pods if not p.ready), key=lambda p: p.key)),
-        etcd=_etcd(active_pods, sorted_nodes, answers=etcd_answers),
+        etcd=_etcd(active_pods, sorted_nodes, api_check_passes=etcd_answers),
         left_behind=tuple(p for p in active_pods if p.move and now - p.move.at > _MAX_MOVE_S),
-        missing=tuple(
-            MissingPods(each, missing_counts[each.identity], each.workload.failure if each.workload else "")
-            for each in all_applications
-            if each.identity in missing_counts
-        ),
+        missing=missing,
     )
+
+
+def _missing_pods(all_applications: Iterable[Application], now: float) -> tuple[MissingPods, ...]:
+    missing = []
+    for application in all_applications:
+        if count := application.missing_pod_count(now):
+            why = application.workload.failure if application.workload else ""
+            missing.append(MissingPods(application, count, why))
+    return tuple(missing)
 
 
 def _node(node: Node, pods: Sequence[Pod], owners: Owners, server_version: str, now: float) -> NodeState:
@@ -319,11 +322,13 @@ def _pdb_problems(
     return tuple(blocking_budgets), tuple(overlapping)
 
 
-def _mark_opened_by_operator(blocking: Sequence[BlockingBudget], facts: ClusterFacts) -> tuple[BlockingBudget, ...]:
+def _mark_opened_by_operator(
+    blocking: Sequence[BlockingBudget], pods: tuple[Pod, ...], workloads: tuple[Workload, ...]
+) -> tuple[BlockingBudget, ...]:
     """Mark the PDBs that an operator keeps closed (allowing no eviction) until a drain begins."""
     if not blocking:
         return ()
-    lookup = Lookup(facts)
+    lookup = Lookup(ClusterFacts(nodes=(), pods=pods, workloads=workloads))
     why = "its operator opens it during a drain"
     return tuple(
         replace(each, why=why, never=False, on_demand=True) if opens_on_demand(lookup, each.budget) else each
@@ -359,17 +364,16 @@ def _explain_blocking(budget: Budget, unready: tuple[str, ...], *, lacks_pods: b
     closed_budget = why_closed(budget)
     if closed_budget is None:
         return None
-    # A PDB can look permanently closed only because pods are missing. Then say so, and do not report it as `never`.
-    corrected_why = with_missing_pods(closed_budget.why) if lacks_pods else closed_budget.why
-    is_due_to_missing_pods = corrected_why != closed_budget.why
-    if is_due_to_missing_pods:
-        closed_budget = ClosedBudget(corrected_why)
+    # A PDB can look permanently closed only because pods are missing. `with_missing_pods` rewords just that reason.
+    reason = with_missing_pods(closed_budget.why) if lacks_pods else closed_budget.why
+    is_due_to_missing_pods = reason != closed_budget.why
+    is_permanent = closed_budget.is_permanent and not is_due_to_missing_pods
     can_evict_unready = budget.always_allow_unhealthy and unready
-    why = f"{closed_budget.why}; unready pods can still be evicted" if can_evict_unready else closed_budget.why
-    return BlockingBudget(budget, why, never=closed_budget.is_permanent, unready=unready)
+    why = f"{reason}; unready pods can still be evicted" if can_evict_unready else reason
+    return BlockingBudget(budget, why, never=is_permanent, unready=unready)
 
 
-def _etcd(pods: Iterable[Pod], nodes: Sequence[Node], *, answers: bool | None) -> EtcdOverview:
+def _etcd(pods: Iterable[Pod], nodes: Sequence[Node], *, api_check_passes: bool | None) -> EtcdOverview:
     """Assess etcd from its static pods and the API server's check."""
     # Source: kubeadm labels etcd's static pods `component: etcd`. Their readiness probe asks the member.
     members = tuple(
@@ -380,13 +384,18 @@ def _etcd(pods: Iterable[Pod], nodes: Sequence[Node], *, answers: bool | None) -
     if rancher.distribution(nodes):  # k3s or RKE2: roles say which servers have a member
         static_pods = {m.node: m for m in members}
         members = tuple(_rancher_member(n, static_pods.get(n.name)) for n in nodes if rancher.ETCD_ROLE in n.roles)
-        return EtcdOverview(
-            _etcd_health(members, without=(), answers=answers), answers, members, nodes_without_member=()
-        )
-    hosts = {m.node for m in members}
-    # If no node has a member, etcd is external, and none is missing.
-    without = tuple(n.name for n in nodes if n.control_plane and members and n.name not in hosts)
-    return EtcdOverview(_etcd_health(members, without, answers=answers), answers, members, without)
+        nodes_without_member: tuple[str, ...] = ()
+    else:
+        nodes_without_member = _control_planes_without_member(nodes, members)
+    health = _etcd_health(members, nodes_without_member, api_check_passes=api_check_passes)
+    return EtcdOverview(health, api_check_passes, members, nodes_without_member)
+
+
+def _control_planes_without_member(nodes: Sequence[Node], members: Sequence[EtcdMember]) -> tuple[str, ...]:
+    member_nodes = {member.node for member in members}
+    others = tuple(node.name for node in nodes if node.control_plane and node.name not in member_nodes)
+    is_etcd_external = not members
+    return () if is_etcd_external else others
 
 
 def _rancher_member(node: Node, static: EtcdMember | None) -> EtcdMember:
@@ -397,12 +406,14 @@ def _rancher_member(node: Node, static: EtcdMember | None) -> EtcdMember:
     return EtcdMember(static.pod if static else "", node.name, ready)
 
 
-def _etcd_health(members: Sequence[EtcdMember], without: Sequence[str], *, answers: bool | None) -> EtcdHealth:
+def _etcd_health(
+    members: Sequence[EtcdMember], nodes_without_member: Sequence[str], *, api_check_passes: bool | None
+) -> EtcdHealth:
     """Assess etcd's health. Without the API server's check, ready pods alone do not mean healthy."""
-    if answers is False:
+    if api_check_passes is False:
         return EtcdHealth.FAILING
-    if without or not all(m.ready for m in members):
+    if nodes_without_member or not all(m.ready for m in members):
         return EtcdHealth.DEGRADED
-    if answers is None:
+    if api_check_passes is None:
         return EtcdHealth.UNKNOWN
     return EtcdHealth.HEALTHY if members else EtcdHealth.ANSWERS

@@ -19,16 +19,24 @@ def stopped_since(app: Connection) -> dict[str, float]:
     summaries = {run.id: run for run in runs.listing() if not run.playbook and run.state != "running"}
     finished: set[tuple[str, ...]] = set()
     stopped = {}
-    for run in runs.journals(summaries.values()):  # newest first
-        if not is_of_cluster(run, app.session):
+    for contents in runs.journals(summaries.values()):  # newest first
+        if not is_of_cluster(contents, app.session):
             continue
-        undone_run = run.plan.of_run  # "" unless this run is an undo
-        command_key = (undone_run, *(run.meta.get("command") or [run.run]))  # the oldest journals have no command
-        if run.state == "finished":
+        run_id = contents.run
+        command_key = _command_key(contents)
+        if contents.state == "finished":
             finished.add(command_key)
-        elif summaries[run.run].open and command_key not in finished:
-            stopped[run.run] = journal.records(runs.directory(run.run))[-1]["at"]
+        elif summaries[run_id].open and command_key not in finished:
+            last_record = journal.records(runs.directory(run_id))[-1]
+            stopped[run_id] = last_record["at"]
     return stopped
+
+
+def _command_key(contents: journal.Contents) -> tuple[str, ...]:
+    """Return a key that is equal for runs that do the same work."""
+    command = contents.meta.get("command") or [contents.run]  # the oldest journals have none, and match no other run
+    undone_run = contents.plan.of_run  # `undo last` means a different run each time; "" for other commands
+    return (undone_run, *command)
 
 
 def without_leftover_lock(status: StatusReport) -> StatusReport:

@@ -35,7 +35,7 @@ def without_hosts(
 
 
 def with_hosts(app: Connection, known: Sequence[Unfinished], reachable: Sequence[str]) -> tuple[Unfinished, ...]:
-    """Add the states on these hosts. They override the journals on whether a restore is still in progress."""
+    """Add the states on these hosts. If any is reachable, trust it instead of the journals about an open restore."""
     still_valid = known
     if reachable:
         still_valid = [each for each in known if each.state is not UnfinishedState.RESTORING]
@@ -48,23 +48,26 @@ def _interrupted_restores(app: Connection) -> Iterator[Unfinished]:
     Someone may have repaired the hosts by hand, and `resume` would then restore an old snapshot. So `resume` is only
     suggested once the hosts confirm the state.
     """
-    restores = [run for kind in _STOPPING for run in _runs_of_cluster(app, kind)]
-    # The last journal record of a successful run is `ended`. `run.ended` is also true after an undo.
-    last_restored_at = max(
-        (run.started for run in restores if run.plan.kind == "restore" and run.last == "ended"), default=0.0
-    )
-    for run in restores:
-        stopped_components = any(
-            step.action == _STOPPING[run.plan.kind] and step.id in run.history for step in run.plan.steps()
-        )
-        if (
-            stopped_components
-            and not run.ended
-            and run.started > last_restored_at
-            and not journal.locked(runs.directory(run.run))  # no process is working on it
-        ):
+    stopping_runs = [run for kind in _STOPPING for run in _runs_of_cluster(app, kind)]
+    last_restored_at = max((run.started for run in stopping_runs if _is_successful_restore(run)), default=0.0)
+    for run in stopping_runs:
+        if _has_stopped_components(run) and run.started > last_restored_at and _is_interrupted(run):
             check = f"{suggest.orchestrator('status --hosts')}    # shows whether they are still stopped"
             yield replace(facts.restoring(run.run), remedies=(check,))
+
+
+def _is_successful_restore(run: journal.Contents) -> bool:
+    return run.plan.kind == "restore" and run.last == "ended"  # the journal of an undone run ends with `released`
+
+
+def _has_stopped_components(run: journal.Contents) -> bool:
+    stop_action = _STOPPING[run.plan.kind]
+    return any(step.action == stop_action and step.id in run.history for step in run.plan.steps())
+
+
+def _is_interrupted(run: journal.Contents) -> bool:
+    """Return whether the run has work left, and no process is doing it."""
+    return not run.ended and not journal.locked(runs.directory(run.run))
 
 
 def _runs_of_cluster(app: Connection, kind: str) -> Iterator[journal.Contents]:

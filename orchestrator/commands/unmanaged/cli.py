@@ -8,9 +8,8 @@ from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import RETRY_TIMEOUT_S, Common
 from orchestrator.cli.output import show
 from orchestrator.cluster.connection import DryRun
-from orchestrator.commands.unmanaged import command as unmanaged_command
-from orchestrator.commands.unmanaged import output as unmanaged_output
-from orchestrator.commands.unmanaged.output import unmanaged_pods
+from orchestrator.commands.unmanaged import output
+from orchestrator.commands.unmanaged.command import unmanaged_pods
 
 
 @command("orchestrator unmanaged", "orchestrator unmanaged node-1 node-2", "orchestrator unmanaged -l zone=a -o wide")
@@ -24,5 +23,5 @@ def unmanaged(*, selection: NodeSelection, common: Common) -> None:
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT)
     is_limited = selection.by_name or selection.selector or selection.skip_nodes
     nodes = selection.resolve(app) if is_limited else ()  # empty means all nodes
-    pods = unmanaged_command.unmanaged_pods(app, nodes)
-    show(common.output, unmanaged_pods(pods), unmanaged_output.unmanaged(pods, wide=common.wide))
+    result = unmanaged_pods(app, nodes)
+    show(common.output, output.document(result), output.text(result, wide=common.wide))

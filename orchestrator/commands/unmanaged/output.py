@@ -16,7 +16,7 @@ from orchestrator.output.text import columns, count
 from orchestrator.text import names
 
 
-def unmanaged(result: UnmanagedResult, *, wide: bool = False) -> str:
+def text(result: UnmanagedResult, *, wide: bool = False) -> str:
     """Format the result of `unmanaged`. Static pods are only counted."""
     where = f" on {names(result.nodes)}" if result.nodes else ""
     pods = [entry for entry in result.pods if entry.kind != "static"]
@@ -69,11 +69,11 @@ def _if_drained(entry: Unmanaged) -> str:
 
 
 def _if_node_fails(entry: Unmanaged) -> str:
-    text = "up to its owner" if entry.lost.outcome is PodOutcome.OWNER_DECIDES else "lost"
-    return f"{text}, with its data" if entry.lost.data_lost else text
+    fate = "up to its owner" if entry.lost.outcome is PodOutcome.OWNER_DECIDES else "lost"
+    return f"{fate}, with its data" if entry.lost.data_lost else fate
 
 
-def unmanaged_pods(result: UnmanagedResult) -> UnmanagedPods:
+def document(result: UnmanagedResult) -> UnmanagedPods:
     """Return the document of `unmanaged`."""
     pods = [
         build(

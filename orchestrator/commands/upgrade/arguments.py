@@ -38,37 +38,47 @@ def upgrade_options(
     options = read_options(app, flags, machines, drains)
     if not trial:
         return select_nodes(app, options, selection)
+    _refuse_flags_in_trial(flags, options, selection)
+    return replace(options, trial=TrialPhase.BEGIN)
+
+
+def _refuse_flags_in_trial(flags: UpgradeFlags, options: UpgradeOptions, selection: NodeSelection) -> None:
+    """Refuse the arguments that only apply once `upgrade finish` upgrades the nodes."""
     host_update_flag = "--os-packages" if flags.os_packages else "--reboot"
-    # An argument -> its value, which is truthy if it was given.
-    only_for_finish = {
-        "--nodes": options.nodes,
-        "a node name": selection.nodes,
-        "--canary": options.canary,
-        "--soak": options.soak_s,
-        "--selector": selection.selector,
-        "--skip-node": selection.skip_nodes,
-        host_update_flag: options.host_updates,
+    is_given_by_argument = {
+        "--nodes": bool(options.nodes),
+        "a node name": bool(selection.nodes),
+        "--canary": bool(options.canary),
+        "--soak": bool(options.soak_s),
+        "--selector": bool(selection.selector),
+        "--skip-node": bool(selection.skip_nodes),
+        host_update_flag: bool(options.host_updates),
         f"--strategy {flags.strategy}": flags.strategy != "rolling",
         f"--pause-after {flags.pause_after}": flags.pause_after not in ("", "first-control-plane"),
     }
-    if flag := next((name for name, given in only_for_finish.items() if given), ""):
-        raise BadUsage(
-            f"{flag} cannot be used with --trial, which upgrades only the control plane",
-            remedy=f"leave it out now, and pass it to `{suggest.orchestrator('upgrade finish')}` later",
-        )
-    return replace(options, trial=TrialPhase.BEGIN)
+    for argument, is_given in is_given_by_argument.items():
+        if is_given:
+            raise BadUsage(
+                f"{argument} cannot be used with --trial, which upgrades only the control plane",
+                remedy=f"leave it out now, and pass it to `{suggest.orchestrator('upgrade finish')}` later",
+            )
 
 
 def select_nodes(app: App, options: UpgradeOptions, selection: NodeSelection) -> UpgradeOptions:
     """Add the node selection. Names are checked later, because they may be hosts that are not nodes."""
-    has_empty_name = any(not _node_names([text]) for text in selection.nodes or ())
-    if has_empty_name:
+    if any(_is_blank(argument) for argument in selection.nodes or ()):
         # An unset shell variable must not turn the upgrade of one node into an upgrade of all.
         raise BadUsage("a node name is empty", remedy="pass node names, or none to upgrade all nodes")
     named = _node_names([*(selection.nodes or ()), *options.nodes])  # the arguments, and --nodes
-    replace(selection, nodes=list(named)).check(required=False)
+    combined_selection = replace(selection, nodes=list(named))
+    combined_selection.check(required=False)
     nodes = selection.resolve(app) if selection.selector else named
     return replace(options, nodes=nodes, skipped=_node_names(selection.skip_nodes or []))
+
+
+def _is_blank(argument: str) -> bool:
+    """Return whether an argument contains no name, such as "", `,` or `node/`."""
+    return not _node_names([argument])
 
 
 def _node_names(values: list[str]) -> tuple[str, ...]:

@@ -1,13 +1,8 @@
-"""`upgrade plan`, `upgrade apply` and `upgrade finish`.
-
-A hop is one version on the way to the
-target. `with_tried_data` checks that each new version can read a copy of the data, and `with_checked_flags` that it
-knows the component flags that the upgrade keeps.
-"""
+"""`upgrade plan`, `upgrade apply` and `upgrade finish`."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -42,7 +37,7 @@ from orchestrator.commands.upgrade.try_data.command import with_tried_data
 from orchestrator.engine import runs
 from orchestrator.errors import HostError, ManagedElsewhere, Refused
 from orchestrator.maintenance.findings import accept_flags, refusal
-from orchestrator.maintenance.rolling.durations import durations
+from orchestrator.maintenance.rolling.durations import Durations, durations
 from orchestrator.operations import App, RunOutcome
 
 #: The exit code of `upgrade plan` if findings block the upgrade.
@@ -65,7 +60,7 @@ def plan(
     try_data: TryData = False,
     machines: MachineFlags,
     drains: DrainFlags,
-    several: FleetFlags,
+    fleet_flags: FleetFlags,
     common: Common,
 ) -> None:
     """Run the preflight checks, and show what an upgrade would do.
@@ -76,8 +71,8 @@ def plan(
     On a cluster that another tool upgrades, such as EKS or k3s, it runs the checks that only need the API. It does the
     same if the hosts are unreachable.
     """
-    if several.given:  # --fleet or --contexts
-        show_fleet(several.clusters(common), common)
+    if fleet_flags.given:  # --fleet or --contexts
+        show_fleet(fleet_flags.clusters(common), common)
         return
     app = application(common, dry_run=DryRun.CLIENT)
     options = upgrade_options(app, flags, selection, machines, drains, trial=trial)
@@ -93,9 +88,8 @@ def plan(
             show(common.output, checked.document(), checked.text(verbose=common.verbose))
         raise
     if try_data:
-        prepared = with_tried_data(app, prepared, options.accept, say, fetch=True)
-        prepared = with_checked_flags(app.reader, prepared, options.accept)
-    past_durations = durations(runs.durations("upgrade"))
+        prepared = _try_new_versions(app, prepared, options, say, pull_images=True)
+    past_durations = _past_durations()
     text = summary.plan_screen(
         prepared,
         past_durations,
@@ -113,12 +107,27 @@ def plan(
         raise typer.Exit(REFUSED)
 
 
+def _try_new_versions(
+    app: App, prepared: PreparedUpgrade, options: UpgradeOptions, log: Callable[[str], None], *, pull_images: bool
+) -> PreparedUpgrade:
+    """Check on the hosts that each new version can read a copy of the data, and knows the component flags that stay."""
+    prepared = with_tried_data(app, prepared, options.accept, log, fetch=pull_images)
+    return with_checked_flags(app.reader, prepared, options.accept)
+
+
+def _past_durations() -> Durations:
+    """Return how long the steps of earlier upgrades took, for the time estimate."""
+    earlier_upgrades = runs.durations("upgrade")
+    return durations(earlier_upgrades)
+
+
 def _apply_command(prepared: PreparedUpgrade, options: UpgradeOptions) -> suggest.Suggestion:
     """Return the `upgrade apply` that carries out this plan: with the same options, and pinned to its version."""
     kept = [argument for argument in typed_arguments() if argument.option not in DISPLAY]  # without -o, -v and such
     args = [word for argument in kept for word in argument.args]
     if prepared.hops and not options.to:
-        args += ["--to", str(prepared.hops[-1].to).removeprefix("v")]
+        final_version = prepared.hops[-1].to
+        args += ["--to", str(final_version).removeprefix("v")]
     return suggest.orchestrator("upgrade apply", *args)
 
 
@@ -137,7 +146,7 @@ def apply(
     flags: UpgradeFlags,
     selection: NodeSelection,
     trial: OnTrial = False,
-    detour: Detour = True,
+    redirect_api_clients: Detour = True,
     try_data: TryData = True,
     machines: MachineFlags,
     drains: DrainFlags,
@@ -155,7 +164,8 @@ def apply(
     """
     metadata = run_metrics.begin(metrics_file, common, command="upgrade apply")
     app = application(common, quiet=quiet)
-    options = replace(upgrade_options(app, flags, selection, machines, drains, trial=trial), detour=detour)
+    options = upgrade_options(app, flags, selection, machines, drains, trial=trial)
+    options = replace(options, detour=redirect_api_clients)
     _upgrade(app, options, common.output, metadata, try_data=try_data)
 
 
@@ -206,8 +216,7 @@ def _upgrade(
         worst_finding = prepared.findings[0]
         raise Refused(f"{worst_finding.text}; nothing was changed", remedy=worst_finding.remedy)
     if try_data and not prepared.blocking_findings:
-        prepared = with_tried_data(app, prepared, options.accept, log, fetch=not dry_run)
-        prepared = with_checked_flags(app.reader, prepared, options.accept)
+        prepared = _try_new_versions(app, prepared, options, log, pull_images=not dry_run)
     if prepared.blocking_findings:
         raise _refusal(app, prepared)
     if text := findings_to_show(app, prepared.findings, prepared.accepted):
@@ -216,12 +225,13 @@ def _upgrade(
         log(summary.nothing_to_do(prepared))
         overview = ""
     else:
-        past_durations = durations(runs.durations("upgrade"))
+        past_durations = _past_durations()
         overview = f"\n{summary.confirmation(prepared, past_durations, app.cluster_label, verbose=verbose)}\n"
     if overview and dry_run:  # otherwise, the confirmation shows it
         log(overview)
-    stored = {**(metadata or {}), result.FROM_VERSION: str(prepared.current)}
-    outcome = perform.run_plan(app, prepared.plan, summary=overview, metadata=stored)
+    run_metadata = {**(metadata or {}), result.FROM_VERSION: str(prepared.current)}
+    # Even with nothing to do: the result document and the exit code come from the outcome.
+    outcome = perform.run_plan(app, prepared.plan, summary=overview, metadata=run_metadata)
     perform.finish(app, outcome, output, "upgraded", table=_last_lines(app, outcome))
 
 

@@ -14,7 +14,7 @@ from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.preflight import all_checks
 from orchestrator.commands.upgrade.prepare_kubeadm import prepare_kubeadm
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
-from orchestrator.commands.upgrade.services import command as services
+from orchestrator.commands.upgrade.services import command as systemd_upgrade
 from orchestrator.commands.upgrade.situation import select_hosts, survey_hosts
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.managed import check_kubeadm_upgrades
@@ -51,37 +51,31 @@ def prepare(
     check_kubeadm_upgrades(nodes)
     node_names = tuple(node.name for node in nodes)
     control_planes = [node.name for node in nodes if node.control_plane]
-    requested = _requested_hosts(options, node_names, control_planes)
-    if options.files and requested:  # the other names may be hosts that are not nodes, which are discovered later
-        selected = tuple(name for name in node_names if name in requested)
-    else:
-        selected = select_hosts(node_names, requested)
+    requested_hosts = _requested_hosts(options, node_names, control_planes)
+    selected_nodes = _selected_nodes(node_names, requested_hosts, with_files=bool(options.files))
     app.machines.add_nodes(nodes)
     refuse_unfinished(app.reader, _COMMANDS[options.trial], control_planes, nodes, as_findings=_REPORTED_AS_FINDINGS)
 
-    # First, because other work on the hosts would change what the checks read.
     reboots = options.host_updates is not None and options.host_updates.policy is not RebootPolicy.NEVER
-    rebooting = selected if reboots else ()
-    host_findings = check_hosts(app, selected, options.accept, say, rebooting=rebooting, require_reachable=False)
-    at_once = len(selected) if options.strategy == "all-at-once" else options.max_unavailable
+    rebooting = selected_nodes if reboots else ()
+    # Before the survey, because other work on the hosts would change what it reads.
+    host_findings = check_hosts(app, selected_nodes, options.accept, say, rebooting=rebooting, require_reachable=False)
+    at_once = len(selected_nodes) if options.strategy == "all-at-once" else options.max_unavailable
     unfinished = unfinished_run("upgrade", app.session.server)
     safeguards = read_safeguards(app.reader, options.settings, nodes, max_unavailable=at_once, unfinished=unfinished)
 
     say(f"Checking {count(len(nodes), 'host')}")
     survey = survey_hosts(app, nodes)
-    cluster_services = services.discover_services(app, survey, with_files=bool(options.files))
+    systemd_services = systemd_upgrade.discover_services(app, survey, with_files=bool(options.files))
     inputs = UpgradeInputs(
-        app=app, survey=survey, services=cluster_services, host_findings=host_findings, log=say, confirm_key=confirm_key
+        app=app, survey=survey, services=systemd_services, host_findings=host_findings, log=say, confirm_key=confirm_key
     )
     if options.skipped:
-        non_nodes = _non_node_hosts(cluster_services, node_names)
-        _check_hosts_exist(options.skipped, known=(*node_names, *non_nodes))
-        if not options.nodes:  # --skip-node alone means all other hosts, even those that are not nodes
-            requested += tuple(name for name in non_nodes if name not in options.skipped)
-    resolved = replace(options, nodes=requested, safeguards=safeguards)
-    if cluster_services.of(API_SERVER):
-        return _prepare_services(inputs, resolved)
-    return prepare_kubeadm(inputs, resolved, selected)
+        requested_hosts = _with_non_node_hosts(requested_hosts, options, node_names, systemd_services)
+    resolved = replace(options, nodes=requested_hosts, safeguards=safeguards)
+    if _api_servers_run_under_systemd(systemd_services):
+        return _prepare_systemd_cluster(inputs, resolved)
+    return prepare_kubeadm(inputs, resolved, selected_nodes)
 
 
 def _requested_hosts(options: UpgradeOptions, known: Sequence[str], control_planes: Sequence[str]) -> tuple[str, ...]:
@@ -101,33 +95,63 @@ def _requested_hosts(options: UpgradeOptions, known: Sequence[str], control_plan
     return tuple(dict.fromkeys(nodes))
 
 
+def _selected_nodes(
+    node_names: tuple[str, ...], requested_hosts: Sequence[str], *, with_files: bool
+) -> tuple[str, ...]:
+    """Return the nodes among the requested hosts, or all nodes if none was requested."""
+    if with_files and requested_hosts:
+        # With --files, a name may be a host that is not a node. Those are discovered later, so reject no name yet.
+        return tuple(name for name in node_names if name in requested_hosts)
+    return select_hosts(node_names, requested_hosts)
+
+
+def _with_non_node_hosts(
+    requested_hosts: tuple[str, ...],
+    options: UpgradeOptions,
+    node_names: Sequence[str],
+    systemd_services: ClusterServices,
+) -> tuple[str, ...]:
+    """Check `--skip-node` against all hosts. On its own, it selects all others, even those that are not nodes."""
+    non_nodes = _non_node_hosts(systemd_services, node_names)
+    _check_hosts_exist(options.skipped, known=(*node_names, *non_nodes))
+    if options.nodes:
+        return requested_hosts
+    return requested_hosts + tuple(name for name in non_nodes if name not in options.skipped)
+
+
+def _api_servers_run_under_systemd(systemd_services: ClusterServices) -> bool:
+    return bool(systemd_services.of(API_SERVER))
+
+
 def _check_hosts_exist(names: Sequence[str], *, known: tuple[str, ...]) -> None:
     select_hosts(known, names)  # raises BadUsage for an unknown name
 
 
-def _non_node_hosts(cluster_services: ClusterServices, node_names: Sequence[str]) -> list[str]:
+def _non_node_hosts(systemd_services: ClusterServices, node_names: Sequence[str]) -> list[str]:
     """Return the hosts that the upgrade covers although they are not nodes, such as those of an external etcd."""
-    if cluster_services.of(API_SERVER):
-        hosts = [*cluster_services.hosts, *cluster_services.unreached]
+    if _api_servers_run_under_systemd(systemd_services):
+        hosts = [*systemd_services.hosts, *systemd_services.unreached]
     else:
-        hosts = list(cluster_services.of(ETCD))
+        hosts = list(systemd_services.of(ETCD))
     return [name for name in dict.fromkeys(hosts) if name not in node_names]
 
 
-def _prepare_services(inputs: UpgradeInputs, options: UpgradeOptions) -> PreparedUpgrade:
-    """Prepare the upgrade of a cluster whose API servers are services."""
-    if options.trial:
+def _prepare_systemd_cluster(inputs: UpgradeInputs, options: UpgradeOptions) -> PreparedUpgrade:
+    """Prepare the upgrade of a cluster whose API servers are systemd services instead of static pods."""
+    if options.trial is not TrialPhase.NONE:
         raise Refused(
             "a trial requires kubeadm, but this cluster's API servers run as systemd services",
             remedy="upgrade without --trial",
         )
     app = inputs.app
     selected = [node.name for node in inputs.survey.nodes if not options.nodes or node.name in options.nodes]
-    workers = [name for name in selected if name not in inputs.services.of(API_SERVER)]
+    api_server_units_by_host = inputs.services.of(API_SERVER)
+    workers = [name for name in selected if name not in api_server_units_by_host]
     options, why = resolve_strategy(options, inputs.survey.nodes, len(workers))
-    if len(servers := inputs.services.hosts_of(API_SERVER)) > 1:
-        options = replace(options, api_address=find_address(app.reader, servers, app.session.server))
-    upgrade = services.prepare(app, options, inputs.survey, inputs.services, inputs.host_findings, inputs.log)
+    api_server_hosts = inputs.services.hosts_of(API_SERVER)  # including those with a static pod
+    if len(api_server_hosts) > 1:
+        options = replace(options, api_address=find_address(app.reader, api_server_hosts, app.session.server))
+    upgrade = systemd_upgrade.prepare(app, options, inputs.survey, inputs.services, inputs.host_findings, inputs.log)
     findings = worst_first([*upgrade.findings, *options.safeguards.findings_for(upgrade.plan)])
     return PreparedUpgrade(
         current=upgrade.current,

@@ -7,7 +7,8 @@ from http import HTTPStatus
 from typing import TypeVar
 
 from orchestrator.commands.resources.restore.records import Entry
-from orchestrator.engine.parallel import Outcome, attempt_all
+from orchestrator.engine import parallel
+from orchestrator.engine.parallel import Outcome
 from orchestrator.errors import ApiError, OrchestratorError
 
 T = TypeVar("T")
@@ -17,32 +18,34 @@ AT_ONCE = 4
 
 
 class Throttle:
-    """Sends objects in parallel until the first timeout. Large CRDs can take a busy API server that long."""
+    """Sends objects in parallel until the first timeout. A busy API server can time out on large CRDs."""
 
     def __init__(self) -> None:
         self._overloaded = False
 
     def attempt_all(self, entries: Sequence[Entry], send: Callable[[Entry], T]) -> Iterator[Outcome[Entry, T]]:
         """Yield the outcomes in order. An object that timed out among others is sent again on its own."""
+        first_pass = parallel.attempt_all(
+            entries, lambda entry: self._send_unless_overloaded(entry, send), at_once=AT_ONCE
+        )
+        outcomes = [result.value for result in first_pass]  # nothing was raised: `_send_one` catches the errors
+        for entry, outcome in zip(entries, outcomes, strict=True):
+            if outcome is None or _is_timeout(outcome.error):
+                yield self._send_one(entry, send)
+            else:
+                yield outcome
 
-        def attempt(entry: Entry) -> Outcome[Entry, T]:
-            try:
-                return Outcome(entry, send(entry), error=None)
-            except OrchestratorError as err:
-                if _is_timeout(err):
-                    self._overloaded = True
-                    err.remedy = f"the API server may be overloaded; try again when it is less busy\n{err.remedy}"
-                return Outcome(entry, value=None, error=err)
+    def _send_unless_overloaded(self, entry: Entry, send: Callable[[Entry], T]) -> Outcome[Entry, T] | None:
+        return None if self._overloaded else self._send_one(entry, send)
 
-        def attempt_in_parallel(entry: Entry) -> Outcome[Entry, T] | None:
-            """Return None if the object has to be sent on its own."""
-            if self._overloaded:
-                return None
-            outcome = attempt(entry)
-            return None if _is_timeout(outcome.error) else outcome
-
-        for parallel in attempt_all(entries, attempt_in_parallel, at_once=AT_ONCE):
-            yield parallel.value or attempt(parallel.item)
+    def _send_one(self, entry: Entry, send: Callable[[Entry], T]) -> Outcome[Entry, T]:
+        try:
+            return Outcome(entry, send(entry), error=None)
+        except OrchestratorError as err:
+            if _is_timeout(err):
+                self._overloaded = True
+                err.remedy = f"the API server may be overloaded; try again when it is less busy\n{err.remedy}"
+            return Outcome(entry, value=None, error=err)
 
 
 def _is_timeout(err: OrchestratorError | None) -> bool:

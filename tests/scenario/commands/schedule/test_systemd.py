@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestrator.commands.schedule.job import Job, weekly
+from orchestrator.commands.schedule.job import Job, parse_weekly
 from orchestrator.commands.schedule.systemd import Systemd, home_hint, on_calendar
 from orchestrator.errors import BadUsage, CommandFailed, Refused
 
@@ -189,20 +189,20 @@ def test_a_manager_that_refuses_is_quoted(systemd, programs):
     ],
 )
 def test_days_and_a_time_are_a_calendar_event(at, calendar):
-    assert on_calendar(weekly(at)) == calendar
+    assert on_calendar(parse_weekly(at)) == calendar
 
 
 @pytest.mark.parametrize(
     "at", ["", "daily", "25:00", "someday 02:00", "*-*-01 02:00", "02:00 Europe/Berlin", "0 3 1 * *"]
 )
 def test_other_times_are_left_to_systemd(at):
-    assert weekly(at) is None
+    assert parse_weekly(at) is None
 
 
 def test_the_zone_of_a_login_is_that_of_the_timer(monkeypatch):
     monkeypatch.setenv("TZ", "America/New_York")
 
-    assert on_calendar(weekly("daily 22:00")) == "*-*-* 22:00:00 America/New_York"
+    assert on_calendar(parse_weekly("daily 22:00")) == "*-*-* 22:00:00 America/New_York"
 
 
 def test_systemd_s_own_times_are_checked_by_systemd(systemd, programs):

@@ -15,7 +15,6 @@ from orchestrator.commands.doctor.output import doctor, doctor_report
 from orchestrator.commands.status import output as tables
 from orchestrator.commands.status.overview import NewestBackup, StatusReport, overview
 from orchestrator.commands.unmanaged import output
-from orchestrator.commands.unmanaged.output import unmanaged_pods
 from orchestrator.kube.model import (
     Budget,
     CordonRecord,
@@ -304,7 +303,7 @@ def test_every_document_can_be_read_by_its_shape_after_a_trip_through_json():
     pods = UnmanagedResult((), 1, unmanaged((pod(controller=None),), (), (), now=NOW))
     documents = [
         tables.cluster_status(full_status()),
-        unmanaged_pods(pods),
+        output.document(pods),
         doctor_report([checks.passed("python", "3.11")]),
     ]
 
@@ -348,7 +347,7 @@ def unmanaged_on_w1(*pods, checked=9):
 def test_unmanaged_pods(screen):
     pods = (pod("hr-app", controller=None), pod("debug", controller=None, empty_dir=True), etcd("w1"))
 
-    assert on_screen(output.unmanaged, unmanaged_on_w1(*pods)) == screen
+    assert on_screen(output.text, unmanaged_on_w1(*pods)) == screen
 
 
 @pytest.mark.parametrize(
@@ -362,14 +361,14 @@ def test_unmanaged_pods(screen):
     ],
 )
 def test_an_unmanaged_pod_is_listed_with_its_problem_and_its_outcome(fields, words):
-    text = output.unmanaged(unmanaged_on_w1(pod("p", **fields)), wide=True)
+    text = output.text(unmanaged_on_w1(pod("p", **fields)), wide=True)
 
     [line] = [flat(line) for line in text.splitlines() if line.startswith("shop/p")]
     assert all(word in line for word in words)
 
 
 def test_static_pods_are_only_counted():
-    text = output.unmanaged(unmanaged_on_w1(etcd("w1"), checked=3))
+    text = output.text(unmanaged_on_w1(etcd("w1"), checked=3))
 
     assert "etcd-w1" not in text
     assert all(word in text for word in ("2 pods", "1 static pod"))
@@ -377,7 +376,7 @@ def test_static_pods_are_only_counted():
 
 @pytest.mark.parametrize("checked", [0, 3])
 def test_without_unmanaged_pods_the_forecast_is_suggested_for_the_other_pods(checked):
-    text = output.unmanaged(unmanaged_on_w1(checked=checked))
+    text = output.text(unmanaged_on_w1(checked=checked))
 
     assert ("orchestrator forecast w1" in text) is bool(checked)
 
