@@ -4,10 +4,10 @@ Three kinds of lines in a script are read here:
 
     . ./cluster/facts/frame.sh                     sources a library, which only defines functions and constants
     # Parameters: plan version? packages...        names the arguments; `?` marks an optional one, and `...` a list
-    # Runs after: maintenance/etcd/with_member.sh  names scripts that prepare something, and then run this one
+    # Runs after: maintenance/etcd/with_member.sh  names wrappers, which prepare something, and then run this one
 
-The scripts in `Runs after` work like `env` or `timeout`: each has its own shell, takes its own parameters, and runs the
-rest of its arguments as a command.
+A wrapper is a script that works like `env` or `timeout`: it has its own shell, consumes its own parameters, and runs
+the rest of its arguments as a command.
 """
 
 import re
@@ -42,7 +42,7 @@ def script(module: str, *names: str) -> str:
 
 
 def chain(text: str) -> list[str]:
-    """Return the scripts that this one runs after, followed by itself."""
+    """Return the texts of a script's wrappers, followed by its own."""
     wrappers = " ".join(_RUNS_AFTER.findall(text)).split()
     return [*(script(__file__, name) for name in wrappers), text]
 
@@ -50,19 +50,21 @@ def chain(text: str) -> list[str]:
 def invocation(text: str, /, **values: str | Iterable[str]) -> list[str]:
     """Return the command line that runs a script with these values of its parameters.
 
-    On the host they are positional, because that is how a resumed run recognizes a command of an earlier release.
+    On the host they are positional: a resumed run identifies a running job by its arguments, so these must stay the
+    same across releases. An omitted optional parameter leaves no gap, so any later arguments move up.
     """
     argv: list[str] = []
     unknown = set(values)
     for each in chain(text):
         argv += ["sh", "-c", each, "sh"]
         for parameter in parameters(each):
-            name = parameter.rstrip("?.")
+            is_optional = parameter.endswith(("?", "..."))
+            name = parameter.removesuffix("?").removesuffix("...")
             unknown.discard(name)
             if name in values:
                 value = values[name]
                 argv += [value] if isinstance(value, str) else value
-            elif parameter == name:  # without `?` or `...`, it is required
+            elif not is_optional:
                 raise TypeError(f"the script needs the parameter {name}")
     if unknown:
         raise TypeError(f"the script has no parameter {', '.join(sorted(unknown))}")
@@ -70,11 +72,12 @@ def invocation(text: str, /, **values: str | Iterable[str]) -> list[str]:
 
 
 def command_line(text: str, args: Sequence[str] = ()) -> list[str]:
-    """Return the command line of a query, whose arguments are positional. Each earlier script takes its share first."""
+    """Return the command line of a query. Each wrapper consumes as many of the arguments as it declares."""
     argv: list[str] = []
-    for earlier in chain(text)[:-1]:
-        count = len(parameters(earlier))
-        argv += ["sh", "-c", earlier, "sh", *args[:count]]
+    *wrappers, _ = chain(text)
+    for wrapper in wrappers:
+        count = len(parameters(wrapper))
+        argv += ["sh", "-c", wrapper, "sh", *args[:count]]
         args = args[count:]
     return [*argv, "sh", "-c", text, "sh", *args]
 

@@ -20,7 +20,11 @@ NAMES = 5
 
 #: Source: ECMA-48, 5.4, control sequences, such as colors.
 COLORS = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
-_PASSWORD = re.compile(r"(://[^/@\s]*:)[^/@\s]*@")
+_PASSWORD = re.compile(
+    r"(://[^/@:\s]*:)"  # `://USER:`
+    r"[^/@\s]*@"
+    r"""(?:[^/\s"',]*@)?"""  # the rest of a password that contains `@`, but not the next item of a list
+)
 
 
 def without_passwords(text: str) -> str:
@@ -73,25 +77,41 @@ def without_preamble(message: str) -> str:
 
 
 def shorten(message: str, max_length: int) -> str:
-    """Shorten a Kubernetes message to `max_length` characters, keeping the cause.
-
-    The scheduler's reasons about cordons and taints go last. Other errors are chains (`A: B: C`) and keep their last
-    link.
-    """
+    """Shorten a Kubernetes message to `max_length` characters, keeping the cause."""
     text = without_preamble(message)
-    if unschedulable := _SCHEDULER.match(text):
-        reasons = unschedulable[1].split(", ")
-        text = ", ".join(sorted(reasons, key=_is_cordon_or_taint))
+    if scheduler_message := _SCHEDULER.match(text):
+        reasons = scheduler_message[1].split(", ")
+        return _shorten_scheduler_reasons(reasons, max_length)
+    return _shorten_error_chain(text, max_length)
+
+
+def _shorten_scheduler_reasons(reasons: Sequence[str], max_length: int) -> str:
+    """Keep as many whole reasons as fit, with cordons and taints last: `2 Insufficient cpu …`."""
+    text = ", ".join(sorted(reasons, key=_is_cordon_or_taint))
     if len(text) <= max_length:
         return text
-    if unschedulable and (complete_reasons := text[: max_length - 1].rpartition(", ")[0]):
-        return f"{complete_reasons} …"
-    root_cause = text.rpartition(": ")[2]
+    if whole_reasons := _cut_at(", ", text, max_length - len("…")):
+        return f"{whole_reasons} …"
+    return _shorten_error_chain(text, max_length)  # not even the first reason fits
+
+
+def _shorten_error_chain(text: str, max_length: int) -> str:
+    """Keep the beginning and the last link of `A: B: C`, as in `failed calling webhook … connection refused`."""
+    if len(text) <= max_length:
+        return text
+    _, _, root_cause = text.rpartition(": ")
     # Keep only the beginning if the last link has `key=value` details, or would take most of the room.
     if "=" in root_cause or len(root_cause) > max_length // 2:
         root_cause = ""
-    beginning = text[: max_length - len(root_cause) - 2].rpartition(" ")[0].rstrip(":,")
-    return f"{beginning} … {root_cause}".rstrip()
+    ending = f"… {root_cause}"
+    beginning = _cut_at(" ", text, max_length - len(ending)).rstrip(":,")
+    return f"{beginning} {ending}".rstrip()
+
+
+def _cut_at(separator: str, text: str, max_length: int) -> str:
+    """Return the text before the last separator within `max_length` characters; "" if there is none."""
+    before, _, _ = text[:max_length].rpartition(separator)
+    return before
 
 
 def _is_cordon_or_taint(reason: str) -> bool:

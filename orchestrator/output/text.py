@@ -11,6 +11,9 @@ from typing import TextIO
 
 from orchestrator.text import wrap
 
+#: Rows of cells. The first row is the header.
+_Table = list[tuple[str, ...]]
+
 WIDTH = 100
 _DEFAULT_WIDTH = 80
 _MIN_WIDTH = 20
@@ -104,42 +107,67 @@ def columns(
     wrapped. With `wide`, and in a pipe, each row is one line with all columns.
     """
     table = [tuple(header), *map(tuple, rows)]
-    max_width = None if wide else max_width or terminal_width()
-    droppable = [name for name in optional if name in header]
-    while max_width is not None and droppable and max(map(len, _aligned(table))) > max_width:
-        dropped = table[0].index(droppable.pop(0))
-        table = [row[:dropped] + row[dropped + 1 :] for row in table]
+    if wide:
+        return _aligned(table)
+    max_width = max_width or terminal_width()
+    if max_width is None:  # a pipe or a file
+        return _aligned(table)
+
+    table = _drop_optional_columns(table, optional, max_width)
+    widths = _leading_widths(table)
     lines = []
-    widths = _widths(table)
     for row, full_line in zip(table, _aligned(table), strict=True):
-        lines += [full_line] if max_width is None or len(full_line) <= max_width else _wrap_row(row, widths, max_width)
+        if len(full_line) <= max_width:
+            lines.append(full_line)
+        else:
+            lines += _wrap_row(row, widths, max_width)
     return lines
 
 
-def _widths(table: Sequence[Sequence[str]]) -> list[int]:
-    """Return the width of each column but the last."""
+def _drop_optional_columns(table: _Table, optional: Sequence[str], max_width: int) -> _Table:
+    for name in optional:
+        header = table[0]
+        if max(map(len, _aligned(table))) <= max_width:
+            break
+        if name in header:
+            dropped = header.index(name)
+            table = [row[:dropped] + row[dropped + 1 :] for row in table]
+    return table
+
+
+def _leading_widths(table: _Table) -> list[int]:
+    """Return the width of each column but the last, which is never padded."""
     return [max(len(row[i]) for row in table) for i in range(len(table[0]) - 1)]
 
 
-def _aligned(table: Sequence[Sequence[str]]) -> list[str]:
-    widths = _widths(table)
-    return ["  ".join([*map(str.ljust, row, widths), row[-1]]).rstrip() for row in table]
+def _aligned(table: _Table) -> list[str]:
+    widths = _leading_widths(table)
+    lines = []
+    for row in table:
+        leading_cells = [row[column].ljust(width) for column, width in enumerate(widths)]
+        lines.append("  ".join([*leading_cells, row[-1]]).rstrip())
+    return lines
 
 
-def _wrap_row(row: Sequence[str], widths: Sequence[int], max_width: int) -> list[str]:
-    """Break a row into several lines. The last column stays next to the others if there is room."""
-    last_column_width = max([_MIN_LAST_COLUMN_WIDTH, *map(len, row[-1].split())])
-    lines = [""]
-    for cell, width in zip(row, widths, strict=False):  # all cells but the last
-        if lines[-1] and len(lines[-1]) + width > max_width:
-            lines.append(_ROW_INDENT)
-        lines[-1] += cell.ljust(width) + "  "
-    if max_width - len(lines[-1]) < last_column_width:
-        lines.append(_ROW_INDENT)
-    first, *more = wrap(row[-1], max_width - len(lines[-1])) or [""]
-    indent = " " * len(lines[-1])
-    lines[-1] += first
-    lines += [indent + line for line in more]
+def _wrap_row(row: Sequence[str], leading_widths: Sequence[int], max_width: int) -> list[str]:
+    """Break a row into several lines. Only the last cell is broken between its words."""
+    lines = []
+    current = ""
+    for column, width in enumerate(leading_widths):
+        if current and len(current) + width > max_width:
+            lines.append(current)
+            current = _ROW_INDENT
+        current += row[column].ljust(width) + "  "
+
+    # The last cell stays next to the others if there is room for its longest word.
+    last_cell = row[-1]
+    needed_width = max([_MIN_LAST_COLUMN_WIDTH, *map(len, last_cell.split())])
+    if len(current) + needed_width > max_width:
+        lines.append(current)
+        current = _ROW_INDENT
+    first, *continued = wrap(last_cell, max_width - len(current)) or [""]
+    lines.append(current + first)
+    lines += [" " * len(current) + piece for piece in continued]
     return [line.rstrip() for line in lines if line.strip()]
 
 

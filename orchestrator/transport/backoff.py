@@ -12,9 +12,10 @@ from dataclasses import dataclass
 from orchestrator.engine.clock import Clock
 from orchestrator.errors import HostAuthFailed, HostError, HostUnreachable
 
-#: The pauses after consecutive failures; the last one repeats. Source: `ufw limit` rejects the sixth connection in
-#: 30 s, so any five pauses add up to more. It counts a rejected one twice (Linux, `xt_recent.c`: for `--set` and for
-#: `--update`), so only pauses of over 10 s end a lockout that other connections from this address have caused.
+#: The pauses after consecutive failures; the last one repeats. They meet two requirements:
+#: - Any five in a row total over 30 s. Source: `ufw limit` rejects the sixth connection in 30 s.
+#: - The last exceeds 10 s. Rejected attempts count twice, so faster retries would keep an existing lockout going.
+#:   Source: Linux, `xt_recent.c`: once for `--set`, and once for `--update`.
 PAUSES_S = (1.0, 3.0, 6.0, 10.0, 11.0)
 _NO_ROUTE = (errno.EHOSTDOWN, errno.EHOSTUNREACH, errno.ENETUNREACH)
 

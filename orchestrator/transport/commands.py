@@ -31,15 +31,24 @@ class Sudo(StrEnum):
     PASSWORD = "with a password"  # noqa: S105  not a secret
 
 
-# If sudo asks for no password, the password arrives here as the first line, and must not reach the command. A shell
-# reads a line byte by byte, so the rest stays for the command. Source: POSIX.1-2017, `read` and 2.6.
-# `password_lines` sends the line START after the password, so this reads up to and including that line.
+# stdin has the password, the line START, and then the real input. sudo may or may not consume the password, so this
+# discards one or two lines, up to and including START.
+# A shell reads a line byte by byte, so the rest stays for the command. Source: POSIX.1-2017, `read` and 2.6.
 _SKIP_PASSWORD = 'IFS= read -r l; [ "$l" = START ] || IFS= read -r l; unset l; '  # noqa: S105
-# sudo drops the proxies of a login, and Debian's reads no /etc/environment. Source: sudoers(5), env_reset; pam_env(8).
-_PROXIES = (
-    r"""[ ! -r /etc/environment ] || while IFS= read -r l || [ "$l" ]; do l=${l#export }; case "${l%%=*}" in """
-    r"""http_proxy | https_proxy | no_proxy | HTTP_PROXY | HTTPS_PROXY | NO_PROXY) """
-    r"""v=${l#*=}; v=${v#[\"\']}; v=${v%[\"\']}; export "${l%%=*}=$v";; esac; done < /etc/environment; unset l v; """
+# Exports the proxy variables in /etc/environment. sudo drops those of the login, and on Debian it does not read that
+# file again. Source: sudoers(5), env_reset; pam_env(8).
+_EXPORT_PROXIES = (
+    "[ ! -r /etc/environment ] || "
+    'while IFS= read -r l || [ "$l" ]; do '  # each line, even a last one without a newline
+    "l=${l#export }; "  # leaves NAME=VALUE
+    'case "${l%%=*}" in '  # NAME
+    "http_proxy | https_proxy | no_proxy | HTTP_PROXY | HTTPS_PROXY | NO_PROXY) "
+    "v=${l#*=}; "  # VALUE
+    r"""v=${v#[\"\']}; v=${v%[\"\']}; """  # without its opening and closing quote
+    'export "${l%%=*}=$v";; '
+    "esac; "
+    "done < /etc/environment; "
+    "unset l v; "
 )
 # Variables that change the output of tools, or the timeout of bash's `read`. Source: bash(1), grep(1), tar(1).
 _UNSET = "unset TMOUT ENV BASH_ENV CDPATH GREP_OPTIONS POSIXLY_CORRECT TAR_OPTIONS; "
@@ -50,17 +59,23 @@ _PATH = 'PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin:/opt/bin"; e
 # `shift 7` drops what `with_timeout` puts before the command: the locale, and `timeout -k SECONDS SECONDS`.
 _DROP_TIMEOUT_IF_MISSING = f'command -v timeout > /dev/null || {{ shift 7; set -- {" ".join(LOCALE)} "$@"; }}; '
 # Runs the command between two marks on each stream. Each mark begins with \036, the ASCII record separator.
-# The command is a child of this shell, which reports a signal as an exit status. sshd reports signals in another
-# message.
+# The command is a child of this shell, which turns death by a signal into an exit status. Otherwise sshd would send
+# `exit-signal` instead of `exit-status`.
 _RUN_BETWEEN_MARKS = (
-    r"""printf "\036%s[" "$0"; printf "\036%s[" "$0" >&2; "$@"; set -- "$?"; """
-    r"""printf "\036%s]" "$0"; printf "\036%s]" "$0" >&2; exit "$1" """
+    r'printf "\036%s[" "$0"; printf "\036%s[" "$0" >&2; '
+    '"$@"; '
+    'set -- "$?"; '  # saves the exit status in $1
+    r'printf "\036%s]" "$0"; printf "\036%s]" "$0" >&2; '
+    'exit "$1" '
 )
 
 
-# Reports the unexpected boot ID, which `with_marks` has put into `$b`.
-# The mark on stdout shows that neither the login shell nor a container runtime failed.
-_OTHER_BOOT = r"""echo "$0 boot $b" >&2; printf "\036%s[" "$0"; exit 1"""
+def _boot_id_guard(boot_id: str) -> str:
+    """Return a fragment that exits if the host has another boot ID, and reports that ID for `find_other_boot`."""
+    report = 'echo "$0 boot $b" >&2'
+    print_mark = r'printf "\036%s[" "$0"'  # shows that neither the login shell nor a container runtime failed
+    is_expected = f'[ "$b" = {shlex.quote(boot_id)} ]'
+    return f"b=$({_PRINT_BOOT_ID}); {is_expected} || {{ {report}; {print_mark}; exit 1; }}; unset b; "
 
 
 def with_environment(argv: Sequence[str], variables: Mapping[str, str]) -> Sequence[str]:
@@ -85,24 +100,24 @@ def with_marks(
 
     With `boot_id`, a host with a different boot ID does not start the command. `find_other_boot` detects that.
     """
-    # Source: sudo(8): `-k` with a command ignores cached credentials, so sudo always reads a password, from stdin by
-    # `-S`, byte by byte; `-p ''` shows no prompt.
     limited = with_timeout(argv, timeout_s=timeout_s)
     code = _UNSET + _PATH + _DROP_TIMEOUT_IF_MISSING + _RUN_BETWEEN_MARKS
     if boot_id:
-        code = f'b=$({_PRINT_BOOT_ID}); [ "$b" = {shlex.quote(boot_id)} ] || {{ {_OTHER_BOOT}; }}; unset b; {code}'
+        code = _boot_id_guard(boot_id) + code
     match sudo:
         case Sudo.NONE:
             return ("sh", "-c", code, mark, *limited)
         case Sudo.PASSWORDLESS:
-            return (*LOCALE, "sudo", "-n", "--", "sh", "-c", _PROXIES + code, mark, *limited)
+            return (*LOCALE, "sudo", "-n", "--", "sh", "-c", _EXPORT_PROXIES + code, mark, *limited)
         case Sudo.PASSWORD:
+            # Source: sudo(8): `-k` with a command ignores cached credentials, so sudo always reads a password.
+            # `-S` reads it from stdin, byte by byte, and `-p ''` shows no prompt.
             ask = (*LOCALE, "sudo", "-k", "-S", "-p", "", "--")
-            return (*ask, "sh", "-c", _SKIP_PASSWORD + _PROXIES + code, mark, *limited)
+            return (*ask, "sh", "-c", _SKIP_PASSWORD + _EXPORT_PROXIES + code, mark, *limited)
 
 
 def find_other_boot(message: str, mark: str) -> str | None:
-    """Return the boot ID of a host that did not start a command of `with_marks` for that reason, else None."""
+    """Return the host's actual boot ID if the boot ID check stopped the command, or else None."""
     match = re.search(f"{mark} boot (.*)", message)
     return match[1] if match else None
 
@@ -130,10 +145,13 @@ _DECODE = 'eval "$(printf %b "$1")"'
 _SAFE = frozenset(map(chr, range(0x20, 0x7F))) - frozenset("'!\\")
 
 
-def line(argv: Sequence[str]) -> str:
-    """Return a command as one line that every login shell reads in the same way."""
-    # Source: RFC 4254 section 6.5: `exec` carries one string; OpenSSH runs it as `$SHELL -c STRING`. Between single
-    # quotes, fish reads backslashes before quotes and backslashes, csh reads `!`, and ends at the end of a line.
+def login_shell_line(argv: Sequence[str]) -> str:
+    """Return a command as one line that every login shell reads in the same way.
+
+    Unsafe characters are sent as octal escapes, which `sh` decodes on the host.
+    """
+    # Source: RFC 4254 section 6.5: `exec` carries one string; OpenSSH runs it as `$SHELL -c STRING`. Even between
+    # single quotes, fish interprets backslashes, and csh expands `!` and rejects newlines.
     code = "".join(char if char in _SAFE else _octal_escape(char) for char in shlex.join(argv))
     return f"sh -c '{_DECODE}' sh '{code}'"
 

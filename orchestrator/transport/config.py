@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from orchestrator.addresses import join_host_port
 from orchestrator.errors import BadUsage
 from orchestrator.transport.known_hosts import SSH_PORT, known_name
 from orchestrator.transport.locate import SshLocation, format_destination, parse_destination
@@ -59,8 +60,8 @@ class Hop:
     destination: str = ""  # the argument for `hosts trust`: the alias, with the port unless the settings have it
 
     def __str__(self) -> str:
-        address = f"[{self.address}]" if ":" in self.address else self.address
-        return f"{self.user}@{self.address}" if self.port == SSH_PORT else f"{self.user}@{address}:{self.port}"
+        server = self.address if self.port == SSH_PORT else join_host_port(self.address, self.port)
+        return f"{self.user}@{server}"
 
 
 #: The jump hosts in order, then the host itself.
@@ -112,7 +113,8 @@ class SshConfig:
         """Return the settings of `ssh NAME` if a block matches the name, otherwise those of `ssh ADDRESS`."""
         if not address or address == alias:
             return self._read(alias, user, port)
-        with contextlib.suppress(BadUsage):  # ssh may refuse the name only; it reports a bad file for the address, too
+        # If ssh rejects the name, try the address. An invalid config file raises its error again there.
+        with contextlib.suppress(BadUsage):
             by_name = self._read(alias, user, port)
             if by_name.has_own_block or by_name.one("hostname") != alias:
                 return by_name
@@ -134,37 +136,14 @@ def _hop_with_fallbacks(settings: SshSettings, alias: str, addresses: Sequence[s
 
 def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
     user = settings.one("user")
-    digits = settings.one("port") or str(SSH_PORT)
-    port = int(digits) if digits.isdecimal() else 0
-    if not 0 < port < 65536:  # paramiko's parser does not check this
-        raise BadUsage(f'{alias}: invalid Port "{digits}": must be 1 to 65535', remedy="fix it in ~/.ssh/config")
-    if not HOST.fullmatch(address) or not _USER.fullmatch(user) or address.startswith("-") or user.startswith("-"):
-        raise BadUsage(f'{alias}: invalid host or user "{user}@{address}"', remedy=f"see {alias} in ~/.ssh/config")
-    if settings.yes("proxyusefdpass"):
-        raise BadUsage(
-            f"{alias}: ProxyUseFdpass is not supported",
-            remedy=f"use a ProxyCommand that relays, such as nc, for {alias}",
-        )
+    port = _port(settings, alias)
+    _check_usable(settings, alias, user, address)
     key_alias = settings.one("hostkeyalias").lower()
-    tokens = {
-        "%": "%",
-        "h": address,
-        "n": settings.name,
-        "k": key_alias or settings.name,
-        "p": str(port),
-        "r": user,
-        "u": local_user(),
-        "i": str(os.getuid()),
-        "d": str(Path.home()),
-        "l": platform.node(),
-        "L": platform.node().partition(".")[0],
-    }
+    tokens = _tokens(settings, user, address, port, key_alias)
     user_files = _paths(settings.one("userknownhostsfile"), tokens)
     system_files = _paths(settings.one("globalknownhostsfile"), tokens)
     revoked = settings.one("revokedhostkeys")
     timeout = settings.one("connecttimeout")
-    options = "" if port == SSH_PORT else f"-p {port} "
-    options += "" if address == settings.one("hostname") else f"-o HostName={address} "
     # `settings.one` returns "" both for `none` and for no setting, but here the two differ.
     agent_setting = settings.values.get("identityagent", ("SSH_AUTH_SOCK",))[0]
     return Hop(
@@ -182,9 +161,54 @@ def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
         revoked_keys=_path(revoked, tokens) if revoked else None,
         hash_names=settings.yes("hashknownhosts"),
         proxy_command=_expand(settings.one("proxycommand"), tokens),
-        debug_command=f"ssh -v {options}{shlex.quote(f'{user}@{settings.name}')}",
+        debug_command=_debug_command(settings, user, address, port),
         connect_s=float(timeout) if timeout.isdigit() and int(timeout) else CONNECT_S,
     )
+
+
+def _port(settings: SshSettings, alias: str) -> int:
+    digits = settings.one("port") or str(SSH_PORT)
+    port = int(digits) if digits.isdecimal() else 0
+    if not 0 < port < 65536:  # paramiko's parser does not check this
+        raise BadUsage(f'{alias}: invalid Port "{digits}": must be 1 to 65535', remedy="fix it in ~/.ssh/config")
+    return port
+
+
+def _check_usable(settings: SshSettings, alias: str, user: str, address: str) -> None:
+    if not HOST.fullmatch(address) or not _USER.fullmatch(user) or address.startswith("-") or user.startswith("-"):
+        raise BadUsage(f'{alias}: invalid host or user "{user}@{address}"', remedy=f"see {alias} in ~/.ssh/config")
+    if settings.yes("proxyusefdpass"):
+        raise BadUsage(
+            f"{alias}: ProxyUseFdpass is not supported",
+            remedy=f"use a ProxyCommand that relays, such as nc, for {alias}",
+        )
+
+
+def _tokens(settings: SshSettings, user: str, address: str, port: int, key_alias: str) -> dict[str, str]:
+    """Return the values of ssh_config's tokens, such as `%h`, by their letters."""
+    return {
+        "%": "%",
+        "h": address,
+        "n": settings.name,
+        "k": key_alias or settings.name,
+        "p": str(port),
+        "r": user,
+        "u": local_user(),
+        "i": str(os.getuid()),
+        "d": str(Path.home()),
+        "l": platform.node(),
+        "L": platform.node().partition(".")[0],
+    }
+
+
+def _debug_command(settings: SshSettings, user: str, address: str, port: int) -> str:
+    words = ["ssh", "-v"]
+    if port != SSH_PORT:
+        words += ["-p", str(port)]
+    if address != settings.one("hostname"):
+        words += ["-o", f"HostName={address}"]
+    words.append(shlex.quote(f"{user}@{settings.name}"))
+    return " ".join(words)
 
 
 def _parse_jump(word: str) -> SshLocation:
@@ -217,11 +241,14 @@ def _paths(text: str, tokens: Mapping[str, str]) -> tuple[Path, ...]:
 def _path(text: str, tokens: Mapping[str, str]) -> Path:
     """Return the path of a file. Source: ssh_config(5), TOKENS and ENVIRONMENT VARIABLES."""
     text = re.sub(r"\$\{(\w+)\}", lambda match: os.environ.get(match[1], ""), text.strip('"'))
-    path = Path(_expand(text, tokens)).expanduser()
-    account = account_home()
-    if not path.is_relative_to(account):
+    return _rebase_on_home(Path(_expand(text, tokens)).expanduser())
+
+
+def _rebase_on_home(path: Path) -> Path:
+    """Make `~` mean $HOME. `ssh -G` has already expanded it to the home directory in /etc/passwd."""
+    passwd_home = account_home()
+    if not path.is_relative_to(passwd_home):
         return path
-    if path.exists() and not path.is_relative_to(account / ".ssh"):
+    if path.exists() and not path.is_relative_to(passwd_home / ".ssh"):
         return path  # the user probably wrote the full path, not `~`
-    # `ssh -G` has expanded `~` to the account's home directory from /etc/passwd, but here `~` means $HOME.
-    return Path.home() / path.relative_to(account)
+    return Path.home() / path.relative_to(passwd_home)

@@ -34,15 +34,14 @@ class Keyring:
         self._loaded: dict[Path, Any] = {}
         self._mutex = threading.Lock()
 
-    def keys_for(self, hop: Hop) -> Generator[tuple[str, Any]]:
+    def keys_for(self, hop: Hop) -> Generator[tuple[str, paramiko.PKey | HostAuthFailed]]:
         """Yield the keys for a host in OpenSSH's order, each with its name. An unusable key yields an error instead.
 
         The agent's keys come first, and among them those that are also in files. Then come files without a passphrase,
         and last files with one, to ask for few passphrases. Certificates come before their key.
         """
         # Source: ssh_config(5), IdentitiesOnly, IdentityFile and CertificateFile; sshconnect2.c, `pubkey_prepare`.
-        default_certificates = [path.with_name(f"{path.name.removesuffix('.pub')}-cert.pub") for path in hop.key_files]
-        certificates = [blob for path in hop.certificate_files or default_certificates if (blob := _read_public(path))]
+        certificates = _certificates(hop)
         configured = {_public_half(path) for path in hop.key_files} | {c.key_blob for c in certificates}
         offered: set[bytes] = set()  # public keys and certificates
         with _agent_keys(hop.agent) as keys:
@@ -51,14 +50,16 @@ class Keyring:
                 if key.blob in configured or not hop.identities_only:
                     name = f"{HostKey(key.get_name(), key.blob)} of the agent"
                     yield from _offer_once(name, key, key.blob, certificates, offered)
-        for path, key in self._keys_in_files(hop.key_files, offered):
-            if isinstance(key, HostAuthFailed):
-                yield str(path), key
+        for path, key_or_error in self._keys_in_files(hop.key_files, offered):
+            if isinstance(key_or_error, HostAuthFailed):
+                yield str(path), key_or_error
             else:
-                # A copy, because threads share the loaded key, and `_offer_once` changes it.
-                yield from _offer_once(str(path), copy.copy(key), key.asbytes(), certificates, offered)
+                own_key = copy.copy(key_or_error)  # threads share the loaded key, and `_offer_once` changes it
+                yield from _offer_once(str(path), own_key, own_key.asbytes(), certificates, offered)
 
-    def _keys_in_files(self, paths: Iterable[Path], offered: set[bytes]) -> Iterator[tuple[Path, Any]]:
+    def _keys_in_files(
+        self, paths: Iterable[Path], offered: set[bytes]
+    ) -> Iterator[tuple[Path, paramiko.PKey | HostAuthFailed]]:
         """Yield each file with its key or its error. Files that need a passphrase come last."""
         locked: list[Path] = []
         for path in paths:
@@ -66,19 +67,19 @@ class Keyring:
             if not os.path.exists(path) or _public_half(path) in offered:  # noqa: PTH110  Path.exists can raise
                 continue
             try:
-                key = self._load(path)
+                key_or_error = self._load(path)
             except HostAuthFailed as err:
-                key = err
-            if key is None:
+                key_or_error = err
+            if key_or_error is None:
                 locked.append(path)
             else:
-                yield path, key
+                yield path, key_or_error
         for path in locked:
             try:
-                key = self._unlock(path)
+                key_or_error = self._unlock(path)
             except HostAuthFailed as err:
-                key = err
-            yield path, key
+                key_or_error = err
+            yield path, key_or_error
 
     def _load(self, path: Path, passphrase: bytes = b"") -> Any | None:
         """Return the key in a file; None if the passphrase is missing or wrong."""
@@ -115,10 +116,20 @@ class Keyring:
         )
 
 
+def _certificates(hop: Hop) -> list[paramiko.PublicBlob]:
+    """Read the configured certificates, or else the `KEY-cert.pub` next to each key. Skip unreadable files."""
+    next_to_keys = [path.with_name(f"{path.name.removesuffix('.pub')}-cert.pub") for path in hop.key_files]
+    paths = hop.certificate_files or next_to_keys
+    return [certificate for certificate in map(_read_public, paths) if certificate]
+
+
 def _offer_once(
     name: str, key: Any, blob: bytes, certificates: Sequence[paramiko.PublicBlob], offered: set[bytes]
 ) -> Iterator[tuple[str, Any]]:
-    """Yield a key with each of its certificates, then alone, and add each to `offered`. Skip repeats."""
+    """Yield a key with each of its certificates, then alone, and add each to `offered`. Skip repeats.
+
+    Each item is the same key object with another `public_blob`, so use it before asking for the next.
+    """
     for certificate in certificates:
         if _certifies(certificate, blob) and certificate.key_blob not in offered:
             offered.add(certificate.key_blob)
@@ -126,7 +137,8 @@ def _offer_once(
             yield f"{name} with its certificate", key
     if blob not in offered:
         offered.add(blob)
-        # Source: paramiko 5.1 `AgentKey.asbytes` loses the certificate that an agent's RSA key can be.
+        # An agent's RSA key may itself be a certificate, which paramiko drops unless `public_blob` is set.
+        # Source: paramiko 5.1 `AgentKey.asbytes`.
         key.public_blob = paramiko.PublicBlob.from_message(paramiko.Message(blob))
         yield name, key
 
@@ -142,7 +154,7 @@ def _certifies(certificate: paramiko.PublicBlob, blob: bytes) -> bool:
 
 
 def _public_half(path: Path) -> bytes:
-    """Return the public half of a key file, which may be one itself; b"" if it is not readable."""
+    """Return the public key for a private or public key file; b"" if it is not readable."""
     # Source: sshkey.c, `sshkey_parse_private2_pubkey`: OpenSSH's own format has it in plain text, even with a
     # passphrase.
     for file in (path, path.with_name(f"{path.name}.pub")):

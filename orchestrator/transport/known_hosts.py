@@ -168,9 +168,9 @@ def evaluate_key(entries: Sequence[KnownHost], name: str, key: HostKey) -> tuple
         return HostKeyVerdict.CHANGED, tuple(same_kind or unmarked)
     # Source: sshconnect.c, `check_host_key`: "checking without port identifier".
     if host := _without_port(name):
-        verdict, reasons = evaluate_key(entries, host, key)
+        verdict, matching_entries = evaluate_key(entries, host, key)
         if verdict in (HostKeyVerdict.KNOWN, HostKeyVerdict.REVOKED):
-            return verdict, reasons
+            return verdict, matching_entries
     return HostKeyVerdict.UNKNOWN, tuple(entry for entry in matching if entry.marker == "@cert-authority")
 
 
@@ -206,40 +206,46 @@ def check_not_revoked(file: Path | None, alias: str, key: HostKey) -> None:
         raise HostKeyChanged(f"the host key of {alias} is revoked in {file}: {key}", remedy=_REVOKED_HINT)
 
 
-def check_known(entries: Sequence[KnownHost], alias: str, name: str, key: HostKey, problem: str = "") -> None:
+def check_known(entries: Sequence[KnownHost], alias: str, name: str, key: HostKey, why_not_writable: str = "") -> None:
     """Check that a host's key is known.
 
-    The operator calls the host `alias`, known_hosts files call it `name`. `problem` says why `hosts trust` could not
-    store the key; "" if it could.
+    The operator calls the host `alias`, known_hosts files call it `name`.
+    `why_not_writable` says why `hosts trust` could not store the key; "" if it could.
     """
-    verdict, reasons = evaluate_key(entries, name, key)
+    verdict, matching_entries = evaluate_key(entries, name, key)
     if verdict is not HostKeyVerdict.KNOWN:
-        raise _key_error(verdict, reasons, alias, name, key, problem=problem)
+        raise _key_error(verdict, matching_entries, alias, name, key, why_not_writable=why_not_writable)
 
 
 def _key_error(
-    verdict: HostKeyVerdict, reasons: Sequence[KnownHost], alias: str, name: str, key: HostKey, *, problem: str = ""
+    verdict: HostKeyVerdict,
+    matching_entries: Sequence[KnownHost],
+    alias: str,
+    name: str,
+    key: HostKey,
+    *,
+    why_not_writable: str = "",
 ) -> HostKeyChanged | HostKeyUnknown:
     """Return the error for a key that is revoked, changed or unknown."""
-    locations = ", ".join(entry.where for entry in reasons)
+    locations = ", ".join(entry.where for entry in matching_entries)
     host = alias if alias.lower() == name else f"{alias} ({name})"
     if verdict is HostKeyVerdict.REVOKED:
         return HostKeyChanged(f"the host key of {host} is revoked in {locations}: {key}", remedy=_REVOKED_HINT)
     family = _key_family(key)
-    compare = f"verify the key on the host's console with `ssh-keygen -lf /etc/ssh/ssh_host_{family}_key.pub`"
+    verify_hint = f"verify the key on the host's console with `ssh-keygen -lf /etc/ssh/ssh_host_{family}_key.pub`"
     if verdict is HostKeyVerdict.CHANGED:
-        known = ", ".join(str(entry.key) for entry in reasons)
+        known = ", ".join(str(entry.key) for entry in matching_entries)
         replace_key = suggest.orchestrator("hosts trust", alias, *accept_flag("HostKeyChanged").split())
         return HostKeyChanged(
             f"the host key of {host} has changed: it is now {key}, but {locations} has {known}",
-            remedy=f"if the host was reinstalled, {compare}\nif it matches, run: {replace_key}",
+            remedy=f"if the host was reinstalled, {verify_hint}\nif it matches, run: {replace_key}",
         )
-    # For an unknown key, `reasons` has only the `@cert-authority` lines that match the host.
-    by_ca = f" ({locations} trusts a CA, but host certificates are not supported)" if reasons else ""
-    first = f"{_OWN_FILE_HINT} ({problem}), then " if problem else ""
+    # For an unknown key, `matching_entries` has only the `@cert-authority` lines that match the host.
+    by_ca = f" ({locations} trusts a CA, but host certificates are not supported)" if matching_entries else ""
+    fix_file_hint = f"{_OWN_FILE_HINT} ({why_not_writable}), then " if why_not_writable else ""
     return HostKeyUnknown(
         f"the host key of {host} is not known: {key}{by_ca}",
-        remedy=f"{compare}\nif it matches, {first}run: {suggest.orchestrator('hosts trust', alias)}",
+        remedy=f"{verify_hint}\nif it matches, {fix_file_hint}run: {suggest.orchestrator('hosts trust', alias)}",
     )
 
 
@@ -255,6 +261,9 @@ def key_states(
 ) -> dict[HostKey, str]:
     """Return `known`, `new` or `changed` for each key that a host presents.
 
+    A login sees only one key, so `evaluate_key` calls any other type changed. Here all keys are at hand, so an
+    additional type is only new, as long as one of the stored keys still matches.
+
     Raise an error for a revoked key, and for a changed one unless `replace` is set.
     """
     stored = _stored_keys(entries, name, presented=keys)
@@ -268,9 +277,9 @@ def key_states(
             states[key] = "changed"
         else:
             states[key] = "new"
-        verdict, reasons = evaluate_key(entries, name, key)
+        verdict, matching_entries = evaluate_key(entries, name, key)
         if verdict is HostKeyVerdict.REVOKED or (states[key] == "changed" and not replace):
-            raise _key_error(verdict, reasons, alias, name, key)
+            raise _key_error(verdict, matching_entries, alias, name, key)
     return states
 
 
@@ -329,22 +338,26 @@ def write_problem(path: Path | None) -> str:
     if path is None:
         return "UserKnownHostsFile is none"
     real = Path(os.path.realpath(path))
-    home = Path(os.path.realpath(Path.home()))
+    if _links_outside_own_directories(path, real):
+        return f"cannot store keys in {path}: it is a link to {real}"
+    if os.path.exists(real) and not stat.S_ISREG(real.stat().st_mode):  # noqa: PTH110  Path.exists can raise
+        return f"cannot store keys in {path}: it is not a regular file"
+    directory = _nearest_existing_parent(real)  # `trust` creates the missing ones
+    if not os.access(directory, os.W_OK | os.X_OK):
+        return f"cannot store keys in {path}: {directory} is not writable"
+    return ""
+
+
+def _links_outside_own_directories(path: Path, target: Path) -> bool:
+    """Return whether a symlink leaves both its own directory and $HOME. `trust` would replace the file out there."""
     directory = Path(os.path.realpath(path.parent))
-    existing = next(p for p in (real, *real.parents) if os.path.exists(p))  # noqa: PTH110  raises nothing
-    file_exists = existing == real
-    nearest_directory = real.parent if file_exists else existing
-    is_link = real != directory / path.name
-    is_in_own_directories = real.is_relative_to(directory) or real.is_relative_to(home)
-    if is_link and not is_in_own_directories:
-        why = f"it is a link to {real}"
-    elif file_exists and not stat.S_ISREG(real.stat().st_mode):
-        why = "it is not a regular file"
-    elif not os.access(nearest_directory, os.W_OK | os.X_OK):
-        why = f"{nearest_directory} is not writable"
-    else:
-        return ""
-    return f"cannot store keys in {path}: {why}"
+    home = Path(os.path.realpath(Path.home()))
+    is_link = target != directory / path.name
+    return is_link and not target.is_relative_to(directory) and not target.is_relative_to(home)
+
+
+def _nearest_existing_parent(path: Path) -> Path:
+    return next(parent for parent in path.parents if os.path.exists(parent))  # noqa: PTH110  Path.exists can raise
 
 
 def check_writable(alias: str, path: Path | None) -> Path:

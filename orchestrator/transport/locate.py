@@ -6,6 +6,7 @@ import re
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
+from orchestrator.addresses import join_host_port
 from orchestrator.errors import BadUsage, FactUnreadable
 from orchestrator.kube.model import Node
 
@@ -82,8 +83,7 @@ def parse_destination(text: str) -> SshLocation | None:
 
 def format_destination(host: str, port: int) -> str:
     """Return `host[:port]` for `parse_destination`."""
-    bracketed = f"[{host}]" if ":" in host else host
-    return f"{bracketed}:{port}" if port else host
+    return join_host_port(host, port) if port else host
 
 
 def node_at_destination(name: str, destination: str, address: str = "") -> Node:

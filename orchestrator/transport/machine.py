@@ -44,7 +44,7 @@ UP_S = 10.0
 #: The error text if something other than an SSH server responds, or one that hangs.
 NO_GREETING = "no SSH banner received"
 #: Attempts to copy a file that keeps changing.
-COPIES = 3
+MAX_COPY_ATTEMPTS = 3
 
 
 class Transport(Protocol):
@@ -111,7 +111,7 @@ class Machine:
         stdin: bytes | Path = b"",
         sudo: bool = True,
         repeatable: bool = False,
-        private: bool = False,
+        private: bool = False,  # part of `Host.run`, but only `RecordingHost` reads it
         stdout_to: Path | None = None,
         on_line: Callable[[str], None] | None = None,
     ) -> Completed:
@@ -162,7 +162,8 @@ class Machine:
             once.run(["true"], timeout_s=UP_S, sudo=False, repeatable=True)
         except HostError as err:
             refused = isinstance(err.__cause__, ConnectionError | EOFError) or NO_GREETING in str(err)
-            return Answer(alive=refused or not isinstance(err, HostUnreachable), text=str(err))
+            reached_sshd = not isinstance(err, HostUnreachable)  # as with a failed login
+            return Answer(alive=refused or reached_sshd, text=str(err))
         return Answer(alive=True, text=f"{self.name} is up and runs commands")
 
     def _not_started_error(self, message: str, rc: int, sudo_mode: Sudo) -> HostError:
@@ -203,10 +204,10 @@ class Machine:
         return sha256
 
     def fetch(self, path: str, local: Path, *, timeout_s: float, compared: bool = True) -> str:
-        """Download a file, and return its SHA-256. Unless `compared`, verify no checksum, and return ""."""
+        """Download a file, verify its SHA-256, and return that. With `compared=False`, only download, and return ""."""
         part = local.with_name(f".{local.name}.part")
         try:
-            for _ in range(COPIES):
+            for _ in range(MAX_COPY_ATTEMPTS):
                 sha256 = self._copy(path, part, timeout_s, with_hash=compared)
                 with part.open("rb") as copy:
                     if not compared or hashlib.file_digest(copy, "sha256").hexdigest() == sha256:
@@ -216,7 +217,7 @@ class Machine:
         finally:
             part.unlink(missing_ok=True)
         raise HostError(
-            f"{self.name}: {path} changed during each of {COPIES} copies",
+            f"{self.name}: {path} changed during each of {MAX_COPY_ATTEMPTS} copies",
             remedy="stop the program that writes to the file, or copy a snapshot of the file",
         )
 
@@ -281,7 +282,10 @@ class Machine:
         )
 
     def _ask_until_password_works(self) -> None:
-        """Test each password with an empty command. sudo reads up to three lines, which could be real input."""
+        """Test each password with an empty command.
+
+        After a wrong password, sudo would read a real command's stdin as further attempts.
+        """
         argv = ("sudo", "-k", "-S", "-p", "", "--", "sh", "-c", ":")
         while True:
             prompt = self._sudo_prompt
@@ -298,11 +302,8 @@ class Machine:
             works_on_another_host = prompt != self._host_sudo_prompt and self.secrets.accepted(prompt)
             if not works_on_another_host:
                 raise self._sudo_error(output.stderr.decode(errors="replace"))
-            self._switch_to_host_password()
-
-    def _switch_to_host_password(self) -> None:
-        """Ask for a password for this host alone. Once it was asked for, it replaces the one that all hosts share."""
-        self.secrets.ask_once(self._host_sudo_prompt)
+            # This host has its own password. `secrets` keeps the answer, and `_has_own_password` is true from now on.
+            self.secrets.ask_once(self._host_sudo_prompt)
 
     def _sudo_error(self, message: str) -> HostAuthFailed:
         """Return the error for a message of sudo. The login shell may have printed something before."""
@@ -322,9 +323,13 @@ class Machine:
         return f"sudo password for {self._user} on {self.name}"
 
     @property
+    def _has_own_password(self) -> bool:
+        return self.secrets.asked(self._host_sudo_prompt)
+
+    @property
     def _sudo_prompt(self) -> str:
         """The password prompt: shared by all hosts, until this host rejects a password that another one accepted."""
-        if self.secrets.asked(self._host_sudo_prompt):
+        if self._has_own_password:
             return self._host_sudo_prompt
         return f"sudo password for {self._user}"
 

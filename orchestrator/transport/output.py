@@ -120,11 +120,13 @@ class _MarkedStream:
 
     def feed(self, chunk: bytes) -> bytes:
         """Return the new output. Bytes that may be the beginning of a mark come with the next chunk."""
+        if self._ended:
+            return b""
         self._buffer += chunk
         if not self.began:
             noise, self.began = self._consume_until(self._begin)
             self.noise = (self.noise + noise)[-NOISE_BYTES:]
-        if not self.began or self._ended:
+        if not self.began:
             return b""
         output, self._ended = self._consume_until(self._end)
         return output

@@ -129,9 +129,10 @@ class SettingsReader:
     def _file_options(self) -> Iterator[list[str]]:
         """Yield the options that name the files. Here `~` is $HOME; for ssh it is the account's home directory."""
         user_file = self.user_file.expanduser().absolute()
+        uses_default_files = self.user_file == USER_FILE and self.system_file == SYSTEM_FILE
         if self.system_file is None:
             yield ["-F", str(user_file) if user_file.exists() else os.devnull]
-        elif (self.user_file, self.system_file, account_home()) == (USER_FILE, SYSTEM_FILE, Path.home()):
+        elif uses_default_files and account_home() == Path.home():
             yield []  # ssh reads these files by default
         else:
             # `-F` accepts one file, and makes ssh ignore the system's, so include both from a third.
@@ -153,13 +154,13 @@ class SettingsReader:
                 remedy="export LOGNAME=NAME, or add the account to /etc/passwd",
             )
         config = paramiko.config.SSHConfig()
-        patterns: list[str] = []  # SSHConfig.get_hostnames fails if there is a Match line. Source: paramiko 5.1
+        patterns: list[str] = []
         try:
             for path in (self.user_file.expanduser(), self.system_file):
                 if path is not None and path.is_file():
                     text = path.read_text(encoding="utf-8-sig")
                     config.parse(text.splitlines(keepends=True))
-                    patterns += [word.strip('"!') for words in _HOSTS.findall(text) for word in words.split()]
+                    patterns += _host_patterns(text)
             settings = config.lookup(name)
         except Exception as err:  # the library raises whatever its parser does
             raise BadUsage(
@@ -173,10 +174,19 @@ class SettingsReader:
         return SshSettings(name, {**_DEFAULTS, "user": (account,), **values, **overrides}, has_own_block)
 
 
-def _has_own_block(messages: Sequence[str]) -> bool:
-    """Return whether a Host or Match line is for the name that ssh was asked for, and not for all hosts."""
+def _host_patterns(text: str) -> list[str]:
+    """Return the patterns in a config file's Host lines, without quotes and `!`."""
+    # A regex finds them, because `SSHConfig.get_hostnames` fails if there is a Match line. Source: paramiko 5.1.
+    return [word.strip('"!') for words in _HOSTS.findall(text) for word in words.split()]
+
+
+def _has_own_block(debug_lines: Sequence[str]) -> bool:
+    """Return whether the output of `ssh -vvv` shows a Host or Match line that singles out the requested name.
+
+    A block for all hosts does not count, unless it explicitly excludes this name.
+    """
     is_catch_all = False  # the current Match line has a pattern of only wildcards, or none
-    for line in messages:
+    for line in debug_lines:
         if _SPECIFIC_HOST_BLOCK.search(line):
             return True
         if match := _MATCH_LINE.search(line):

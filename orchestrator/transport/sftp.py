@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import itertools
 import struct
 import threading
 from collections.abc import Generator, Iterable, Iterator
@@ -20,7 +19,7 @@ from orchestrator.transport.output import NOISE_BYTES
 #: Every server accepts packets of 34000 bytes. Source: draft-ietf-secsh-filexfer-02, section 3.
 PIECE_BYTES = 32 << 10
 #: Pieces that are requested at once, as in OpenSSH's client. This limits memory, too.
-AHEAD = 64
+PIECES_PER_BATCH = 64
 
 _REASONS = {errno.ENOENT: "no such file", errno.EACCES: "permission denied"}
 
@@ -86,11 +85,10 @@ class SftpFiles:
                 file.write(last)
 
     def read(self, path: str, size_bytes: int) -> Generator[bytes, None, None]:
-        # Source: paramiko 5.1 `SFTPFile._async_response`: an answer that arrives before the next request is sent ends
-        # the reading ahead, and the file keeps the other requests until it is closed. So the file is opened again for
-        # each batch. `prefetch` would request, and keep, the whole file.
-        offsets = iter(range(0, size_bytes, PIECE_BYTES))
-        while batch := [(at, min(PIECE_BYTES, size_bytes - at)) for at in itertools.islice(offsets, AHEAD)]:
+        # Reopen the file for each batch: paramiko can stop reading ahead early, and then leaks the pending requests
+        # until the file is closed. `prefetch` is no alternative: it would request, and keep, the whole file.
+        # Source: paramiko 5.1 `SFTPFile._async_response`: it stops if a response arrives before the next request.
+        for batch in _batches(size_bytes):
             with self._open(path, "r") as file, self._errors():
                 pieces = list(file.readv(batch))
             if [len(piece) for piece in pieces] != [length for _, length in batch]:
@@ -122,15 +120,25 @@ class SftpFiles:
             raise
 
 
+def _batches(size_bytes: int) -> Iterator[list[tuple[int, int]]]:
+    """Split a file into batches of pieces. A piece is an offset and a length, as `readv` expects."""
+    batch_bytes = PIECES_PER_BATCH * PIECE_BYTES
+    for start in range(0, size_bytes, batch_bytes):
+        end = min(start + batch_bytes, size_bytes)
+        yield [(offset, min(PIECE_BYTES, end - offset)) for offset in range(start, end, PIECE_BYTES)]
+
+
 class _StreamSocket:
     """A stream with the methods that paramiko needs of a socket.
 
-    Source: tried with paramiko 5.1 on a channel of OpenSSH 9.2, without this class: text of a login shell ends the
-    session (`Garbage packet received`), and a lost connection prints the traceback of paramiko's own thread.
+    It does two things that a plain channel does not:
 
-    The first error of the stream is kept in `error`. The library gets an OSError, which it expects when it closes
-    files. In the library's own thread, which sends requests ahead, nothing is raised: nobody would catch it, and the
-    thread that waits for the answer gets the error.
+    - It skips any text that a login shell prints before the first packet.
+    - It keeps the stream's first error in `error`, and gives paramiko the OSError that it expects when it closes files.
+      Nothing is raised in paramiko's read-ahead thread, where nobody would catch it. The waiting thread gets the error.
+
+    Source: tried with paramiko 5.1 and OpenSSH 9.2. On a plain channel, such text ends the session (`Garbage packet
+    received`), and a lost connection prints the traceback of paramiko's thread.
     """
 
     def __init__(self, stream: Stream, host: str) -> None:

@@ -82,7 +82,7 @@ class ConnectionPool:
             key = _host_key(transport)
             known_hosts.check_not_revoked(hop.revoked_keys, hop.alias, key)
             problem = known_hosts.write_problem(hop.file_for_new_keys)  # only for the hint if the key is unknown
-            known_hosts.check_known(entries, hop.destination, hop.known_hosts_name, key, problem=problem)
+            known_hosts.check_known(entries, hop.destination, hop.known_hosts_name, key, why_not_writable=problem)
             with self._backoff.counting_failures((route, transport.address)):
                 log_in(transport, hop, self._keyring)
         except BaseException:
@@ -235,7 +235,7 @@ class SshTransport:
         deadline = time.monotonic() + deadline_s
         with self._channel(deadline) as channel:
             try:
-                rc = Exchange(channel, stdin, output, deadline).run(commands.line(argv))
+                rc = Exchange(channel, stdin, output, deadline).run(commands.login_shell_line(argv))
             except ssh_channel.RequestRefused as err:
                 if self._has_run_a_command:  # so commands are allowed, but the host may have too many processes now
                     raise self._handle_lost_connection(err) from err

@@ -129,6 +129,7 @@ class Exchange:
 
     def __post_init__(self) -> None:
         self._timed_out = False
+        self._stdin_error: OSError | None = None
 
     def run(self, line: str) -> int:
         """Run the command, and return its exit status.
@@ -136,6 +137,7 @@ class Exchange:
         Raises:
             TimeoutError: The deadline passed.
             EOFError: The connection ended before the command.
+            HostError: The local file with the input cannot be read.
         """
         channel = self.channel
         channel.settimeout(_CHECK_S)
@@ -151,6 +153,11 @@ class Exchange:
         finally:
             channel.close()
             stderr_reader.join(QUIET_S)
+        if self._stdin_error:  # not raised as it is, because callers take an OSError for a broken connection
+            raise HostError(
+                f"cannot read the command's input: {self._stdin_error}",
+                remedy="check the file on this machine, then try again",
+            ) from self._stdin_error
         if self._timed_out:
             raise TimeoutError("the command did not exit in time")
         if channel.exit_status < 0:  # paramiko's value until the server sends one
@@ -187,10 +194,19 @@ class Exchange:
 
     def _send_stdin(self) -> None:
         with contextlib.suppress(OSError, EOFError):  # the command does not read all of its input
-            for chunk in self.stdin:
+            for chunk in self._stdin_chunks():
                 unsent = chunk
                 while unsent and not self.channel.closed:
                     with contextlib.suppress(TimeoutError):
                         sent_bytes = self.channel.send(unsent)
                         unsent = unsent[sent_bytes:]
             self.channel.shutdown_write()
+
+    def _stdin_chunks(self) -> Iterator[bytes]:
+        """Yield the input. If its local file cannot be read, close the channel, so that `run` stops waiting."""
+        try:
+            yield from self.stdin
+        except OSError as err:
+            self._stdin_error = err
+            close_channel(self.channel)
+            raise

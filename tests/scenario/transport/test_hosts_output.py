@@ -91,3 +91,18 @@ def test_noise_from_a_command_that_never_started_is_reported():
     assert not output.began
     assert output.stdout == b""
     assert output.noise == "This account is not available."
+
+
+def test_output_after_the_end_mark_takes_no_memory():
+    with CommandOutput(marks=(b"<", b">")) as output:
+        output.out(b"<done>")
+        tracemalloc.start()
+        try:
+            for _ in range(100):
+                output.out(bytes(100_000))
+            _, peak_bytes = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+
+    assert output.stdout == b"done"
+    assert peak_bytes < 5_000_000

@@ -80,7 +80,7 @@ def test_exit_status_means_a_timeout_only_after_the_deadline(rc, took_s, expecte
 def test_one_line_holds_the_words_for_any_shell():
     words = ["printf", "<%s>", "it's", "a\nb", "$HOME", "!x", "\\\\'", "ä"]
 
-    line = commands.line(words)
+    line = commands.login_shell_line(words)
 
     # What is special between single quotes: to csh `!` and the end of a line, to fish a backslash before such a one.
     assert not {"!", "\n", "\\\\", "\\'", "ä"} & {line[i : i + size] for size in (1, 2) for i in range(len(line))}
