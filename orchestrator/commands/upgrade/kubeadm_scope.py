@@ -106,7 +106,7 @@ def _read_offered_scope(
 def _for_trial(scope: UpgradeScope) -> UpgradeScope:
     """Keep what remains to be done to start the trial. etcd stays at its version."""
     path = trials.remaining_path(scope.path, scope.cluster.control_plane_hosts, scope.cluster.configuration)
-    return replace(scope, path=path, etcd_service=replace(scope.etcd_service, path=()))
+    return replace(scope, path=path, etcd_service=replace(scope.etcd_service, etcd_path=()))
 
 
 def _for_addons_only(scope: UpgradeScope) -> UpgradeScope:

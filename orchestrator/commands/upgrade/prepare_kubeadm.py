@@ -62,7 +62,7 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
     plan = _build_plan(app, options, scope, edits, work, running_trial)
     situation = _read_situation(inputs, options, scope, plan, edits)
     findings = _run_preflight(inputs, options, scope, plan, situation)
-    has_new_version = bool(scope.path or scope.etcd_service.path)
+    has_new_version = bool(scope.path or scope.etcd_service.etcd_path)
     return PreparedUpgrade(
         current=cluster.current,
         hops=scope.path,
@@ -75,7 +75,7 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
         behind=() if scope.path else kubeadm_cluster.older_nodes(scope.cluster),
         host_updates=work,
         services=scope.etcd_service.layout.services,
-        etcd=scope.etcd_service.path,
+        etcd=scope.etcd_service.etcd_path,
         trial=running_trial,
         phase=options.trial,
         api_address=options.api_address,

@@ -114,10 +114,7 @@ class UpgradeWithKubeadm(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         control_plane = facts.control_plane
         if control_plane and facts.job_state != "running":
-            _check_data_directory(writer, step)
-            wait_for_quorum_without(writer, step, facts.job_state, run)
-            # Best effort: after the timeout, kubeadm runs anyway.
-            problem_after_polling(run, lambda: _mirror_pod_problem(writer, step.node), MIRROR_PODS_S)
+            _wait_until_safe(writer, step, facts.job_state, run)
         run.guard()
         argv = _wrapped_kubeadm(writer, step, control_plane=control_plane)
         lines: list[str] = []
@@ -131,10 +128,13 @@ class UpgradeWithKubeadm(Converge):
             if line.startswith("[upgrade"):
                 run.emit("kubeadm.said", line=line[:300])
 
+        # `limit_s` is --kubeadm-timeout. The step's own timeout is longer, and only a fallback.
         timeout_s = step.params.limit_s or step.timeout_s or 0.0
+        rerun_finished_job = facts.job_state == "ended"
         try:
-            restart = facts.job_state == "ended"
-            done = packages.run_job(writer, step, argv, run, timeout_s=timeout_s, restart=restart, on_line=report)
+            done = packages.run_job(
+                writer, step, argv, run, timeout_s=timeout_s, restart=rerun_finished_job, on_line=report
+            )
         except (CommandTimedOut, CommandVanished) as err:
             if isinstance(err, CommandTimedOut):
                 err.add_note(f"kubeadm timed out after {elapsed(timeout_s)} (--kubeadm-timeout)")
@@ -146,14 +146,25 @@ class UpgradeWithKubeadm(Converge):
             raise CommandFailed(_describe_failure(writer, step, done), remedy=remedy, rc=done.rc)
 
 
+def _wait_until_safe(
+    writer: ClusterWriter, step: Step[UpgradeWithKubeadm.Params], job_state: str, run: StepContext
+) -> None:
+    """Wait until kubeadm can restart the static pods of a control plane node."""
+    _check_data_directory(writer, step)
+    wait_for_quorum_without(writer, step, job_state, run)
+    # Best effort: after the timeout, kubeadm runs anyway.
+    problem_after_polling(run, lambda: _mirror_pod_problem(writer, step.node), MIRROR_PODS_S)
+
+
 def _decide_control_plane(
     facts: UpgradeWithKubeadm.Facts, step: Step[UpgradeWithKubeadm.Params], version: Version
 ) -> Decision:
     outdated = outdated_components(facts, dict.fromkeys(CONTROL_PLANE, str(version)))
-    wrongly_emulating = [name for name, emulated in facts.emulated.items() if emulated != step.params.emulated]
+    wrongly_emulating = _wrongly_emulating(facts, step.params.emulated)
     if facts.succeeded and wrongly_emulating:
         return _wrong_emulation(step, wrongly_emulating)
-    if components := outdated or wrongly_emulating:
+    components = outdated or wrongly_emulating
+    if components:
         return Needed(f"{', '.join(components)} to {version}")
     # kubeadm changes more than the static pods, so it has to exit successfully. If another run started it,
     # the only evidence is a new kubelet, which is installed afterwards.
@@ -161,6 +172,12 @@ def _decide_control_plane(
     if facts.succeeded or done_by_other_run:
         return Done(f"static pods run {version}")
     return Needed(f"kubeadm configuration to {version}")
+
+
+def _wrongly_emulating(facts: UpgradeWithKubeadm.Facts, wanted_minor: str | None) -> list[str]:
+    if wanted_minor is None:  # the step neither begins nor finishes a trial
+        return []
+    return [component for component, emulated_minor in facts.emulated.items() if emulated_minor != wanted_minor]
 
 
 def _decide_worker(facts: UpgradeWithKubeadm.Facts, version: Version) -> Decision:
@@ -171,7 +188,7 @@ def _decide_worker(facts: UpgradeWithKubeadm.Facts, version: Version) -> Decisio
 
 def _has_kubelet(facts: UpgradeWithKubeadm.Facts, version: Version) -> bool:
     """Return whether this version of the kubelet is both installed and running."""
-    return set(facts.kubelet.values()) == {str(version)}
+    return facts.kubelet.get("installed") == str(version) and facts.kubelet.get("running") == str(version)
 
 
 def _wrapped_kubeadm(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Params], *, control_plane: bool) -> list[str]:
@@ -227,25 +244,30 @@ def _describe_failure(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Param
 
 def _describe_node_state(reader: ClusterReader, node: str, output: str) -> str:
     """Describe what kubeadm changed, according to its output, and what the node runs now."""
-    progress = parse_progress(output)
-    changes = "kubeadm did not replace any manifest\n" if output else ""
-    if progress.replaced:
-        files = ", ".join(path.rpartition("/")[2] for path in progress.replaced)
-        restored = "and restored them" if progress.recovered else "and did not restore them"
-        # Source: kubeadm 1.36, `rollbackOldManifests`: if a component after etcd fails, the new etcd stays.
-        failed_after_etcd = "etcd.yaml" in files and len(progress.replaced) > 1
-        if progress.recovered and failed_after_etcd:
-            restored += ", except etcd.yaml"
-        backups = ", ".join(sorted(set(progress.replaced.values())))
-        changes = f"kubeadm replaced {files} {restored}; backups: {backups}\n"
-    return changes + static_pods.describe_static_pods(reader, node)
+    state = static_pods.describe_static_pods(reader, node)
+    return f"{_describe_changes(output)}\n{state}" if output else state
+
+
+def _describe_changes(kubeadm_output: str) -> str:
+    progress = parse_progress(kubeadm_output)
+    backup_by_manifest = progress.replaced
+    if not backup_by_manifest:
+        return "kubeadm did not replace any manifest"
+    files = ", ".join(path.rpartition("/")[2] for path in backup_by_manifest)
+    restored = "and restored them" if progress.recovered else "and did not restore them"
+    # Source: kubeadm 1.36, `rollbackOldManifests`: if a component after etcd fails, the new etcd stays.
+    failed_after_etcd = "etcd.yaml" in files and len(backup_by_manifest) > 1
+    if progress.recovered and failed_after_etcd:
+        restored += ", except etcd.yaml"
+    backups = ", ".join(sorted(set(backup_by_manifest.values())))
+    return f"kubeadm replaced {files} {restored}; backups: {backups}"
 
 
 def _mirror_pod_problem(reader: ClusterReader, node: str) -> str:
     """Return the static pods whose mirror pods are outdated; "" if there are none, or the host is unreachable."""
     # kubeadm reads the hash of a mirror pod, replaces the manifest, and waits until the hash is another one. After a
     # rollback, an outdated mirror pod may already have the hash of the new manifest: kubeadm would wait five
-    # minutes and fail. Source: kubeadm 1.36, `apiclient.WaitForStaticPodHashChange`; seen.
+    # minutes and fail. Source: kubeadm 1.36, `apiclient.WaitForStaticPodHashChange`; also observed on a real cluster.
     try:
         outdated = static_pods.outdated_static_pods(reader, node)
     except HostError:

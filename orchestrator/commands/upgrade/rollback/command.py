@@ -6,7 +6,7 @@ Trials (`upgrade apply --trial`) and systemd services have their own rollbacks, 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from orchestrator import suggest
 from orchestrator.cluster.cached import CachedCluster, load_cached_cluster
@@ -42,6 +42,7 @@ from orchestrator.engine import runs
 from orchestrator.errors import ApiUnreachable, BadUsage, Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
+from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.components.static_pods import find_other_data
@@ -61,6 +62,24 @@ _COMMAND = "upgrade rollback"
 _DEFAULT_CHOICE = SettingsChoice()
 
 
+@dataclass(frozen=True, slots=True)
+class _RestorePoint:
+    """What a node returns to."""
+
+    version: Version
+    backup: RollbackTarget | None  # None if only packages have to be rolled back
+    etcd_data_copy: str = ""  # kubeadm's copy of etcd's data, if it has to replace the current data
+
+    @property
+    def manifest_paths(self) -> list[str]:
+        return sorted(self.backup.files.values()) if self.backup else []
+
+    @property
+    def etcd_version(self) -> str:
+        """The older version of etcd; "" if etcd stays as it is."""
+        return str(self.backup.etcd) if self.backup and self.backup.etcd else ""
+
+
 def prepare(
     app: Connection,
     node: str,
@@ -73,46 +92,73 @@ def prepare(
     say: Callable[[str], None],
 ) -> PreparedRollback:
     """Check that a node can be rolled back, and build the plan. Without a `node`, roll back the whole trial."""
-    # If the only API server is down, host addresses come from an earlier run on this machine.
     reader = app.reader
+
+    def options_with(api_address: ApiAddress | None) -> MaintenanceOptions:
+        name = runs.plan_name("rollback", app.clock.wall())
+        return MaintenanceOptions(name, app.owner, flags, drain_timeout_s, hooks=hooks, api_address=api_address)
+
     say("Reading the cluster")
+    nodes_or_error = _read_nodes(app, node)
+    if isinstance(nodes_or_error, ApiUnreachable):
+        return _prepare_without_api(app, node, nodes_or_error, options_with(api_address=None), choice, say)
+
+    nodes = nodes_or_error
+    app.machines.add_nodes(nodes)
+    refuse_unfinished(reader, _COMMAND, _nodes_to_roll_back(nodes, node), nodes)
+    control_planes = [n.name for n in nodes if n.control_plane]
+    api_address = find_address(reader, control_planes, app.session.server) if len(control_planes) > 1 else None
+    options = options_with(api_address)
+
+    rolls_back_trial = not node or (node in control_planes and configured_trial(reader.kubeadm_configuration()))
+    if rolls_back_trial:
+        return trials.prepare(app, nodes, node, options, detour=detour, choice=choice, say=say)
+    if service_rollback := services.prepare(app, node, nodes, options, say):
+        return _without_losses(service_rollback)
+    return _prepare_node(app, node, nodes, options, choice, say)
+
+
+def _read_nodes(app: Connection, node: str) -> tuple[Node, ...] | ApiUnreachable:
+    """Return the nodes, or the error if the API is down: a named node can be rolled back without it."""
     try:
         if app.settings.dry_run is DryRun.NONE:
             app.check_not_locked()
-        nodes = reader.nodes()
-        api_error = None
+        return app.reader.nodes()
     except ApiUnreachable as err:
         if not node:
             err.remedy = f"if the only API server is down, pass its node: {suggest.orchestrator(_COMMAND, 'NODE')}"
             raise
-        nodes = ()
-        api_error = err
-    app.machines.add_nodes(nodes)
-    if not api_error:
-        refuse_unfinished(reader, _COMMAND, _nodes_to_roll_back(nodes, node), nodes)
-    control_planes = [n.name for n in nodes if n.control_plane]
-    address = find_address(reader, control_planes, app.session.server) if len(control_planes) > 1 else None
-    name = runs.plan_name("rollback", app.clock.wall())
-    options = MaintenanceOptions(name, app.owner, flags, drain_timeout_s, hooks=hooks, api_address=address)
-    is_control_plane = node in control_planes
-    if not node or (is_control_plane and configured_trial(reader.kubeadm_configuration())):
-        to, plan = trials.prepare(app, nodes, node, options, detour=detour, choice=choice, say=say)
-        return PreparedRollback(to, plan, losses=(), api_address=address)
-    if service_rollback := services.prepare(app, node, None if api_error else nodes, options, say):
-        to, plan, address = service_rollback
-        return PreparedRollback(to, plan, losses=(), api_address=address)
-    cached = load_cached_cluster(app, node, api_error, say) if api_error else None
-    return _prepare_node(app, node, cached.nodes if cached else nodes, cached, options, choice, say)
+        return err
+
+
+def _prepare_without_api(
+    app: Connection,
+    node: str,
+    api_error: ApiUnreachable,
+    options: MaintenanceOptions,
+    choice: SettingsChoice,
+    say: Callable[[str], None],
+) -> PreparedRollback:
+    """Prepare a rollback while the only API server is down. Host addresses come from an earlier run on this machine."""
+    if service_rollback := services.prepare(app, node, nodes=None, options=options, say=say):
+        return _without_losses(service_rollback)
+    cached = load_cached_cluster(app, node, api_error, say)
+    return _prepare_node(app, node, cached.nodes, options, choice, say, cached=cached)
+
+
+def _without_losses(planned: services.ServiceRollback) -> PreparedRollback:
+    return PreparedRollback(planned.to, planned.plan, losses=(), api_address=planned.api_address)
 
 
 def _prepare_node(
     app: Connection,
     node: str,
     nodes: tuple[Node, ...],
-    cached: CachedCluster | None,
     options: MaintenanceOptions,
     choice: SettingsChoice,
     say: Callable[[str], None],
+    *,
+    cached: CachedCluster | None = None,
 ) -> PreparedRollback:
     """Prepare the rollback of one of kubeadm's control plane nodes.
 
@@ -126,34 +172,25 @@ def _prepare_node(
         raise BadUsage(f'node "{node}" not found', remedy=f"the nodes are {', '.join(by_name)}")
     if api_down:  # otherwise `prepare` has checked this
         refuse_unfinished(reader, _COMMAND, [node])
+
     host, backup, to = _read_host_and_backup(reader, node, nodes, api_down=api_down)
     etcd = read_members(reader, control_planes)
     if cached:
         _check_only_member(node, etcd, cached)
-        if cached.unreachable:
-            say(
-                f"warning: cannot reach {', '.join(cached.unreachable)}; "
-                f"make sure that no kubelet there is newer than {to}"
-            )
-    # `only_etcd`: a run of kubeadm failed after it had replaced etcd, and left the other components as they were.
-    if backup and backup.only_etcd and _needs_old_data(host, backup, etcd):
-        say(f"etcd on {node} keeps its version, because downgrading it would lose data")
-        backup = backup.without_etcd()
-    _check_same_data_directory(reader, host, backup)
-    check_old_binaries(host, to)
-    etcd_data_copy = ""
-    if backup and _needs_old_data(host, backup, etcd):
-        _check_old_data_restorable(reader, host.node, backup, etcd)
-        etcd_data_copy = backup.data
-    manifests = read_manifests(reader, node, to, sorted(backup.files.values()) if backup else ())
-    check_decryption(app, manifests, choice, say, data=etcd_data_copy)
+        _warn_about_unreachable_nodes(cached, to, say)
+    restore_point = _choose_restore_point(reader, host, backup, to, etcd, say)
+
+    manifests = read_manifests(reader, node, to, restore_point.manifest_paths)
+    check_decryption(app, manifests, choice, say, data=restore_point.etcd_data_copy)
     check_settings(reader, manifests, choice, say)
     missing_images = manifests.missing_images()
     if missing_images and api_down:
         say(f"warning: the kubelet of {node} will have to pull {', '.join(missing_images)}")
+
     others = [n for n in control_planes if n != node]
     warn_about_gate(reader, node, others, say)
     others_have_old_version = all(_api_server_version(reader, other) == to for other in others)
+
     request = RollbackRequest(
         name=options.name,
         owner=app.owner,
@@ -161,9 +198,9 @@ def _prepare_node(
         api_address=options.api_address,
         flags=options.flags,
         drain_timeout_s=options.drain_timeout_s,
-        etcd_data_copy=etcd_data_copy,
+        etcd_data_copy=restore_point.etcd_data_copy,
         takes_snapshot=bool(etcd.statuses),  # only if a member responds
-        etcd=str(backup.etcd or "") if backup else "",
+        etcd=restore_point.etcd_version,
         updates_kubeadm_config=others_have_old_version,
         packages=host.install_method != "files",
         api_down=api_down,
@@ -175,9 +212,48 @@ def _prepare_node(
     )
     if request.updates_kubeadm_config and not api_down:
         check_kubectl(reader, node, to, choice.accept)
-    data_dir = _require_data_directory(reader, node, backup) if backup and etcd_data_copy else ""
-    losses = _describe_losses(etcd_data_copy) if etcd_data_copy else ()
-    return PreparedRollback(to, rollback(node, to, backup, request), losses, options.api_address, data_dir)
+    return _plan_with_losses(reader, node, restore_point, request)
+
+
+def _warn_about_unreachable_nodes(cached: CachedCluster, to: Version, say: Callable[[str], None]) -> None:
+    if cached.unreachable:
+        unreachable = ", ".join(cached.unreachable)
+        say(f"warning: cannot reach {unreachable}; make sure that no kubelet there is newer than {to}")
+
+
+def _choose_restore_point(
+    reader: ClusterReader,
+    host: HostFacts,
+    backup: RollbackTarget | None,
+    to: Version,
+    etcd: EtcdFacts,
+    say: Callable[[str], None],
+) -> _RestorePoint:
+    """Decide what happens to etcd and its data. Raise Refused if the host cannot return to that state."""
+    restores_data = backup is not None and _needs_old_data(host, backup, etcd)
+    if backup and restores_data and backup.etcd_from_separate_run:
+        say(f"etcd on {host.node} keeps its version, because downgrading it would lose data")
+        backup = backup.without_etcd()
+        restores_data = False
+
+    _check_same_data_directory(reader, host, backup)
+    check_old_binaries(host, to)
+    if backup and restores_data:
+        _check_old_data_restorable(reader, host.node, backup, etcd)
+        return _RestorePoint(to, backup, etcd_data_copy=backup.data)
+    return _RestorePoint(to, backup)
+
+
+def _plan_with_losses(
+    reader: ClusterReader, node: str, restore_point: _RestorePoint, request: RollbackRequest
+) -> PreparedRollback:
+    data_dir = ""
+    losses: tuple[str, ...] = ()
+    if restore_point.backup and restore_point.etcd_data_copy:
+        data_dir = _require_data_directory(reader, node, restore_point.backup)
+        losses = _describe_losses(restore_point.etcd_data_copy)
+    plan = rollback(node, restore_point.version, restore_point.backup, request)
+    return PreparedRollback(restore_point.version, plan, losses, request.api_address, data_dir)
 
 
 def _api_server_version(reader: ClusterReader, node: str) -> Version | None:
@@ -205,7 +281,9 @@ def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Non
             remedy="point --kubeconfig at the API server of another control plane node\n"
             f"to list the members: {suggest.orchestrator('etcd status')}",
         )
-    if not etcd.members and cached.no_upgrade_in_progress:
+    # The saved node list is only known to be current if it belongs to an unfinished upgrade of this node.
+    cache_may_be_stale = cached.no_upgrade_in_progress
+    if not etcd.members and cache_may_be_stale:
         raise Refused(
             f"{node}: neither the API server nor etcd is responding, and other control plane nodes may have joined "
             f"since {cached.source}",
@@ -254,8 +332,11 @@ def _choose_backup(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> Rollb
 
 def _check_same_data_directory(reader: ClusterReader, host: HostFacts, backup: RollbackTarget | None) -> None:
     """Raise if etcd's older manifest uses a different data directory, for example after a manual restore."""
-    path = backup.files.get("etcd", "") if backup else ""
-    if path and (other := find_other_data(reader, host, read_etcd_copy(reader, host.node, path).data_dir)):
+    if backup is None or "etcd" not in backup.files:
+        return
+    path = backup.files["etcd"]
+    old_data_dir = read_etcd_copy(reader, host.node, path).data_dir
+    if other := find_other_data(reader, host, old_data_dir):
         raise Refused(
             f"{host.node}: etcd's data is in {other.current_dir}, but the manifest from before the upgrade "
             f"would start it on {other.new_dir}, {other.state}",
@@ -268,8 +349,10 @@ def _needs_old_data(host: HostFacts, backup: RollbackTarget, etcd: EtcdFacts) ->
     """Return whether the older etcd cannot read the current data."""
     # Source: etcd refuses data whose storage version is newer than itself; with members of several versions, the
     # storage version is that of the oldest.
-    running = host.components.get("etcd") or (host.manifests["etcd"].version if "etcd" in host.manifests else None)
-    if backup.etcd is None or (running and backup.etcd.major_minor == running.major_minor):
+    current_etcd = host.components.get("etcd")
+    if current_etcd is None and "etcd" in host.manifests:  # it is not running
+        current_etcd = host.manifests["etcd"].version
+    if backup.etcd is None or (current_etcd and backup.etcd.major_minor == current_etcd.major_minor):
         return False
     storage = {s.storage_version for s in etcd.statuses if s.storage_version}
     if not storage:

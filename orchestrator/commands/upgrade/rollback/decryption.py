@@ -1,11 +1,9 @@
-"""Check that the API server can decrypt the data that it will have after a rollback.
-
-`host.current` has a node's current manifests, and `host.copies` has kubeadm's backups from before the upgrade.
-"""
+"""Check that the API server can decrypt the data that it will have after a rollback."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.connection import Connection
@@ -19,37 +17,79 @@ from orchestrator.maintenance.backups.repository import Repository, open_verifie
 _API_SERVER = "kube-apiserver"
 
 
+@dataclass(frozen=True, slots=True)
+class _ConfigPaths:
+    """The path of the API server's EncryptionConfiguration over time: "" without encryption, None if unknown."""
+
+    before_upgrade: str | None
+    now: str | None
+    after_rollback: str
+
+    @property
+    def differs_from_old_settings(self) -> bool:
+        return self.before_upgrade is not None and self.after_rollback != self.before_upgrade
+
+    @property
+    def differs_from_current_settings(self) -> bool:
+        return self.now is not None and self.after_rollback != self.now
+
+
 def check_decryption(
-    app: Connection, host: NodeManifests, choice: SettingsChoice, say: Callable[[str], None], *, data: str = ""
+    app: Connection, manifests: NodeManifests, choice: SettingsChoice, say: Callable[[str], None], *, data: str = ""
 ) -> None:
-    """Raise Refused if a key is missing. `data` is kubeadm's copy of etcd's data, if the rollback restores it."""
-    manifest = host.after_rollback(_API_SERVER, keep_settings=choice.keeps)
-    config_path = encryption_config_path(manifest)
-    if data:
-        at_risk = bool(config_path or encryption_config_path(host.copies.get(_API_SERVER, "")))
-    else:
-        # Even with the current settings: the upgrade may have dropped a manually added flag.
-        others = (host.current.get(_API_SERVER), host.copies.get(_API_SERVER))
-        at_risk = any(encryption_config_path(other) != config_path for other in others if other)
-    if not at_risk or check.ACCEPT in choice.accept:
+    """Raise Refused if a key is missing. `data` is the path of kubeadm's copy of etcd's data, if that is restored."""
+    node = manifests.node
+    restores_old_data = bool(data)
+    next_manifest = manifests.after_rollback(_API_SERVER, keep_settings=choice.keeps)
+    paths = _ConfigPaths(
+        before_upgrade=_config_path(manifests.copies.get(_API_SERVER)),
+        now=_config_path(manifests.current.get(_API_SERVER)),
+        after_rollback=encryption_config_path(next_manifest),
+    )
+    if not _may_lack_keys(paths, restores_old_data=restores_old_data) or check.ACCEPT in choice.accept:
         return
-    prefix = Manifest(_API_SERVER, manifest).flag("etcd-prefix")
+
+    prefix = Manifest(_API_SERVER, next_manifest).flag("etcd-prefix")
     try:
-        if data:
+        if restores_old_data:
+            what = "the data from before the upgrade"
             # Unlike a snapshot, a copied database file has no trailer with a checksum.
-            with open_verified(Repository(app, (), trailer=False), f"{host.node}:{data}/member/snap/db") as copy:
+            repository = Repository(app, destinations=(), trailer=False)
+            with open_verified(repository, f"{node}:{data}/member/snap/db") as copy:
                 stored = check.stored_in_snapshot(copy.path, trailer=False, prefix=prefix)
         else:
-            stored = check.stored_in_etcd(app.reader, host.node, prefix=prefix)
+            what = "the cluster's data"
+            stored = check.stored_in_etcd(app.reader, node, prefix=prefix)
     except OrchestratorError as err:  # a rollback may be what brings etcd back
         say(f"warning: cannot check that the API server can decrypt the data: {err}")
         return
-    remedies = [f"to roll back anyway: {accept_flag(check.ACCEPT)}"]
-    if config_path != encryption_config_path(host.copies.get(_API_SERVER, manifest)):
-        remedies.insert(0, f"or use the settings from before the upgrade: {choice.command('--old-settings')}")
-    elif config_path != encryption_config_path(host.current.get(_API_SERVER, manifest)):
-        remedies.insert(0, f"or keep the current settings: {choice.command('--keep-settings')}")
-    what = "the data from before the upgrade" if data else "the cluster's data"
     check.require_keys(
-        app.reader, stored, [host.node], what=what, manifests={host.node: manifest}, more_remedies=remedies
+        app.reader,
+        stored,
+        [node],
+        what=what,
+        manifests={node: next_manifest},
+        more_remedies=_alternatives(paths, choice),
     )
+
+
+def _config_path(manifest: str | None) -> str | None:
+    return encryption_config_path(manifest) if manifest else None
+
+
+def _may_lack_keys(paths: _ConfigPaths, *, restores_old_data: bool) -> bool:
+    if restores_old_data:  # the same file may have other keys by now
+        return bool(paths.after_rollback or paths.before_upgrade)
+    # The old settings matter even with --keep-settings, because the upgrade may have dropped a manually added flag.
+    return paths.differs_from_current_settings or paths.differs_from_old_settings
+
+
+def _alternatives(paths: _ConfigPaths, choice: SettingsChoice) -> list[str]:
+    """Return the hints that follow the one about the missing key."""
+    hints = []
+    if paths.differs_from_old_settings:
+        hints.append(f"or use the settings from before the upgrade: {choice.command('--old-settings')}")
+    elif paths.differs_from_current_settings:
+        hints.append(f"or keep the current settings: {choice.command('--keep-settings')}")
+    hints.append(f"to roll back anyway: {accept_flag(check.ACCEPT)}")
+    return hints

@@ -26,9 +26,9 @@ class RollbackTarget:
     files: Mapping[str, str]  # component -> the path of its backed-up manifest, if it was replaced
     etcd: Version | None  # the version of etcd's backed-up manifest; None if etcd stays
     data: str  # a copy of the member's data from just before etcd was replaced; "" without one
-    #: A run of kubeadm replaced only etcd: it was killed then, or restored the rest. Source: kubeadm 1.36,
-    #: `rollbackOldManifests`: if a component after etcd fails, the new etcd stays.
-    only_etcd: bool = False
+    #: etcd was upgraded by a run of kubeadm that then failed or was killed, before the other components were upgraded.
+    #: Source: kubeadm 1.36, `rollbackOldManifests`: if a component after etcd fails, the new etcd stays.
+    etcd_from_separate_run: bool = False
 
     def without_etcd(self) -> RollbackTarget | None:
         """Return the target without etcd; None if nothing is left."""
@@ -77,22 +77,29 @@ def _build_target(
     backups: Sequence[KubeadmBackup],
     current: Mapping[str, Version | None],
 ) -> RollbackTarget | None:
-    """List the files. etcd's come from the API server's backup, or else from an etcd-only backup just before it."""
+    """List the files to restore, including those of etcd; None if there are none."""
     files = {name: f"{backup.directory}/{name}.yaml" for name, backup in backup_by_component.items()}
     server_backup = backup_by_component.get("kube-apiserver")
-    if server_backup and ETCD in server_backup.versions:
-        files = {ETCD: f"{server_backup.directory}/{ETCD}.yaml", **files}
-        return RollbackTarget(version, files, server_backup.versions[ETCD], server_backup.data)
-    earlier = backups[backups.index(server_backup) + 1 :] if server_backup else backups
-    backup = _find_etcd_only_backup(earlier, current.get(ETCD))
-    if backup is None:
+    etcd_backup = _find_etcd_backup(backups, server_backup, current.get(ETCD))
+    if etcd_backup is None:
         return RollbackTarget(version, files, etcd=None, data="") if files else None
-    files = {ETCD: f"{backup.directory}/{ETCD}.yaml", **files}
-    return RollbackTarget(version, files, backup.versions[ETCD], backup.data, only_etcd=True)
+    return RollbackTarget(
+        version,
+        files={ETCD: f"{etcd_backup.directory}/{ETCD}.yaml", **files},
+        etcd=etcd_backup.versions[ETCD],
+        data=etcd_backup.data,
+        etcd_from_separate_run=etcd_backup is not server_backup,
+    )
 
 
-def _find_etcd_only_backup(backups: Sequence[KubeadmBackup], current_etcd: Version | None) -> KubeadmBackup | None:
-    """Return the newest backup of a different etcd version. Stop at the first backup that has a Kubernetes version."""
-    without_kubernetes = takewhile(lambda backup: backup.version is None, backups)
-    etcd_backups = [backup for backup in without_kubernetes if ETCD in backup.versions]
+def _find_etcd_backup(
+    newest_first: Sequence[KubeadmBackup], server_backup: KubeadmBackup | None, current_etcd: Version | None
+) -> KubeadmBackup | None:
+    """Return the backup with the older etcd: the API server's, or else an etcd-only backup just before it."""
+    if server_backup and ETCD in server_backup.versions:
+        return server_backup
+    older_backups = newest_first[newest_first.index(server_backup) + 1 :] if server_backup else newest_first
+    # The next backup that has a Kubernetes version belongs to an earlier upgrade.
+    of_this_upgrade = takewhile(lambda backup: backup.version is None, older_backups)
+    etcd_backups = [backup for backup in of_this_upgrade if ETCD in backup.versions]
     return next((backup for backup in etcd_backups if backup.versions[ETCD] != current_etcd), None)

@@ -70,56 +70,64 @@ def rollback_hint(plan: Plan, history: History, err: Exception) -> str:
 
 def rollback(node: str, to: Version, target: RollbackTarget | None, request: RollbackRequest) -> Plan:
     """Plan the rollback of a control plane node: kubelet, static pods (if there is a `target`), kubeadm."""
-    # The kubelet comes first, because it must not be newer than its API server. While the API server is down, pods stay
-    # on the node: a kubelet that restarts leaves them running.
     build = PlanBuilder(plan=request.name, without_api=request.api_down)
     step = partial(build.step, node)
     version = str(to)
-    control_planes = request.control_planes
-
-    def work(_drain: Step[Any] | None) -> Iterator[Step[Any]]:
-        if request.packages:
-            yield step(SetPackageRepository.Params(minor=minor(to)), FILE_S)
-        # Move the API's virtual IP, if there is one, to another node until this one is healthy again.
-        yield from handover.hand_over(build, node, request.api_address)
-        kubelet = DowngradePackages.Params(version=version, packages=KUBELET_PACKAGES, control_planes=control_planes)
-        yield step(kubelet, PACKAGE_S, ":kubelet")
-        if target:
-            manifests = RollBackStaticPods.Params(
-                version=version,
-                manifests=tuple(sorted(target.files.values())),
-                data=request.etcd_data_copy,
-                control_planes=control_planes,
-                etcd=request.etcd,
-                keep_settings=request.keep_settings,
-                address=request.address,
-                provider=request.provider,
-                reverts_etcd=bool(request.etcd_data_copy),  # the old data also reverts the run's own Lease
-            )
-            yield step(manifests, KUBEADM_S)
-        yield step(DowngradePackages.Params(version=version, packages=("kubeadm",)), PACKAGE_S, ":kubeadm")
-        gate = HealthGate.Params(
-            checks=("node", "components", "daemons", "api", "etcd"),
-            version=version,
-            control_planes=control_planes,
-            lasts_s=LASTS_S,
-            baseline_step_id="",
-            rollback=True,
-        )
-        yield step(gate, GATE_S, ":back")
-        yield from handover.take_back(build, node, request.api_address)
-        if request.updates_kubeadm_config:
-            yield step(RestoreKubeadmSettings.Params(version=version), FILE_S)
 
     lane: list[Step[Any]] = []
     if request.takes_snapshot:
         lane.append(step(TakeSnapshot.Params(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S))
     if request.lacks_images:
         lane.append(step(PrefetchPackages.Params(version=version, packages=("kubeadm",), images=True), FETCH_S))
-    if request.api_down:
-        lane += work(_drain=None)
+    if request.api_down:  # no drain is possible; a kubelet that restarts leaves the pods running
+        lane += _downgrade_steps(build, node, to, target, request)
     else:
         options = MaintenanceOptions(request.name, request.owner, request.flags, request.drain_timeout_s)
-        lane += MaintenanceSteps(build, control_planes, options, reason=f"back to {version}").out_of_service(node, work)
-    build.wave([*request.hooks.around(build, node, lane), step(TidyHost.Params(), FILE_S)])
+        maintenance = MaintenanceSteps(build, request.control_planes, options, reason=f"back to {version}")
+        lane += maintenance.out_of_service(node, lambda _drain: _downgrade_steps(build, node, to, target, request))
+    with_hooks = request.hooks.around(build, node, lane)
+    tidy = step(TidyHost.Params(), FILE_S)
+    build.wave([*with_hooks, tidy])
     return build.plan(KIND, f"roll back {node} to {to}")
+
+
+def _downgrade_steps(
+    build: PlanBuilder, node: str, to: Version, target: RollbackTarget | None, request: RollbackRequest
+) -> Iterator[Step[Any]]:
+    """Downgrade the node's components. The kubelet comes first, because it must not be newer than its API server."""
+    step = partial(build.step, node)
+    version = str(to)
+    control_planes = request.control_planes
+
+    if request.packages:
+        yield step(SetPackageRepository.Params(minor=minor(to)), FILE_S)
+    # Move the API's virtual IP, if there is one, to another node until this one is healthy again.
+    yield from handover.hand_over(build, node, request.api_address)
+    kubelet = DowngradePackages.Params(version=version, packages=KUBELET_PACKAGES, control_planes=control_planes)
+    yield step(kubelet, PACKAGE_S, mark=":kubelet")
+    if target:
+        manifests = RollBackStaticPods.Params(
+            version=version,
+            manifests=tuple(sorted(target.files.values())),
+            data=request.etcd_data_copy,
+            control_planes=control_planes,
+            etcd=request.etcd,
+            keep_settings=request.keep_settings,
+            address=request.address,
+            provider=request.provider,
+            reverts_etcd=bool(request.etcd_data_copy),  # the old data also reverts the run's own Lease
+        )
+        yield step(manifests, KUBEADM_S)
+    yield step(DowngradePackages.Params(version=version, packages=("kubeadm",)), PACKAGE_S, mark=":kubeadm")
+    gate = HealthGate.Params(
+        checks=("node", "components", "daemons", "api", "etcd"),
+        version=version,
+        control_planes=control_planes,
+        lasts_s=LASTS_S,
+        baseline_step_id="",
+        rollback=True,
+    )
+    yield step(gate, GATE_S, mark=":back")
+    yield from handover.take_back(build, node, request.api_address)
+    if request.updates_kubeadm_config:
+        yield step(RestoreKubeadmSettings.Params(version=version), FILE_S)

@@ -52,27 +52,33 @@ class NodeManifests:
 
     node: str
     version: Version  # of Kubernetes, after the rollback
-    components_to_roll_back: tuple[str, ...]  # the components to roll back
+    components_to_roll_back: tuple[str, ...]
     current: Mapping[str, str]
     copies: Mapping[str, str]  # kubeadm's, from before the upgrade
     images: frozenset[str]  # on the host; empty if they cannot be listed
 
-    def with_current_settings(self) -> dict[str, OlderManifest]:
+    def manifests_to_generate(self) -> dict[str, OlderManifest]:
         """Return the manifests that are not simply kubeadm's copies. Raise Refused if one cannot be worked out."""
         older_manifests = {}
-        for name in (name for name in self.components_to_roll_back if name in self.current):
+        present = [name for name in self.components_to_roll_back if name in self.current]
+        for name in present:
             try:
-                if name not in self.copies:
-                    older_manifests[name] = manifests.without_copy(self.current[name], self.version)
-                elif (older := manifests.with_current_settings(self.current[name], self.copies[name])).changes:
-                    older_manifests[name] = older
+                older = self._older_manifest(name)
             except ValueError as err:
                 raise Refused(
                     f"{self.node}: cannot keep the settings of {name}.yaml: {err}",
                     remedy="fix the manifest, or use kubeadm's backup unchanged:\n"
                     f"{suggest.orchestrator('upgrade rollback', self.node, '--old-settings')}",
                 ) from None
+            if older.changes or name not in self.copies:
+                older_manifests[name] = older
         return older_manifests
+
+    def _older_manifest(self, name: str) -> OlderManifest:
+        """Return a component's manifest with the older version and the current settings."""
+        if name in self.copies:
+            return manifests.with_current_settings(self.current[name], self.copies[name])
+        return manifests.without_copy(self.current[name], self.version)
 
     def missing_images(self) -> list[str]:
         """Return the images of kubeadm's copies that the host is known not to have."""
@@ -81,7 +87,7 @@ class NodeManifests:
 
     def after_rollback(self, name: str, *, keep_settings: bool) -> str:
         """Return the text of a component's manifest after the rollback."""
-        older_manifests = self.with_current_settings() if keep_settings else {}
+        older_manifests = self.manifests_to_generate() if keep_settings else {}
         if name in older_manifests:
             return older_manifests[name].text
         return self.copies.get(name) or self.current.get(name, "")
@@ -94,23 +100,23 @@ def read_etcd_copy(reader: ClusterReader, node: str, *paths: str) -> Manifest:
 
 
 def read_manifests(
-    reader: ClusterReader, node: str, version: Version, copies: Sequence[str], uncopied: Sequence[str] = ()
+    reader: ClusterReader, node: str, version: Version, backup_paths: Sequence[str], without_backup: Sequence[str] = ()
 ) -> NodeManifests:
-    """Read the current manifests, and kubeadm's `copies` by path. `uncopied` lists components that have no copy."""
-    parts = sections(reader.ask(node, READ_MANIFESTS, *copies))
+    """Read the current manifests, and kubeadm's backups of them. `without_backup` lists components that have none."""
+    parts = sections(reader.ask(node, READ_MANIFESTS, *backup_paths))
 
     def manifests_under(heading: str) -> dict[str, str]:
         return {section.fields[0]: f"{section.text}\n" for section in parts.get(heading, ())}
 
-    old = manifests_under("copy")
-    names = [basename(path).removesuffix(".yaml") for path in copies]
-    returning = (*(name for name in names if name in old), *uncopied)
+    backup_texts = manifests_under("copy")
+    requested = [basename(path).removesuffix(".yaml") for path in backup_paths]
+    with_backup = [name for name in requested if name in backup_texts]
     return NodeManifests(
         node,
         version,
-        returning,
+        components_to_roll_back=(*with_backup, *without_backup),
         current=manifests_under("current"),
-        copies=old,
+        copies=backup_texts,
         images=frozenset(parts.text("images").split()),
     )
 
@@ -122,7 +128,7 @@ def check_settings(
     if not choice.keeps:
         _announce_old_settings(host, choice, say)
         return
-    older_manifests = host.with_current_settings()
+    older_manifests = host.manifests_to_generate()
     changes = _list_changes(older_manifests)
     user_has_chosen = choice.requested_keep is not None
     if changes and not user_has_chosen and _api_server_is_down(reader, host.node):
@@ -162,7 +168,7 @@ def _announce_old_settings(host: NodeManifests, choice: SettingsChoice, say: Cal
             remedy=choice.command("--keep-settings"),
         )
     try:
-        changes = _list_changes(host.with_current_settings())
+        changes = _list_changes(host.manifests_to_generate())
     except Refused:
         changes = "  all changes to an invalid manifest"
     if changes:

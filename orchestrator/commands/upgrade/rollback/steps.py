@@ -110,20 +110,15 @@ class RollBackStaticPods(Converge):
         return Needed(f"{work}, with the data from {step.params.data}" if step.params.data else work)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodVersions, run: StepContext) -> None:
-        # After a success, the command does not run again: only its result is read.
         if step.params.etcd and not facts.succeeded:
             wait_for_quorum_without(writer, step, facts.job_state, run)
         run.guard()
-        if step.params.keep_settings and facts.job_state != "running" and not facts.succeeded:
+        job_will_start = facts.job_state != "running" and not facts.succeeded
+        if step.params.keep_settings and job_will_start:
             _write_kept_manifests(writer, step)
-        uncopied = (kept_manifest(step.params.plan, name) for name in step.params.uncopied)
-        manifests = (*step.params.manifests, *uncopied) or (step.params.backup,)
-        argv = invocation(RESTORE_STATIC_PODS, data=step.params.data, plan=step.params.plan, manifests=manifests)
-        if step.params.data:
-            argv = list(with_environment(argv, older_etcd_variables(_older_etcd(writer, step))))
-        if step.params.detour:
-            argv = invocation(WITH_DETOUR, command=argv)
+        argv = _restore_command(writer, step)
         announce_api_downtime(step, run)
+        # If the job is running or has succeeded, this only gets its result.
         result = packages.run_job(writer, step, argv, run)
         try:
             check_result(writer.host(step.node), result, remedy=recovery_commands(step, run.run, control_plane=True))
@@ -132,12 +127,29 @@ class RollBackStaticPods(Converge):
             raise
 
 
-def _older_etcd(reader: ClusterReader, step: Step[RollBackStaticPods.Params]) -> Manifest:
-    """Read the etcd.yaml that `restore_static_pods.sh` will install. It looks at these paths, in this order."""
+def _restore_command(reader: ClusterReader, step: Step[RollBackStaticPods.Params]) -> list[str]:
     params = step.params
-    copies = [path for path in params.manifests if path.endswith("/etcd.yaml")] or [f"{params.backup}/etcd.yaml"]
-    collected = f"{rollback_directory(params.plan)}/back/etcd.yaml"
-    return read_etcd_copy(reader, step.node, kept_manifest(params.plan, "etcd"), *copies, collected)
+    generated = [kept_manifest(params.plan, name) for name in params.uncopied]
+    manifests = [*params.manifests, *generated]
+    if not manifests:  # a plan of an earlier release only has their directory
+        manifests = [params.backup]
+    restore = invocation(RESTORE_STATIC_PODS, data=params.data, plan=params.plan, manifests=manifests)
+    if params.data:
+        variables = older_etcd_variables(_older_etcd(reader, step))
+        restore = list(with_environment(restore, variables))
+    return invocation(WITH_DETOUR, command=restore) if params.detour else restore
+
+
+def _older_etcd(reader: ClusterReader, step: Step[RollBackStaticPods.Params]) -> Manifest:
+    """Read the etcd.yaml that `restore_static_pods.sh` will install: the first of three candidates that exists."""
+    params = step.params
+    with_current_settings = kept_manifest(params.plan, "etcd")
+    from_kubeadm = [path for path in params.manifests if path.endswith("/etcd.yaml")]
+    if not from_kubeadm:  # a plan of an earlier release only has the directory
+        from_kubeadm = [f"{params.backup}/etcd.yaml"]
+    # The script collects the manifests in `back/` before it installs them.
+    from_earlier_attempt = f"{rollback_directory(params.plan)}/back/etcd.yaml"
+    return read_etcd_copy(reader, step.node, with_current_settings, *from_kubeadm, from_earlier_attempt)
 
 
 def older_etcd_variables(manifest: Manifest) -> dict[str, str]:
@@ -155,7 +167,7 @@ def _write_kept_manifests(writer: ClusterWriter, step: Step[RollBackStaticPods.P
     params = step.params
     manifests = read_manifests(writer, step.node, packages.target_version(step), params.manifests, params.uncopied)
     host = writer.host(step.node)
-    for name, manifest in manifests.with_current_settings().items():
+    for name, manifest in manifests.manifests_to_generate().items():
         path = kept_manifest(params.plan, name)
         run_command(writer, step.node, ["mkdir", "-p", "-m", "700", dirname(path)], timeout_s=_FILE_S)
         host.write(path, manifest.text.encode(), mode=0o600, owner="", timeout_s=_FILE_S)
@@ -175,38 +187,43 @@ class ReinstateStaticPods(Converge):
         version: str  # the version that it rolled back to
         before: dict[str, str]  # component -> the version of the manifest that it found
 
+        @property
+        def rollback_job(self) -> JobId:
+            """The job with which the rollback replaced the manifests."""
+            return JobId(self.rollback, self.step)
+
     class Facts(StaticPodVersions, frozen=True, kw_only=True):
-        rollback: str = ""  # the `JobStatus.state` of the rollback's command
+        rollback_job_state: str = msgspec.field(default="", name="rollback")
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         versions = static_pod_versions(packages.host_facts(reader, step.node), packages.job_status(reader, step))
-        rollback = reader.job_status(step.node, JobId(step.params.rollback, step.params.step))
-        return self.Facts(**msgspec.structs.asdict(versions), rollback=rollback.state)
+        job = reader.job_status(step.node, step.params.rollback_job)
+        return self.Facts(**msgspec.structs.asdict(versions), rollback_job_state=job.state)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the manifests are back. The pods need not run, because they may have been broken before."""
-        before = step.params.before
+        versions_before = step.params.before
         rollback_run = step.params.of_run
-        if facts.rollback == "running":
+        if facts.rollback_job_state == "running":
             remedy = f"wait a moment, then try again: {suggest.orchestrator('undo', rollback_run)}"
             return Blocked(f"{step.node}: the rollback is still replacing manifests", remedy)
-        mismatched = [name for name, version in before.items() if facts.manifests.get(name) != version]
+        mismatched = [name for name, version in versions_before.items() if facts.manifests.get(name) != version]
         if not mismatched and facts.job_state != "running":
             return Done("the manifests are restored")
         for name in CONTROL_PLANE:
             version = facts.manifests.get(name)  # None if the rollback has moved the manifest aside
-            if version is not None and version not in (before.get(name), step.params.version):
+            if version is not None and version not in (versions_before.get(name), step.params.version):
                 why = f"{step.node}: {name} has been changed to {version} since the rollback"
                 return Blocked(why, str(suggest.orchestrator("upgrade plan")))
         return Needed(
-            ", ".join(f"{name} to {before[name]}" for name in mismatched) or "the manifests are being replaced"
+            ", ".join(f"{name} to {versions_before[name]}" for name in mismatched) or "the manifests are being replaced"
         )
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if facts.manifests.get("etcd") != step.params.before.get("etcd"):
             wait_for_quorum_without(writer, step, facts.job_state, run)
         run.guard()
-        replaced = rollback_directory(step.params.rollback)
+        replaced = rollback_directory(plan=step.params.rollback)
         argv = invocation(RESTORE_STATIC_PODS, data="", plan=step.params.plan, manifests=[replaced])
         announce_api_downtime(step, run)
         result = packages.run_job(writer, step, argv, run, restart=facts.job_state == "ended")
@@ -254,7 +271,7 @@ class RestoreKubeadmSettings(Converge):
         return Needed(f"{facts.version} to {wanted}" if facts.version else f"to {wanted}, if it differs")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        """Set the version, to which `kubeadm upgrade node` upgrades."""
+        """Write the version to kubeadm-config, where `kubeadm upgrade node` reads its target."""
         run.guard()
         changed = with_version(writer.kubeadm_configuration(), str(packages.target_version(step)))
         if _ends_trial(changed, step):
@@ -263,6 +280,7 @@ class RestoreKubeadmSettings(Converge):
 
 
 def _ends_trial(configuration: str, step: Step[RestoreKubeadmSettings.Params]) -> bool:
+    """Return whether the rollback goes to the emulated version or an older one, which leaves nothing to emulate."""
     trial = configured_trial(configuration)
     return trial is not None and trial.emulated.major_minor >= packages.target_version(step).major_minor
 

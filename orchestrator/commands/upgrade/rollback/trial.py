@@ -13,6 +13,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts, parse_api
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.prepared import PreparedRollback
 from orchestrator.commands.upgrade.rollback.checks import (
     check_kubectl,
     check_kubelets,
@@ -25,7 +26,6 @@ from orchestrator.commands.upgrade.rollback.trial_plan import TrialRollback, rol
 from orchestrator.commands.upgrade.trial import facts, record
 from orchestrator.commands.upgrade.trial.facts import TrialRollbackNode
 from orchestrator.engine.parallel import run_all
-from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
@@ -43,8 +43,8 @@ def prepare(
     detour: bool | None,
     choice: SettingsChoice,
     say: Callable[[str], None],
-) -> tuple[Version, Plan]:
-    """Return the old version, and a plan that rolls back `node`, or else all control plane nodes.
+) -> PreparedRollback:
+    """Plan the rollback of `node`, or else of all control plane nodes.
 
     `detour` redirects new connections while an API server restarts. If it is None, the trial's own option applies.
     """
@@ -64,42 +64,58 @@ def prepare(
                 "upgrade rollback", control_planes[0] if control_planes else "NODE", "--dry-run"
             ),
         )
-    # Broken API servers go first, so that the healthy ones keep serving.
+
     selected = (node,) if node else control_planes
-    is_serving = run_all(selected, lambda control_plane: _api_server_is_healthy(reader, control_plane))
     by_name = {each.name: each for each in nodes}
-    returning = []
-    for name in sorted(is_serving, key=lambda name: is_serving[name]):
+    nodes_to_roll_back = []
+    for name in _rollback_order(reader, selected):
         host, backups = hosts_and_backups[name]
-        returning.append(_with_location(facts.rollback_target(host, backups, trial.emulated), by_name[name]))
-    to = min(each.version for each in returning)
+        nodes_to_roll_back.append(_with_location(facts.rollback_target(host, backups, trial.emulated), by_name[name]))
+    to = min(each.version for each in nodes_to_roll_back)
+
     check_kubelets(nodes, to, "the cluster")
-    for each in returning:
-        check_old_binaries(hosts[each.name], each.version)
-        if each.without_backup:
-            say(f"{each.name}: kubeadm's backup is missing; using the current manifests with {each.version} images")
-        manifests = read_manifests(reader, each.name, each.version, each.manifests, each.without_backup)
-        check_decryption(app, manifests, choice, say)
-        check_settings(reader, manifests, choice, say)
-    members = [each.name for each in returning if "etcd" in hosts[each.name].components]
+    for each in nodes_to_roll_back:
+        _check_node(app, each, hosts[each.name], choice, say)
+
+    etcd_nodes = [each.name for each in nodes_to_roll_back if "etcd" in hosts[each.name].components]
     other_hosts = [host for control_plane, host in hosts.items() if control_plane not in selected]
     if detour is None:
         stored = record.read_options(reader, control_planes, trial)
         detour = stored.detour if stored else True
-    etcd_responds = bool(members and read_members(reader, members).statuses)
+    etcd_responds = bool(etcd_nodes and read_members(reader, etcd_nodes).statuses)
     request = TrialRollback(
         options.name,
         control_planes,
-        tuple(returning),
-        snapshot_node=members[0] if etcd_responds else "",
+        tuple(nodes_to_roll_back),
+        snapshot_node=etcd_nodes[0] if etcd_responds else "",
         ends_trial=all(_runs_minor_version(host, to) for host in other_hosts),
         detour=detour and len(control_planes) > 1,
         keep_settings=choice.keeps,
         api_address=options.api_address,
     )
     if request.ends_trial:
-        check_kubectl(reader, returning[0].name, to, choice.accept)
-    return to, rollback(request)
+        check_kubectl(reader, nodes_to_roll_back[0].name, to, choice.accept)
+    return PreparedRollback(to, rollback(request), losses=(), api_address=options.api_address)
+
+
+def _rollback_order(reader: ClusterReader, nodes: Sequence[str]) -> list[str]:
+    """Put the nodes with broken API servers first, so that the healthy ones keep serving."""
+    health = run_all(nodes, lambda node: _api_server_is_healthy(reader, node))
+    broken = [node for node, is_healthy in health.items() if not is_healthy]
+    healthy = [node for node, is_healthy in health.items() if is_healthy]
+    return [*broken, *healthy]
+
+
+def _check_node(
+    app: Connection, node: TrialRollbackNode, host: HostFacts, choice: SettingsChoice, say: Callable[[str], None]
+) -> None:
+    """Raise Refused if the old version could not start on the node, or could not read its data."""
+    check_old_binaries(host, node.version)
+    if node.without_backup:
+        say(f"{node.name}: kubeadm's backup is missing; using the current manifests with {node.version} images")
+    manifests = read_manifests(app.reader, node.name, node.version, node.manifests, node.without_backup)
+    check_decryption(app, manifests, choice, say)
+    check_settings(app.reader, manifests, choice, say)
 
 
 def _api_server_is_healthy(reader: ClusterReader, node: str) -> bool:
@@ -107,8 +123,8 @@ def _api_server_is_healthy(reader: ClusterReader, node: str) -> bool:
     return not problem
 
 
-def _with_location(returning: TrialRollbackNode, node: Node) -> TrialRollbackNode:
-    return replace(returning, address=network_address(node), provider=provider_of(node))
+def _with_location(target: TrialRollbackNode, node: Node) -> TrialRollbackNode:
+    return replace(target, address=network_address(node), provider=provider_of(node))
 
 
 def _runs_minor_version(host: HostFacts, to: Version) -> bool:

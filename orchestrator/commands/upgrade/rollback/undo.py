@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -44,21 +44,16 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """Undo what a rollback did, last change first. Raise Refused if that would not restore the state before it."""
     _check_reversible(run, plan, history)
     build = PlanBuilder(of_run=run)
-    first_step_id = ""
     manifest_steps = [step for step in plan.steps_of(RollBackStaticPods.Params) if step.id in history]
     for step in reversed(manifest_steps):
-        lane = list(_reinstate_static_pods(build, step, history, lock_node=manifest_steps[0].node))
-        build.wave(lane)
-        first_step_id = first_step_id or lane[0].id
+        build.wave(_reinstate_static_pods(build, step, history, lock_node=manifest_steps[0].node))
     # Only now: a kubelet must not be newer than its API server.
     build.wave(*(_reinstall_packages(build, plan, history, node) for node in plan.nodes()))
-    # The API may be down until the manifests are back, and a preview does not probe a step with `only_if`.
-    for wave in drains.undo(run, plan, history).waves:
-        lanes = [_with_only_if(build, drain_lane.steps, first_step_id) for drain_lane in wave.lanes]
-        build.wave(*lanes)
-    waves = tuple(wave for wave in build.waves if wave.lanes)
+    reinstate_step_id = build.latest(manifest_steps[-1].node, ReinstateStaticPods.Params) if manifest_steps else ""
+    _add_uncordons(build, drains.undo(run, plan, history), reinstate_step_id)
+    non_empty_waves = tuple(wave for wave in build.waves if wave.lanes)
     # "release" is the stored kind of undo plans.
-    return replace(build.plan("release", f"undo {run}"), waves=waves)
+    return replace(build.plan("release", f"undo {run}"), waves=non_empty_waves)
 
 
 def _check_reversible(run: str, plan: Plan, history: History) -> None:
@@ -69,9 +64,11 @@ def _check_reversible(run: str, plan: Plan, history: History) -> None:
         reasons.append("it has begun to replace etcd's data")
     if not reasons:
         return
-    remedies = [f"to upgrade again: {suggest.orchestrator('upgrade plan')}"]
-    *_, last = plan.steps()
-    if last.id not in history:
+    last_step = list(plan.steps())[-1]
+    rollback_finished = last_step.id in history
+    if rollback_finished:
+        remedies = [f"to upgrade again: {suggest.orchestrator('upgrade plan')}"]
+    else:
         remedies = [
             f"to finish the rollback: {suggest.orchestrator('resume', run)}",
             f"to abandon it: {suggest.orchestrator('undo', run, '--abandon')}",
@@ -130,11 +127,19 @@ def _reinstall_packages(build: PlanBuilder, plan: Plan, history: History, node: 
         yield build.step(node, TidyHost.Params(plan=_undo_plan_name(downgrades[0])), FILE_S)
 
 
-def _with_only_if(build: PlanBuilder, steps: Iterable[Step[Any]], step_id: str) -> list[Step[Any]]:
-    """Copy these steps into the plan, and make them conditional on an earlier step. With "", they always run."""
-    return [
-        build.step(step.node, msgspec.structs.replace(step.params, only_if=step_id), step.timeout_s) for step in steps
-    ]
+def _add_uncordons(build: PlanBuilder, drain_undo: Plan, reinstate_step_id: str) -> None:
+    """Append the waves that undo the drain.
+
+    The API may be down until the manifests are back, so the preview must not probe these steps. `only_if` prevents
+    that. It never skips them in the run, because `ReinstateStaticPods` records no `needed` fact.
+    """
+
+    def unprobed(step: Step[Any]) -> Step[Any]:
+        return build.step(step.node, msgspec.structs.replace(step.params, only_if=reinstate_step_id), step.timeout_s)
+
+    for wave in drain_undo.waves:
+        lanes = [[unprobed(step) for step in lane.steps] for lane in wave.lanes]
+        build.wave(*lanes)
 
 
 def _undo_plan_name(step: Step[Any]) -> str:

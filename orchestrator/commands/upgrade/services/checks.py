@@ -16,7 +16,13 @@ from orchestrator.cluster.facts.services import API_SERVER, ETCD, KUBELET, PROXY
 from orchestrator.commands.upgrade.preflight import stale_members
 from orchestrator.commands.upgrade.preflight.cluster import etcdctl_with_tls
 from orchestrator.commands.upgrade.preflight.facts import MembershipSurvey
-from orchestrator.commands.upgrade.services.facts import HostService, RefusedSetting, member_of, settings_diff
+from orchestrator.commands.upgrade.services.facts import (
+    HostService,
+    RefusalKind,
+    RefusedSetting,
+    member_of,
+    settings_diff,
+)
 from orchestrator.commands.upgrade.services.plan import MANAGERS, ServiceLayout
 from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.kube.versions import POLICY, Component, Version, parse, violations
@@ -29,7 +35,7 @@ if TYPE_CHECKING:
     from orchestrator.engine.plan import Plan
     from orchestrator.kube.model import Node
 
-SETTINGS = suggest.orchestrator("help settings")
+HELP_SETTINGS = suggest.orchestrator("help settings")
 ETCD_STATUS = suggest.orchestrator("etcd status")
 _ALL_HOSTS = "upgrade all hosts instead of a selection"
 #: A new binary may be larger than the current one.
@@ -85,9 +91,8 @@ def units(situation: ServiceSituation) -> Iterator[Finding]:
         if service.installed is None:
             text = f"{service.unit} starts {service.binary}, which is not a {service.component} binary"
             text += ", so it cannot be upgraded"
-            remedy = (
-                f"upgrade it manually, and set services.units to [{host}/{service.component}=none]. See: {SETTINGS}"
-            )
+            remedy = f"upgrade it manually, and set services.units to [{host}/{service.component}=none]"
+            remedy += f". See: {HELP_SETTINGS}"
             severity = Severity.WARNING if service.component == ETCD else Severity.FORBIDDEN
             yield Finding("ProgramUnknown", severity, host, text, remedy)
         elif not service.runs:
@@ -124,7 +129,7 @@ def binaries(situation: ServiceSituation) -> Iterator[Finding]:
     by_directory: defaultdict[tuple[str, str], list[HostService]] = defaultdict(list)
     for instance in situation.services_to_upgrade:
         host = instance.host
-        binary = instance.program
+        binary = instance.binary
         path = instance.service.binary
         directory = path.rpartition("/")[0]
         by_directory[host, directory].append(instance)
@@ -140,8 +145,8 @@ def binaries(situation: ServiceSituation) -> Iterator[Finding]:
             remedy = "give that unit its own copy of the binary, or restart it right after the upgrade"
             yield Finding("SharedProgram", Severity.ERROR, host, text, remedy)
     for (host, directory), services in by_directory.items():
-        needed = BINARY_GROWTH_FACTOR * sum(instance.program.size_bytes for instance in services)
-        free = services[0].program.free_bytes
+        needed = BINARY_GROWTH_FACTOR * sum(instance.binary.size_bytes for instance in services)
+        free = services[0].binary.free_bytes
         if free < needed:
             text = f"{directory} has {size(free)} free, but the new binaries need {size(needed)}"
             yield Finding(
@@ -156,22 +161,25 @@ def flags(situation: ServiceSituation) -> Iterator[Finding]:
         host = instance.host
         service = instance.service
         settings = situation.flag_checks.get((host, instance.component, to), ())
-        unreported = [
-            each for each in settings if (host, instance.component, each.name or each.message) not in reported
-        ]
-        reported |= {(host, instance.component, each.name or each.message) for each in unreported}
+        unreported = [each for each in settings if _setting_key(instance, each) not in reported]
+        reported |= {_setting_key(instance, each) for each in unreported}
         remedy = "change the setting on the host, then run: systemctl daemon-reload"
         if not service.direct:  # a script starts it, so the check reads the flags of the running process
             remedy += f" && systemctl restart {service.unit}"
-        if refused := [each for each in unreported if each.kind != "ignored"]:
+        if refused := [each for each in unreported if each.kind != RefusalKind.IGNORED]:
             text = f"{instance.component} {to} would not start: {'; '.join(each.message for each in refused)}"
             yield Finding("FlagsRefused", Severity.ERROR, host, text, remedy, settings_diff(service, refused))
-        if ignored := [each for each in unreported if each.kind == "ignored"]:
+        if ignored := [each for each in unreported if each.kind == RefusalKind.IGNORED]:
             text = (
                 f"{instance.component} {to} ignores these removed settings: {', '.join(each.name for each in ignored)}"
             )
             remedy = "see its release notes for their replacements"
             yield Finding("FlagsIgnored", Severity.WARNING, host, text, remedy, settings_diff(service, ignored))
+
+
+def _setting_key(instance: HostService, setting: RefusedSetting) -> tuple[str, str, str]:
+    """Identify a setting across versions. An error that names no setting is identified by its message."""
+    return instance.host, instance.component, setting.name or setting.message
 
 
 # ---- etcd -----------------------------------------------------------------------------------------------------------
@@ -180,41 +188,67 @@ def flags(situation: ServiceSituation) -> Iterator[Finding]:
 def etcd_members(situation: ServiceSituation) -> Iterator[Finding]:
     """Check health and quorum, and that each member's host is known."""
     facts = situation.etcd
-    status = str(ETCD_STATUS)
+    status_command = str(ETCD_STATUS)
     restarts_etcd = any(instance.component == ETCD for instance in situation.services_to_upgrade)
     if not facts.members:
         text = "cannot query any etcd member, so this upgrade can neither check nor back up etcd"
-        remedy = f"install etcdctl next to etcd, and list its hosts in services.hosts. See: {SETTINGS}\n{status}"
+        remedy = f"install etcdctl next to etcd, and list its hosts in services.hosts. See: {HELP_SETTINGS}"
+        remedy += f"\n{status_command}"
         yield Finding("EtcdUnknown", Severity.FORBIDDEN if restarts_etcd else Severity.ERROR, CLUSTER, text, remedy)
         return
     for alarm in facts.alarms:
-        yield Finding("EtcdAlarm", Severity.FORBIDDEN, CLUSTER, f"etcd has an active {alarm} alarm", status)
+        yield Finding("EtcdAlarm", Severity.FORBIDDEN, CLUSTER, f"etcd has an active {alarm} alarm", status_command)
     for problem in members.find_problems(facts):
-        yield Finding("EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {problem}", f"repair that member first: {status}")
+        yield Finding(
+            "EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {problem}", f"repair that member first: {status_command}"
+        )
     if not restarts_etcd:
         return
     known = {member_of(facts, instance.service) for instance in situation.layout.of(ETCD) if instance.service.installed}
     for member in (member for member in facts.members if member not in known):
         text = f"no service was found for etcd member {member.label} ({', '.join(member.peer_urls)})"
-        remedy = f"list its host in services.hosts. See: {SETTINGS}"
+        remedy = f"list its host in services.hosts. See: {HELP_SETTINGS}"
         yield Finding("EtcdMemberUnknown", Severity.ERROR, CLUSTER, f"{text}, so it would not be upgraded", remedy)
     voters = [member for member in facts.members if not member.learner]
     healthy = {member.id for member in voters if not facts.problem_of(member)}
     if problem := members.why_none_may_stop(voters, healthy):
         if len(healthy) < len(voters):
-            yield Finding("EtcdQuorum", Severity.FORBIDDEN, CLUSTER, problem, f"repair all members first: {status}")
+            yield Finding(
+                "EtcdQuorum", Severity.FORBIDDEN, CLUSTER, problem, f"repair all members first: {status_command}"
+            )
         else:
             remedy = "expect a few seconds of API downtime, or use three members to avoid it"
             yield Finding("EtcdQuorum", Severity.ERROR if len(voters) > 1 else Severity.NOTE, CLUSTER, problem, remedy)
 
 
+@dataclass(frozen=True, slots=True)
+class _EtcdSwitch:
+    instance: HostService
+    to: Version
+    oldest_member: Version  # the oldest version in the etcd cluster just before this switch
+
+
+@dataclass(frozen=True, slots=True)
+class _EtcdUpgrade:
+    switches: Sequence[_EtcdSwitch]
+    final_version: Version | None  # of the newest member; None if no version is known
+
+
+def _simulate_etcd_upgrade(situation: ServiceSituation) -> _EtcdUpgrade:
+    """Follow the members' versions through the plan."""
+    versions = {each.host: each.service.version for each in situation.layout.of(ETCD) if each.service.version}
+    switches = []
+    for instance, to in situation.etcd_switches():
+        switches.append(_EtcdSwitch(instance, to, oldest_member=min(versions.values())))
+        versions[instance.host] = to
+    return _EtcdUpgrade(switches, final_version=max(versions.values(), default=None))
+
+
 def etcd_versions(situation: ServiceSituation) -> Iterator[Finding]:
     """Check the versions that etcd goes through."""
-    versions = {
-        instance.host: instance.service.version for instance in situation.layout.of(ETCD) if instance.service.version
-    }
-    for instance, to in situation.etcd_switches():
-        oldest = min(versions.values())
+    upgrade = _simulate_etcd_upgrade(situation)
+    for switch in upgrade.switches:
+        instance, to, oldest = switch.instance, switch.to, switch.oldest_member
         if oldest.major_minor < (to.major, to.minor - 1):
             text = f"etcd {to} cannot join members that run {oldest}: they may be at most one minor version apart"
             yield Finding("EtcdSkew", Severity.FORBIDDEN, CLUSTER, text, _ALL_HOSTS)
@@ -223,24 +257,20 @@ def etcd_versions(situation: ServiceSituation) -> Iterator[Finding]:
             text = "etcd serves the v2 API, which 3.6 removed; 3.6 does not start if v2 keys exist"
             remedy = "move its clients to v3, delete the keys, and remove enable-v2. To check: etcdutl check v2store"
             yield Finding("EtcdV2", Severity.ERROR, instance.host, text, remedy)
-        versions[instance.host] = to
-    reached = max(versions.values(), default=None)
+    final = upgrade.final_version
     newest = max(situation.offered_etcd, default=None)
-    if reached and newest and newest.major_minor > (reached.major, reached.minor + 1):
-        text = f"etcd stays at {reached}: upgrading to {newest} would skip a minor version"
-        remedy = f"add etcd {reached.major}.{reached.minor + 1} to --files"
+    if final and newest and newest.major_minor > (final.major, final.minor + 1):
+        text = f"etcd stays at {final}: upgrading to {newest} would skip a minor version"
+        remedy = f"add etcd {final.major}.{final.minor + 1} to --files"
         yield Finding("EtcdStays", Severity.WARNING, CLUSTER, text, remedy)
 
 
 def hosts_to_check_for_stale_members(situation: ServiceSituation) -> tuple[str, ...]:
     """Return the hosts of etcd, if the plan takes it to 3.6 from a version that may have a stale member list."""
-    services = situation.layout.of(ETCD)
-    versions = {instance.host: instance.service.version for instance in services if instance.service.version}
-    for instance, to in situation.etcd_switches():
+    for switch in _simulate_etcd_upgrade(situation).switches:
         # From REPAIRS_MEMBER_LIST_SINCE on, etcd repairs the list itself.
-        if to.major_minor == (3, 6) and min(versions.values()) < REPAIRS_MEMBER_LIST_SINCE:
-            return tuple(each.host for each in services)
-        versions[instance.host] = to
+        if switch.to.major_minor == (3, 6) and switch.oldest_member < REPAIRS_MEMBER_LIST_SINCE:
+            return tuple(each.host for each in situation.layout.of(ETCD))
     return ()
 
 
@@ -260,34 +290,45 @@ def etcd_membership(situation: ServiceSituation) -> Iterator[Finding]:
 # ---- Kubernetes -----------------------------------------------------------------------------------------------------
 
 
-def hosts(situation: ServiceSituation) -> Iterator[Finding]:
-    """Find hosts that are unreachable or may belong to another cluster, and components that are not services."""
-    discovered = situation.discovered
+def unreachable_hosts(situation: ServiceSituation) -> Iterator[Finding]:
+    """Find hosts that cannot be checked."""
     layout = situation.layout
     workers = {node.name for node in situation.nodes if not node.control_plane}
-    for name, (why, remedy) in sorted(discovered.unreached.items()):
+    for name, (why, remedy) in sorted(situation.discovered.unreached.items()):
         # A host that is not a node may be a load balancer, or an etcd that someone else operates.
         severity = Severity.FORBIDDEN if name in layout.nodes else Severity.ERROR
         if name in workers and name not in layout.selected:
             severity = Severity.WARNING
         yield Finding("HostUnknown", severity, name, f"cannot check this host: {why}", remedy)
-    for name, host in discovered.hosts.items():
-        is_node = host.is_node
+
+
+def foreign_hosts(situation: ServiceSituation) -> Iterator[Finding]:
+    """Find hosts that may belong to another cluster."""
+    for name, host in situation.discovered.hosts.items():
         both_cas_known = bool(situation.ca_hash and host.ca_sha256)
-        if not is_node and both_cas_known and host.ca_sha256 != situation.ca_hash:
+        if not host.is_node and both_cas_known and host.ca_sha256 != situation.ca_hash:
             text = "its API server trusts a different CA than your kubeconfig; the host may belong to another cluster"
             remedy = "check which machine has that address. This is harmless if client certificates have their own CA"
             yield Finding("OtherAuthority", Severity.ERROR, name, text, remedy)
+
+
+def missing_services(situation: ServiceSituation) -> Iterator[Finding]:
+    """Find components that are not systemd services, and so are not upgraded."""
+    discovered = situation.discovered
+    layout = situation.layout
+    for name, host in discovered.hosts.items():
         for component in sorted(host.static_pods - {ETCD}):
             text = f"{component} is a static pod in a cluster of systemd services, so it is not upgraded"
             severity = Severity.FORBIDDEN if component == API_SERVER else Severity.ERROR
             yield Finding("NoService", severity, name, text, "change the image in its manifest after each upgrade")
-        if is_node and name in layout.selected and not host.of(KUBELET):
-            remedy = f"list its unit in services.units. See: {SETTINGS}"
+        if host.is_node and name in layout.selected and not host.of(KUBELET):
+            remedy = f"list its unit in services.units. See: {HELP_SETTINGS}"
             yield Finding("NoService", Severity.ERROR, name, "no kubelet service was found", remedy)
     for component in (component for component in MANAGERS if not discovered.hosts_of(component)):
         text = f"no {component} service was found, so it is not upgraded"
-        yield Finding("NoService", Severity.ERROR, CLUSTER, text, f"configure its host or its unit. See: {SETTINGS}")
+        yield Finding(
+            "NoService", Severity.ERROR, CLUSTER, text, f"configure its host or its unit. See: {HELP_SETTINGS}"
+        )
     if not layout.of(PROXY):
         text = "kube-proxy is not a systemd service; like other addons, it is not upgraded"
         set_image = suggest.kubectl("set image ds/kube-proxy kube-proxy=IMAGE -n kube-system")
@@ -359,4 +400,4 @@ def _skew_stages(situation: ServiceSituation) -> Iterator[_SkewStage]:
 
 #: The checks for clusters where only etcd is a service, and for those where every component is.
 ETCD_CHECKS = (units, binaries, flags, etcd_members, etcd_versions, etcd_membership)
-CHECKS = (*ETCD_CHECKS, hosts, servers, skew)
+CHECKS = (*ETCD_CHECKS, unreachable_hosts, foreign_hosts, missing_services, servers, skew)

@@ -23,7 +23,7 @@ from orchestrator.commands.upgrade.read_membership import survey_membership
 from orchestrator.commands.upgrade.services import checks, facts
 from orchestrator.commands.upgrade.services import plan as planner
 from orchestrator.commands.upgrade.services.checks import ServiceSituation
-from orchestrator.commands.upgrade.services.facts import HostBinary, HostService, RefusedSetting
+from orchestrator.commands.upgrade.services.facts import HostBinary, HostService, RefusalKind, RefusedSetting
 from orchestrator.commands.upgrade.services.plan import MANAGERS, NODE_COMPONENTS, ServiceLayout
 from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, read_clock, read_situation, select_hosts
 from orchestrator.engine.parallel import attempt_all, run_all
@@ -58,6 +58,8 @@ _SHARED_CHECKS = (
 )
 #: The findings of other checks that need none of kubeadm's files.
 _SHARED_FINDINGS = ("EtcdSize", "Containerd", "CriO")
+#: Host, component and new version -> the settings that the new binary rejects.
+_FlagChecks = dict[tuple[str, str, Version], tuple[RefusedSetting, ...]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,8 +67,8 @@ class PreparedServices:
     """The plan of an upgrade of services, with the findings of the preflight checks."""
 
     current: Version  # the version of the oldest API server
-    path: UpgradePath
-    etcd: tuple[Version, ...]
+    path: UpgradePath  # the versions that Kubernetes goes through
+    etcd: tuple[Version, ...]  # the versions that etcd goes through
     plan: Plan
     findings: tuple[Finding, ...]
     services: tuple[HostService, ...]
@@ -82,13 +84,16 @@ def discover_services(app: Connection, survey: HostSurvey, *, with_files: bool) 
     uses_cluster_api = any(host.machines for host in reachable)
     if uses_cluster_api or not reachable:
         return ClusterServices()
-    if not any(API_SERVER in host.manifests for host in reachable):
-        # Do not connect again to a kubeadm control plane node that was just unreachable.
-        control_plane_unreachable = any(node.control_plane and node.name in survey.unreachable for node in survey.nodes)
-        by_kubeadm = control_plane_unreachable and not any(API_SERVER in host.services for host in reachable)
-        return ClusterServices() if by_kubeadm else Topology(app, survey.nodes).services()
-    # kubeadm runs the API servers, so only etcd can be a service.
-    return _discover_external_etcd(app, survey, with_files=with_files)
+    has_static_api_server = any(API_SERVER in host.manifests for host in reachable)
+    if has_static_api_server:  # a kubeadm cluster, where only etcd can be a service
+        return _discover_external_etcd(app, survey, with_files=with_files)
+
+    has_api_server_service = any(API_SERVER in host.services for host in reachable)
+    control_plane_unreachable = any(node.control_plane and node.name in survey.unreachable for node in survey.nodes)
+    probably_kubeadm = control_plane_unreachable and not has_api_server_service
+    if probably_kubeadm:  # a search for services would only connect to the unreachable node again
+        return ClusterServices()
+    return Topology(app, survey.nodes).services()
 
 
 def _discover_external_etcd(app: Connection, survey: HostSurvey, *, with_files: bool) -> ClusterServices:
@@ -142,7 +147,7 @@ def read_layout(
         etcd_hosts=members,
         snapshot_host=responding_host,
         api_server_hosts=servers,
-        recorded=tuple(
+        host_addresses=tuple(
             RecordedHost(location.name, network_address(location), location.provider_id) for location in locations
         ),
     )
@@ -190,36 +195,37 @@ class ServiceUpgrade:
 
     discovered: ClusterServices
     layout: ServiceLayout
-    members: EtcdFacts
+    etcd: EtcdFacts
     files: ReleaseFiles
-    path: tuple[Version, ...]  # the versions that etcd goes through
+    etcd_path: tuple[Version, ...]  # the versions that etcd goes through
 
     def files_for(self, instance: HostService, to: Version) -> tuple[BinaryFile, ...]:
         """Return the verified binary of a service, and those of its client tools that `--files` provides."""
-        tools = {name: path for name, path in instance.tools.items() if to in self.files.versions(name, [str(to)])}
+        tools = {name: path for name, path in instance.tools.items() if _provides(self.files, name, to)}
+        host_paths = {instance.component: instance.service.binary, **tools}
         architecture = self.discovered.hosts[instance.host].architecture
         return tuple(
             msgspec.structs.replace(self.files.binary(name, to, architecture), host_path=path)
-            for name, path in {instance.component: instance.service.binary, **tools}.items()
+            for name, path in host_paths.items()
         )
 
     def add_steps(self, options: UpgradeOptions, kubernetes: UpgradePath, build: PlanBuilder) -> None:
         """Add what comes before kubeadm's work: the upgrade of etcd, and a snapshot."""
         method = self.method(build, options)
-        method.begin(kubernetes)
+        method.upgrade_etcd()
         if kubernetes:
             method.snapshot(kubernetes[0].to)
-        method.end(kubernetes)
+        method.tidy_hosts()
 
     def method(self, build: PlanBuilder, options: UpgradeOptions) -> planner.ServicesMethod:
         """Return the method that upgrades these services."""
-        return planner.ServicesMethod(build, self.layout, self.path, options, self.files_for)
+        return planner.ServicesMethod(build, self.layout, self.etcd_path, options, self.files_for)
 
     def merge_findings(
         self, reader: ClusterReader, plan: Plan, kubeadm_findings: Sequence[Finding], say: Callable[[str], None]
     ) -> tuple[Finding, ...]:
         """Replace the etcd findings of the kubeadm checks with those for an etcd service."""
-        responds_or_is_upgraded = bool(self.members.members or self.path)
+        responds_or_is_upgraded = bool(self.etcd.members or self.etcd_path)
         if not self.layout.services or not responds_or_is_upgraded:
             return tuple(kubeadm_findings)
         situation = self.situation(reader, plan, say)
@@ -229,25 +235,27 @@ class ServiceUpgrade:
 
     def situation(self, reader: ClusterReader, plan: Plan, say: Callable[[str], None]) -> ServiceSituation:
         """Have each new binary check the flags on its host, and read etcd's membership data."""
-        situation = ServiceSituation(self.discovered, self.layout, plan, self.members, self.files.versions(ETCD))
+        situation = ServiceSituation(self.discovered, self.layout, plan, self.etcd, self.files.versions(ETCD))
         flag_checks = self._check_all_flags(reader, situation, say)
         membership = survey_membership(reader, checks.hosts_to_check_for_stale_members(situation))
         return replace(situation, flag_checks=flag_checks, membership=membership)
 
     def _check_all_flags(
         self, reader: ClusterReader, situation: ServiceSituation, say: Callable[[str], None]
-    ) -> dict[tuple[str, str, Version], tuple[RefusedSetting, ...]]:
+    ) -> _FlagChecks:
         """Return the rejected settings by host, component and new version. Hosts are checked in parallel."""
         switches: dict[str, list[tuple[HostService, Version]]] = {}
         for instance, to in situation.switches():
             switches.setdefault(instance.host, []).append((instance, to))
         if switches:
             say("Checking the flags with the new binaries")
-        rejected = run_all(switches, lambda host: [self._check_flags(reader, *switch) for switch in switches[host]])
-        flag_checks = {}
-        for host, host_switches in switches.items():
-            for (instance, to), refused in zip(host_switches, rejected[host], strict=True):
-                flag_checks[host, instance.component, to] = refused
+
+        def check_host(host: str) -> _FlagChecks:
+            return {(host, each.component, to): self._check_flags(reader, each, to) for each, to in switches[host]}
+
+        flag_checks: _FlagChecks = {}
+        for host_checks in run_all(switches, check_host).values():
+            flag_checks.update(host_checks)
         return flag_checks
 
     def _check_flags(self, reader: ClusterReader, instance: HostService, to: Version) -> tuple[RefusedSetting, ...]:
@@ -261,15 +269,23 @@ class ServiceUpgrade:
             return facts.parse_flag_check(reader.ask(instance.host, facts.CHECK_FLAGS, *args, stdin=binary))
         except OrchestratorError as err:
             cause = str(err).rpartition("`")[2].strip()  # without the quoted script
-            return (RefusedSetting("other", name="", file="", message=f"the flag check failed: {cause}"),)
+            return (RefusedSetting(RefusalKind.OTHER, name="", file="", message=f"the flag check failed: {cause}"),)
 
     def unused_binary_notes(self) -> Iterator[Finding]:
         """Report an etcd binary in `--files` whose version is unknown."""
-        # A binary without a version in its path matches any exact version that is asked for, even 0.0.0.
-        if self.layout.of(ETCD) and not self.files.versions(ETCD) and self.files.versions(ETCD, ["0.0.0"]):
+        if self.layout.of(ETCD) and _has_only_unversioned(self.files, ETCD):
             text = "--files contains an etcd binary without an etcd version in its path, so it is not used"
             remedy = "pass etcd's release archive in a second --files, or use a directory name such as etcd-v3.6.5"
             yield Finding("EtcdStays", Severity.NOTE, CLUSTER, text, remedy)
+
+
+def _provides(files: ReleaseFiles, binary: str, version: Version) -> bool:
+    return version in files.versions(binary, [str(version)])
+
+
+def _has_only_unversioned(files: ReleaseFiles, binary: str) -> bool:
+    # A binary without a version in its path matches any exact version that is asked for, even 0.0.0.
+    return not files.versions(binary) and bool(files.versions(binary, ["0.0.0"]))
 
 
 def read_services(
@@ -281,7 +297,9 @@ def read_services(
 ) -> ServiceUpgrade:
     """Read the services of these components, and find the versions that etcd goes through."""
     if not discovered.of(ETCD) and not discovered.of(API_SERVER):
-        return ServiceUpgrade(discovered, ServiceLayout(services=(), selected=frozenset()), EtcdFacts(), files, path=())
+        return ServiceUpgrade(
+            discovered, ServiceLayout(services=(), selected=frozenset()), EtcdFacts(), files, etcd_path=()
+        )
     selected = options.nodes or (*discovered.hosts, *discovered.unreached)
     layout, members = read_layout(reader, discovered, selected, components)
     versions = [
@@ -309,23 +327,45 @@ def prepare(
     selected = select_hosts(tuple(dict.fromkeys((*discovered.hosts, *discovered.unreached))), options.nodes)
     say("Reading the new binaries" if options.files else "Reading the services")
     services = read_services(reader, discovered, options, ReleaseFiles(options.files, say), COMPONENTS)
-    layout = replace(with_leaders(reader, services.layout), nodes=frozenset(node.name for node in survey.nodes))
+    # `read_layout` only knows the reachable nodes, but the checks must also tell which unreachable hosts are nodes.
+    all_nodes = frozenset(node.name for node in survey.nodes)
+    layout = replace(with_leaders(reader, services.layout), nodes=all_nodes)
     services = replace(services, layout=layout)
     current = _current_version(layout)
     path = _upgrade_path(layout, current, options, services.files) if options.files else ()
     plan = upgrade(services.method(PlanBuilder(plan=options.name), options), path)
 
     clocks = {**survey.clocks, **_read_non_node_clocks(app, discovered)}
+    general_facts = read_situation(app, replace(survey, clocks=clocks), plan, layout.control_planes, current, path)
     situation = replace(
-        read_situation(app, replace(survey, clocks=clocks), plan, layout.control_planes, current, path),
+        general_facts,
         upgrading=tuple(name for name in selected if name in layout.nodes),
-        etcd=services.members,
+        etcd=services.etcd,
         host_findings=host_findings,
         at_once=options.strategy == "all-at-once",
     )
+    return PreparedServices(
+        current=current,
+        path=path,
+        etcd=services.etcd_path,
+        plan=plan,
+        findings=_run_preflight(app, options, services, plan, situation, say),
+        services=layout.services,
+        behind=() if path else _older_unselected_hosts(layout, current),
+    )
+
+
+def _run_preflight(
+    app: Connection,
+    options: UpgradeOptions,
+    services: ServiceUpgrade,
+    plan: Plan,
+    situation: Situation,
+    say: Callable[[str], None],
+) -> tuple[Finding, ...]:
     service_situation = replace(
-        services.situation(reader, plan, say),
-        nodes=survey.nodes,
+        services.situation(app.reader, plan, say),
+        nodes=situation.nodes,
         api_problems=situation.api_problems,
         ca_hash=app.session.ca_sha256,
     )
@@ -333,15 +373,7 @@ def prepare(
     if not options.files:
         text = "the components are not installed from packages, so the upgrade needs the new binaries"
         findings.append(Finding("NoFiles", Severity.FORBIDDEN, CLUSTER, text, f"pass --files with {FORMS}"))
-    return PreparedServices(
-        current=current,
-        path=path,
-        etcd=services.path,
-        plan=plan,
-        findings=worst_first([*findings, *services.unused_binary_notes()]),
-        services=layout.services,
-        behind=() if path else _older_unselected_hosts(layout, current),
-    )
+    return worst_first([*findings, *services.unused_binary_notes()])
 
 
 def _read_non_node_clocks(app: Connection, discovered: ClusterServices) -> dict[str, float]:
@@ -392,28 +424,39 @@ def _current_version(layout: ServiceLayout) -> Version:
 
 
 def _upgrade_path(layout: ServiceLayout, current: Version, options: UpgradeOptions, files: ReleaseFiles) -> UpgradePath:
-    """Return the versions to go through. Without `--to`, go to the next minor version, or else the newest patch."""
+    """Return the versions to go through; () if no selected service is outdated."""
     wanted = parse_target(options.to, current)
     minors = [f"{current.major}.{number}" for number in range(current.minor, wanted.minor + 1)]
-    asked = [*minors, options.to] if options.to else minors
-    offered = {current, *files.versions(API_SERVER, asked), *files.versions(KUBELET, asked)}
-    is_offered = any(version.major_minor == wanted.major_minor for version in offered)
-    default_minor = minor(wanted if is_offered else current)
-    is_downgrade = wanted.major_minor < current.major_minor  # `upgrade_path` refuses that
-    try:
-        to = wanted if is_downgrade else target(options.to or default_minor, offered)
-    except Refused as err:
-        others = ", ".join(map(str, sorted(offered - {current})))
-        remedy = f"it contains {others}" if others else "if no path contains the version, give it in full: --to 1.37.2"
-        raise Refused(f"{files.shown} does not contain Kubernetes {options.to}", remedy=remedy) from err
+    to_look_for = [*minors, options.to] if options.to else minors
+    offered = {current, *files.versions(API_SERVER, to_look_for), *files.versions(KUBELET, to_look_for)}
+    release = _choose_release(current, wanted, offered, options, files)
 
     def oldest(*components: str) -> Version:
         versions = (each.service.version for each in layout.of(*components) if each.host in layout.selected)
         return min(filter(None, (current, *versions)))
 
-    path = upgrade_path(current, to, offered, workers=options.workers, kubelet=oldest(*NODE_COMPONENTS, *MANAGERS))
-    # After an upgrade that stopped halfway, managers would be two minor versions behind the next API server.
-    if path and oldest(*MANAGERS).major_minor < current.major_minor < path[0].to.major_minor:
+    # Like outdated kubelets, outdated managers need a stage even if the API servers already have the version.
+    oldest_client = oldest(*NODE_COMPONENTS, *MANAGERS)
+    path = upgrade_path(current, release, offered, workers=options.workers, kubelet=oldest_client)
+    managers_lag = oldest(*MANAGERS).major_minor < current.major_minor  # after an upgrade that stopped halfway
+    starts_with_next_minor = bool(path) and path[0].to.major_minor > current.major_minor
+    if managers_lag and starts_with_next_minor:  # they would be two minor versions behind, so they catch up first
         path = (Stage(current, workers=True), *path)
-    has_outdated_services = any(layout.behind(to, API_SERVER, *MANAGERS, *NODE_COMPONENTS))
+    has_outdated_services = any(layout.behind(release, API_SERVER, *MANAGERS, *NODE_COMPONENTS))
     return path if has_outdated_services else ()
+
+
+def _choose_release(
+    current: Version, wanted: Version, offered: set[Version], options: UpgradeOptions, files: ReleaseFiles
+) -> Version:
+    """Return the exact version to install. Without `--to`, that is the next minor version, or else the newest patch."""
+    if wanted.major_minor < current.major_minor:
+        return wanted  # `upgrade_path` refuses the downgrade
+    is_offered = any(version.major_minor == wanted.major_minor for version in offered)
+    default_minor = minor(wanted if is_offered else current)
+    try:
+        return target(options.to or default_minor, offered)
+    except Refused as err:
+        others = ", ".join(map(str, sorted(offered - {current})))
+        remedy = f"it contains {others}" if others else "if no path contains the version, give it in full: --to 1.37.2"
+        raise Refused(f"{files.shown} does not contain Kubernetes {options.to}", remedy=remedy) from err

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from enum import StrEnum
 
 from orchestrator.cluster.facts.manifest import load_document
 from orchestrator.cluster.facts.sections import define, sections
@@ -42,7 +43,7 @@ class HostService:
 
     host: str
     service: SystemdService
-    program: HostBinary
+    binary: HostBinary
     tools: Mapping[str, str] = field(default_factory=dict)  # name -> path of clients that get the service's version
 
     @property
@@ -55,11 +56,20 @@ class HostService:
         return self.service.version is not None and self.service.version < to
 
 
+class RefusalKind(StrEnum):
+    """What a new binary objects to. The values are the sections that `CHECK_FLAGS` prints."""
+
+    FLAG = "flag"  # it rejects a whole flag
+    LIST_ITEM = "item"  # it rejects one item of a list, such as a feature gate
+    IGNORED = "ignored"  # it starts, but silently ignores the setting
+    OTHER = "other"  # it fails with any other error
+
+
 @dataclass(frozen=True, slots=True)
 class RefusedSetting:
     """A setting of a unit that a new binary rejects or ignores."""
 
-    kind: str  # `flag`; `item` of a list, such as a feature gate; silently `ignored`; `other` for any other error
+    kind: RefusalKind
     name: str
     file: str  # the file that has the setting; "" if it was not found
     message: str
@@ -93,7 +103,7 @@ def parse_flag_check(answer: str) -> tuple[RefusedSetting, ...]:
     """Parse the answer of `CHECK_FLAGS`."""
     parts = sections(answer)
     refused = []
-    for kind in ("flag", "item", "ignored", "other"):
+    for kind in RefusalKind:
         for section in parts.get(kind, ()):
             name = section.fields[0] if section.fields else ""
             refused.append(RefusedSetting(kind, name, file=" ".join(section.fields[1:]), message=section.text.strip()))
@@ -102,7 +112,9 @@ def parse_flag_check(answer: str) -> tuple[RefusedSetting, ...]:
     for file in parts.get("kubelet-config", ()):
         kubelet_settings.update(load_document(file.text))
     if "swap" in parts and kubelet_settings.get("failSwapOn") is not False:
-        refused.append(RefusedSetting("other", name="", file="", message="swap is on, and failSwapOn is not false"))
+        refused.append(
+            RefusedSetting(RefusalKind.OTHER, name="", file="", message="swap is on, and failSwapOn is not false")
+        )
     return tuple(refused)
 
 
@@ -117,11 +129,11 @@ def in_use(
 
 
 def tool_names(discovered: ClusterServices, host: str, service: SystemdService) -> tuple[str, ...]:
-    """Return the clients that follow a service's version, as paths or names for `READ_BINARIES`."""
+    """Return the CLI tools that are upgraded together with a service, as paths or names for `READ_BINARIES`."""
     if service.component == ETCD:
         return tuple(f"{service.binary.rpartition('/')[0]}/{name}" for name in ("etcdctl", "etcdutl"))
-    kubectl_follows = API_SERVER if discovered.hosts[host].of(API_SERVER) else KUBELET
-    return ("kubectl",) if service.component == kubectl_follows else ()
+    component_with_kubectl = API_SERVER if discovered.hosts[host].of(API_SERVER) else KUBELET
+    return ("kubectl",) if service.component == component_with_kubectl else ()
 
 
 def member_of(etcd: EtcdFacts, service: SystemdService) -> Member | None:
@@ -167,23 +179,32 @@ def settings_diff(service: SystemdService, refused: Iterable[RefusedSetting]) ->
     lines = []
     for file, settings in files.items():
         lines.append(f"--- {file or service.unit}")
-        items = {setting.name for setting in settings if setting.kind == "item"}
-        lines += [f"-  {_as_written(service, setting.name, file)}" for setting in settings if setting.kind != "item"]
-        if file and file == service.config_file:
-            lines += [f"-  {name}: …" for name in sorted(items)]
+        whole_settings = [setting.name for setting in settings if setting.kind != RefusalKind.LIST_ITEM]
+        list_items = {setting.name for setting in settings if setting.kind == RefusalKind.LIST_ITEM}
+        lines += [f"-  {_as_written(service, name, file)}" for name in whole_settings]
+        is_config_file = bool(file) and file == service.config_file
+        if is_config_file:  # in YAML, each item is a key on its own line
+            lines += [f"-  {name}: …" for name in sorted(list_items)]
         else:
-            lines += _list_flags_diff(service.next_flags, items)
+            lines += _list_flags_diff(service.next_flags, list_items)
     return "\n".join(lines)
 
 
 def _list_flags_diff(flags: Mapping[str, str], rejected: Collection[str]) -> Iterator[str]:
     """Yield the diff lines that remove items from list flags, such as `B` from `--feature-gates=A=true,kube:B=true`."""
     for flag, value in flags.items():
-        item_names = {item: item.partition("=")[0].rpartition(":")[2] for item in value.split(",")}
+        item_names = {item: _item_name(item) for item in value.split(",")}
         if any(name in rejected for name in item_names.values()):
             yield f"-  --{flag}={value}"
             if remaining := ",".join(item for item, name in item_names.items() if name not in rejected):
                 yield f"+  --{flag}={remaining}"
+
+
+def _item_name(item: str) -> str:
+    """Return `B` for `kube:B=false`."""
+    # Source: KEP-4330: a feature gate may have its component as a prefix, such as `kube:`.
+    prefixed_name = item.partition("=")[0]
+    return prefixed_name.rpartition(":")[2]
 
 
 def _as_written(service: SystemdService, name: str, file: str) -> str:

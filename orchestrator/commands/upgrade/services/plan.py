@@ -8,7 +8,7 @@ An `instance` is one service on one host. To switch it is to replace its binary 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -55,7 +55,7 @@ class ServiceLayout:
     snapshot_host: str = ""  # the host that takes snapshots of etcd; "" if none can
     elected: frozenset[str] = field(default_factory=frozenset)  # the components that have a leader
     api_server_hosts: tuple[str, ...] = ()  # the hosts of API servers, whether services or static pods
-    recorded: tuple[RecordedHost, ...] = ()  # where these and the members are, for a restore without the API
+    host_addresses: tuple[RecordedHost, ...] = ()  # of API server and etcd hosts, for a restore without the API
 
     def of(self, *components: str) -> tuple[HostService, ...]:
         """Return the services of these components."""
@@ -69,7 +69,7 @@ class ServiceLayout:
 
     @property
     def control_planes(self) -> tuple[str, ...]:
-        """The hosts of API servers."""
+        """The hosts whose API server is a service. Unlike `api_server_hosts`, this is empty in a kubeadm cluster."""
         return tuple(instance.host for instance in self.of(API_SERVER))
 
 
@@ -97,6 +97,10 @@ class ServicesMethod(UpgradeMethod):
         return f"upgrade etcd to {self.etcd_path[-1]}" if self.etcd_path and not path else super().title(path)
 
     def begin(self, path: Sequence[Stage]) -> None:
+        """Upgrade etcd before Kubernetes."""
+        self.upgrade_etcd()
+
+    def upgrade_etcd(self) -> None:
         """Upgrade the etcd members one by one, the leader last. Each waits until the others have a quorum."""
         for to in self.etcd_path:
             members = self.layout.behind(to, ETCD)
@@ -139,6 +143,10 @@ class ServicesMethod(UpgradeMethod):
         self.build.wave(*(self._node_steps(name, to) for name in workers))
 
     def end(self, path: Sequence[Stage]) -> None:
+        """Clean up."""
+        self.tidy_hosts()
+
+    def tidy_hosts(self) -> None:
         """Remove the output files of detached commands from the hosts."""
         if self._touched:
             self.build.wave(*([self.build.step(name, TidyHost.Params(), PATCH_S)] for name in self._touched))
@@ -151,7 +159,7 @@ class ServicesMethod(UpgradeMethod):
                 file=f"{self.options.name}-{before}.db",
                 reason="pre-upgrade",
                 control_planes=self.layout.api_server_hosts,
-                hosts=self.layout.recorded,
+                hosts=self.layout.host_addresses,
             )
             self.build.add(host, params, SNAPSHOT_S)
 
@@ -204,8 +212,7 @@ class ServicesMethod(UpgradeMethod):
             return self._with_hooks(name, self._switches(services, to))
 
         def work(drain: Step[DrainParams]) -> Steps:
-            switches_kubelet = services[0].component == KUBELET  # it sorts before kube-proxy
-            version = str(to) if switches_kubelet else _ANY_VERSION
+            version = _expected_node_version(services, to)
             upgraded = self.maintenance.gate(name, "upgraded", "node", "daemons", version=version)
             return [*self._switches(services, to, drain), upgraded]
 
@@ -244,12 +251,18 @@ def _by_host(services: Iterable[HostService]) -> Mapping[str, list[HostService]]
     return hosts
 
 
+def _expected_node_version(switched: Iterable[HostService], to: Version) -> str:
+    """Return the version for a node's health check. A node reports the version of its kubelet."""
+    switches_kubelet = any(instance.component == KUBELET for instance in switched)
+    return str(to) if switches_kubelet else _ANY_VERSION
+
+
 def _switch_params(
     layout: ServiceLayout, instance: HostService, to: Version, drain: Step[DrainParams] | None
 ) -> SwitchService.Params:
-    has_etcd_pod = instance.host in layout.etcd_hosts and instance.host not in [
-        member.host for member in layout.of(ETCD)
-    ]
+    etcd_service_hosts = [member.host for member in layout.of(ETCD)]
+    has_etcd_pod = instance.host in layout.etcd_hosts and instance.host not in etcd_service_hosts
+    # A new kubelet restarts the static pods.
     restarts_member = instance.component == ETCD or (instance.component == KUBELET and has_etcd_pod)
     return SwitchService.Params(
         component=instance.component,
@@ -280,33 +293,48 @@ def rollback(
     """
     name = services[0].host
     build = PlanBuilder(plan=options.name, without_api=api_down)
-    steps = MaintenanceSteps(build, layout.control_planes, options, reason=f"back to {to}")
-    node_services = [instance for instance in reversed(services) if instance.component in NODE_COMPONENTS]
-    control_plane_services = [instance for instance in reversed(services) if instance.component not in NODE_COMPONENTS]
-
-    def switch_back(instance: HostService, drain: Step[DrainParams] | None = None) -> Step[Any]:
-        its_tools = tuple(path for path in instance.tools.values() if path in tools)
-        params = msgspec.structs.replace(_switch_params(layout, instance, to, drain), tools=its_tools, rollback=True)
-        return build.step(name, params, SWITCH_S, f":{instance.component}")
-
+    maintenance = MaintenanceSteps(build, layout.control_planes, options, reason=f"back to {to}")
+    node_services = [instance for instance in services if instance.component in NODE_COMPONENTS]
     checks_node = bool(node_services) and name in layout.nodes and not api_down
-
-    def work(drain: Step[DrainParams] | None) -> Steps:
-        lane = [
-            *(switch_back(instance, drain) for instance in node_services),
-            *(switch_back(instance) for instance in control_plane_services),
-        ]
-        if any(instance.component in (ETCD, API_SERVER) for instance in control_plane_services):
-            lane = [*steps.hand_over(name), *lane, *steps.take_back(name)]
-        if checks_node:
-            switches_kubelet = node_services[-1].component == KUBELET  # last, because the order is reversed
-            version = str(to) if switches_kubelet else _ANY_VERSION
-            lane.append(steps.gate(name, "back", "node", "daemons", version=version, rollback=True))
-        return lane
-
     # A kubelet that is not running stops no pods, so a drain would wait forever.
     can_drain = checks_node and all(instance.service.runs for instance in node_services)
-    lane = steps.out_of_service(name, work) if can_drain else work(drain=None)
-    lane = options.hooks.around(build, name, lane)
-    build.wave([*lane, build.step(name, TidyHost.Params(), PATCH_S)])
-    return build.plan("rollback", f"roll back {name} to {'etcd ' if services[0].component == ETCD else ''}{to}")
+
+    def work(drain: Step[DrainParams] | None) -> Steps:
+        steps = _switch_back(maintenance, layout, services, to, tools, drain)
+        if checks_node:
+            version = _expected_node_version(node_services, to)
+            steps.append(maintenance.gate(name, "back", "node", "daemons", version=version, rollback=True))
+        return steps
+
+    lane = maintenance.out_of_service(name, work) if can_drain else work(drain=None)
+    with_hooks = options.hooks.around(build, name, lane)
+    build.wave([*with_hooks, build.step(name, TidyHost.Params(), PATCH_S)])
+    target = f"etcd {to}" if services[0].component == ETCD else str(to)
+    return build.plan("rollback", f"roll back {name} to {target}")
+
+
+def _switch_back(
+    maintenance: MaintenanceSteps,
+    layout: ServiceLayout,
+    services: Sequence[HostService],
+    to: Version,
+    tools: Collection[str],
+    drain: Step[DrainParams] | None,
+) -> Steps:
+    """Switch one host's services back: first kube-proxy and the kubelet, then the control plane."""
+    host = services[0].host
+    node_services = [instance for instance in reversed(services) if instance.component in NODE_COMPONENTS]
+    control_plane_services = [instance for instance in reversed(services) if instance.component not in NODE_COMPONENTS]
+    steps: Steps = []
+    for instance in (*node_services, *control_plane_services):
+        required_drain = drain if instance.component in NODE_COMPONENTS else None
+        params = msgspec.structs.replace(
+            _switch_params(layout, instance, to, required_drain),
+            tools=tuple(path for path in instance.tools.values() if path in tools),
+            rollback=True,
+        )
+        steps.append(maintenance.build.step(host, params, SWITCH_S, f":{instance.component}"))
+    interrupts_api = any(instance.component in (ETCD, API_SERVER) for instance in services)
+    if interrupts_api:
+        return [*maintenance.hand_over(host), *steps, *maintenance.take_back(host)]
+    return steps

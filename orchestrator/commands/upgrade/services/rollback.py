@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from orchestrator import suggest
@@ -33,27 +33,35 @@ if TYPE_CHECKING:
     from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 
 
+@dataclass(frozen=True, slots=True)
+class ServiceRollback:
+    """The rollback of one host's services, which loses no data."""
+
+    to: Version
+    plan: Plan
+    api_address: ApiAddress | None  # the API's virtual IP, if control plane hosts hold one
+
+
 def prepare(
     app: Connection, host: str, nodes: Sequence[Node] | None, options: MaintenanceOptions, say: Callable[[str], None]
-) -> tuple[Version, Plan, ApiAddress | None] | None:
-    """Return the version to roll back to, the plan, and the API's virtual IP; None for a kubeadm rollback.
+) -> ServiceRollback | None:
+    """Plan the rollback of the host's services. Return None if the caller has to roll back static pods instead.
 
     `nodes` is None if no API server responds.
     """
     reader = app.reader
     discovered = _discover_services(app, host, nodes)
     api_down = nodes is None
-    by_kubeadm = not discovered.of(API_SERVER)  # no API server is a service, but etcd may still be one
-    if by_kubeadm and host not in discovered.of(ETCD):
+    is_kubeadm_cluster = not discovered.of(API_SERVER)  # no API server is a service, but etcd may still be one
+    if is_kubeadm_cluster and host not in discovered.of(ETCD):
         return None
     _require_reachable(discovered, host)
-    layout, etcd = read_layout(reader, discovered, [host], (ETCD,) if by_kubeadm else COMPONENTS)
-    # On a kubeadm control plane node, etcd is only rolled back while its own upgrade is incomplete.
-    versions = {instance.service.running for instance in layout.of(ETCD)}
-    etcd_is_uniform = len(versions) == 1 and None not in versions
-    is_kubeadm_node = by_kubeadm and bool(discovered.hosts[host].is_node)
-    if is_kubeadm_node and etcd_is_uniform:
+    layout, etcd = read_layout(reader, discovered, [host], (ETCD,) if is_kubeadm_cluster else COMPONENTS)
+    # A kubeadm node has both: an etcd service, which is upgraded first, and static pods.
+    has_static_pods = is_kubeadm_cluster and bool(discovered.hosts[host].is_node)
+    if has_static_pods and _etcd_upgrade_is_complete(layout):
         return None
+
     _require_no_running_commands(reader, host)
     if api_down:
         say("The API is down, so nothing is drained and cordons are left as they are.")
@@ -69,7 +77,13 @@ def prepare(
     address = find_address(reader, layout.control_planes, app.session.server) if can_hand_over_ip else None
     options = replace(options, api_address=address)
     plan = planner.rollback(layout, target.services, target.to, tools_to_roll_back, options, api_down=api_down)
-    return target.to, plan, address
+    return ServiceRollback(target.to, plan, api_address=address)
+
+
+def _etcd_upgrade_is_complete(layout: planner.ServiceLayout) -> bool:
+    """Return whether all members are running, with the same version."""
+    versions = {instance.service.running for instance in layout.of(ETCD)}
+    return len(versions) == 1 and None not in versions
 
 
 def _require_reachable(discovered: ClusterServices, host: str) -> None:
@@ -92,17 +106,19 @@ def _require_no_running_commands(reader: ClusterReader, host: str) -> None:
 
 def _discover_services(app: Connection, host: str, nodes: Sequence[Node] | None) -> ClusterServices:
     """Find the services if kubeadm does not manage the cluster, or the last upgrade switched some on this host."""
-    run = next((run for run in runs_on(app.session) if run.plan.kind == "upgrade"), None)
-    switched = run is not None and any(step.node == host for step in run.plan.steps_of(SwitchService.Params))
+    last_upgrade = next((run for run in runs_on(app.session) if run.plan.kind == "upgrade"), None)
+    switches = last_upgrade.plan.steps_of(SwitchService.Params) if last_upgrade else ()
+    switched_on_host = any(step.node == host for step in switches)
     if nodes is not None:
-        has_services = switched or not app.reader.kubeadm_configuration()
+        has_services = switched_on_host or not app.reader.kubeadm_configuration()
         return Topology(app, tuple(nodes)).services() if has_services else ClusterServices()
     # The API is down, so only the last upgrade's journal shows whether the host has services, and how to reach it.
-    if run is None or not switched:
+    if last_upgrade is None or not switched_on_host:
         return ClusterServices()
     if busy := runs.active_run(app.session.server):
         raise Locked(f"{busy} is still running on this cluster", remedy="stop it with Ctrl-C, and try again")
-    use_ssh_like(app, run)
+    use_ssh_like(app, last_upgrade)
     # Act as if the API had responded before, so that an API server that comes back gets its time to start.
     app.session.expects_api = True
-    return discover_offline(app, ApiUnreachable("no API server responds", remedy="")).services()
+    why_offline = ApiUnreachable("no API server responds", remedy="")
+    return discover_offline(app, why_offline).services()

@@ -35,7 +35,7 @@ def previous_version(instance: HostService) -> Version | None:
     running = instance.service.running
     if installed and running and installed < running:
         return installed
-    return max((version for version in instance.program.kept if installed and version < installed), default=None)
+    return max((version for version in instance.binary.kept if installed and version < installed), default=None)
 
 
 def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Sequence[Node]) -> ServiceRollbackTarget:

@@ -6,6 +6,8 @@ starts, and `ended` once it has exited with any code.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import msgspec
 from msgspec.structs import replace
 
@@ -99,10 +101,12 @@ class SwitchService(Converge):
         job = packages.job_status(reader, step)
         has_version = str(service.running) == params.version and str(service.installed) == params.version
         runs_new_binary = has_version and not service.replaced  # `replaced`: the file changed after the process started
+        # A job that is still running may yet switch back to the old binary.
+        switch_is_final = job.state == "absent" or job.succeeded
         facts = self.Facts(
             installed=str(service.installed or ""),
             running=str(service.running or ""),
-            switched=runs_new_binary and (job.state == "absent" or job.succeeded),
+            switched=runs_new_binary and switch_is_final,
             job_state=job.state,
         )
         if facts.switched:
@@ -222,9 +226,9 @@ def _switch(
 ) -> None:
     params = step.params
     service = _read_service(writer, step)
-    before = run.first_facts(facts).installed
-    can_switch_back = not params.rollback and before != params.version
-    fallback_version = before if can_switch_back else ""
+    version_before_first_attempt = run.first_facts(facts).installed
+    can_switch_back = not params.rollback and version_before_first_attempt != params.version
+    fallback_version = version_before_first_attempt if can_switch_back else ""
     port = _client_port(service) if params.close_connections else ""
     argv = invocation(
         SWITCH,
@@ -271,25 +275,32 @@ def _wait_until_ready(reader: ClusterReader, step: Step[SwitchService.Params], r
         text = f"{step.node}: {params.component} {params.version} did not become ready: {why}"
         return GoalNotReached(text, remedy=_recovery_hint(step, switched=True))
 
-    def find_problem() -> str:
-        try:
-            service = _read_service(reader, step)
-            is_crash_looping = service.restarts >= initial.restarts + CRASH_LOOP_RESTARTS
-            if is_crash_looping or service.state.startswith(("failed", "inactive")):
-                raise fail(f"{service.unit} is {service.state}, after {service.restarts} restarts")
-            if not params.has_leader_election or not service.runs:
-                return _readiness_problem(reader, step, service)
-            # The lease of a leader that has exited looks fresh for a few seconds: only a renewal proves leadership.
-            lease = reader.leader_lease(params.component)
-        except OrchestratorError as err:
-            [problem] = problems_if_temporary(err)  # raises the error again unless waiting may help
-            return problem
+    def lease_problem() -> str:
+        # The lease of a leader that has exited looks fresh for a few seconds: only a renewal proves leadership.
+        lease = reader.leader_lease(params.component)
         renewal_times.add(lease.at if lease else 0.0)
         was_renewed = len(renewal_times) > 1
         return "" if was_renewed else f"no {params.component} has renewed the lease yet"
 
-    if why := problem_after_polling(run, find_problem, READY_S):
+    def service_problem() -> str:
+        service = _read_service(reader, step)
+        is_crash_looping = service.restarts >= initial.restarts + CRASH_LOOP_RESTARTS
+        if is_crash_looping or service.state.startswith(("failed", "inactive")):
+            raise fail(f"{service.unit} is {service.state}, after {service.restarts} restarts")
+        if params.has_leader_election and service.runs:
+            return lease_problem()
+        return _readiness_problem(reader, step, service)
+
+    if why := problem_after_polling(run, lambda: _tolerating_temporary_errors(service_problem), READY_S):
         raise fail(why)
+
+
+def _tolerating_temporary_errors(find_problem: Callable[[], str]) -> str:
+    """Report an error as the problem if waiting may help. Raise any other error."""
+    try:
+        return find_problem()
+    except OrchestratorError as err:
+        return "; ".join(problems_if_temporary(err))
 
 
 def _readiness_problem(reader: ClusterReader, step: Step[SwitchService.Params], service: SystemdService) -> str:

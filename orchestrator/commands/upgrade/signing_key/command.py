@@ -34,12 +34,8 @@ class KeyRenewal:
 
     path: str
     key: PgpKey
-    known: tuple[PgpKey, ...]  # the key's earlier copy; for a new key, those that the host trusts instead
-
-    @property
-    def extends(self) -> bool:
-        """Whether this is the known key with a later expiry date."""
-        return any(each.fingerprint == self.key.fingerprint for each in self.known)
+    previous_copy: PgpKey | None = None  # the host's copy of the same key, which expires earlier; None for a new key
+    trusted_keys: tuple[PgpKey, ...] = ()  # for a new key: those that the host trusts so far
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,11 +107,11 @@ def _require_trust(
     untrusted: dict[str, dict[str, KeyRenewal]] = {}  # fingerprint -> node -> the renewal that adds the key
     for node, node_renewals in renewals.items():
         for renewal in node_renewals:
-            if not renewal.extends and renewal.key.fingerprint not in trusted:
+            if renewal.previous_copy is None and renewal.key.fingerprint not in trusted:
                 untrusted.setdefault(renewal.key.fingerprint, {})[node] = renewal
 
     for fingerprint, by_node in untrusted.items():
-        known = {key.fingerprint: key for renewal in by_node.values() for key in renewal.known}
+        known = {key.fingerprint: key for renewal in by_node.values() for key in renewal.trusted_keys}
         new_key = next(iter(by_node.values())).key
         lines = [
             f"the package repository of {names(list(by_node))} has a new signing key",
@@ -131,31 +127,41 @@ def _require_trust(
 
 
 def _find_host_keys(reader: ClusterReader, node: str, offers: Mapping[str, AvailablePackages], now: float) -> _HostKeys:
-    """Find the keys that a host needs, and read the repositories that apt has refused again with those keys."""
+    """Find the keys that a host needs, and use them to retry the repositories that apt refused."""
     keyrings = _keyrings(offers)
     published = _published_keys(offers)
     # The repositories of older minor versions keep an expired copy. Source: kubernetes/release#3818.
-    valid = _latest_copies(key for key in published if key.expires > now and key.is_valid)
-    renewals = list(_extended_keys(keyrings, valid))
+    valid_published = _latest_copies(key for key in published if key.expires > now and key.is_valid)
+    extended_keys = list(_extended_keys(keyrings, valid_published))
+    host = _retry_refused_repositories(reader, node, offers, extended_keys, _new_keys(keyrings, valid_published))
 
-    # A new key counts only where apt refuses the repository without it: mirrors that sign by themselves may still
-    # publish the original's key.
-    candidates = [*renewals, *_new_keys(keyrings, valid)]
+    renewed_keyrings = dict(keyrings)
+    for renewal in host.renewals:
+        renewed_keyrings[renewal.path] += (renewal.key,)
+    expiries = key_expiries(renewed_keyrings, published)
+    with_expiries = {minor: replace(offer, key_expiry_by_file=expiries) for minor, offer in host.offers.items()}
+    return _HostKeys(host.renewals, with_expiries)
+
+
+def _retry_refused_repositories(
+    reader: ClusterReader,
+    node: str,
+    offers: Mapping[str, AvailablePackages],
+    extended_keys: Collection[KeyRenewal],
+    new_keys: Collection[KeyRenewal],
+) -> _HostKeys:
+    """Return all extended keys, the new keys that make apt accept a repository, and what is offered with them."""
+    # Not every new key is needed: mirrors that sign by themselves may still publish the original's key.
+    renewals = list(extended_keys)
+    offers_with_keys = dict(offers)
     refused_minors = [minor for minor, offer in offers.items() if _is_refused(offer)]
-    updated = dict(offers)
     for minor in refused_minors:
-        if success := _try_keys(reader, node, minor, candidates):
+        if success := _try_keys(reader, node, minor, [*extended_keys, *new_keys]):
             renewal, offer = success
-            updated[minor] = offer
+            offers_with_keys[minor] = offer
             if renewal not in renewals:
                 renewals.append(renewal)
-
-    for renewal in renewals:
-        keyrings[renewal.path] += (renewal.key,)
-    expiries = key_expiries(keyrings, published)
-    return _HostKeys(
-        tuple(renewals), {minor: replace(offer, key_expiry_by_file=expiries) for minor, offer in updated.items()}
-    )
+    return _HostKeys(tuple(renewals), offers_with_keys)
 
 
 def _try_keys(
@@ -198,7 +204,7 @@ def _extended_keys(keyrings: Mapping[str, Collection[PgpKey]], published: Mappin
         for fingerprint, host_copy in _latest_copies(keys).items():
             key = published.get(fingerprint)
             if key and key.extends(host_copy):
-                yield KeyRenewal(path, key, known=(host_copy,))
+                yield KeyRenewal(path, key, previous_copy=host_copy)
 
 
 def _new_keys(keyrings: Mapping[str, Collection[PgpKey]], published: Mapping[str, PgpKey]) -> list[KeyRenewal]:
@@ -209,7 +215,8 @@ def _new_keys(keyrings: Mapping[str, Collection[PgpKey]], published: Mapping[str
     known = tuple(key for keys in keyrings.values() for key in keys)
     new_fingerprints = published.keys() - {key.fingerprint for key in known}
     return [
-        KeyRenewal(repository_keyrings[0], published[fingerprint], known) for fingerprint in sorted(new_fingerprints)
+        KeyRenewal(repository_keyrings[0], published[fingerprint], trusted_keys=known)
+        for fingerprint in sorted(new_fingerprints)
     ]
 
 
@@ -223,9 +230,8 @@ def _revocation_warnings(node: str, offers: Mapping[str, AvailablePackages]) -> 
 
 def _renewal_notes(node: str, renewals: Collection[KeyRenewal], now: float) -> Iterator[Finding]:
     for renewal in renewals:
-        if renewal.extends:
-            host_copy = renewal.known[0]
-            before = _expiry(host_copy.expires, now)
+        if renewal.previous_copy is not None:
+            before = _expiry(renewal.previous_copy.expires, now)
             after = _expiry(renewal.key.expires, now)
             text = f"{before}; the upgrade renews it, and then it {after}"
         else:

@@ -48,7 +48,7 @@ def test_etcd_replaced_by_a_separate_run_is_marked():
     found = rollback_target(runs, of(NEW), NEW)
 
     assert files(found) == {"etcd": "2", **dict.fromkeys(CONTROL_PLANE, "3")}
-    assert (found.only_etcd, found.data) == (True, "/kept/etcd-2/etcd")
+    assert (found.etcd_from_separate_run, found.data) == (True, "/kept/etcd-2/etcd")
     assert files(found.without_etcd()) == dict.fromkeys(CONTROL_PLANE, "3")
     assert (found.without_etcd().etcd, found.without_etcd().data) == (None, "")
 
@@ -59,7 +59,7 @@ def test_upgrade_that_stopped_after_etcd_rolls_back_only_etcd():
 
     found = rollback_target(runs, {**of(NEW), **of(NEWER, "etcd")}, NEWER)
 
-    assert (found.version, files(found), found.only_etcd) == (NEW, {"etcd": "2"}, True)
+    assert (found.version, files(found), found.etcd_from_separate_run) == (NEW, {"etcd": "2"}, True)
     assert found.without_etcd() is None
 
 
