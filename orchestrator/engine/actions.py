@@ -37,7 +37,11 @@ _DECLARED: dict[str, type[Action]] = {}
 
 @dataclass(frozen=True, slots=True)
 class StepContext:
-    """What `apply` gets besides the step and its facts."""
+    """What `apply` gets besides the step and its facts.
+
+    An operator stops a run in two stages. After the first request, such as Ctrl-C, running steps finish, unless they
+    can be interrupted safely. After the second, nothing more is changed.
+    """
 
     run: str  # the run's id
     step: Step[Any]
@@ -47,7 +51,13 @@ class StepContext:
     emit: Callable[..., None]
     #: Call this before each change. Raises LeaseLost, or Interrupted after the second request to stop.
     guard: Callable[[], None]
+
+    # The journal.
     before: StoredFacts = field(default_factory=dict)  # the facts before this run first applied the step
+    history: Callable[[], History] = History  # returns what it has recorded so far; by default, an empty history
+    note: Callable[[str, StepFacts], None] = lambda _name, _value: None  # stores a value in `history`, by name
+
+    # For steps that can stop at the first request.
     #: Like `guard`, but also stops at the first request. Call this instead while the step has changed nothing yet, or
     #: can be interrupted safely.
     raise_if_stopping: Callable[[], None] = lambda: None
@@ -56,8 +66,6 @@ class StepContext:
     is_stop_requested: Callable[[], bool] = lambda: False
     #: Returns whether SIGTERM asked to stop. Unlike Ctrl-C, it may not have reached child processes.
     terminated: Callable[[], bool] = lambda: False
-    history: Callable[[], History] = History  # returns what the journal has recorded so far
-    note: Callable[[str, StepFacts], None] = lambda _name, _value: None  # stores a value in `history`, by name
 
     def first_facts(self, facts: F) -> F:
         """Return the step's facts as they were before this run first applied it; `facts` if this is the first time."""
@@ -157,7 +165,7 @@ class RunOnce(Action):
 
 
 def action_type(name: str) -> type[Action] | None:
-    """Return the kind of step with this name. Those of a new plan are imported already, unlike those of a journal."""
+    """Return the kind of step with this name. Import all step modules only if it is not registered, as on resume."""
     return _DECLARED.get(name) or action_types().get(name)
 
 

@@ -107,18 +107,19 @@ def waits(name: str, fields: Mapping[str, Any]) -> list[dict[str, Any]]:
         budget         the PDB that blocks evictions, or ""
         pods, count    the pods that wait to be evicted, and their number
         for_s          how long they have waited
+        causes         only for drains, and optional: what Kubernetes reports, each as {of: OBJECT, says: MESSAGE}
     """
     if name == "drain.progress":
-        return [
-            {**each, "why": _with_causes(each), "subject": each["budget"] or each["why"]} for each in fields["waiting"]
-        ]
+        return [_drain_wait(group) for group in fields["waiting"]]
     why = fields["why"]
     return [{"why": why, "subject": _NUMBER.sub("#", why), "budget": "", "pods": [], "count": 0, "for_s": 0}]
 
 
-def _with_causes(wait: Mapping[str, Any]) -> str:
-    """Return why pods wait, with the causes that Kubernetes reports."""
-    return "; ".join([wait["why"], *(f"{cause['of']}: {cause['says']}" for cause in wait.get("causes", ()))])
+def _drain_wait(group: Mapping[str, Any]) -> dict[str, Any]:
+    """Complete a drain's report about a group of waiting pods, which has every key except `subject`."""
+    causes = [f"{cause['of']}: {cause['says']}" for cause in group.get("causes", ())]
+    why_with_causes = "; ".join([group["why"], *causes])
+    return {**group, "why": why_with_causes, "subject": group["budget"] or group["why"]}
 
 
 def read(directory: Path) -> tuple[dict[str, Any], ...]:

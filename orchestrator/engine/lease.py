@@ -118,7 +118,8 @@ class Lease:
     _record: LeaseRecord = field(init=False)
 
     def __post_init__(self) -> None:
-        self._valid_s = self.duration_s - min(MARGIN_S, self.duration_s / 5)
+        margin_s = min(MARGIN_S, self.duration_s / 5)  # the margin must not use up a short lease
+        self._valid_s = self.duration_s - margin_s
         self._mutex = threading.Lock()
         self._released = threading.Event()
         # When the last successful write was sent, on the monotonic clock and on the wall clock.
@@ -145,9 +146,11 @@ class Lease:
     def guard(self, deadline: float | None = None, clock: Clock | None = None) -> None:
         """Check that this run still holds the lease. Call this before each change.
 
-        If the lease may have expired (the API server was down, or a laptop slept), only a renewal of the last written
-        version proves that no other run had the lease. Wait for that renewal until `deadline`, with pauses on `clock`:
-        nothing can be changed without an API server anyway, and a restarting one comes back.
+        If the lease may have expired (the API server was down, or a laptop slept), renew it first. A renewal with our
+        last resourceVersion succeeds only if nobody took the lease meanwhile. It is retried until `deadline`: nothing
+        can be changed without an API server anyway, and a restarting one comes back.
+
+        `clock` is for the pauses between these retries. The runner passes one that a request to stop can interrupt.
         """
         if not self._why_lost and self._may_have_expired():
             self._renew_after_expiry(deadline, clock or self.clock)
@@ -180,34 +183,39 @@ class Lease:
 
     def _acquire(self) -> None:
         """Create the lease, or take it over from a run that no longer renews it."""
-        while not self._try_to_take():
+        while not self._try_create():
             old = retry.call(retry.API_READ, self.store.read, clock=self.clock)
             if old is None:
                 continue
             holder_has_exited = old.run == self.run or self.has_process_exited(old.run)
-            if not holder_has_exited and self._wait_until_free(old) == "deleted":
-                continue
-            if self._try_to_take(old):
+            if not holder_has_exited:
+                outcome = self._wait_until_free(old)  # raises Locked if the other run is still active
+                if outcome == "deleted":
+                    continue
+            if self._try_take_over(old):
                 if old.run != self.run:
                     self._emit("lease.taken_over", holder=old.holder, from_run=old.run)
                 return
 
-    def _try_to_take(self, old: LeaseRecord | None = None) -> bool:
-        """Create the record, or replace `old`. Return False if another run was faster."""
+    def _try_create(self) -> bool:
+        """Create the record. Return False if there already is one."""
+        return self._try_first_write(lambda: self.store.create(self._new_record()), lost_race=(ApiConflict,))
+
+    def _try_take_over(self, old: LeaseRecord) -> bool:
+        """Replace the record. Return False if it was changed or deleted since it was read."""
+        return self._try_first_write(
+            lambda: self.store.replace(self._new_record(old)), lost_race=(ApiConflict, ApiNotFound)
+        )
+
+    def _try_first_write(self, write: Callable[[], LeaseRecord], *, lost_race: tuple[type[Exception], ...]) -> bool:
+        """Write the record, with retries. Return False after one of the `lost_race` errors."""
 
         def attempt() -> bool:
             self._renewed_at = self.clock.now()
             self._renewed_at_wall = self.clock.wall()
             try:
-                if old is None:
-                    self._record = self.store.create(self._new_record())
-                else:
-                    self._record = self.store.replace(self._new_record(old))
-            except ApiConflict:
-                return False
-            except ApiNotFound:
-                if old is None:
-                    raise
+                self._record = write()
+            except lost_race:
                 return False
             return True
 
@@ -233,10 +241,11 @@ class Lease:
 
         Raise Locked if the other run still holds it.
         """
-        # The clocks of two machines differ, so the times in the record do not suffice. It does no harm if the watch
-        # breaks or cannot start: a record that has changed cannot be replaced.
-        if self.clock.wall() < record.renewed + record.duration_s:
+        looks_expired = self.clock.wall() >= record.renewed + record.duration_s
+        if not looks_expired:
             raise locked(record, self.holder)
+
+        # The holder's clock may be behind ours, so watch for a renewal for one full duration.
         self._emit("lease.watched", level="info", holder=record.holder, from_run=record.run, for_s=record.duration_s)
         end = self.clock.now() + record.duration_s
         while (left_s := end - self.clock.now()) > 0:
@@ -246,15 +255,13 @@ class Lease:
                         return "deleted"
                     if change != record:
                         raise locked(change, self.holder)
-            except ApiError as err:
+            except ApiError as err:  # harmless: after a renewal that we missed, the takeover fails with a conflict
                 self._emit("lease.unwatched", level="debug", why=str(err))
             self.clock.sleep(min(1.0, max(0.0, end - self.clock.now())))
         return "expired"
 
     def _keep_renewing(self) -> None:
         """Renew the lease until it is released or lost, and watch for other runs in between."""
-        # Without a response, this continues until the run ends: kubeadm waits up to 5 minutes for an API server that it
-        # replaced. `guard` limits the wait before the next change.
         released_early = self.wait(self._released, CONFIRMED_S)
         if released_early:
             return
@@ -264,6 +271,8 @@ class Lease:
                 return
             server_responded = self._renew_before_expiry()
             if not server_responded:
+                # Keep trying until the run ends: kubeadm waits up to 5 minutes for an API server that it replaced.
+                # `guard` limits the wait before the next change.
                 self.wait(self._released, _RETRY_PAUSE_S)
 
     def _watch_until(self, end: float) -> None:
@@ -328,22 +337,21 @@ class Lease:
                 return
             now = self.clock.now()
             wall = self.clock.wall()
+            renewed_record = replace(self._record, renewed=wall, title=self.title, progress=self.progress)
             try:
-                self._record = self.store.replace(
-                    replace(self._record, renewed=wall, title=self.title, progress=self.progress)
-                )
+                self._record = self.store.replace(renewed_record)
             except ApiNotFound:
                 if not self.reverts_etcd:
                     self._mark_lost(DELETED)
                     return
                 self._record = self.store.create(self._new_record())
             except ApiConflict:
-                self._reload_after_conflict()
-                if not self._why_lost:
+                still_ours = self._reload_after_conflict()
+                if still_ours:
                     raise  # the caller retries with the version that was just read
-            if not self._why_lost:
-                self._renewed_at = now
-                self._renewed_at_wall = wall
+                return
+            self._renewed_at = now
+            self._renewed_at_wall = wall
 
     def _delete(self) -> None:
         with self._mutex:
@@ -352,20 +360,21 @@ class Lease:
             except ApiNotFound:
                 return
             except ApiConflict:
-                self._reload_after_conflict()
-                if not self._why_lost:
+                still_ours = self._reload_after_conflict()
+                if still_ours:
                     raise  # the caller retries with the version that was just read
 
-    def _reload_after_conflict(self) -> None:
-        """Read the lease after a conflict: an answer was lost, somebody added a label, or another run has it."""
+    def _reload_after_conflict(self) -> bool:
+        """Read the current version of the record, and return whether this run still holds the lease."""
         stored = self.store.read()
-        if not self._was_reverted_by_this_run(stored):
+        if stored is not None and stored.run == self.run:  # a response was lost, or somebody added a label
+            self._record = stored
+        elif self._was_reverted_by_this_run(stored):
+            if stored is not None:  # an old run's record, which the next write replaces
+                self._record = self._new_record(stored)
+        else:
             self._mark_lost_unless_ours(stored)
-            if self._why_lost:
-                return
-        if stored is not None:
-            # Another run's record can only be an old one that this run has restored, so it will be overwritten.
-            self._record = stored if stored.run == self.run else self._new_record(stored)
+        return not self._why_lost
 
     def _mark_lost(self, why: str, *, unanswered: bool = False) -> None:
         if not self._why_lost:

@@ -42,9 +42,17 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     #: The name of the action that has these parameters.
     ACTION: ClassVar[str]
+
+    # ---- how the runner treats a kind of step -----------------------------------------------------------------------
     #: Where the run's lock is: `api`, `host` (the disk of a control plane node, for runs that stop the API server or
     #: make it read-only) or `both`.
     LOCK_LOCATION: ClassVar[str] = "api"
+    #: The step prepares its node for maintenance, such as a user's hook. A later step of the lane has to revert that.
+    PREPARES: ClassVar[bool] = False
+    #: The step checks the outcome of the others, so a plan in which they have nothing to do does not need it.
+    VERIFIES: ClassVar[bool] = False
+
+    # ---- how a kind of step is confirmed and shown ------------------------------------------------------------------
     #: The step can lose data, so the operator confirms the plan even if it changes only one node.
     NEEDS_CONFIRMATION: ClassVar[bool] = False
     #: `Step.node` is a node. Otherwise it is the name of another part of the plan, such as a step of a playbook.
@@ -53,25 +61,28 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     RESULT: ClassVar[str] = ""
     #: If the step has nothing to do, its `Done.why` is shown as the result for the node.
     EXPLAINS: ClassVar[bool] = False
-    #: The step prepares its node for maintenance, such as a user's hook. A later step of the lane has to revert that.
-    PREPARES: ClassVar[bool] = False
-    #: The step checks the outcome of the others, so a plan in which they have nothing to do does not need it.
-    VERIFIES: ClassVar[bool] = False
 
+    # ---- the step's place in its run --------------------------------------------------------------------------------
     plan: str = ""  # the name of the plan; files and jobs on hosts carry it
     of_run: str = ""  # the run that this plan undoes
     #: From this step to the end of its lane, the node is out of service.
     takes_node_out_of_service: bool = msgspec.field(default=False, name="takes_out")
     precondition: bool = False  # a resumed run repeats the step, unless the work on its node has begun
+
+    # ---- the lock ---------------------------------------------------------------------------------------------------
     #: The step reverts etcd to an earlier state, including the run's Lease.
     reverts_etcd: bool = msgspec.field(default=False, name="turns_back")
     without_api: bool = False  # the API server is down before the run starts
     #: The node whose disk has the run's lock, if several runs have to use the same one.
     lock_node: str = msgspec.field(default="", name="lock")
+
+    # ---- the cluster ------------------------------------------------------------------------------------------------
     cluster_name: str = ""  # the cluster's name, which the operator types to confirm
     address: str = ""  # the node's address and provider id, for a resume while the API server is down
     provider: str = ""
     control_planes: tuple[str, ...] = ()  # the names of all control plane nodes
+
+    # ---- conditions -------------------------------------------------------------------------------------------------
     #: The id of an earlier step of the lane. This step is skipped if that one recorded the fact `needed` as false.
     only_if: str = ""
     #: Like `only_if`, but this step is skipped if `needed` is true.
@@ -84,12 +95,13 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def skipped(self, history: History) -> bool:
         """Return whether the facts that an earlier step recorded make this step unnecessary."""
-        # As long as the earlier step has recorded nothing, this one is not skipped.
-        alternative_is_needed = self.unless and history.get(self.unless, {}).get("needed", False)
-        if alternative_is_needed:
-            return True
-        is_needed = not self.only_if or history.get(self.only_if, {}).get("needed", True)
-        return not is_needed
+        return _recorded_need(history, self.unless) is True or _recorded_need(history, self.only_if) is False
+
+
+def _recorded_need(history: History, step_id: str) -> bool | None:
+    """Return the fact `needed` that a step recorded; None if there is no such step or fact yet."""
+    facts = history.get(step_id, {})
+    return bool(facts["needed"]) if "needed" in facts else None
 
 
 class StepFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -172,12 +184,16 @@ class Plan:
     @property
     def of_run(self) -> str:
         """The run that this plan undoes; "" if the plan is not an undo."""
-        return next((run for step in self.steps() if (run := step.read(StepParams).params.of_run)), "")
+        return next((params.of_run for params in self._common_params() if params.of_run), "")
 
     @property
     def control_planes(self) -> tuple[str, ...]:
         """The names of all control plane nodes, if a step recorded them."""
-        return next((names for step in self.steps() if (names := step.read(StepParams).params.control_planes)), ())
+        return next((params.control_planes for params in self._common_params() if params.control_planes), ())
+
+    def _common_params(self) -> Iterator[StepParams]:
+        """Return the parameters that every kind of step has, even for an untyped plan from a journal."""
+        return (step.read(StepParams).params for step in self.steps())
 
     def steps_of(self, kind: type[P]) -> Iterator[Step[P]]:
         """Return the steps of one kind, with typed parameters."""
@@ -244,7 +260,8 @@ class PlanBuilder:
         """Return a step for the next wave. `mark` makes the ID unique if a node has the same action twice."""
         common = {name: value for name, value in self._common.items() if name in params.__struct_fields__}
         action = params.ACTION
-        step_id = self._latest[node, action] = f"{len(self.waves)}/{node}/{action}{mark}"
+        step_id = f"{len(self.waves)}/{node}/{action}{mark}"
+        self._latest[node, action] = step_id
         return Step(step_id, action, node, msgspec.structs.replace(params, **common), timeout_s)
 
     def latest(self, node: str, kind: type[StepParams]) -> str:
@@ -253,8 +270,9 @@ class PlanBuilder:
 
     def wave(self, *lanes: Iterable[Step[Any]]) -> None:
         """Add a wave. Each lane has the steps of one node; empty lanes are left out."""
-        filled = (tuple(lane) for lane in lanes)
-        self.waves.append(Wave(tuple(Lane(steps[0].node, steps) for steps in filled if steps)))
+        steps_by_lane = [tuple(lane) for lane in lanes]
+        non_empty_lanes = tuple(Lane(steps[0].node, steps) for steps in steps_by_lane if steps)
+        self.waves.append(Wave(non_empty_lanes))
 
     def add(self, node: str, params: StepParams, timeout_s: float | None) -> str:
         """Add a wave with one step. Return the step's id."""

@@ -65,11 +65,12 @@ def call(
 ) -> T:
     """Call `work`, and repeat the call after errors with `retryable`, and until the result satisfies `until`.
 
-    No attempt starts after `deadline`, which is on `clock.now()`. When time is up, the last result is returned, good or
-    not. `scheduled` is called with the error and the pause before each retry.
+    No attempt starts after `deadline`, which is on `clock.now()`. When time is up, the last error is raised, or the
+    last result is returned, good or not. `scheduled` is called with the error and the pause before each retry.
     """
     began = clock.now()
-    end = began + policy.give_up_s if deadline is None else min(deadline, began + policy.give_up_s)
+    policy_limit = began + policy.give_up_s
+    give_up_at = policy_limit if deadline is None else min(deadline, policy_limit)
     attempts = 0
 
     def attempt() -> T:
@@ -81,12 +82,14 @@ def call(
         pause_s = _pause_s(policy, state)
         if _error(state):
             return pause_s
-        # The result did not satisfy `until`. Shorten the pause, so that the last check happens at the end.
-        return max(0.0, min(pause_s, end - clock.now()))
+        # The result did not satisfy `until`. Shorten the pause, so that one last check happens at `give_up_at`.
+        return max(0.0, min(pause_s, give_up_at - clock.now()))
 
     def is_last(state: tenacity.RetryCallState) -> bool:
-        """After an error, no attempt may start after the end. After a result, one last check is allowed."""
-        return clock.now() + (state.upcoming_sleep if _error(state) else 0.0) >= end
+        if _error(state):
+            next_attempt_at = clock.now() + state.upcoming_sleep
+            return next_attempt_at >= give_up_at
+        return clock.now() >= give_up_at
 
     def report(state: tenacity.RetryCallState) -> None:
         if scheduled and isinstance(err := _error(state), OrchestratorError):
@@ -99,7 +102,7 @@ def call(
         stop=is_last,
         sleep=clock.sleep,
         before_sleep=report,
-        retry_error_callback=lambda state: state.outcome.result() if state.outcome else None,
+        retry_error_callback=_last_result_or_raise,
     )
     try:
         return retrying(attempt)
@@ -107,6 +110,11 @@ def call(
         if attempts > 1:
             err.add_note(f"tried {attempts} times in {elapsed(clock.now() - began)}")
         raise
+
+
+def _last_result_or_raise(state: tenacity.RetryCallState) -> object:
+    """Return the last attempt's result, or raise its error instead of tenacity's RetryError."""
+    return state.outcome.result() if state.outcome else None
 
 
 def _error(state: tenacity.RetryCallState) -> BaseException | None:

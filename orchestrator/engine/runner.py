@@ -5,7 +5,7 @@ order, the lanes of a wave in parallel, and the steps of a lane in order. For ea
 
 1. The action's `probe` reads facts from the cluster.
 2. Its `decide` compares the facts with the step's goal: Done, Needed or Blocked.
-3. If the step is needed, the journal stores the facts, and only then `apply` changes the cluster.
+3. Unless the step is blocked, the journal stores the facts. Only then, if it is needed, `apply` changes the cluster.
 4. `probe` and `decide` run again until the answer is Done. Then the journal marks the step as finished.
    A `RunOnce` step is finished when its `apply` returns.
 
@@ -32,7 +32,6 @@ from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import pairwise
 from typing import Any
 
 import msgspec
@@ -153,13 +152,17 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
 ) -> None:
     """Carry out the steps of `plan` that the journal does not mark as finished.
 
-    `why_window_closed` returns why no work may start on a node now, or "". Work on nodes that are out of service
-    continues.
-    `check_hold` is called at the same points, and raises an error if an operator has stopped the run.
-    `why_obsolete` returns why the rest of a lane is skipped, or "".
-    `has_process_exited` returns whether the process of a run is known to have exited: its lock is taken over
-    immediately.
-    `would_undo` returns whether undoing a run would change anything. `cluster` is the cluster's name on screen.
+    Before work starts on a node, but not once the node is out of service:
+
+    - `check_hold` raises an error if an operator has stopped the run.
+    - `why_window_closed` returns why no work may start on the node now, or "".
+
+    Other parameters:
+
+    - `why_obsolete` returns why the rest of a lane is skipped, or "".
+    - `has_process_exited` returns whether a run's process is known to have exited. Its lock is taken over immediately.
+    - `would_undo` returns whether undoing a run would change anything.
+    - `cluster` is the cluster's name on screen.
 
     The first failure is raised. Its notes list the step and the failures of other steps.
     """
@@ -238,24 +241,36 @@ def _nodes_taken_out(plan: Plan) -> dict[str, int]:
 
 
 def _progress(plan: Plan) -> dict[int, str]:
-    """Return the number of a wave -> how far the run is when it starts, such as `node 7 of 12`.
+    """Return the number of a wave -> how far the run is when it starts, such as `node 7 of 12`."""
+    node_numbers = _nodes_taken_out(plan)
+    return _progress_by_node_taken_out(plan, node_numbers) if node_numbers else _progress_by_last_wave(plan)
 
-    A node counts from the wave that takes it out of service. In plans without such steps, it counts from its last wave.
-    """
-    order = _nodes_taken_out(plan)
-    if order:
-        progress = {}
-        for number, wave in enumerate(plan.waves, start=1):
-            node_numbers = [order[step.node] for step in _steps_in(wave) if step.params.takes_node_out_of_service]
-            if node_numbers:
-                progress[number] = f"node {max(node_numbers)} of {len(order)}"
-        return progress
+
+def _progress_by_node_taken_out(plan: Plan, node_numbers: Mapping[str, int]) -> dict[int, str]:
+    """Count each node from the wave that takes it out of service."""
+    progress = {}
+    for wave_number, wave in enumerate(plan.waves, start=1):
+        taken_out = [node_numbers[step.node] for step in _steps_in(wave) if step.params.takes_node_out_of_service]
+        if taken_out:
+            progress[wave_number] = f"node {max(taken_out)} of {len(node_numbers)}"
+    return progress
+
+
+def _progress_by_last_wave(plan: Plan) -> dict[int, str]:
+    """Count each node from the last wave that it is in."""
     noun = "node" if all(step.params.ON_NODE for step in plan.steps()) else "step"
-    last_waves = {lane.node: number for number, wave in enumerate(plan.waves, start=1) for lane in wave.lanes}
-    return {
-        wave_number: f"{noun} {position} of {len(last_waves)}"
-        for position, wave_number in enumerate(sorted(last_waves.values()), start=1)
-    }
+    last_wave_by_node = {}
+    for wave_number, wave in enumerate(plan.waves, start=1):
+        for lane in wave.lanes:
+            last_wave_by_node[lane.node] = wave_number
+
+    finishing_by_wave = Counter(last_wave_by_node.values())
+    progress = {}
+    counted = 0
+    for wave_number in sorted(finishing_by_wave):
+        counted += finishing_by_wave[wave_number]
+        progress[wave_number] = f"{noun} {counted} of {len(last_wave_by_node)}"
+    return progress
 
 
 def _positions(plan: Plan) -> dict[str, dict[str, int]]:
@@ -323,14 +338,14 @@ class _Run:
     def record_stop(self, err: Exception, *, resume_lacked_lock: bool) -> None:
         """Record why the run ended early, and report how to continue or undo the run.
 
-        A resumed run that did not get the lock stays as it was: the error did not stop it.
+        If a resume never got the lock, the journal stays unchanged, and keeps the reason for the earlier stop.
         """
         run = self.journal.run
         step = next((failure.step for failure in self.failures if failure.error is err), None)
         interrupted = isinstance(err, Interrupted)
-        if isinstance(err, OrchestratorError) and self.journal.history.has_started and not resume_lacked_lock:
-            err.run = run
         if not resume_lacked_lock:
+            if isinstance(err, OrchestratorError) and self.journal.history.has_started:
+                err.run = run
             self._write_stop_to_journal(err, step)
         commands = ["resume", "release"] if self.would_undo(run) else ["resume"]  # `release` is an alias of `undo`
         self.emit(
@@ -372,12 +387,15 @@ class _Run:
     def _recheck_before_next_wave(self) -> None:
         """Repeat the check that precedes the next wave, unless that wave has begun. The result may be days old."""
         done = self.journal.done
-        for previous_number, (previous_wave, wave) in enumerate(pairwise(self.plan.waves), start=1):
-            if all(step.id in done for step in _steps_in(wave)):
-                continue
-            if not any(self._is_in_maintenance(lane) for lane in wave.lanes):
-                self._repeat_checks(previous_number, [step for step in _steps_in(previous_wave) if step.id in done])
+        waves = self.plan.waves
+        has_steps_left = [any(step.id not in done for step in _steps_in(wave)) for wave in waves]
+        # The search starts at the second wave, because no check precedes the first.
+        next_index = next((index for index in range(1, len(waves)) if has_steps_left[index]), None)
+        if next_index is None or any(self._is_in_maintenance(lane) for lane in waves[next_index].lanes):
             return
+        previous_index = next_index - 1
+        finished_steps = [step for step in _steps_in(waves[previous_index]) if step.id in done]
+        self._repeat_checks(wave_number=previous_index + 1, finished_steps=finished_steps)
 
     def _repeat_checks(self, wave_number: int, finished_steps: list[Step[Any]]) -> None:
         for step in finished_steps:
@@ -409,36 +427,66 @@ class _Run:
 
     def _run_lane(self, wave_number: int, lane: Lane) -> None:
         """Carry out the steps that are left, until one fails or the run stops."""
-        # Finished steps are not checked again, or a node that is back in service would be drained twice.
-        todo = [step for step in lane.steps if not self.journal.is_done(step.id)]
-        if todo and not self._is_in_maintenance(lane):
-            todo = [step for step in lane.steps if step in todo or step.params.precondition]
+        todo = self._remaining_steps(lane)
         if todo and (why := self.why_obsolete(lane)):
             for step in todo:
                 self._skip(step, why)
         else:
             self._run_steps(wave_number, lane, todo)
 
-    def _run_steps(self, wave_number: int, lane: Lane, todo: list[Step[Any]]) -> None:
-        is_first_after_resume = self.resumed
-        while todo and not self.stop.soft and self._may_continue(lane):
-            step = todo.pop(0)
+    def _remaining_steps(self, lane: Lane) -> list[Step[Any]]:
+        """Return the unfinished steps. Until the node's maintenance has begun, finished preconditions run again, too.
+
+        No other finished step is checked again, or a node that is back in service would be drained twice.
+        """
+        unfinished = [step for step in lane.steps if not self.journal.is_done(step.id)]
+        if not unfinished or self._is_in_maintenance(lane):
+            return unfinished
+        return [step for step in lane.steps if step in unfinished or step.params.precondition]
+
+    def _run_steps(self, wave_number: int, lane: Lane, steps: list[Step[Any]]) -> None:
+        """Run steps in order, and record the first failure.
+
+        If a lane's first step after a resume is blocked, somebody may have undone an earlier step while the run was
+        stopped. The lane then starts over, once.
+        """
+        queue = list(steps)
+        may_restart_lane = self.resumed
+        while queue and not self.stop.soft and self._may_continue(lane):
+            step = queue.pop(0)
             try:
                 if not self._is_in_maintenance(lane):
                     self._check_hold_and_window(lane)
-                blocked = self._run_step(step)
-                if blocked and is_first_after_resume:  # somebody undid an earlier step while the run was stopped
-                    todo = self._steps_to_repeat(lane, step, blocked)
-                    if not todo:
-                        raise _refusal(blocked)
-                elif blocked:
-                    raise _refusal(blocked)
+                if blocked := self._run_step(step):
+                    queue = self._restart_or_refuse(lane, step, blocked, may_restart=may_restart_lane)
             except BaseException as err:
                 self._add_failure(_Failure(err, step, wave_number, self._out_of_service(lane)))
                 if not isinstance(err, Exception):
                     raise
                 return
-            is_first_after_resume = False
+            may_restart_lane = False
+
+    def _restart_or_refuse(
+        self, lane: Lane, step: Step[Any], blocked: Blocked, *, may_restart: bool
+    ) -> list[Step[Any]]:
+        """Return the earlier step that unblocks `step`, if any, followed by the whole lane. Or raise Refused."""
+        unblocking_step = self._finished_step_outside(lane, blocked.unblocked_by)
+        has_earlier_steps_to_repeat = unblocking_step is not None or step is not lane.steps[0]
+        steps = list(lane.steps)
+        if self._is_prepared(lane):
+            # Skip the preconditions, because the hook may itself break them: Ceph warns about `noout`.
+            steps = [each for each in steps if not each.params.precondition]
+        if unblocking_step:
+            steps.insert(0, unblocking_step)
+        if may_restart and has_earlier_steps_to_repeat and steps:
+            return steps
+        raise _refusal(blocked)
+
+    def _finished_step_outside(self, lane: Lane, step_id: str) -> Step[Any] | None:
+        """Return the step with this ID, if it is finished and belongs to another lane."""
+        if step_id not in self.journal.done:
+            return None
+        return next((step for step in self.plan.steps() if step.id == step_id and step not in lane.steps), None)
 
     def _check_hold_and_window(self, lane: Lane) -> None:
         """Raise if an operator has put the run on hold, or the maintenance window is closed."""
@@ -466,17 +514,6 @@ class _Run:
         """Return whether the node's maintenance has begun, and so should not wait for the next maintenance window."""
         return self._out_of_service(lane) or self._is_prepared(lane)
 
-    def _steps_to_repeat(self, lane: Lane, step: Step[Any], blocked: Blocked) -> list[Step[Any]]:
-        """Return the lane's steps, after the step of an earlier wave that can unblock `step`; [] if nothing can."""
-        prerequisites = (each for each in self.plan.steps() if each.id == blocked.unblocked_by)
-        unblocking = [each for each in prerequisites if each not in lane.steps and each.id in self.journal.done]
-        if step is lane.steps[0] and not unblocking:
-            return []
-        if self._is_prepared(lane):
-            # Skip the preconditions, because the hook may itself break them: Ceph warns about `noout`.
-            return [*unblocking, *(each for each in lane.steps if not each.params.precondition)]
-        return [*unblocking, *lane.steps]
-
     def _add_failure(self, failure: _Failure) -> None:
         self.failures.append(failure)
         failure.error.add_note(str(failure))
@@ -499,6 +536,7 @@ class _Run:
         if isinstance(decision, Blocked):
             return decision
         interrupted = step.id in self.journal.history and not self.journal.is_done(step.id)
+        # Even if the step is Done: later steps and `undo` read its facts, such as whether a node was already cordoned.
         self.journal.started(step.id, msgspec.to_builtins(facts))
         if isinstance(decision, Needed):
             self.emit_step(step, "step.started", why=decision.why)

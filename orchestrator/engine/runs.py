@@ -26,7 +26,7 @@ from orchestrator.paths import user_directory
 from orchestrator.spelling import did_you_mean
 from orchestrator.text import names
 
-# Keys of a run's metadata.
+# ---- keys of a run's metadata ---------------------------------------------------------------------------------------
 #: The machine that started or last resumed the run.
 MACHINE = "machine"
 #: SHA-256 of the CA certificates in the run's kubeconfig: a new cluster can reuse the URL of an old one.
@@ -35,23 +35,24 @@ CA_SHA256 = "authority"
 HOSTS = "hosts"
 #: The file with the run's metrics, if there is one.
 METRICS = "metrics_file"
-
-#: The run of the playbook that started the run, and the step.
+#: If a playbook started the run: (the playbook's run ID, its step).
 PLAYBOOK = "playbook"
 #: The key of the rollout that the run belongs to, and the cluster's name there; no name for the rollout's own run.
 ROLLOUT = "rollout"
 
+# ---- environment variables for child processes ----------------------------------------------------------------------
 #: Tells a command that it is a step of a playbook, whose run holds the cluster's lock: the run's id.
 PLAYBOOK_RUN = "ORCHESTRATOR_PLAYBOOK_RUN"
 #: The step: the name of the playbook's plan, and the step's ID.
 PLAYBOOK_STEP = "ORCHESTRATOR_PLAYBOOK_STEP"
+#: Tells `play` that it is part of a rollout: the rollout's key and the cluster's name, with a space in between.
+ROLLOUT_MEMBER = "ORCHESTRATOR_ROLLOUT"
 
+# ---- kinds and retention --------------------------------------------------------------------------------------------
 #: The kind of run that records a rollout.
 ROLLOUT_KIND = "rollout"
 #: Kind -> the prefix of its run IDs, if they differ. Journals and JSON keep the kind, and so do the IDs of old runs.
 _PREFIXES = {"release": "undo", "confirm": "cleanup"}
-#: Tells `play` that it is part of a rollout: the rollout's key and the cluster's name, with a space in between.
-ROLLOUT_MEMBER = "ORCHESTRATOR_ROLLOUT"
 
 #: How many completed runs are kept.
 KEPT = 200
@@ -109,14 +110,18 @@ def new_id(kind: str, wall: float) -> str:
 def id_for(plan: Plan, wall: float) -> str:
     """Return the id for the run of a plan.
 
-    A plan that leaves files for the operator takes its name from `new_id`. Its run gets that name, so that the files
-    and the commands that refer to them show the same id.
+    Most plans are named by `plan_name`, and their run gets a new id. Plans that leave files for the operator, such as
+    that of `etcd restore`, are named by `new_id`. Their run reuses that name, so files and commands show the same id.
     """
     name = next((step.params.plan for step in plan.steps() if step.params.plan), "")
-    is_run_id = re.fullmatch(rf"{re.escape(plan.kind)}-\d{{8}}-\d{{4}}-[0-9a-f]{{4}}", name)
-    if is_run_id and not directory(name).exists():
+    if _is_run_id(name, plan.kind) and not directory(name).exists():
         return name
     return new_id(plan.kind, wall)
+
+
+def _is_run_id(name: str, kind: str) -> bool:
+    """Return whether a name looks like `KIND-20261124-0159-7f3a`."""
+    return re.fullmatch(rf"{re.escape(kind)}-\d{{8}}-\d{{4}}-[0-9a-f]{{4}}", name) is not None
 
 
 def kind_of(run: str) -> str:
@@ -164,7 +169,7 @@ def _summary(path: Path) -> RunSummary | None:
             )
         return RunSummary(path.name, "running" if running else "damaged", modified_at, title="")
     state = "running" if running else contents.state
-    over = not running and (contents.ended or not contents.history.has_started)
+    nothing_to_resume = not running and (contents.ended or not contents.history.has_started)
     playbook, step = contents.meta.get(PLAYBOOK) or ("", "")
     rollout, cluster = contents.meta.get(ROLLOUT) or ("", "")
     return RunSummary(
@@ -172,7 +177,7 @@ def _summary(path: Path) -> RunSummary | None:
         state=state,
         started=contents.started,
         title=contents.plan.title,
-        nothing_to_resume=over,
+        nothing_to_resume=nothing_to_resume,
         playbook=playbook,
         step=step,
         rollout=rollout,
@@ -202,9 +207,12 @@ def _read_kind(kind: str) -> Iterator[Contents]:
 
 def resumable(kind: str, server: str) -> str:
     """Return the last run of a kind that began to change a cluster, or its playbook, if it can be resumed; else ""."""
-    id_to_resume = {run.id: run.playbook or run.id for run in listing() if run.open and run.state != "running"}
+    stopped_runs = [run for run in listing() if run.open and run.state != "running"]
     latest_id = next((contents.run for contents in journals_of(kind, server) if contents.history.has_started), "")
-    return id_to_resume.get(latest_id, "")
+    for run in stopped_runs:
+        if run.id == latest_id:
+            return run.playbook or run.id
+    return ""
 
 
 def durations(kind: str) -> Iterator[tuple[Plan, Mapping[str, float]]]:
@@ -240,15 +248,23 @@ def last(*, releases: bool = True) -> RunSummary | None:
 
     With `releases`, the open run can be an undo. A rollout is open for days, so being open gives it no priority.
     """
-    runs = listing()
-    open_runs = {run.id for run in runs if run.open}
-    runs = tuple(run for run in runs if run.playbook not in open_runs)  # resuming the playbook resumes its command
-    without_undos = [run for run in runs if kind_of(run.id) != "release"]
-    candidates = runs if releases else without_undos
-    for run in candidates:
-        if run.open and kind_of(run.id) != ROLLOUT_KIND:
+    runs = _top_level_runs()
+    for run in runs:
+        is_eligible = releases or not _is_undo(run)
+        if run.open and is_eligible and kind_of(run.id) != ROLLOUT_KIND:
             return run
-    return without_undos[0] if without_undos else None
+    return next((run for run in runs if not _is_undo(run)), None)
+
+
+def _top_level_runs() -> list[RunSummary]:
+    """Return all runs except the commands of open playbooks: resuming a playbook resumes its command."""
+    runs = listing()
+    open_ids = {run.id for run in runs if run.open}
+    return [run for run in runs if run.playbook not in open_ids]
+
+
+def _is_undo(run: RunSummary) -> bool:
+    return kind_of(run.id) == "release"
 
 
 def unfinished(plan: Plan) -> str:
@@ -321,7 +337,10 @@ def owner_process_dead(run: str) -> bool:
 
 
 def prune(kept: int = KEPT) -> None:
-    """Remove completed runs, except the newest `kept`. Those of an unfinished rollout stay, as do all other runs."""
+    """Remove completed runs, except the newest `kept`.
+
+    Runs that can be resumed, damaged runs, and the runs of an unfinished rollout are never removed.
+    """
     listed = listing()
     open_rollouts = {run.rollout for run in listed if run.open and kind_of(run.id) == ROLLOUT_KIND}
     needed = {run.id for run in listed if run.rollout in open_rollouts}

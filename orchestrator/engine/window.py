@@ -41,6 +41,8 @@ _TWELVE_HOUR = re.compile(r"[1-9]|1[0-2]")
 #: A UTC offset in whole hours, such as `utc+2` or `-05:00`. The groups are the sign and the hours.
 _OFFSET = re.compile(r"(?:utc|gmt)?\s*([-+])\s*(\d{1,2})(?::?00)?")
 _REGIONS = ("africa", "america", "antarctica", "asia", "atlantic", "australia", "europe", "indian", "pacific")
+#: Over two weeks, because daylight saving time may skip a weekly window's next opening.
+_LOOKAHEAD_DAYS = 15
 EXAMPLE = "sat,sun 22:00-04:00 Europe/Berlin"
 
 
@@ -75,7 +77,10 @@ class Window:
         return datetime.fromtimestamp(at, self.zone) if self.zone else datetime.fromtimestamp(at).astimezone()
 
     def next_skipped(self, now: float) -> datetime | None:
-        """Return the next opening within a year that daylight saving time skips, as the local time it becomes."""
+        """Return the next opening within a year that daylight saving time skips.
+
+        The result is when the window opens instead: 03:30 for 02:30, if clocks jump from 02:00 to 03:00.
+        """
         today = self.moment(now).date()
         days = (today + timedelta(days=n) for n in range(366))
         openings = (self.moment(self._at(day, self.opens)) for day in days if day.weekday() in self.days)
@@ -86,11 +91,11 @@ class Window:
         # Source: Python's documentation, `datetime.timestamp`: a time that daylight saving time skips is read with the
         # old offset. For a time that occurs twice, the first occurrence is used.
         today = self.moment(now).date()
-        for day in (today + timedelta(days=n) for n in range(-1, 16)):
+        for day in (today + timedelta(days=n) for n in range(-1, _LOOKAHEAD_DAYS + 1)):
             if day.weekday() in self.days:
-                last = day if self.opens < self.closes else day + timedelta(days=1)
+                closing_day = day if self.opens < self.closes else day + timedelta(days=1)
                 start = self._at(day, self.opens)
-                end = self._at(last, self.closes)
+                end = self._at(closing_day, self.closes)
                 if start < end:  # otherwise, daylight saving time skips it
                     yield start, end
 
@@ -126,9 +131,18 @@ def check(text: str) -> None:
     if not hours or _has_am_pm(hours) or window.opens < window.closes:
         return
     # The window passes midnight, but `9-5` may have been meant as 9am to 5pm.
-    is_24_hour = len(hours["end_hour"]) == 2 and (hours["start_minute"] or hours["end_minute"])  # such as 11:00-10:00
-    if _TWELVE_HOUR.fullmatch(hours["start_hour"]) and _TWELVE_HOUR.fullmatch(hours["end_hour"]) and not is_24_hour:
+    if _could_be_12_hour_clock(hours):
         raise _invalid(text, f"`{hours[0].strip()}` is ambiguous: add am and pm, or write both times as HH:MM")
+
+
+def _could_be_12_hour_clock(hours: re.Match[str]) -> bool:
+    """Return True for `9-5`, `11-10` and `9:00-5:00`, and False for `22-4`, `09:00-05:00` and `11:00-10:00`."""
+    if not _TWELVE_HOUR.fullmatch(hours["start_hour"]) or not _TWELVE_HOUR.fullmatch(hours["end_hour"]):
+        return False
+    # The hours 10 to 12 cannot show the 24-hour clock with a leading zero, so for them, minutes count as that sign.
+    has_minutes = bool(hours["start_minute"] or hours["end_minute"])
+    is_written_as_hh_mm = len(hours["end_hour"]) == 2 and has_minutes
+    return not is_written_as_hh_mm
 
 
 def _has_am_pm(hours: re.Match[str]) -> bool:
@@ -142,7 +156,7 @@ def _plain(text: str) -> str:
 def _times(text: str, hours: re.Match[str]) -> tuple[time, time]:
     """Return when a window opens and closes.
 
-    If only one time has am or pm, as in `9-11pm`, the shorter reading counts. It lies within the longer one.
+    If only one time has am or pm, choose the shorter window, which is safe either way: `9-11pm` opens at 9pm.
     """
 
     def readings(hour: str, minute: str | None, am_pm: str | None) -> list[time]:
@@ -215,20 +229,25 @@ def _zone_hint(name: str, zones: Mapping[str, str]) -> str:
     """Suggest a zone. Abbreviations and offsets that look alike are hours apart, so only cities are compared."""
     general = "use a region and a city, such as Europe/Berlin or America/New_York"
     if offset := _OFFSET.fullmatch(name):
-        # Source: tzdata, `etcetera`: as in POSIX, the zones east of Greenwich have a minus sign.
-        sign, hours = offset.groups()
-        hours_east = int(sign + hours)
-        fixed = zones.get(f"etc/gmt{-hours_east:+}")
+        fixed = zones.get(_fixed_offset_zone(offset))
         return f"{general}; without daylight saving time, use {fixed} (its sign is reversed)" if fixed else general
     region, _, city = name.replace(" ", "_").rpartition("/")
     if not region and re.fullmatch(r"[a-z]{1,4}[tz]", city):  # an abbreviation, such as CEST or MESZ
         return general
-    regions = region if region in _REGIONS else _REGIONS
+    regions: tuple[str, ...] = (region,) if region in _REGIONS else _REGIONS
     cities = {
         zone.rpartition("/")[2]: proper_name for zone, proper_name in sorted(zones.items()) if zone.startswith(regions)
     }
     match = closest(city, cities, min_similarity=0.8)
     return f"did you mean {cities[match]}?" if match else general
+
+
+def _fixed_offset_zone(offset: re.Match[str]) -> str:
+    """Return `etc/gmt-2` for `utc+2`."""
+    # Source: tzdata, `etcetera`: as in POSIX, the zones east of Greenwich have a minus sign.
+    sign, hours = offset.groups()
+    hours_east = int(sign + hours)
+    return f"etc/gmt{-hours_east:+}"
 
 
 def _local_zone() -> tzinfo | None:

@@ -18,7 +18,7 @@ from orchestrator.commands.upgrade.options import TrialPhase
 from orchestrator.commands.upgrade.preflight.all_checks import MAY_HIDE_NEWER_VERSION
 from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.services import output as services
-from orchestrator.kube.versions import minor
+from orchestrator.commands.upgrade.trial.plan import previous_minor
 from orchestrator.maintenance.api_address.output import interrupting_holders
 from orchestrator.maintenance.api_address.steps import HandOverAddress
 from orchestrator.maintenance.drain_rules.params import AT_RISK
@@ -94,14 +94,12 @@ def plan_screen(
         relevant = [f for f in upgrade.findings if f.check in (*MAY_HIDE_NEWER_VERSION, "RepositoryKey")]
         blocks += [findings_text(relevant, upgrade.accepted).splitlines(), [nothing_to_do(upgrade)]]
     else:
-        blocks += [
-            ["Steps:", *output.waves(upgrade.plan, durations)] if verbose else [],
-            _overview(upgrade, durations, cluster),
-            findings_text(
-                [*map(_without_workload_list, upgrade.findings)], upgrade.accepted, verbose=verbose
-            ).splitlines(),
-            _verdict(upgrade, apply, verbose=verbose),
-        ]
+        if verbose:
+            blocks.append(["Steps:", *output.waves(upgrade.plan, durations)])
+        blocks.append(_overview(upgrade, durations, cluster))
+        findings = [_without_workload_list(finding) for finding in upgrade.findings]
+        blocks.append(findings_text(findings, upgrade.accepted, verbose=verbose).splitlines())
+        blocks.append(_verdict(upgrade, apply, verbose=verbose))
     return "\n\n".join("\n".join(block) for block in blocks if block)
 
 
@@ -168,17 +166,13 @@ def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> l
         lines += _labelled("DATA LOSS", f"in the emptyDir volumes of {count(len(losing), 'workload')} (EmptyDirData)")
     for label, text in safeguards.describe(upgrade.plan).items():
         lines += _labelled(label, text)
-    if soaks := list(upgrade.plan.steps_of(Soak.Params)):
-        # A soak that does not check its node follows the control plane as a whole.
-        after = dict.fromkeys(step.node if "node" in step.params.checks else "the control plane" for step in soaks)
-        lines += _labelled("Soak", f"{elapsed(soaks[0].params.soak_s)} after {names(list(after))}")
+    lines += _soak_lines(upgrade.plan)
     if upgrade.addons:
         lines += _labelled("Add-ons", f"upgraded from {upgrade.addons.listed}")
     if kept := _kept_edits(upgrade.plan):
         lines += _labelled("Manual edits", f"kept for {', '.join(kept)}")
     if upgrade.phase is TrialPhase.BEGIN and upgrade.hops:
-        to = upgrade.hops[0].to
-        emulated = minor(replace(to, minor=to.minor - 1))
+        emulated = previous_minor(upgrade.hops[0].to)
         lines += _labelled(
             "Trial", f"the control plane emulates {emulated}; etcd, kubelets and addons are not upgraded"
         )
@@ -187,6 +181,19 @@ def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> l
     if accepted := _accepted_errors(upgrade):
         lines += _labelled("Accepted errors", ", ".join(accepted))
     return lines
+
+
+def _soak_lines(plan: Plan) -> list[str]:
+    """Say how long the run watches the cluster, and after which canary nodes or after the control plane."""
+    soaks = list(plan.steps_of(Soak.Params))
+    if not soaks:
+        return []
+    subjects = []
+    for step in soaks:
+        is_canary_soak = "node" in step.params.checks
+        subjects.append(step.node if is_canary_soak else "the control plane")
+    distinct_subjects = list(dict.fromkeys(subjects))
+    return _labelled("Soak", f"{elapsed(soaks[0].params.soak_s)} after {names(distinct_subjects)}")
 
 
 def _accepted_errors(upgrade: PreparedUpgrade) -> list[str]:
@@ -240,7 +247,8 @@ def _verbose_hint(findings: Iterable[Finding]) -> str:
 def _labelled(label: str, text: str) -> list[str]:
     """Return `label: text`, wrapped, with the text in the same column for all labels."""
     column = len("Workload downtime: ")
-    placeholder = "." * (column - 1)  # stands for the padded label while the text is wrapped
+    # `wrapped` treats spaces as word breaks, so one unbreakable word reserves the room for the padded label.
+    placeholder = "." * (column - 1)
     first, *rest = wrapped(f"{placeholder} {text}", column)
     return [f"{label}:".ljust(column) + first[column:], *rest]
 
@@ -256,16 +264,17 @@ def _api_downtime(upgrade: PreparedUpgrade) -> str:
     by_check = {finding.check: finding for finding in upgrade.findings}
     restarts = any(map(restarts_api, upgrade.plan.steps()))
     outages = []
-    if restarts and (single := by_check.get("SingleControlPlane")):
-        each = " for each version" if len(upgrade.hops) > 1 else ""
-        outages.append(f"15-45s{each} while {single.where} is upgraded")
+    if restarts and (single_control_plane := by_check.get("SingleControlPlane")):
+        per_version = " for each version" if len(upgrade.hops) > 1 else ""
+        outages.append(f"15-45s{per_version} while {single_control_plane.where} is upgraded")
     elif restarts and "EtcdQuorum" in by_check:
         outages.append("up to a minute each time an etcd member restarts")
     rebooting_nodes = upgrade.host_updates.outages  # only those whose reboot takes the API down
     if rebooting_nodes:
         outages.append(f"while {names(list(rebooting_nodes), _MAX_NAMES)} reboots")
     outages += _address_outages(upgrade.api_address, upgrade.plan)
-    if len(outages) == 1 and not rebooting_nodes:
+    is_single_restart_outage = len(outages) == 1 and not rebooting_nodes  # a reboot also stops the node's pods
+    if is_single_restart_outage:
         return f"{outages[0]}; pods keep running"
     return ", and ".join(outages) or "none expected"
 
@@ -302,7 +311,16 @@ class _Row:
     activities: str
     version: str = ""
     nodes: list[str] = field(default_factory=list)  # empty if the activity concerns the whole cluster
-    parallel: int = 1  # the largest number of these nodes in one wave
+    node_count_by_wave: Counter[int] = field(default_factory=Counter)
+
+    def add(self, node: str, wave_index: int) -> None:
+        self.nodes.append(node)
+        self.node_count_by_wave[wave_index] += 1
+
+    @property
+    def parallel(self) -> int:
+        """The largest number of these nodes in one wave."""
+        return max(self.node_count_by_wave.values(), default=1)
 
 
 def outline(plan: Plan) -> list[str]:
@@ -355,27 +373,26 @@ def _rows(plan: Plan) -> list[_Row]:
     rows: list[_Row] = []
     open_rows: dict[_RowKey, _Row] = {}  # the rows that further nodes can join
     control_planes = plan.control_planes
-    for wave in plan.waves:
-        nodes_in_wave: Counter[_RowKey] = Counter()
+    for wave_index, wave in enumerate(plan.waves):
         for lane in wave.lanes:
-            for step in lane.steps:
-                if step.action in _CLUSTER_ACTIVITIES:
-                    rows.append(_Row(_CLUSTER_ACTIVITIES[step.action]))
-                    open_rows.clear()
+            if cluster_rows := _cluster_rows(lane):
+                rows += cluster_rows
+                open_rows.clear()
             activities = ", ".join(dict.fromkeys(_activities(lane, plan)))
             if not activities:
                 continue
-            group = _RowKey(activities, _target_version(lane), is_control_plane=lane.node in control_planes)
-            row = open_rows.get(group)
+            key = _RowKey(activities, _target_version(lane), is_control_plane=lane.node in control_planes)
+            row = open_rows.get(key)
             if row is None or lane.node in row.nodes:  # a node's second turn gets a new row
-                row = _Row(activities, group.version)
+                row = _Row(activities, key.version)
                 rows.append(row)
-                open_rows[group] = row
-                nodes_in_wave[group] = 0
-            row.nodes.append(lane.node)
-            nodes_in_wave[group] += 1
-            row.parallel = max(row.parallel, nodes_in_wave[group])
+                open_rows[key] = row
+            row.add(lane.node, wave_index)
     return rows
+
+
+def _cluster_rows(lane: Lane) -> list[_Row]:
+    return [_Row(_CLUSTER_ACTIVITIES[step.action]) for step in lane.steps if step.action in _CLUSTER_ACTIVITIES]
 
 
 def _target_version(lane: Lane) -> str:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from posixpath import basename
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import Trial, configured_trial, running_trial
@@ -25,8 +24,8 @@ from orchestrator.text import names
 FIRST_WITH_EMULATION = (1, 32)
 #: Findings about drains. A trial drains no node.
 _DRAIN_FINDINGS = frozenset({"Cordoned", "MixedVersions", "NoDisruptionAllowed", "SingleReplica"})
-#: An item of `--runtime-config` that enables alpha APIs, such as `resource.k8s.io/v1alpha3=true` or `api/all`.
-_ALPHA_API = re.compile(r"([^,]*alpha\d*(?:/\w+)?|api/all)(?:=true)?(?:,|$)")
+#: A key of `--runtime-config` that covers alpha APIs, such as `resource.k8s.io/v1alpha3`, with or without a resource.
+_ALPHA_API = re.compile(r"(.*alpha\d*(/\w+)?|api/all)$")
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +40,12 @@ class TrialRollbackNode:
     without_backup: tuple[str, ...] = ()  # components whose old manifest is missing from kubeadm's backup
     address: str = ""  # its address and provider ID, to undo the run while the API server is down
     provider: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class _ManifestBackup:
+    path: str
+    version: Version
 
 
 def find_trial(configuration: str, control_planes: Iterable[HostFacts]) -> Trial | None:
@@ -69,15 +74,30 @@ def target(phase: TrialPhase, trial: Trial | None, control_planes: Sequence[Host
     oldest_server, newest_server = servers[0], servers[-1]
     old = trial.emulated if trial else oldest_server
     new = Version(old.major, old.minor + 1, 0)
-    if phase is TrialPhase.FINISH and trial is None:
+    if phase is TrialPhase.FINISH:
+        _check_can_finish(trial, newest_server, new)
+    _check_versions(old, new, to)
+    if phase is TrialPhase.BEGIN:
+        _check_can_begin(trial, control_planes, old, new)
+    if to:
+        return to
+    # Keep the patch version that an API server already runs. A bare minor version selects the newest patch.
+    return str(newest_server) if _is_newer_minor(newest_server, old) else minor(new)
+
+
+def _check_can_finish(trial: Trial | None, newest_server: Version, new: Version) -> None:
+    if trial is None:
         apply = suggest.orchestrator("upgrade apply --to", minor(newest_server))
         raise Refused("there is no trial to finish", remedy=f"to complete a partial upgrade: {apply}")
-    if phase is TrialPhase.FINISH and not _is_newer_minor(newest_server, old):
+    if not _is_newer_minor(newest_server, trial.emulated):
         raise Refused(
             f"the trial stopped before any control plane node reached {minor(new)}",
             remedy=f"to continue the trial: {suggest.orchestrator('upgrade apply --trial')}\n"
             f"to roll it back: {suggest.orchestrator('upgrade rollback')}",
         )
+
+
+def _check_versions(old: Version, new: Version, to: str) -> None:
     wanted = parse(to)
     if wanted and wanted.major_minor != new.major_minor:
         raise Refused(
@@ -86,14 +106,14 @@ def target(phase: TrialPhase, trial: Trial | None, control_planes: Sequence[Host
         )
     if new.major_minor < FIRST_WITH_EMULATION:
         raise Refused(f"Kubernetes {minor(new)} cannot emulate {minor(old)}", remedy="upgrade without --trial")
-    if phase is TrialPhase.BEGIN and (upgraded := [host.node for host in control_planes if unemulated(host, old)]):
+
+
+def _check_can_begin(trial: Trial | None, control_planes: Sequence[HostFacts], old: Version, new: Version) -> None:
+    if upgraded := [host.node for host in control_planes if unemulated(host, old)]:
         raise Refused(
             f"too late for a trial: {minor(new)} already runs on {names(upgraded)} without emulation",
             remedy=suggest.orchestrator("upgrade finish" if trial else f"upgrade apply --to {minor(new)}"),
         )
-    if to:
-        return to
-    return str(newest_server) if _is_newer_minor(newest_server, old) else minor(new)
 
 
 def remaining_path(path: UpgradePath, control_planes: Sequence[HostFacts], configuration: str) -> UpgradePath:
@@ -116,7 +136,7 @@ def remaining_path(path: UpgradePath, control_planes: Sequence[HostFacts], confi
 
 
 def findings(phase: TrialPhase, situation: Situation, upgrade_findings: Iterable[Finding]) -> Iterator[Finding]:
-    """Adapt the findings of the whole upgrade. They apply from the start, so that the trial can be finished."""
+    """Adapt the findings of the whole upgrade. What would block `upgrade finish` is reported before a trial starts."""
     if phase is not TrialPhase.BEGIN:
         yield from upgrade_findings
         return
@@ -129,9 +149,16 @@ def _alpha_apis(control_planes: Sequence[HostFacts]) -> Iterator[Finding]:
     # unsupported".
     for host in control_planes:
         server = host.manifests.get("kube-apiserver")
-        if apis := _ALPHA_API.findall(server.flag("runtime-config") if server else ""):
+        if apis := _enabled_alpha_apis(server.flag("runtime-config") if server else ""):
             text = f"alpha APIs are enabled ({names(apis)}): their objects may be unreadable after a rollback"
             yield Finding("AlphaInTrial", Severity.WARNING, host.node, text, "disable them in --runtime-config")
+
+
+def _enabled_alpha_apis(runtime_config: str) -> list[str]:
+    """Return the alpha APIs that are listed as `NAME` or `NAME=true`."""
+    items = runtime_config.split(",")
+    enabled = [item.removesuffix("=true") for item in items if "=" not in item or item.endswith("=true")]
+    return [match[0] for match in map(_ALPHA_API.search, enabled) if match]
 
 
 # ---- rollback -------------------------------------------------------------------------------------------------------
@@ -149,29 +176,34 @@ def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated:
         name: version for name, version in current.items() if version and version.major_minor == emulated.major_minor
     }
     to_roll_back = [name for name in CONTROL_PLANE if name not in still_old]
-    backup_versions = _latest_backups(backups, emulated, to_roll_back)  # by path
-    backup_names = {basename(path) for path in backup_versions}
-    without_backup = tuple(name for name in to_roll_back if f"{name}.yaml" not in backup_names)
+    backup_by_component = _latest_backups(backups, emulated, to_roll_back)
+    without_backup = tuple(name for name in to_roll_back if name not in backup_by_component)
 
-    old_versions = {*still_old.values(), *backup_versions.values()}
-    if not old_versions and host.kubelet and host.kubelet.major_minor == emulated.major_minor:
-        old_versions = {host.kubelet}  # a trial does not upgrade the kubelet
+    manifest_versions = {*still_old.values(), *(backup.version for backup in backup_by_component.values())}
+    old_version = _version_before_trial(host, manifest_versions, emulated)
     # Without a backup, the current manifest gets the older image.
     has_manifests_to_edit = all(current[name] for name in without_backup)
-    if len(old_versions) != 1 or not has_manifests_to_edit:
+    if old_version is None or not has_manifests_to_edit:
         raise Refused(
             f"{host.node}: {BACKUPS} has no complete set of {minor(emulated)} manifests",
             remedy=f"restore kubeadm's backups, or keep the new version: {suggest.orchestrator('upgrade finish')}",
         )
-    version = replace(old_versions.pop(), vendor="")
+    version = replace(old_version, vendor="")
     return TrialRollbackNode(
         name=host.node,
         version=version,
-        manifests=tuple(backup_versions),
+        manifests=tuple(backup.path for backup in backup_by_component.values()),
         lacks_images=bool(to_roll_back) and not _has_images(host, version),
         packages=host.install_method != "files",
         without_backup=without_backup,
     )
+
+
+def _version_before_trial(host: HostFacts, manifest_versions: set[Version], emulated: Version) -> Version | None:
+    """Return the version that the old manifests agree on; None if it is ambiguous or unknown."""
+    if not manifest_versions and host.kubelet and host.kubelet.major_minor == emulated.major_minor:
+        return host.kubelet  # a trial does not upgrade the kubelet
+    return next(iter(manifest_versions)) if len(manifest_versions) == 1 else None
 
 
 def _has_images(host: HostFacts, version: Version) -> bool:
@@ -187,13 +219,13 @@ def _has_images(host: HostFacts, version: Version) -> bool:
 
 def _latest_backups(
     backups: Sequence[KubeadmBackup], emulated: Version, components: Sequence[str]
-) -> Mapping[str, Version]:
-    """Return the path of the latest copy of each component in that minor version, with its version."""
+) -> Mapping[str, _ManifestBackup]:
+    """Return each component's latest backup of the emulated minor version, if it has one."""
     copies = {}
     for name in components:
         for backup in backups:
             version = backup.versions.get(name)
             if version and version.major_minor == emulated.major_minor:
-                copies[f"{backup.directory}/{name}.yaml"] = version
+                copies[name] = _ManifestBackup(f"{backup.directory}/{name}.yaml", version)
                 break
     return copies

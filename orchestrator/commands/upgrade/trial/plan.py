@@ -50,7 +50,7 @@ class TrialMethod(KubeadmMethod):
 
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
         """Put the emulated version into kubeadm's configuration, then upgrade only the static pods."""
-        emulation = SetEmulation.Params(minor=_previous_minor(to), since=self.setup.trial_since)
+        emulation = SetEmulation.Params(minor=previous_minor(to), since=self.setup.trial_since)
         stored = TrialOptions.of(self.options, emulation.minor).encode()
         self.build.wave(*([store_options(self.build, node.name, stored)] for node in self.control_planes))
         self.build.add(self.control_planes[0].name, emulation, FILE_S)
@@ -59,9 +59,9 @@ class TrialMethod(KubeadmMethod):
             lane = self.begin_node(node, to)
             lane += self.install_kubeadm(node, to)
             lane += self.run_kubeadm(node, to)
-            lane.append(self.steps.gate(node.name, "static-pods", *checks, version=str(to), lasting=True))
-            lane += self.steps.take_back(node.name)  # the API's virtual IP
-            lane += self.steps.end_node(node.name)
+            lane.append(self.maintenance.gate(node.name, "static-pods", *checks, version=str(to), lasting=True))
+            lane += self.maintenance.take_back(node.name)  # the API's virtual IP
+            lane += self.maintenance.end_node(node.name)
             lane.append(self.build.step(node.name, TidyHost.Params(), FILE_S))
             self.build.wave(lane)
             self.pause_if_requested("first-control-plane", node.name)  # at most once, and only if the user asked for it
@@ -75,7 +75,7 @@ class TrialMethod(KubeadmMethod):
         params = super().kubeadm_params(node, to)
         options = (*params.options, *_SKIP_FLAGS[params.mode])
         detour = self.options.detour and len(params.control_planes) > 1
-        return msgspec.structs.replace(params, options=options, emulated=_previous_minor(to), detour=detour)
+        return msgspec.structs.replace(params, options=options, emulated=previous_minor(to), detour=detour)
 
 
 class FinishTrialMethod(KubeadmMethod):
@@ -107,5 +107,6 @@ class FinishTrialMethod(KubeadmMethod):
         return msgspec.structs.replace(params, options=(*params.options, *skipped), emulated=_NO_EMULATION)
 
 
-def _previous_minor(version: Version) -> str:
+def previous_minor(version: Version) -> str:
+    """Return the minor version that a trial of `version` emulates."""
     return f"{version.major}.{version.minor - 1}"

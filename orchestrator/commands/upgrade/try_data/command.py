@@ -58,20 +58,24 @@ def with_tried_data(
         say(f"Checking that {version} can read a copy of the data (on {node})")
         try:
             if binary:
-                image = encryption_config = sockets = ""  # only for an API server in a static pod
-                answer = app.reader.ask(node, TRY_DATA, image, encryption_config, sockets, stdin=binary)
-                tried = facts.parse_data_check(version, node, answer)
+                tried = _try_binary(app, node, version, binary)
             else:
                 tried = _try_image(app, upgrade, node, version, say, fetch=fetch)
         except HostError as err:
-            tried = facts.not_tried(version, node, re.sub(r"`sh -c .*?…`", "a script", str(err)))
+            tried = facts.not_tried(version, node, _without_script_text(err))
         results.append(facts.without_known(tried, results))
     findings = [finding for tried in results for finding in facts.findings(tried)]
     return replace(upgrade.with_findings(findings, accept), tried_data=tuple(results))
 
 
+def _without_script_text(err: HostError) -> str:
+    """Return the error's message without the beginning of the shell script that it quotes."""
+    return re.sub(r"`sh -c .*?…`", "a script", str(err))
+
+
 def _node_and_binary(plan: Plan, version: str) -> tuple[str, Path | None]:
-    """Return the first control plane node to get a version (not the etcd leader), and for a service its binary."""
+    """Return the first control plane node to get a version, and for a service its binary."""
+    # A kubeadm plan puts the etcd leader last, so the check runs on a follower if there is one.
     for step in plan.steps_of(StageFiles.Params):
         for binary in step.params.programs:
             if (binary.name, binary.version) == (API_SERVER, version):
@@ -84,6 +88,13 @@ def _node_and_binary(plan: Plan, version: str) -> tuple[str, Path | None]:
     return next(pulling, ""), None
 
 
+def _try_binary(app: Connection, node: str, version: str, binary: Path) -> TriedData:
+    """Run the check with a binary from `--files`, for an API server that is a systemd service."""
+    image = encryption_config = kms_socket_script = ""  # a service needs none of these arguments
+    answer = app.reader.ask(node, TRY_DATA, image, encryption_config, kms_socket_script, stdin=binary)
+    return facts.parse_data_check(version, node, answer)
+
+
 def _try_image(
     app: Connection, upgrade: PreparedUpgrade, node: str, version: str, say: Callable[[str], None], *, fetch: bool
 ) -> TriedData:
@@ -91,7 +102,8 @@ def _try_image(
     image = parts.text("wanted")
     manifest = parts.text("manifest")
     if not image:
-        return facts.not_tried(version, node, f"kubeadm did not list the image: {parts.text('said')}")
+        kubeadm_output = parts.text("said")
+        return facts.not_tried(version, node, f"kubeadm did not list the image: {kubeadm_output}")
     images_on_host = parts.text("there").split()
     if image not in images_on_host:
         if not fetch:
@@ -102,10 +114,10 @@ def _try_image(
         if why := _fetch(app, upgrade.plan, node, version, image):
             return facts.not_tried(version, node, f"could not pull the images: {why}")
     encryption_config = recovery_set.encryption_config_path(manifest)
-    sockets = recovery_set.kms_socket_script(manifest)
+    kms_socket_script = recovery_set.kms_socket_script(manifest)
     flags = [flag for flag in upgrade.next_server_flags.get(node, ()) if flag.startswith(_TRIED_FLAGS)]
     return facts.parse_data_check(
-        version, node, app.reader.ask(node, TRY_DATA, image, encryption_config, sockets, *flags)
+        version, node, app.reader.ask(node, TRY_DATA, image, encryption_config, kms_socket_script, *flags)
     )
 
 

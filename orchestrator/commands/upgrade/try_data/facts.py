@@ -82,7 +82,14 @@ class RejectionCause(NamedTuple):
     message: str
 
 
-_NOTHING_TO_REPORT: tuple[str, tuple[RejectionCause, ...]] = ("", ())
+class _Verdict(NamedTuple):
+    """How to report a rejected object."""
+
+    check: str
+    causes: tuple[RejectionCause, ...]  # each becomes one problem
+
+
+_NOTHING_TO_REPORT = _Verdict(check="", causes=())
 
 
 class _StatusCause(msgspec.Struct):
@@ -108,6 +115,11 @@ class Rejection:
     causes: tuple[RejectionCause, ...]
 
     @property
+    def is_unserved(self) -> bool:
+        """Whether no request was sent, because the server does not serve the object's kind."""
+        return self.request == "unserved"
+
+    @property
     def invalid(self) -> bool:
         """Whether the server read the object and rejected it."""
         return self.status in (400, 403, 422)
@@ -115,12 +127,14 @@ class Rejection:
     @property
     def unreadable(self) -> bool:
         """Whether the server cannot decrypt or decode the object."""
-        return (self.request, self.status) == ("update", 500) and not _CAUSED_BY_COPY.search(self.causes[0].message)
+        is_server_error = self.request == "update" and self.status == 500
+        caused_by_copy = _CAUSED_BY_COPY.search(self.causes[0].message) is not None
+        return is_server_error and not caused_by_copy
 
     @property
     def is_conclusive(self) -> bool:
         """Whether the response is about the object, and not about the state of the server."""
-        return self.invalid or self.unreadable or self.request == "unserved"
+        return self.invalid or self.unreadable or self.is_unserved
 
 
 def not_tried(version: str, node: str, why: str) -> TriedData:
@@ -131,24 +145,22 @@ def not_tried(version: str, node: str, why: str) -> TriedData:
 def parse_data_check(version: str, node: str, answer: str) -> TriedData:
     """Parse the answer of `try_data.sh`."""
     parts = sections(answer)
+    # The script prints `asked SERVER` once it has sent all objects to that server.
     finished_servers = {section.fields[0] for section in parts.get("asked", ())}
     if _NEW_SERVER not in finished_servers:
         return not_tried(version, node, _failure(parts))
-    unready = {section.fields[0] for section in parts.get("unready", ())}
-    new = dict(map(_parse_rejection, parts.get(_NEW_SERVER, ())))
-    current = dict(map(_parse_rejection, parts.get(_CURRENT_SERVER, ())))
-    objects, prefix = parts["objects"][0].fields
+    unready_servers = {section.fields[0] for section in parts.get("unready", ())}
+    new_rejections = dict(map(_parse_rejection, parts.get(_NEW_SERVER, ())))
+    current_rejections = dict(map(_parse_rejection, parts.get(_CURRENT_SERVER, ())))
+    object_count, etcd_prefix = parts["objects"][0].fields
     problems = []
-    for key, rejection in new.items():
-        check, causes = _classify(rejection, current.get(key), is_pod=key.startswith("pods/"))
-        kind_may_be_undiscovered = rejection.request == "unserved" and _NEW_SERVER in unready
-        if causes and kind_may_be_undiscovered:
-            check = NOT_TRIED
-            causes = (RejectionCause("", "the server did not list all of its kinds"),)
-        elif _CURRENT_SERVER not in finished_servers:
-            # Without a comparison, the copy may be at fault, or the current version may reject the object too.
-            check = NOT_TRIED
-            causes = _with_remark(causes, "could not compare with the current version")
+    for key, rejection in new_rejections.items():
+        verdict = _classify(rejection, current_rejections.get(key), is_pod=key.startswith("pods/"))
+        check, causes = _mark_inconclusive(
+            verdict,
+            kind_may_be_undiscovered=rejection.is_unserved and _NEW_SERVER in unready_servers,
+            was_compared=_CURRENT_SERVER in finished_servers,
+        )
         identity = parse_key(f"{ROOT}{key}".encode())
         problems += [
             ObjectProblem(
@@ -156,47 +168,56 @@ def parse_data_check(version: str, node: str, answer: str) -> TriedData:
                 kind=identity.kind,
                 namespace=identity.namespace,
                 name=identity.name,
-                key=prefix + key,
+                key=etcd_prefix + key,
                 field=field,
                 message=_safe_line(text, identity.kind),
             )
             for field, text in causes
         ]
-    return TriedData(version, node, objects=int(objects), failure="", problems=problems)
+    return TriedData(version, node, objects=int(object_count), failure="", problems=problems)
 
 
-def _classify(new: Rejection, current: Rejection | None, *, is_pod: bool) -> tuple[str, tuple[RejectionCause, ...]]:
-    """Return the check that a rejection by the new server counts for, and the causes to report; often none."""
-    if new.request == "unserved":
+def _mark_inconclusive(verdict: _Verdict, *, kind_may_be_undiscovered: bool, was_compared: bool) -> _Verdict:
+    """Turn a verdict into NOT_TRIED if one of the two servers did not do all of its work."""
+    if verdict.causes and kind_may_be_undiscovered:
+        return _Verdict(NOT_TRIED, (RejectionCause("", "the server did not list all of its kinds"),))
+    if not was_compared:  # the copy may be at fault, or the current version may reject the object too
+        return _Verdict(NOT_TRIED, _with_remark(verdict.causes, "could not compare with the current version"))
+    return verdict
+
+
+def _classify(new: Rejection, current: Rejection | None, *, is_pod: bool) -> _Verdict:
+    """Judge a rejection by the new server. `current` is None if the current server accepted the object."""
+    if new.is_unserved:
         # Keys that no server has a kind for are left over from removed kinds, or belong to aggregated APIs.
-        if current and current.request == "unserved":
+        if current and current.is_unserved:
             return _NOTHING_TO_REPORT
-        return UNREADABLE, (RejectionCause("", "this version does not serve the kind"),)
+        return _Verdict(UNREADABLE, (RejectionCause("", "this version does not serve the kind"),))
     if not new.is_conclusive:
-        return NOT_TRIED, new.causes
+        return _Verdict(NOT_TRIED, new.causes)
     if current and not current.is_conclusive:
-        return NOT_TRIED, current.causes
+        return _Verdict(NOT_TRIED, current.causes)
     if new.request == "create":
         # Many stored objects never could be created as they are, such as Pods with ephemeral containers. Fields are
         # compared, because versions phrase their messages differently.
-        known = {field for field, _ in current.causes} if current and current.request == "create" else set()
-        causes = tuple(cause for cause in new.causes if cause.field not in known)
+        already_rejected = {field for field, _ in current.causes} if current and current.request == "create" else set()
+        causes = tuple(cause for cause in new.causes if cause.field not in already_rejected)
         # A drain evicts each Pod, and its controller has to create it again.
         check = REFUSED if is_pod else NOT_CREATABLE
-        return check, causes
+        return _Verdict(check, causes)
     return _classify_update(new, current)
 
 
-def _classify_update(new: Rejection, current: Rejection | None) -> tuple[str, tuple[RejectionCause, ...]]:
+def _classify_update(new: Rejection, current: Rejection | None) -> _Verdict:
     """Like `_classify`, for an object that the new server cannot read or rejects as it is stored."""
-    if new.unreadable and current and current.request == "unserved":
-        return UNREADABLE, _with_remark(new.causes, "only etcdctl can access it")
+    if new.unreadable and current and current.is_unserved:
+        return _Verdict(UNREADABLE, _with_remark(new.causes, "only etcdctl can access it"))
     already_unreadable = current is not None and current.unreadable
     already_invalid = current is not None and current.request == "update" and current.invalid
     if already_unreadable or (already_invalid and new.invalid):
-        return DAMAGED, new.causes
+        return _Verdict(DAMAGED, new.causes)
     check = REFUSED if new.invalid else UNREADABLE
-    return check, new.causes
+    return _Verdict(check, new.causes)
 
 
 def _with_remark(causes: Sequence[RejectionCause], remark: str) -> tuple[RejectionCause, ...]:
