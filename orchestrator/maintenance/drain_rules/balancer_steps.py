@@ -12,6 +12,8 @@ import threading
 from collections.abc import Iterable
 from typing import Any
 
+import msgspec
+
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.plan import Decision, Done, History, Needed, Plan, Step, StepFacts, StepParams, recorded
@@ -29,9 +31,12 @@ def why_still_needed(node: str, nodes: Iterable[Node], balancers: Iterable[LoadB
     for balancer in balancers:
         if not balancer.local:  # without `externalTrafficPolicy: Local`, any other node can serve
             continue
-        if balancer.nodes is None and not drained:
+        if balancer.nodes is None:
+            if drained:  # no endpoint is left on this node, so the unknown ones do not matter
+                continue
             return f"it may be the last node that serves {balancer.service}, whose endpoints cannot be read"
-        if balancer.nodes and node in balancer.nodes and not balancer.nodes & others:
+        is_only_backend = node in balancer.nodes and others.isdisjoint(balancer.nodes)
+        if is_only_backend:
             return f"it is the last node that serves {balancer.service}"
     return ""
 
@@ -54,8 +59,9 @@ class LeaveBalancers(Converge):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         labeled: bool = False
-        since_s: float | None = None  # how long ago this run set the label; None if it did not
-        needed_because: str = ""  # why the node must not be labeled
+        #: How long ago this run set the label; None if it did not.
+        labeled_for_s: float | None = msgspec.field(default=None, name="since_s")
+        why_must_stay: str = msgspec.field(default="", name="needed_because")
         local: bool = False  # balancers send requests straight to pods on the node
 
     def __init__(self, tools: Tools | None = None) -> None:
@@ -69,8 +75,8 @@ class LeaveBalancers(Converge):
         own = _own_exclusion(node, step)
         return self.Facts(
             labeled=EXCLUDE_FROM_BALANCERS in node.labels,
-            since_s=max(0.0, self.clock.wall() - own.at) if own else None,
-            needed_because=why_still_needed(step.node, nodes, balancers, drained=step.params.drained),
+            labeled_for_s=max(0.0, self.clock.wall() - own.at) if own else None,
+            why_must_stay=why_still_needed(step.node, nodes, balancers, drained=step.params.drained),
             local=any(step.node in (each.nodes or ()) for each in balancers),
         )
 
@@ -80,10 +86,10 @@ class LeaveBalancers(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not facts.labeled:
-            if facts.needed_because:
-                return Done(f"not removed: {facts.needed_because}")
+            if facts.why_must_stay:
+                return Done(f"not removed: {facts.why_must_stay}")
             return Needed("set the label, unless it is the last node that serves", again=True)
-        if facts.since_s is None:
+        if facts.labeled_for_s is None:
             return Done("already excluded, not by this run")
         if _remaining_delay_s(facts, step) > 0:
             return Needed(_waiting(step), again=True)
@@ -92,16 +98,19 @@ class LeaveBalancers(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         with self._one_at_a_time:
             facts = self.probe(writer, step)
-            if not facts.labeled and not facts.needed_because:
+            if not facts.labeled and not facts.why_must_stay:
                 run.guard()
                 exclusion = BalancerExclusion(step.params.plan, self.clock.wall())
                 writer.exclude_from_balancers(writer.node(step.node), exclusion)
-                facts = self.Facts(labeled=True, since_s=0.0, local=facts.local)
+                facts = self.Facts(labeled=True, labeled_for_s=0.0, local=facts.local)
         _pause(run, _remaining_delay_s(facts, step), _waiting(step))
 
 
 class RejoinBalancers(Converge):
-    """Remove the label if the run `plan` set it. Then wait, so that the next node does not leave before this serves."""
+    """Remove the label if the run named in `params.plan` set it.
+
+    Then wait, so that the next node does not leave before this one receives traffic again.
+    """
 
     name = "balancer.rejoin"
     label = "return to load balancers"
@@ -124,9 +133,10 @@ class RejoinBalancers(Converge):
         return self.Facts(excluded=excluded, at=self.clock.wall())
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        # The preview of rolling maintenance runs before `LeaveBalancers` has set the label.
-        is_preview_of_roll = step.params.delay_s > 0 and not history.has_started
-        if facts.excluded or is_preview_of_roll:
+        # Only in rolling maintenance does another node follow. Its preview runs before `LeaveBalancers` sets the label.
+        another_node_follows = step.params.delay_s > 0
+        will_be_excluded = another_node_follows and not history.has_started
+        if facts.excluded or will_be_excluded:
             return Needed("remove the label that the run set")
         first = recorded(history, step.id, self.Facts)
         if first is None or not first.excluded:
@@ -148,9 +158,9 @@ def _own_exclusion(node: Node, step: Step[Any]) -> BalancerExclusion | None:
 
 def _remaining_delay_s(facts: LeaveBalancers.Facts, step: Step[LeaveBalancers.Params]) -> float:
     waits_in_this_step = step.params.drained or facts.local
-    if facts.since_s is None or not waits_in_this_step:
+    if facts.labeled_for_s is None or not waits_in_this_step:
         return 0.0
-    return step.params.delay_s - facts.since_s
+    return step.params.delay_s - facts.labeled_for_s
 
 
 def _waiting(step: Step[Any]) -> str:

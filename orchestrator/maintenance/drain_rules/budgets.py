@@ -40,13 +40,17 @@ def why_closed(budget: Budget) -> ClosedBudget | None:
     # controller are not expected, unless `minAvailable` is an integer; `disruptionsAllowed` is 0 where nothing is
     # expected, and while the numbers cannot be computed (condition `DisruptionAllowed`, reason `SyncFailed`).
     if budget.failed:
-        why = f"its status cannot be computed, so {_NEVER}: {budget.failed}"
-        return ClosedBudget(why, "limit its selector to pods of scalable workloads, such as Deployments; exclude Jobs")
+        return _sync_failure(budget)
     if not budget.observed:
         return ClosedBudget("the disruption controller has not processed it yet")
     if budget.allowed > 0 or (budget.expected == 0 and budget.healthy == 0):
         return None
     return _explain_numbers(budget)
+
+
+def _sync_failure(budget: Budget) -> ClosedBudget:
+    why = f"its status cannot be computed, so {_NEVER}: {budget.failed}"
+    return ClosedBudget(why, "limit its selector to pods of scalable workloads, such as Deployments; exclude Jobs")
 
 
 def _numbers(budget: Budget) -> str:
@@ -70,12 +74,20 @@ def _explain_numbers(budget: Budget) -> ClosedBudget:
 
 def with_missing_pods(why: str) -> str:
     """Correct the explanation of a PDB whose workload lacks pods: it allows an eviction once they exist."""
-    return why.replace(f"{_NEVER} (", "pods are missing (")
+    return _replace_never(why, "pods are missing")
 
 
 def opening_on_demand(why: str) -> str:
     """Correct the explanation of a PDB that is closed on purpose, until an operator or a Job is done."""
-    return why.replace(f"{_NEVER} (", "its operator or Job has not released it yet (")
+    return _replace_never(why, "its operator or Job has not released it yet")
+
+
+def _replace_never(why: str, cause: str) -> str:
+    """Turn `it can never allow an eviction (1 of 1 pods healthy, …)` into `CAUSE (1 of 1 pods healthy, …)`.
+
+    Without the numbers in parentheses, the message is about a misconfigured PDB, and stays as it is.
+    """
+    return why.replace(f"{_NEVER} (", f"{cause} (")
 
 
 def explained(budget: Budget) -> str:
@@ -85,8 +97,8 @@ def explained(budget: Budget) -> str:
     return f"PDB {budget.key} ({budget.rule}) {state}: {blocker.why if blocker else _numbers(budget)}"
 
 
-def permanent_blocker(pod: Pod, budgets: Iterable[Budget], now: float) -> ClosedBudget | None:
-    """Explain which PDBs will never let the API server evict `pod`; None if it may be evicted."""
+def misconfigured_pdb_blocker(pod: Pod, budgets: Iterable[Budget], now: float) -> ClosedBudget | None:
+    """Explain why `pod` cannot be evicted if its PDBs overlap, or their status cannot be computed; otherwise None."""
     # Source: `pkg/registry/core/pod/storage/eviction.go`: pods that are pending, finished or terminating bypass PDBs;
     # for one that several PDBs cover it returns 500.
     if pod.phase == "Pending" or pod.finished or pod.deleting_since is not None:
@@ -98,8 +110,8 @@ def permanent_blocker(pod: Pod, budgets: Iterable[Budget], now: float) -> Closed
         return ClosedBudget(why, ONE_BUDGET)
     for budget in covering:
         protects_pod = pod.ready or not budget.always_allow_unhealthy
-        sync_failure = why_closed(budget) if budget.failed else None
-        if sync_failure and protects_pod:
+        if budget.failed and protects_pod:
+            sync_failure = _sync_failure(budget)
             return ClosedBudget(
                 f"blocked by PDB {budget.name}: {sync_failure.why}", f"PDB {budget.key}: {sync_failure.remedy}"
             )

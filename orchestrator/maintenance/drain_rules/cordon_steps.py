@@ -179,14 +179,14 @@ class RestoreCordonState(_UncordonStep):
 
     def decide(self, facts: CordonFacts, step: Step[Params], history: History) -> Decision:
         """Leave a cordon that is older than the run, or that somebody took over since."""
-        before = recorded(history, step.params.cordon, CordonFacts)
-        if before is None and not facts.unschedulable:
+        cordon_step_has_run = step.params.cordon in history
+        if not facts.unschedulable and not cordon_step_has_run:  # a preview shows this as needed after that step
             return Blocked(
                 "not cordoned yet", "resume the run", unblocked_by=step.params.cordon, preview_reason=_SCHEDULABLE
             )
         if not facts.unschedulable:
             return Done("not cordoned")
-        cordon_predates_run = before is None or before.unschedulable
+        cordon_predates_run = not cordon_step_has_run or was_unschedulable(history, step.params.cordon)
         if cordon_predates_run:
             return Done("stays cordoned, as it was before this run")
         if facts.owner not in (None, step.params.owner):
@@ -196,7 +196,7 @@ class RestoreCordonState(_UncordonStep):
 
 def uncordoned_meanwhile(step: Step[Any], history: History, *, schedulable: bool) -> Blocked | None:
     """Block disruptive work on a node that the run has cordoned, if somebody has put it back into service since."""
-    lane, _, _ = step.id.rpartition("/")
+    lane, _, _ = step.id.rpartition("/")  # an ID is WAVE/NODE/ACTION, such as `2/worker-1/node.cordon`
     cordon_step_id = f"{lane}/{Cordon.name}"
     if schedulable and cordon_step_id in history:
         return Blocked(f"{step.node} is no longer cordoned", "resume the run to cordon and drain the node again")

@@ -21,27 +21,34 @@ class Obstacle:
 class EvictionStrategy:
     """What the drain does with one pod. By default it evicts the pod, as kubectl does."""
 
+    # Its replacement
     fits_elsewhere: bool = True  # another node can run its replacement, or an autoscaler may add one
     futile: bool = False  # its replacement will not be admitted, and the user accepts that: nothing is waited for
+
+    # Its move
     moves_first: bool = False  # its replacement starts before the eviction
     move_required: bool = False  # `--move-first always`: it is never evicted before its replacement serves
     obstacle: Obstacle | None = None  # why it does not move first although that would help
+    deployment: Deployment | None = None  # its Deployment; None without one, or if relabeling is disabled
+    autoscaled: bool = False  # an autoscaler adds nodes for pending pods
+    start_s: float | None = None  # how long a pod of its workload took to become ready
+    moves_alone: bool = False  # it is the only backend of a webhook that admits pods, so no others start meanwhile
+
+    # Its Services
+    in_service: bool = False  # a Service selects it
+    headless: bool = False  # a headless Service selects it
     #: The labels that take it out of its Services before the eviction; none if it keeps all its labels.
     service_labels: Mapping[str, str] = field(default_factory=dict)
-    in_service: bool = False  # a Service selects it
-    abrupt: bool = False  # it may exit immediately while it is in a Service, and the flags allow pauses
-    headless: bool = False  # a headless Service selects it
-    deployment: Deployment | None = None  # None if the flags let no label of the pod change
-    start_s: float | None = None  # how long a pod of its workload took to become ready
-    autoscaled: bool = False  # an autoscaler adds nodes for pending pods
-    accepts_outage: bool = False  # the user accepts the eviction even if its replacement fails
-    moves_alone: bool = False  # it is the only backend of a webhook that admits pods, so no others start meanwhile
+    abrupt: bool = False  # it may exit immediately while it is in a Service, so its eviction may need a pause
+
+    # Its availability
     goes_down: bool = False  # its eviction leaves its workload without a Ready pod
+    accepts_outage: bool = False  # the user accepts the eviction even if its replacement fails
     opens_on_demand: bool = False  # its PDB is closed on purpose, and opens during the drain
 
     @property
     def relabels(self) -> bool:
-        """Whether the drain changes a label of the pod."""
+        """Whether the drain changes a label of the pod. A move removes its pod-template-hash."""
         return self.moves_first or bool(self.service_labels)
 
 

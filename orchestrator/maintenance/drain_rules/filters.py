@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from orchestrator.kube.model import PROBE_LABEL
 from orchestrator.kube.workloads import of_daemon_set
-from orchestrator.maintenance.drain_rules.budgets import permanent_blocker
+from orchestrator.maintenance.drain_rules.budgets import misconfigured_pdb_blocker
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Budget, Pod
@@ -43,11 +43,11 @@ EMPTY_DIR = Reason("has emptyDir data, which would be deleted", "--delete-emptyd
 EMPTY_DIR_LOST = Reason("its emptyDir data is deleted")
 NO_CONTROLLER = Reason("has no controller, so nothing would recreate it", "--force")
 NO_CONTROLLER_LOST = Reason("has no controller, so it is deleted permanently")
-LEAVING = Reason("has been terminating for too long; the drain does not wait for it")
+TERMINATING_TOO_LONG = Reason("has been terminating for too long; the drain does not wait for it")
 
 
 #: How long finalizers usually keep a pod that has ended. Their owners react to the end of the pod.
-KEPT_S = 10.0
+FINALIZER_GRACE_S = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,9 +91,9 @@ def classify_pod(
     `missing` has the API server's error for each of `daemon_sets`; "" if the DaemonSet exists.
     """
     # Source: k8s.io/kubectl `pkg/drain/filters.go` 1.37: the filters run in this order, and the first one that does not
-    # delete the pod ends the chain.
+    # delete the pod ends the chain. Here, refusals are collected instead, so that the user sees all of them at once.
     if is_overdue(pod, rules.skip_wait_for_delete_timeout_s, now):
-        return PodVerdict(pod, PodAction.LEAVE, (LEAVING,))
+        return PodVerdict(pod, PodAction.LEAVE, (TERMINATING_TOO_LONG,))
     if is_stuck_on_finalizers(pod, now):
         return PodVerdict(pod, PodAction.LEAVE, (Reason(describe_finalizers(pod)),))
     refusals: list[Reason] = []
@@ -107,7 +107,7 @@ def classify_pod(
             notes.append(Reason(orphaned))
         else:
             refusals.append(Reason(orphaned, "--force"))
-    if pod.mirror and not refusals:
+    if pod.mirror and not refusals:  # after a refusal, kubectl would not reach its filter for mirror pods
         return PodVerdict(pod, PodAction.LEAVE, (MIRROR,))
     is_disposable = pod.finished or PROBE_LABEL in pod.labels  # probe pods are this tool's own
     if not is_disposable:
@@ -138,7 +138,7 @@ def _refusals(pod: Pod, rules: Rules, budgets: Iterable[Budget], now: float) -> 
         yield EMPTY_DIR
     if _is_unmanaged(pod) and not rules.force:
         yield NO_CONTROLLER
-    if not rules.disable_eviction and (blocker := permanent_blocker(pod, budgets, now)):
+    if not rules.disable_eviction and (blocker := misconfigured_pdb_blocker(pod, budgets, now)):
         yield Reason(blocker.why, remedy=blocker.remedy)
 
 
@@ -150,7 +150,7 @@ def _is_unmanaged(pod: Pod) -> bool:
 def is_stuck_on_finalizers(pod: Pod, now: float) -> bool:
     """Return whether finalizers keep the object of a terminated pod for longer than usual."""
     kept_s = pod.held_by_finalizers_s(now)
-    return kept_s is not None and kept_s > KEPT_S
+    return kept_s is not None and kept_s > FINALIZER_GRACE_S
 
 
 def describe_finalizers(pod: Pod) -> str:

@@ -13,6 +13,7 @@ Source: Kubernetes documentation, "ReplicaSet", "Isolating Pods from a ReplicaSe
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from orchestrator import suggest
@@ -76,11 +77,19 @@ def lost_service_labels(pod: Pod) -> dict[str, str]:
 
 
 def record_of_move(pod: Pod, serving: int, run: str, now: float) -> MoveRecord:
-    """Return the record of a pod that has lost only its hash. A record from an earlier run keeps its values."""
-    labels = {HASH_LABEL: original_labels(pod)[HASH_LABEL]}
-    if earlier := pod.move:
-        return MoveRecord(earlier.replica_set, labels, earlier.serving, earlier.run, earlier.at)
-    return MoveRecord(replica_set_of(pod), labels, serving, run, now)
+    """Return the record to store on a pod that leaves its ReplicaSet, or its existing one if it has already left.
+
+    `serving` is the number of its Deployment's pods that served before the move.
+    """
+    if pod.move:
+        return existing_record(pod)
+    return MoveRecord(replica_set_of(pod), {HASH_LABEL: pod.labels[HASH_LABEL]}, serving, run, now)
+
+
+def existing_record(pod: Pod) -> MoveRecord:
+    """Return the record of a moving pod without Service labels, which it only has while it is out of its Services."""
+    assert pod.move is not None  # noqa: S101
+    return replace(pod.move, labels={HASH_LABEL: original_labels(pod)[HASH_LABEL]})
 
 
 def reattach_command(pod: Pod) -> str:
@@ -92,7 +101,7 @@ def reattach_command(pod: Pod) -> str:
 
 
 def workload_key_of(pod: Pod) -> ApplicationKey:
-    """Return the workload of a pod. Each Deployment of an operator is one: their pods do not replace each other."""
+    """Return the workload of a pod. Deployments with the same owner count as separate workloads."""
     if pod.move:
         return ApplicationKey(pod.namespace, "Deployment", deployment_of(pod))
     if pod.controller is None or pod.mirror:

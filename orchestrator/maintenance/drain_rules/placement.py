@@ -12,14 +12,14 @@ from orchestrator.text import names
 REPELLING = frozenset({"NoSchedule", "NoExecute"})
 #: The taint of a node that has been fenced.
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
-#: How long a new node may have taints of Kubernetes.
+#: How long a new node may have built-in taints.
 SETTLING_S = 120.0
 _UNSCHEDULABLE_TAINT = "node.kubernetes.io/unschedulable"
 #: The taint of a cordoned node.
 CORDON = Taint(_UNSCHEDULABLE_TAINT, "", "NoSchedule")
 #: The node controller sets these taints on a node that is not ready. They say nothing new about the node.
 _NOT_READY_TAINTS = frozenset({"node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"})
-#: The taints that Kubernetes sets by itself, except for the cordon's. Owners of nodes use the same prefix for theirs.
+#: The taints that Kubernetes sets by itself, except for the cordon's. Listed one by one: users also use this prefix.
 #: Source: core/v1, `well_known_taints.go`.
 _BUILT_IN_TAINTS = _NOT_READY_TAINTS | {
     OUT_OF_SERVICE,
@@ -75,20 +75,20 @@ def obstacles(node: Node) -> tuple[str, ...]:
 
 
 def blocking_taints(node: Node, now: float) -> str:
-    """Return the taint by which Kubernetes itself keeps pods off a node that is Ready; "" if there is none.
+    """List the taints by which Kubernetes or `cluster stop` keeps pods off a Ready node; "" if there are none.
 
-    The taint `out-of-service` stays when a lost machine returns, until somebody removes it. The others, such as that
-    for a full disk, disappear with their cause. New nodes have some briefly. The taint of `cluster stop` counts, too.
+    Taints that stay until somebody removes them always count. Other built-in taints, such as that for a full disk,
+    only count after `SETTLING_S`, because new nodes have some briefly.
     """
     if not node.ready:
         return ""
     ready_since = max(node.created, node.ready_since or 0.0)
     taints = []
     for taint in node.taints:
-        is_permanent = taint.key in (OUT_OF_SERVICE, CLUSTER_STOPPED)
+        needs_manual_removal = taint.key in (OUT_OF_SERVICE, CLUSTER_STOPPED)
         age_s = now - max(ready_since, taint.since or 0.0)
-        persists = taint.key in _BUILT_IN_TAINTS and age_s > SETTLING_S
-        if taint.effect in REPELLING and (is_permanent or persists):
+        outlasted_settling = taint.key in _BUILT_IN_TAINTS and age_s > SETTLING_S
+        if taint.effect in REPELLING and (needs_manual_removal or outlasted_settling):
             taints.append(str(taint))
     return ", ".join(taints)
 
@@ -99,7 +99,7 @@ def is_recreated(pod: Pod) -> bool:
 
 
 def may_return(pod: Pod) -> bool:
-    """Return whether a controller may place the next pod on the same node despite the cordon.
+    """Return whether the pod's replacement tolerates the taint of a cordon.
 
     Source: kube-scheduler, `plugins/nodeunschedulable`: a cordoned node takes pods that tolerate its taint. Operators
     of network plugins tolerate all taints.
@@ -108,7 +108,7 @@ def may_return(pod: Pod) -> bool:
 
 
 def ignores_cordon(pod: Pod) -> bool:
-    """Return whether the next pod of the controller may start on the cordoned node, with or without the scheduler.
+    """Return whether the pod's replacement may start on a cordoned node: by a toleration, or by `spec.nodeName`.
 
     Source: Kubernetes documentation, "Assigning Pods to Nodes", nodeName: the scheduler ignores such a pod.
     """

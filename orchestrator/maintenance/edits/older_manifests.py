@@ -38,7 +38,8 @@ def in_style_of(pod: Mapping[str, Any], old: Mapping[str, Any]) -> Pod:
         _use_port_numbers(container)
     _use_old_probe_paths(container, old_container)
     _use_old_etcd_flags(container, old_container)
-    _restore_flexvolume(result, old)
+    _copy_flexvolume(result["spec"], old["spec"], "volumes")
+    _copy_flexvolume(container, old_container, "volumeMounts")
     result.setdefault("metadata", {}).pop("creationTimestamp", None)
     if "creationTimestamp" in (old.get("metadata") or {}):
         result["metadata"]["creationTimestamp"] = None
@@ -96,17 +97,18 @@ def _use_old_etcd_flags(container: dict[str, Any], old: dict[str, Any]) -> None:
     args += [arg for arg in old_args if arg.startswith(_ETCD_BOOTSTRAP_FLAGS)]
     for new_prefix, old_prefix in ETCD_3_5_FLAGS.items():
         if any(arg.startswith(old_prefix) for arg in old_args):
-            # With more gates than kubeadm's, the flag stays, and the flag check reports it.
-            args = [arg if "," in arg else arg.replace(new_prefix, old_prefix) for arg in args]
+            args = [_as_3_5_flag(arg, new_prefix, old_prefix) for arg in args]
     container["command"] = args
 
 
-def _restore_flexvolume(pod: Pod, old: Mapping[str, Any]) -> None:
-    for parent, old_parent, key in (
-        (pod["spec"], old["spec"], "volumes"),
-        (component_container(pod), component_container(old), "volumeMounts"),
-    ):
-        present = parent.get(key) or []
-        dropped = [each for each in old_parent.get(key) or () if each.get("name") == _FLEXVOLUME]
-        if dropped and not any(each.get("name") == _FLEXVOLUME for each in present):
-            parent[key] = sorted([*present, *dropped], key=lambda each: str(each.get("name")))
+def _as_3_5_flag(arg: str, new_prefix: str, old_prefix: str) -> str:
+    # `--feature-gates=InitialCorruptCheck=true,Other=true` has no equivalent in etcd 3.5, so it stays as it is.
+    has_other_feature_gates = "," in arg
+    return arg if has_other_feature_gates else arg.replace(new_prefix, old_prefix)
+
+
+def _copy_flexvolume(parent: dict[str, Any], old_parent: Mapping[str, Any], key: str) -> None:
+    present = parent.get(key) or []
+    dropped = [each for each in old_parent.get(key) or () if each.get("name") == _FLEXVOLUME]
+    if dropped and not any(each.get("name") == _FLEXVOLUME for each in present):
+        parent[key] = sorted([*present, *dropped], key=lambda each: str(each.get("name")))

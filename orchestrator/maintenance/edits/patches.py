@@ -16,7 +16,7 @@ import copy
 import posixpath
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import yaml
 
@@ -48,6 +48,13 @@ _KUBELET_FILE = re.compile(r"kubeletconfiguration[^.+]*(?:\+(json|merge|strategi
 _HEADER = f"# Repeats manual edits. To use it: kubeadm upgrade ... --patches {DIRECTORY}\n"
 
 
+class _Location(NamedTuple):
+    """A place in a document."""
+
+    pointer: str  # a JSON pointer (RFC 6901)
+    value: Any  # None if nothing is there yet
+
+
 def is_generated(name: str) -> bool:
     """Return whether a file was written by `patch_files`."""
     return f"{_SUFFIX}+" in name
@@ -60,11 +67,17 @@ def patch_files(edits: Iterable[Edit], planned: Mapping[str, Document], user_pat
         by_target.setdefault(edit.target, []).append(edit)
     files = dict(user_patches)
     for target, its_edits in by_target.items():
-        kind = "merge" if target == KUBELET else "json"
-        patch = _merge_patch(its_edits) if target == KUBELET else _json_patch(its_edits, planned[target])
+        patch: dict[str, Any] | list[Operation]
+        if target == KUBELET:
+            kind = "merge"
+            patch = _merge_patch(its_edits)
+        else:
+            kind = "json"
+            patch = _json_patch(its_edits, planned[target])
         name = f"{_PATCH_TARGETS.get(target, target)}{_SUFFIX}+{kind}.yaml"
         if patch:
             text = _HEADER + dump_as_kubeadm(patch)
+            # The user's directory may contain a copy of a generated file from an earlier upgrade.
             files[name] = f"{user_patches[name]}\n---\n{text}" if name in user_patches else text
     return files
 
@@ -80,7 +93,10 @@ def _merge_patch(edits: Iterable[Edit]) -> dict[str, Any]:
 
 
 def _json_patch(edits: Iterable[Edit], planned: Document) -> list[Operation]:
-    """Each position in a list is tested first, so that kubeadm fails rather than change the wrong item."""
+    """Return the operations that repeat the edits in `planned`.
+
+    Each position in a list is tested first, so that kubeadm fails rather than change the wrong item.
+    """
     document = copy.deepcopy(planned)
     patch: list[Operation] = []
     for edit in edits:
@@ -89,63 +105,75 @@ def _json_patch(edits: Iterable[Edit], planned: Document) -> list[Operation]:
         operations = list(_set_flag(edit, document) if edit.flag else _set_field(edit, document))
         document = apply_json_patch(document, operations)
         earlier_tests = [each for each in patch if each["op"] == "test"]
-        patch += [each for each in operations if each not in earlier_tests]
+        patch += [each for each in operations if each not in earlier_tests]  # do not repeat a test
     return patch
 
 
 def _is_patchable(edit: Edit) -> bool:
-    """A patch that kept the component's image or command would undo the upgrade."""
+    """Return False for the component's image and command: keeping those would undo the upgrade."""
     return edit.path != COMMAND and edit.name != "image"
 
 
 def _set_flag(edit: Edit, pod: Document) -> Iterator[Operation]:
     index = component_index(edit.target, pod)
-    container = pod["spec"]["containers"][index]
-    pointer = f"/spec/containers/{index}"
-    # Many flags accumulate their values if they are repeated, so kubeadm's own value has to go.
-    # So does the etcd 3.6 name of an etcd 3.5 flag: etcd 3.6 exits if it gets both.
+    container = _Location(f"/spec/containers/{index}", pod["spec"]["containers"][index])
+    old_args = _existing_arguments(container, edit.flag)
+    new_args = [f"{edit.flag}={value}" for value in edit.value or ()]
+    if len(old_args) == 1 and len(new_args) == 1:
+        old = old_args[0]
+        yield {"op": "test", "path": old.pointer, "value": old.value}
+        yield {"op": "replace", "path": old.pointer, "value": new_args[0]}
+        return
+    # Many flags accumulate their values if they are repeated, so kubeadm's own values have to go.
+    for old in reversed(old_args):  # last first, so that the other positions stay valid
+        yield {"op": "test", "path": old.pointer, "value": old.value}
+        yield {"op": "remove", "path": old.pointer}
+    for arg in new_args:
+        yield {"op": "add", "path": f"{container.pointer}/command/-", "value": arg}
+
+
+def _existing_arguments(container: _Location, flag: str) -> list[_Location]:
+    """Find the arguments that set a flag, also under its new name in etcd 3.6, which exits if it gets both names."""
     # Source: etcd 3.6, `embed/config.go`, `Validate`.
-    successors = tuple(in_3_6 for in_3_6, in_3_5 in ETCD_3_5_FLAGS.items() if in_3_5 == f"{edit.flag}=")
-    old = []  # the JSON pointer and the text of each argument to remove
+    found = []
     for key in ("command", "args"):
-        for position, arg in enumerate(container.get(key) or ()):
-            if arg.partition("=")[0] == edit.flag or arg.startswith(successors):
-                old.append((f"{pointer}/{key}/{position}", arg))
-    new = [f"{edit.flag}={value}" for value in edit.value or ()]
-    for path, arg in reversed(old):  # last first, so that the other positions stay valid
-        yield {"op": "test", "path": path, "value": arg}
-        if len(old) == 1 and len(new) == 1:
-            yield {"op": "replace", "path": path, "value": new[0]}
-            return
-        yield {"op": "remove", "path": path}
-    for arg in new:
-        yield {"op": "add", "path": f"{pointer}/command/-", "value": arg}
+        for position, arg in enumerate(container.value.get(key) or ()):
+            if arg.partition("=")[0] == flag or _is_etcd_3_6_form(arg, flag):
+                found.append(_Location(f"{container.pointer}/{key}/{position}", arg))
+    return found
+
+
+def _is_etcd_3_6_form(arg: str, flag: str) -> bool:
+    return any(in_3_5 == f"{flag}=" and arg.startswith(in_3_6) for in_3_6, in_3_5 in ETCD_3_5_FLAGS.items())
 
 
 def _set_field(edit: Edit, document: Document) -> Iterator[Operation]:
     """Follow the edit's path, and set or remove the value at its end. Add the part of the path that is missing."""
-    parent: Any = document
-    pointer = ""
-    for depth, key in enumerate(edit.path, start=1):
-        if isinstance(parent, list):
-            position = next((n for n, item in enumerate(parent) if item_key(item) == key), None)
-            if position is None:
-                parent = None
-                pointer += "/-"  # the end of the list
-            else:
-                parent = parent[position]
-                pointer += f"/{position}"
-                yield _test_item(pointer, parent)
-        else:
-            parent = parent.get(key)
-            pointer += "/" + key.replace("~", "~0").replace("/", "~1")  # escaped as in RFC 6901
-        if parent is None:
-            yield {"op": "add", "path": pointer, "value": _nested(edit.path[depth:], edit.value)}
+    current = _Location("", document)
+    remaining_path = list(edit.path)
+    while remaining_path:
+        child = _descend(current, remaining_path.pop(0))
+        if child.value is None:
+            yield {"op": "add", "path": child.pointer, "value": _nested(remaining_path, edit.value)}
             return
+        if isinstance(current.value, list):
+            yield _test_item(child.pointer, child.value)
+        current = child
     if edit.value is None:
-        yield {"op": "remove", "path": pointer}
+        yield {"op": "remove", "path": current.pointer}
     else:
-        yield {"op": "replace", "path": pointer, "value": edit.value}
+        yield {"op": "replace", "path": current.pointer, "value": edit.value}
+
+
+def _descend(parent: _Location, key: str) -> _Location:
+    """Return an item of a list or an entry of a mapping, or else the place at which to add it."""
+    if isinstance(parent.value, list):
+        for position, item in enumerate(parent.value):
+            if item_key(item) == key:
+                return _Location(f"{parent.pointer}/{position}", item)
+        return _Location(f"{parent.pointer}/-", None)  # the end of the list
+    escaped_key = key.replace("~", "~0").replace("/", "~1")
+    return _Location(f"{parent.pointer}/{escaped_key}", parent.value.get(key))
 
 
 def _test_item(pointer: str, item: Document) -> Operation:

@@ -67,25 +67,33 @@ class NodeFiles:
 def read_files(reader: ClusterReader, node: str, directory: str = "") -> NodeFiles:
     """Read a node's files. `directory` has the user's patches; raise FactUnreadable if it does not exist."""
     directory = directory.rstrip("/")
-    paths = dict.fromkeys((*_MANIFESTS.values(), KUBELET_CONFIG, patches.DIRECTORY, directory or patches.DIRECTORY))
-    parts = sections(reader.ask(node, READ_FILES, *paths))
     is_users_directory = directory not in ("", patches.DIRECTORY)
+    paths = [*_MANIFESTS.values(), KUBELET_CONFIG, patches.DIRECTORY]
+    if is_users_directory:
+        paths.append(directory)
+    parts = sections(reader.ask(node, READ_FILES, *paths))
     if is_users_directory and _is_missing(parts, directory):
         raise FactUnreadable(
             f"{node} has no directory {directory}",
             remedy=f"kubeadm reads --patches on every node, so create it on {node}, even if it stays empty",
         )
     files = _files(parts)
-    user_patches = _below(directory, files) if directory else {}
-    if directory == patches.DIRECTORY:
-        user_patches = {name: text for name, text in user_patches.items() if not patches.is_generated(name)}
     uses_kubeadms_file = reader.layout(node).kubelet_config == KUBELET_CONFIG
     return NodeFiles(
         manifests={name: Manifest(path, files[path]) for name, path in _MANIFESTS.items() if path in files},
         kubelet=load_configuration(files.get(KUBELET_CONFIG, "")) if uses_kubeadms_file else None,
-        user_patches=user_patches,
+        user_patches=_user_patches(directory, files),
         saved_patches=None if _is_missing(parts, patches.DIRECTORY) else _below(patches.DIRECTORY, files),
     )
+
+
+def _user_patches(directory: str, files: Mapping[str, str]) -> PatchFiles:
+    if not directory:
+        return {}
+    found = _below(directory, files)
+    if directory == patches.DIRECTORY:  # it also contains the generated patches of the last upgrade
+        return {name: text for name, text in found.items() if not patches.is_generated(name)}
+    return found
 
 
 def read_file(reader: ClusterReader, node: str, path: str) -> str:
@@ -124,7 +132,8 @@ def dry_run(reader: ClusterReader, node: str, document: Document, *arguments: st
     if stored := parts.text("object"):
         return json.loads(stored), ""
     errors = [line for line in parts.text("errors").splitlines() if not line.startswith("Warning:")]
-    return None, " ".join(" ".join(errors).split()) or "no response"
+    words = [word for line in errors for word in line.split()]
+    return None, " ".join(words) or "no response"
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,7 +156,7 @@ class Kubeadm:
         if not targets:
             return {}
         inputs = {f"patches/{name}": text for name, text in files.items()}
-        inputs["configuration.yaml"] = self._init_configuration(extras=extras)
+        inputs["configuration.yaml"] = self._configuration_file(extras=extras)
         phases = dict.fromkeys("control-plane" if target in CONTROL_PLANE else target for target in targets)
         parts = _ask_with_input(self.reader, self.node, RENDER, phases, archive.pack(inputs))
         documents = {name: manifest.document for name, manifest in parse_manifests(parts.get("manifest", ())).items()}
@@ -161,32 +170,46 @@ class Kubeadm:
 
     def has_extras(self, targets: Iterable[str]) -> bool:
         """Return whether the ClusterConfiguration may add something to one of these targets."""
-        configures_extras = self._init_configuration(extras=False) != self._init_configuration(extras=True)
+        components = _components(load_configuration(self.configuration) or {})
+        configures_extras = any(key in component for component in components for key in _EXTRAS)
         static_pods = set(targets) - {KUBELET, *ADDONS}
         return configures_extras and bool(static_pods)
 
-    def _init_configuration(self, *, extras: bool) -> str:
+    def _configuration_file(self, *, extras: bool) -> str:
         cluster = load_configuration(self.configuration) or {}
         cluster["kubernetesVersion"] = self.version
-        components = [cluster.get(name) for name in ("apiServer", "controllerManager", "scheduler")]
-        for component in [*components, (cluster.get("etcd") or {}).get("local")]:
-            if not extras and isinstance(component, dict):
-                for key in _EXTRAS:
-                    component.pop(key, None)
-        annotation = str((self.api_server.metadata.get("annotations") or {}).get(_ENDPOINT, ""))
-        address, _, port = annotation.rpartition(":")
-        node = {
+        if not extras:
+            _remove_extras(cluster)
+        init_configuration = {
             "apiVersion": cluster.get("apiVersion"),
             "kind": "InitConfiguration",
-            "localAPIEndpoint": {
-                "advertiseAddress": address.strip("[]") or self.api_server.flag("advertise-address"),
-                "bindPort": int(port) if port.isdigit() else api_port(self.api_server.flags),
-            },
+            "localAPIEndpoint": self._api_endpoint(),
             # With a socket, kubeadm does not look for one, which fails on a host with two container runtimes.
             "nodeRegistration": {"name": self.node, "criSocket": "unix:///var/run/containerd/containerd.sock"},
             "patches": {"directory": "patches"},
         }
-        return yaml.safe_dump_all([cluster, node])
+        return yaml.safe_dump_all([cluster, init_configuration])
+
+    def _api_endpoint(self) -> dict[str, object]:
+        annotations = self.api_server.metadata.get("annotations") or {}
+        address, _, port = str(annotations.get(_ENDPOINT, "")).rpartition(":")
+        return {
+            "advertiseAddress": address.strip("[]") or self.api_server.flag("advertise-address"),
+            "bindPort": int(port) if port.isdigit() else api_port(self.api_server.flags),
+        }
+
+
+def _components(cluster: Document) -> list[dict[str, Any]]:
+    """Return the sections of a ClusterConfiguration that configure a static pod."""
+    control_plane = [cluster.get(name) for name in ("apiServer", "controllerManager", "scheduler")]
+    local_etcd = (cluster.get("etcd") or {}).get("local")
+    return [component for component in (*control_plane, local_etcd) if isinstance(component, dict)]
+
+
+def _remove_extras(cluster: Document) -> None:
+    for component in _components(cluster):
+        for key in _EXTRAS:
+            component.pop(key, None)
 
 
 def _ask_with_input(reader: ClusterReader, node: str, query: Query, args: Iterable[str], stdin: bytes) -> Sections:

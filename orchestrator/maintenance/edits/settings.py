@@ -22,7 +22,7 @@ from orchestrator.kube.wire import quantity
 from orchestrator.text import without_passwords
 
 Document = Mapping[str, Any]
-#: The keys that lead to a setting. An item of a list is `[NAME]`, and a flag is the only key, such as `--v`.
+#: The keys that lead to a setting. An item of a list is `[NAME]`. A flag has a one-element path: `("--v",)`.
 SettingPath = tuple[str, ...]
 
 #: The targets of edits are the static pods in `STATIC`, and these.
@@ -40,8 +40,7 @@ _ETCD_DATA = "etcd-data"
 #: kubeadm finds these on each host. Source: kubeadm 1.34, `componentconfigs/kubelet_unix.go` and `postupgrade.go`.
 _IGNORED_KUBELET_KEYS = {"apiVersion", "kind", "containerRuntimeEndpoint"}
 _SYSTEMD_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
-#: kubeadm keeps the number of replicas, and passes on the proxies of its environment. Source: kubeadm 1.34,
-#: `phases/addons` and `GetProxyEnvVars`.
+#: Such as `[HTTP_PROXY]`, which kubeadm passes on from its own environment. Source: kubeadm 1.34, `GetProxyEnvVars`.
 _PROXY_VARIABLE = re.compile(r"\[\w+_proxy]", re.IGNORECASE)
 #: Left by `kubectl rollout restart`, and by this tool's trial of an upgrade with an emulated version.
 _NOT_SETTINGS = {"kubectl.kubernetes.io/restartedAt", f"--{emulation.FLAG}", f"[{emulation.SINCE}]"}
@@ -54,12 +53,12 @@ _TAG_AND_DIGEST = re.compile(r"(:[^:/@]+)?(@.*)?$")
 _SECRET_FLAG = re.compile(r"(password|secret|token)$")
 _MAX_VALUE_LENGTH = 200
 #: As a target, this selects no component's special rules.
-_ANY_TARGET = ""
+_NO_TARGET = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Edit:
-    """A setting that differs from what kubeadm would write."""
+    """A setting and its value. Those from `find_edits` differ from what kubeadm would write."""
 
     target: str
     path: SettingPath
@@ -78,15 +77,21 @@ class Edit:
 
     @property
     def name(self) -> str:
-        """The setting as people write it, such as `volumes[audit]`. The component's own container is implied."""
-        keys = [key for key in self.path if key not in ("spec", "template")]
-        if keys[:2] == ["containers", f"[{self.target}]"]:
-            keys = keys[2:] or keys
-        return "".join(key if key.startswith("[") else f".{key}" for key in keys).removeprefix(".")
+        """The setting as people write it."""
+        return setting_name(self.target, self.path)
 
     def holds_in(self, document: Document) -> bool:
         """Return whether a manifest, a kubelet configuration or an addon has this setting."""
         return setting_in(self.target, self.path, document).digest == self.digest
+
+
+def setting_name(target: str, path: SettingPath) -> str:
+    """Return a setting as people write it, such as `volumes[audit]`. The component's own container is implied."""
+    keys = [key for key in path if key not in ("spec", "template")]
+    is_inside_own_container = len(keys) > 2 and keys[:2] == ["containers", f"[{target}]"]
+    if is_inside_own_container:
+        keys = keys[2:]
+    return "".join(key if key.startswith("[") else f".{key}" for key in keys).removeprefix(".")
 
 
 def setting_in(target: str, path: SettingPath, document: Document) -> Edit:
@@ -126,7 +131,7 @@ def component_index(target: str, pod: Document) -> int:
 
 def component_container(pod: Document) -> dict[str, Any]:
     """Return a static pod's own container. Changing it changes the pod."""
-    container: dict[str, Any] = pod["spec"]["containers"][component_index(_ANY_TARGET, pod)]
+    container: dict[str, Any] = pod["spec"]["containers"][component_index(_NO_TARGET, pod)]
     return container
 
 
@@ -138,21 +143,36 @@ def command_and_args(container: Document) -> list[str]:
 
 
 def _settings(target: str, document: Document) -> Document:
-    """Return the parts of a document that an upgrade replaces. The flags of a static pod become keys."""
+    """Return the parts of a document that an upgrade replaces."""
     if target == KUBELET:
-        uses_systemd_resolved = document.get("resolvConf") == _SYSTEMD_RESOLV_CONF
-        ignored = {*_IGNORED_KUBELET_KEYS, "resolvConf"} if uses_systemd_resolved else _IGNORED_KUBELET_KEYS
-        return {key: value for key, value in document.items() if key not in ignored}
-    if target not in STATIC:  # an addon
-        return {"spec": {key: value for key, value in document["spec"].items() if key != "replicas"}}
+        return _kubelet_settings(document)
+    if target in STATIC:
+        return _static_pod_settings(target, document)
+    return _addon_settings(document)
+
+
+def _kubelet_settings(document: Document) -> Document:
+    uses_systemd_resolved = document.get("resolvConf") == _SYSTEMD_RESOLV_CONF
+    ignored = {*_IGNORED_KUBELET_KEYS, "resolvConf"} if uses_systemd_resolved else _IGNORED_KUBELET_KEYS
+    return {key: value for key, value in document.items() if key not in ignored}
+
+
+def _addon_settings(document: Document) -> Document:
+    # kubeadm keeps the number of replicas. Source: kubeadm 1.34, `phases/addons`.
+    return {"spec": {key: value for key, value in document["spec"].items() if key != "replicas"}}
+
+
+def _static_pod_settings(target: str, document: Document) -> Document:
+    """Turn the command line into keys: `{"command": "etcd", "--name": ["cp-1"], "metadata": …, "spec": …}`."""
     containers = list(document["spec"]["containers"])
     index = component_index(target, document)
     args = command_and_args(containers[index])
     container = {key: value for key, value in containers[index].items() if key not in ("command", "args")}
-    container["name"] = target
+    container["name"] = target  # containers are compared by name, and this one may have been renamed
     # The tag is the version, which the upgrade is meant to change.
     container["image"] = _TAG_AND_DIGEST.sub("", str(container.get("image")), count=1)
     containers[index] = container
+
     flags: dict[str, list[str]] = {}
     for name, value in parse_flags(args):
         flags.setdefault(f"--{name}", []).append(value)
@@ -169,15 +189,22 @@ def _differences(target: str, path: SettingPath, current: Any, planned: Any) -> 
     """Yield the smallest settings that differ, with both values. An added item of a list is one setting."""
     if _is_ignored(target, path, current) or _comparable(target, path, current) == _comparable(target, path, planned):
         return
-    is_removed = current is None and not isinstance(planned, list)  # a removed list is compared item by item
-    is_new_item = planned is None and path[-1].startswith("[")
-    current_parts = _parts(target, current)
-    planned_parts = _parts(target, planned)
-    if current_parts is None or planned_parts is None or is_new_item or is_removed:
+    if _is_one_setting(target, path, current, planned):
         yield Edit(target, path, value=current, replacement=planned)
         return
-    for key in {**current_parts, **planned_parts}:
-        yield from _differences(target, (*path, key), current_parts.get(key), planned_parts.get(key))
+    current_children = _children(current)
+    planned_children = _children(planned)
+    for key in {**current_children, **planned_children}:
+        yield from _differences(target, (*path, key), current_children.get(key), planned_children.get(key))
+
+
+def _is_one_setting(target: str, path: SettingPath, current: Any, planned: Any) -> bool:
+    """Return whether a difference is reported as a whole, and not child by child. A value of None is absent."""
+    if _is_leaf(target, current) or _is_leaf(target, planned):
+        return True
+    is_removed = current is None and not isinstance(planned, list)  # a removed list is compared item by item
+    is_new_item = planned is None and path[-1].startswith("[")
+    return is_removed or is_new_item
 
 
 def _is_ignored(target: str, path: SettingPath, value: Any) -> bool:
@@ -189,8 +216,8 @@ def _is_ignored(target: str, path: SettingPath, value: Any) -> bool:
     is_data_volume = isinstance(value, dict) and value.get("name") == _ETCD_DATA
     if target == "etcd" and (_IGNORED_ETCD_FLAGS.fullmatch(key) or is_data_volume):
         return True
-    # A kubelet setting or a volume that only kubeadm has is gained, not lost. kubeadm mounts the directories with CA
-    # certificates that exist at the time. Source: kubeadm 1.34, `getHostPathVolumesForTheControlPlane`.
+    # If only kubeadm has a kubelet setting or a volume, it just adds it, so no edit is overwritten. It mounts the CA
+    # directories that exist at the time. Source: kubeadm 1.34, `getHostPathVolumesForTheControlPlane`.
     is_volume = len(path) > 1 and path[-2] in ("volumes", "volumeMounts")
     return value is None and (target == KUBELET or is_volume)
 
@@ -201,20 +228,27 @@ def item_key(item: Mapping[str, Any]) -> str:
     return f"[{item.get('mountPath') or item.get('name') or contents}]"
 
 
-def _parts(target: str, value: Any) -> Mapping[str, Any] | None:
-    """Return the entries of a mapping, or the items of a list by their keys; None for a value without parts."""
-    if value is None or isinstance(value, dict):
-        return value or {}
-    # The kubelet gets a merge patch, which can only replace a list as a whole.
-    if isinstance(value, list) and target != KUBELET and all(isinstance(item, dict) for item in value):
+def _is_list_of_objects(value: Any) -> bool:
+    return isinstance(value, list) and all(isinstance(item, dict) for item in value)
+
+
+def _is_leaf(target: str, value: Any) -> bool:
+    if _is_list_of_objects(value):
+        return target == KUBELET  # it gets a merge patch, which can only replace a list as a whole
+    return value is not None and not isinstance(value, dict)
+
+
+def _children(value: Any) -> Mapping[str, Any]:
+    """Return the entries of a mapping, or the items of a list by their keys. Other values have none."""
+    if _is_list_of_objects(value):
         return {item_key(item): item for item in value}
-    return None
+    return value if isinstance(value, dict) else {}
 
 
 def _value_at(settings: Document, path: SettingPath) -> Any:
     value: Any = settings
     for key in path:
-        value = (_parts(_ANY_TARGET, value) or {}).get(key)
+        value = _children(value).get(key)
     return value
 
 
@@ -244,7 +278,8 @@ def _normalized_scalar(target: str, path: SettingPath, value: Any) -> Any:
         return None
     if target == KUBELET and isinstance(value, str) and (seconds := parse_duration(value)) is not None:
         return seconds or None  # kubeadm writes `0s` for durations that are not set
-    is_resource_quantity = path[-3:-1] in (("resources", "limits"), ("resources", "requests"))
+    parent_path = path[:-1]
+    is_resource_quantity = parent_path[-2:] in (("resources", "limits"), ("resources", "requests"))
     if is_resource_quantity:
         amount = quantity(str(value))
         return value if math.isnan(amount) else round(amount, 6)
@@ -273,13 +308,18 @@ def describe_edit(edit: Edit) -> str:
     return f"{text} (kubeadm: {replacement})" if replacement else text
 
 
+def _may_be_secret(edit: Edit) -> bool:
+    is_free_text = any(key in ("env", "command", "args", "annotations") for key in edit.path)
+    return is_free_text or _SECRET_FLAG.search(edit.flag) is not None
+
+
 def _shown(edit: Edit, value: Any) -> str:
-    may_be_secret = {"env", "command", "args", "annotations"} & set(edit.path) or _SECRET_FLAG.search(edit.flag)
-    if value is None or may_be_secret:
+    if value is None or _may_be_secret(edit):
         return ""
     if isinstance(value, list) and not any(isinstance(item, dict | list) for item in value):
         value = ",".join(map(str, value))
     if isinstance(value, dict | list):
         return ""
-    text = (value or '""') if isinstance(value, str) else json.dumps(value, default=str)
+    is_plain_text = isinstance(value, str) and value != ""
+    text = value if is_plain_text else json.dumps(value, default=str)
     return without_passwords(text) if len(text) <= _MAX_VALUE_LENGTH and text.isprintable() else ""

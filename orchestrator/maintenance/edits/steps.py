@@ -13,7 +13,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext, Wait
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.maintenance.edits import archive, patches, queries, survey
-from orchestrator.maintenance.edits.settings import KUBELET, Document, Edit, etcd_variable, setting_in
+from orchestrator.maintenance.edits.settings import KUBELET, Document, Edit, etcd_variable, setting_in, setting_name
 from orchestrator.maintenance.packages.steps import host_facts, target_version
 from orchestrator.output.text import count
 from orchestrator.shell import invocation, script
@@ -34,7 +34,7 @@ class KeptEdit(msgspec.Struct, frozen=True):
         return cls(edit.target, edit.path, edit.digest)
 
     def __str__(self) -> str:
-        return f"{self.target} {Edit(self.target, self.path, value=None).name}"
+        return f"{self.target} {setting_name(self.target, self.path)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,28 +116,41 @@ class WritePatches(Converge):
 
 def _needed_patches(reader: ClusterReader, step: Step[WritePatches.Params]) -> _Patches:
     params = step.params
-    files = queries.read_files(reader, step.node, params.directory)
-    documents = survey.read_documents(reader, step.node, files, (edit.target for edit in params.edits))
-    if changed := list(_missing(params.edits, documents)):
+    node_files = queries.read_files(reader, step.node, params.directory)
+    documents = survey.read_documents(reader, step.node, node_files, (edit.target for edit in params.edits))
+    if changed := list(_edits_not_matching(params.edits, documents)):
         return _Patches(files={}, changed=changed)
-    edits = [setting_in(edit.target, edit.path, documents[edit.target]) for edit in params.edits]
-    etcd_edits = []
-    for flag in params.etcd_flags:
-        name, _, value = flag.partition("=")
-        etcd_edits.append(Edit("etcd", path=(name,), value=[value]))
-    dropped: list[Edit] = []
-    if not etcd_edits and all(edit.target == KUBELET for edit in edits):
+
+    # The plan only has digests, so the values come from the node.
+    manual_edits = [setting_in(edit.target, edit.path, documents[edit.target]) for edit in params.edits]
+    if not params.etcd_flags and all(edit.target == KUBELET for edit in manual_edits):
         # The kubelet gets a merge patch, which does not depend on what kubeadm would write.
-        needed = patches.patch_files(edits, planned={}, user_patches=files.user_patches)
-    else:
-        kubeadm = survey.kubeadm_of(reader, step.node, str(target_version(step)), files)
-        planned = kubeadm.render(dict.fromkeys(edit.target for edit in (*edits, *etcd_edits)), files.user_patches)
-        # etcd exits if it gets both a flag and the equivalent environment variable.
-        edits += [edit for edit in etcd_edits if not _is_set_by_variable(edit.flag, edits, planned["etcd"])]
-        needed = patches.patch_files(edits, planned, files.user_patches)
-        _, dropped = survey.render_with_patches(kubeadm, edits, needed)
-    is_on_node = needed == files.saved_patches
-    return _Patches(needed, saved=is_on_node, dropped=[str(KeptEdit.of(edit)) for edit in dropped])
+        patch_files = patches.patch_files(manual_edits, planned={}, user_patches=node_files.user_patches)
+        return _Patches(patch_files, saved=patch_files == node_files.saved_patches)
+    kubeadm = survey.kubeadm_of(reader, step.node, str(target_version(step)), node_files)
+    return _patches_checked_by(kubeadm, node_files, manual_edits, params.etcd_flags)
+
+
+def _patches_checked_by(
+    kubeadm: queries.Kubeadm, node_files: queries.NodeFiles, manual_edits: list[Edit], etcd_flags: Iterable[str]
+) -> _Patches:
+    """Write patches for what kubeadm would write, and let it apply them to find the edits that it drops."""
+    flag_edits = [_etcd_flag_as_edit(flag) for flag in etcd_flags]
+    targets = dict.fromkeys(edit.target for edit in manual_edits + flag_edits)
+    planned = kubeadm.render(targets, node_files.user_patches)
+    # etcd exits if it gets both a flag and the equivalent environment variable.
+    flag_edits = [edit for edit in flag_edits if not _is_set_by_variable(edit.flag, manual_edits, planned["etcd"])]
+
+    all_edits = manual_edits + flag_edits
+    patch_files = patches.patch_files(all_edits, planned, node_files.user_patches)
+    _, dropped = survey.render_with_patches(kubeadm, all_edits, patch_files)
+    is_on_node = patch_files == node_files.saved_patches
+    return _Patches(patch_files, saved=is_on_node, dropped=[str(KeptEdit.of(edit)) for edit in dropped])
+
+
+def _etcd_flag_as_edit(flag: str) -> Edit:
+    name, _, value = flag.partition("=")
+    return Edit("etcd", path=(name,), value=[value])
 
 
 def _is_set_by_variable(flag: str, kept: Iterable[Edit], planned: Document) -> bool:
@@ -149,7 +162,7 @@ def _is_set_by_variable(flag: str, kept: Iterable[Edit], planned: Document) -> b
     return setting_in("etcd", path, planned).value is not None
 
 
-def _missing(edits: Iterable[KeptEdit], documents: Mapping[str, Document]) -> Iterator[str]:
+def _edits_not_matching(edits: Iterable[KeptEdit], documents: Mapping[str, Document]) -> Iterator[str]:
     for edit in edits:
         document = documents.get(edit.target)
         if document is None or setting_in(edit.target, edit.path, document).digest != edit.digest:
@@ -176,7 +189,9 @@ class VerifyEdits(Wait):
         targets = {edit.target for edit in step.params.edits}
         documents = survey.read_documents(reader, step.node, queries.read_files(reader, step.node), targets)
         readable = [edit for edit in step.params.edits if edit.target in documents]
-        return self.Facts(missing=list(_missing(readable, documents)), unread=sorted(targets - documents.keys()))
+        return self.Facts(
+            missing=list(_edits_not_matching(readable, documents)), unread=sorted(targets - documents.keys())
+        )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         edits = count(len(step.params.edits), "manual edit")

@@ -67,10 +67,10 @@ def compare_static_pods(kubeadm: Kubeadm, files: NodeFiles) -> FoundEdits:
     return _try_patches(kubeadm, FoundEdits(tuple(edits), planned=planned), files.user_patches)
 
 
-def compare_kubelet(files: NodeFiles, cluster_configuration: str) -> FoundEdits:
+def compare_kubelet(files: NodeFiles, kubelet_config_map: str) -> FoundEdits:
     """Compare a kubelet's configuration with the ConfigMap, from which kubeadm writes it."""
     # Source: kubeadm 1.34, `WriteKubeletConfigFiles`.
-    default = load_configuration(cluster_configuration)
+    default = load_configuration(kubelet_config_map)
     if files.kubelet is None or not default:
         return FoundEdits()
     try:
@@ -85,7 +85,7 @@ def compare_kubelet(files: NodeFiles, cluster_configuration: str) -> FoundEdits:
 def compare_addons(
     kubeadm: Kubeadm, current: Mapping[str, Document], user_patches: PatchFiles
 ) -> tuple[FoundEdits, dict[str, str]]:
-    """Compare addons. Also return why the API server would reject kubeadm's, by name."""
+    """Compare addons. Also return addon name -> why the API server would reject kubeadm's manifest."""
     planned, default = _render_planned_and_default(kubeadm, current, user_patches)
     edits = []
     rejected = {}
@@ -95,21 +95,26 @@ def compare_addons(
         if stored is None:
             rejected[name] = error
             continue
-        stored_default = None
+        stored_default = stored  # also the fallback if the API server rejects the default manifest
         if default[name] != planned[name]:
-            stored_default, _ = queries.dry_run(kubeadm.reader, kubeadm.node, default[name], "replace")
-        differences = find_edits(name, addon, stored, stored_default or stored)
-        # An addon of another version also differs where kubeadm's template has changed. So in that case, only fields
-        # with another manager than kubeadm count as edits.
-        is_same_version = not any(edit.name == "image" for edit in differences)
-        edits += [edit for edit in differences if is_same_version or _is_set_by_hand(edit, addon)]
+            accepted, _ = queries.dry_run(kubeadm.reader, kubeadm.node, default[name], "replace")
+            stored_default = accepted or stored
+        edits += _addon_edits(name, addon, stored, stored_default)
     return _try_patches(kubeadm, FoundEdits(tuple(edits), planned=planned), user_patches), rejected
+
+
+def _addon_edits(name: str, addon: Document, planned: Document, default: Document) -> list[Edit]:
+    differences = find_edits(name, addon, planned, default)
+    is_other_version = any(edit.name == "image" for edit in differences)
+    if is_other_version:  # then it also differs wherever kubeadm's template has changed
+        return [edit for edit in differences if _is_set_by_hand(edit, addon)]
+    return differences
 
 
 def render_with_patches(
     kubeadm: Kubeadm, edits: Sequence[Edit], files: PatchFiles
 ) -> tuple[dict[str, Document], list[Edit]]:
-    """Have kubeadm apply patches. Return its documents, and the edits that they lack. It knows best what it drops."""
+    """Have kubeadm apply patches. Return its documents, and the edits that they lack."""
     rendered = kubeadm.render(dict.fromkeys(edit.target for edit in edits), files)
     checkable = [edit for edit in edits if edit.target != KUBELET]  # `render` leaves out the kubelet
     return rendered, [edit for edit in checkable if not edit.holds_in(rendered[edit.target])]
@@ -133,28 +138,35 @@ def _render_planned_and_default(
 
 def _try_patches(kubeadm: Kubeadm, comparison: FoundEdits, user_patches: PatchFiles) -> FoundEdits:
     """Find the edits that no patch can repeat. Raise FactUnreadable if kubeadm fails for another reason."""
-
-    def render_edits(edits: Sequence[Edit]) -> tuple[dict[str, Document], list[Edit]]:
-        return render_with_patches(kubeadm, edits, patches.patch_files(edits, comparison.planned, user_patches))
-
-    def raise_if_failing_unedited(target: str) -> None:
-        kubeadm.render([target], user_patches)
-
-    def is_rejected(edit: Edit) -> bool:
-        try:
-            render_edits([edit])
-        except FactUnreadable:
-            raise_if_failing_unedited(edit.target)
-            return True
-        return False
-
+    trial = _PatchTrial(kubeadm, comparison.planned, user_patches)
     rejected = []
     try:
-        rendered, lost = render_edits(comparison.edits)
-    except FactUnreadable:  # one value of the wrong type fails all patches
-        rejected = [edit for edit in comparison.edits if is_rejected(edit)]
-        rendered, lost = render_edits([edit for edit in comparison.edits if edit not in rejected])
-    return replace(comparison, unkeepable=(*rejected, *lost), with_edits={**comparison.planned, **rendered})
+        rendered, silently_dropped = trial.render(comparison.edits)
+    except FactUnreadable:
+        # One value of the wrong type fails all patches, so try each edit alone to find the culprits.
+        rejected = [edit for edit in comparison.edits if trial.is_rejected(edit)]
+        rendered, silently_dropped = trial.render([edit for edit in comparison.edits if edit not in rejected])
+    return replace(comparison, unkeepable=(*rejected, *silently_dropped), with_edits={**comparison.planned, **rendered})
+
+
+@dataclass(frozen=True, slots=True)
+class _PatchTrial:
+    """Lets kubeadm apply the patches for some of the edits."""
+
+    kubeadm: Kubeadm
+    planned: Mapping[str, Document]
+    user_patches: PatchFiles
+
+    def render(self, edits: Sequence[Edit]) -> tuple[dict[str, Document], list[Edit]]:
+        return render_with_patches(self.kubeadm, edits, patches.patch_files(edits, self.planned, self.user_patches))
+
+    def is_rejected(self, edit: Edit) -> bool:
+        try:
+            self.render([edit])
+        except FactUnreadable:
+            self.kubeadm.render([edit.target], self.user_patches)  # raises if kubeadm also fails without the edit
+            return True
+        return False
 
 
 def _is_set_by_hand(edit: Edit, addon: Document) -> bool:

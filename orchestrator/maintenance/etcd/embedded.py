@@ -12,7 +12,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import HostError, Refused
-from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus
+from orchestrator.maintenance.etcd.members import NO_LEADER, EtcdFacts, Member, MemberStatus
 from orchestrator.maintenance.etcd.membership import quorum_problem_without
 from orchestrator.shell import script
 
@@ -24,7 +24,7 @@ _UUID_SUFFIX = re.compile(r"-[0-9a-f]{8}$")
 _VERSION = re.compile(r'server_version="([^"]+)"')
 
 
-class _Peer(msgspec.Struct):
+class _Peer(msgspec.Struct, frozen=True):
     """Source: etcd, `membership.Member`."""
 
     id: int
@@ -72,38 +72,50 @@ def why_not_stop(etcd: EtcdFacts, node: str) -> str:
 
 
 def _combine_reports(reports: Mapping[str, Sections]) -> EtcdFacts:
-    """Combine the output of embedded.sh from each node. A member's name in etcd also serves as its endpoint."""
-    responses = {}
-    for node, report in reports.items():
-        if response := _health(report):
-            responses[node] = response
-    # Prefer the list of a healthy member, because a partitioned one may have an outdated list.
-    healthy_first = sorted(responses, key=lambda node: not responses[node].is_healthy)
-    member_lists = (_peers(reports[node]) for node in healthy_first)
-    peers = next(filter(None, member_lists), ())
+    """Combine the output of embedded.sh from each node."""
+    health_by_node = {node: health for node, report in reports.items() if (health := _health(report))}
     node_by_member = {report.text("name"): node for node, report in reports.items()}
 
     members = []
-    statuses = []
+    metrics_by_peer = {}  # of the members that respond
     problems = {}
-    leader_id = 0
-    for peer in peers:
+    for peer in _best_member_list(reports, health_by_node):
         node = node_by_member.get(peer.name, "")
         name = node or _UUID_SUFFIX.sub("", peer.name)
+        # `EtcdFacts` only needs a client URL as the key of `health`, so the member's name is used instead.
         members.append(Member(peer.id, name, peer_urls=peer.urls, client_urls=(peer.name,), learner=peer.learner))
-        if node not in responses:
-            continue
-        metrics = reports[node].text("metrics")
-        if not leader_id and "etcd_server_is_leader 1" in metrics:
-            leader_id = peer.id
-        statuses.append(MemberStatus(endpoint=peer.name, id=peer.id, version="".join(_VERSION.findall(metrics))))
-        problems[peer.name] = responses[node].problem
+        if node in health_by_node:
+            metrics_by_peer[peer] = reports[node].text("metrics")
+            problems[peer.name] = health_by_node[node].problem
     return EtcdFacts(
         members=tuple(sorted(members, key=lambda member: (member.name, member.id))),
-        statuses=tuple(msgspec.structs.replace(status, leader=leader_id) for status in statuses),
+        statuses=_statuses(metrics_by_peer),
         health=problems,
         stacked=bool(reports),  # only hosts with an embedded etcd report anything
     )
+
+
+def _best_member_list(reports: Mapping[str, Sections], health_by_node: Mapping[str, _OwnHealth]) -> tuple[_Peer, ...]:
+    """Prefer the list of a healthy member, because a partitioned one may have an outdated list."""
+    healthy_first = sorted(health_by_node, key=lambda node: not health_by_node[node].is_healthy)
+    for node in healthy_first:
+        if peers := _peers(reports[node]):
+            return peers
+    return ()
+
+
+def _statuses(metrics_by_peer: Mapping[_Peer, str]) -> tuple[MemberStatus, ...]:
+    leader_ids = (peer.id for peer, metrics in metrics_by_peer.items() if "etcd_server_is_leader 1" in metrics)
+    leader_id = next(leader_ids, NO_LEADER)
+    return tuple(
+        MemberStatus(endpoint=peer.name, id=peer.id, version=_version(metrics), leader=leader_id)
+        for peer, metrics in metrics_by_peer.items()
+    )
+
+
+def _version(metrics: str) -> str:
+    match = _VERSION.search(metrics)
+    return match[1] if match else ""
 
 
 def _health(parts: Sections) -> _OwnHealth | None:

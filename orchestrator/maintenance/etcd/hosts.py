@@ -84,15 +84,17 @@ class EtcdHost:
     """A host, with its etcd member if it has one."""
 
     node: str
+
+    # How etcd is installed
     start_method: str = ""  # `static pod`, `service` or `process`; `stopped` without a process; "" if there is no etcd
     version: str = ""  # the version of the running binary
     flags: Mapping[str, str] = field(default_factory=dict)  # name -> value, from the command line or the environment
     manifest: Manifest | None = None  # the static pod's manifest; None if there is none
-    api_server_etcd_urls: str = ""  # `--etcd-servers` of this host's API server
-    api_server_version: Version | None = None  # the version of the API server in its manifest; None if there is none
-    ca_sha256: str = ""  # SHA-256 of the cluster's CA certificate; "" if there is no such file
+    service: EtcdService | None = None  # None unless systemd starts etcd
     tools: Mapping[str, str] = field(default_factory=dict)  # `etcdctl` and `etcdutl` -> path, if they exist
     data_directory: DataDirectory | None = None  # None if it does not exist
+
+    # The member's health
     status: MemberStatus | None = None  # the member's own status; None if it does not respond
     problem: str = "not checked"  # "" if the member is healthy, else the reason
     took_s: float | None = None  # how long the health check took
@@ -102,23 +104,29 @@ class EtcdHost:
     #: When this tool last defragmented the member, in seconds since the epoch; None if never.
     defragmented_at: float | None = None
     defragmented: int = 0  # how often the member was defragmented since it started, by anybody
-    #: Component and path of duplicate static pod manifests, which the kubelet also reads.
-    duplicate_manifests: tuple[tuple[str, str], ...] = ()
-    certificate_expires: float | None = None  # when etcd's server certificate expires; None if unknown
-    addresses: tuple[str, ...] = ()  # all addresses of the host, with loopback; empty if unknown
-    prefix: str = ""  # `--etcd-prefix` of this host's API server
-    units: Mapping[str, str] = field(default_factory=dict)  # component -> unit, for components that systemd starts
-    stop_drop_ins: tuple[str, ...] = ()  # the drop-ins with which an unfinished run keeps these units stopped
-    unmanaged_components: tuple[
-        str, ...
-    ] = ()  # Kubernetes components that are running but are neither static pods nor services
-    service: EtcdService | None = None  # None unless systemd starts etcd
-    #: Component -> the files that may be its manifest, if the kubelet's directory lacks it. Only read for a restore.
-    moved_manifests: Mapping[str, tuple[MovedManifest, ...]] = field(default_factory=dict)
 
-    trial: Trial | None = None  # the upgrade trial in the API server's manifest
+    # Addresses and certificates
+    addresses: tuple[str, ...] = ()  # all addresses of the host, with loopback; empty if unknown
+    ca_sha256: str = ""  # SHA-256 of the cluster's CA certificate; "" if there is no such file
+    certificate_expires: float | None = None  # when etcd's server certificate expires; None if unknown
     #: The addresses and DNS names in the certificate of etcd's server; empty if unknown.
     certificate_names: tuple[str, ...] = ()
+
+    # The API server on this host
+    api_server_etcd_urls: str = ""  # `--etcd-servers` of this host's API server
+    api_server_version: Version | None = None  # the version of the API server in its manifest; None if there is none
+    prefix: str = ""  # `--etcd-prefix` of this host's API server
+    trial: Trial | None = None  # the upgrade trial in the API server's manifest
+
+    # How the control plane components are started
+    units: Mapping[str, str] = field(default_factory=dict)  # component -> unit, for components that systemd starts
+    stop_drop_ins: tuple[str, ...] = ()  # the drop-ins with which an unfinished run keeps these units stopped
+    #: Kubernetes components that are running but are neither static pods nor services.
+    unmanaged_components: tuple[str, ...] = ()
+    #: Component and path of duplicate static pod manifests, which the kubelet also reads.
+    duplicate_manifests: tuple[tuple[str, str], ...] = ()
+    #: Component -> the files that may be its manifest, if the kubelet's directory lacks it. Only read for a restore.
+    moved_manifests: Mapping[str, tuple[MovedManifest, ...]] = field(default_factory=dict)
 
     @property
     def certificate_mismatch(self) -> str:
@@ -296,15 +304,13 @@ def parse_host(node: str, output: str) -> EtcdHost:
     server = manifests.get("kube-apiserver")
     manifest = manifests.get("etcd")
     units = {section.fields[0]: section.fields[1] for section in parts.get("unit", ())}
-    flag_lines = text("process") or text("configured")
-    flags = dict(line.split("=", 1) for line in flag_lines.splitlines() if "=" in line)
     tools = {section.fields[0]: section.fields[1] for section in parts.get("tool", ())}
     server_binary_version = text("release").rpartition(" ")[2]  # the last word of `kube-apiserver --version`
     host = EtcdHost(
         node=node,
         start_method="stopped" if manifest or "etcd" in units else "",
         version=parse_etcd_version(text("version")),
-        flags=dict(manifest.flags) if manifest else flags,
+        flags=_effective_flags(parts, manifest),
         tools=tools,
         prefix=text("prefix"),
         units=units,
@@ -326,23 +332,30 @@ def parse_host(node: str, output: str) -> EtcdHost:
     )
     if "process" not in parts:
         return host
-    return _with_process_facts(host, parts, flags)
+    return _with_process_facts(host, parts)
 
 
-def _with_process_facts(host: EtcdHost, parts: Sections, flags: Mapping[str, str]) -> EtcdHost:
-    """Add what only a running member reports: its actual flags, status, health and metrics."""
+def _effective_flags(parts: Sections, manifest: Manifest | None) -> dict[str, str]:
+    """Return the flags of the running process, or else those of the manifest, or else those of the service."""
+    if manifest and "process" not in parts:
+        return dict(manifest.flags)
+    lines = parts.text("process") or parts.text("configured")
+    return dict(line.split("=", 1) for line in lines.splitlines() if "=" in line)
+
+
+def _with_process_facts(host: EtcdHost, parts: Sections) -> EtcdHost:
+    """Add what only a running member reports: its status, health and metrics."""
     text = parts.text
-    health, took_s = _parse_health(text("health"))
+    problem, took_s = _parse_health(text("health"))
     metrics = {name: float(value) for name, value in _METRIC.findall(text("metrics"))}
     statuses = members.parse_status(text("status")) if text("status") else ()
-    statuses = members.with_quota(statuses, members.quota_of(flags.get("quota-backend-bytes", "")))
+    statuses = members.with_quota(statuses, members.quota_of(host.flags.get("quota-backend-bytes", "")))
     stamp = text("defragmented")
     return replace(
         host,
         start_method=_start_method(text("cgroup"), host.manifest),
-        flags=flags,
         status=statuses[0] if statuses else None,
-        problem=health,
+        problem=problem,
         took_s=took_s,
         sync_s=_mean(metrics, "etcd_disk_wal_fsync_duration_seconds"),
         commit_s=_mean(metrics, "etcd_disk_backend_commit_duration_seconds"),
@@ -420,7 +433,7 @@ def refuse_services(host: EtcdHost) -> None:
     """Refuse a host whose services cannot be stopped, or would not start with new data."""
     node = host.node
     service = host.service
-    if host.stop_drop_ins:  # only with ORCHESTRATOR_IGNORE_STATES: otherwise the unfinished state was refused before
+    if host.stop_drop_ins:  # normally refused earlier, unless ORCHESTRATOR_IGNORE_STATES is set
         raise Refused(
             f"{node}: systemd drop-ins from another run would prevent its services from starting",
             remedy=f"on {node}: rm {' '.join(host.stop_drop_ins)}; systemctl daemon-reload",

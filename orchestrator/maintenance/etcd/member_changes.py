@@ -36,7 +36,8 @@ class MemberListFacts(StepFacts, frozen=True, kw_only=True):
     new_id: str = msgspec.field(default="", name="new")  # the ID of its new member
     votes: bool = False  # the new member is not a learner
     behind: int | None = None  # by how many entries it lags; None if it does not respond
-    unhealthy: list[str] = msgspec.field(default_factory=list, name="lacking")  # the other members that are not healthy
+    #: Messages that say why etcd would refuse a new member.
+    unhealthy: list[str] = msgspec.field(default_factory=list, name="lacking")
     cluster: str = ""  # all members, as for `--initial-cluster`
 
 
@@ -45,16 +46,16 @@ def read_member_list(reader: ClusterReader, step: Step[Any]) -> MemberListFacts:
     params = step.params
     responding_node, etcd = ask_members(reader, params.others)
     node_members = members_of_node(etcd.members, params.member, params.peers)
-    new = next((member for member in node_members if f"{member.id:x}" not in params.old_ids), None)
+    new = next((member for member in node_members if member.hex_id not in params.old_ids), None)
     status = etcd.status_by_id.get(new.id) if new else None
     max_raft_index = max((each.raft_index for each in etcd.statuses), default=0)
     return MemberListFacts(
         responding_node=responding_node,
-        old_ids=[f"{member.id:x}" for member in etcd.members if f"{member.id:x}" in params.old_ids],
-        new_id=f"{new.id:x}" if new else "",
+        old_ids=[member.hex_id for member in etcd.members if member.hex_id in params.old_ids],
+        new_id=new.hex_id if new else "",
         votes=bool(new and not new.learner),
         behind=max_raft_index - status.raft_applied if status else None,
-        unhealthy=list(obstacles_to_new_member(etcd, [f"{member.id:x}" for member in node_members])),
+        unhealthy=list(obstacles_to_new_member(etcd, [member.hex_id for member in node_members])),
         cluster=initial_cluster(etcd.members, params.member, params.peers),
     )
 

@@ -59,8 +59,13 @@ class Member(msgspec.Struct, frozen=True):
         return bool(self.name)
 
     @property
+    def hex_id(self) -> str:
+        """The ID as etcdctl accepts it."""
+        return f"{self.id:x}"
+
+    @property
     def label(self) -> str:
-        return self.name or f"{self.id:x}"
+        return self.name or self.hex_id
 
 
 class MemberStatus(msgspec.Struct, frozen=True):
@@ -124,7 +129,7 @@ class EtcdFacts:
         return next((self.health[url] for url in member.client_urls if url in self.health), "not responding")
 
     def without(self, gone: Collection[int]) -> EtcdFacts:
-        """Return the facts without the unresponsive members that have these IDs."""
+        """Return the facts without the members that have these IDs, and without their health. Statuses stay."""
         urls = {url for m in self.members if m.id in gone for url in m.client_urls}
         return replace(
             self,
@@ -202,22 +207,41 @@ def parse_etcd(output: str) -> EtcdFacts:
     stacked = "stacked" in texts
     if not texts.get("members"):
         return EtcdFacts(stacked=stacked)
-    members = parse_members(texts["members"])
-    statuses = parse_status(texts["status"]) if texts.get("status") else ()
-    health = dict(parse_health(texts["health"])) if texts.get("health") else {}
-    # etcdctl reports a failed TLS handshake as a timeout. The cause is only in its log.
-    for url, why in health.items():
-        if why:
-            health[url] = _tls_error(url, texts.get("tls", "")) or why
-    if len(members) == 1 and members[0].client_urls and len(health) == 1:
-        # It was queried on loopback (ask_members.sh), but is known by the URL that it advertises.
-        url = members[0].client_urls[0]
-        health = {url: next(iter(health.values()))}
-        statuses = tuple(msgspec.structs.replace(status, endpoint=url) for status in statuses)
-    cluster = _decode(_Members, texts["members"], "etcdctl member list").header.cluster_id
-    health |= {status.endpoint: STRAY for status in statuses if is_stray(status, cluster)}
-    statuses = tuple(status for status in statuses if not is_stray(status, cluster))
-    return EtcdFacts(members, statuses, health, parse_alarms(texts.get("alarms", "")), stacked)
+    facts = EtcdFacts(
+        members=parse_members(texts["members"]),
+        statuses=parse_status(texts["status"]) if texts.get("status") else (),
+        health=parse_health(texts["health"]) if texts.get("health") else {},
+        alarms=parse_alarms(texts.get("alarms", "")),
+        stacked=stacked,
+    )
+    cluster_id = _decode(_Members, texts["members"], "etcdctl member list").header.cluster_id
+    facts = _with_tls_errors(facts, texts.get("tls", ""))
+    facts = _under_advertised_url(facts)
+    return _with_strays_marked(facts, cluster_id)
+
+
+def _with_tls_errors(facts: EtcdFacts, log: str) -> EtcdFacts:
+    """Take the cause of a failed TLS handshake from etcdctl's log. Its output only reports a timeout."""
+    causes = {url: _tls_error(url, log) or why for url, why in facts.health.items() if why}
+    return replace(facts, health={**facts.health, **causes})
+
+
+def _under_advertised_url(facts: EtcdFacts) -> EtcdFacts:
+    """List a single member under the URL that it advertises. ask_members.sh queries it on loopback."""
+    is_single_member = len(facts.members) == 1 and len(facts.health) == 1
+    if not is_single_member or not facts.members[0].client_urls:
+        return facts
+    url = facts.members[0].client_urls[0]
+    (problem,) = facts.health.values()
+    statuses = tuple(msgspec.structs.replace(status, endpoint=url) for status in facts.statuses)
+    return replace(facts, health={url: problem}, statuses=statuses)
+
+
+def _with_strays_marked(facts: EtcdFacts, cluster_id: int) -> EtcdFacts:
+    """Drop the statuses that come from another cluster, and mark their endpoints as unhealthy."""
+    strays = {status.endpoint: STRAY for status in facts.statuses if is_stray(status, cluster_id)}
+    statuses = tuple(status for status in facts.statuses if not is_stray(status, cluster_id))
+    return replace(facts, health={**facts.health, **strays}, statuses=statuses)
 
 
 def is_stray(status: MemberStatus, cluster: int) -> bool:
@@ -252,9 +276,9 @@ def find_problems(facts: EtcdFacts) -> tuple[str, ...]:
     """Return everything that must be fixed before a member may be changed."""
     members = facts.members
     answered = facts.status_by_id
-    problems = [f"member {m.label} has never started" for m in members if not m.started]
-    problems += [f"member {m.label} does not respond" for m in _absent(facts) if m.started]
-    problems += [f"{endpoint} is not healthy: {why}" for endpoint, why in sorted(facts.health.items()) if why]
+    problems = [_describe_absence(member) for member in members if not member.started]
+    problems += [_describe_absence(member) for member in _absent(facts) if member.started]
+    problems += _describe_unhealthy(facts.health)
     for status in answered.values():
         problems += [f"{status.endpoint} reports: {error}" for error in status.errors]
     return tuple(problems + _disagreements(tuple(answered.values())))
@@ -262,12 +286,21 @@ def find_problems(facts: EtcdFacts) -> tuple[str, ...]:
 
 def absent_members(facts: EtcdFacts) -> dict[str, str]:
     """Return each member that never started or does not respond, with its problems."""
-    ids = {m.id for m in facts.members}
-    problems = {}
-    for member in _absent(facts):
-        only_this_member = replace(facts.without(ids - {member.id}), statuses=())
-        problems[member.label] = "; ".join(find_problems(only_this_member))
-    return problems
+    return {member.label: "; ".join(_problems_of_absent(member, facts)) for member in _absent(facts)}
+
+
+def _problems_of_absent(member: Member, facts: EtcdFacts) -> list[str]:
+    urls_of_others = {url for other in facts.members if other.id != member.id for url in other.client_urls}
+    own_health = {url: why for url, why in facts.health.items() if url not in urls_of_others}
+    return [_describe_absence(member), *_describe_unhealthy(own_health)]
+
+
+def _describe_absence(member: Member) -> str:
+    return f"member {member.label} does not respond" if member.started else f"member {member.label} has never started"
+
+
+def _describe_unhealthy(health: Mapping[str, str]) -> list[str]:
+    return [f"{endpoint} is not healthy: {why}" for endpoint, why in sorted(health.items()) if why]
 
 
 def without_absent(facts: EtcdFacts) -> EtcdFacts:
@@ -360,10 +393,17 @@ def _decode_endpoints(kind: type[T], stdout: str, part: str, command: str) -> tu
     if stdout.strip() == _NO_ENDPOINTS:
         return ()
     try:
-        rows = [{**row[part].get("header", {}), **row[part], **row} for row in _decode(list[Any], stdout, command)]
+        rows = [_flatten(row, part) for row in _decode(list[Any], stdout, command)]
     except (LookupError, TypeError, AttributeError) as err:
         raise _unreadable(command, f"an endpoint has no {part}") from err
-    return _decode(tuple[kind, ...], msgspec.json.encode(rows).decode(), command)  # type: ignore[valid-type]
+    flat_json = msgspec.json.encode(rows).decode()  # `_decode` validates the types, and only accepts text
+    return _decode(tuple[kind, ...], flat_json, command)  # type: ignore[valid-type]
+
+
+def _flatten(row: Mapping[str, Any], part: str) -> dict[str, Any]:
+    response = row[part]
+    header = response.get("header", {})
+    return {**header, **response, **row}
 
 
 def _unreadable(command: str, why: str) -> FactUnreadable:

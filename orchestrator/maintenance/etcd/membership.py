@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from orchestrator.cluster.facts.emulation import dump_as_kubeadm
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.errors import Refused
-from orchestrator.kube.versions import parse
+from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.etcd.members import (
     NO_LEADER,
     EtcdFacts,
@@ -36,13 +36,13 @@ def obstacles_to_new_member(facts: EtcdFacts, removed: Iterable[str]) -> tuple[s
     # Source: etcd, `mayAddMember` with its strict check, which is the default. Up to 3.5.29 and 3.6.10 etcd adds a
     # member only while every voter has been connected for five seconds. Since 3.5.30, 3.6.11 and 3.7.0 a quorum is
     # enough, in which the new member counts as a voter that is down.
-    remaining = [m for m in facts.members if f"{m.id:x}" not in set(removed)]
+    remaining = [m for m in facts.members if m.hex_id not in set(removed)]
     answered = facts.status_by_id
     voters = [m for m in remaining if not m.learner]
     member_problems = _problems(remaining, facts)
     healthy = len(remaining) - len(member_problems)
-    version_requires_all_voters = not all(_adds_members_with_quorum_only(s) for s in answered.values())
-    has_learners = len(voters) < len(remaining)
+    version_requires_all_voters = any(_needs_all_voters(status) for status in answered.values())
+    has_learners = len(voters) < len(remaining)  # then another membership change is in progress
     new_member_breaks_quorum = healthy < quorum(len(voters) + 1)
 
     obstacles: list[str] = []
@@ -56,15 +56,15 @@ def obstacles_to_new_member(facts: EtcdFacts, removed: Iterable[str]) -> tuple[s
     return tuple(obstacles)
 
 
-def _adds_members_with_quorum_only(status: MemberStatus) -> bool:
-    """Whether this version of etcd adds members as long as a quorum is connected, even if some voters are not."""
+def _needs_all_voters(status: MemberStatus) -> bool:
+    """Whether this version of etcd only adds a member while every voter is connected. True if it is unknown."""
     version = parse(status.version)
-    first_patch = {(3, 5): 30, (3, 6): 11}
-    return (
-        version is not None
-        and version.major_minor >= (3, 5)
-        and version.patch >= first_patch.get(version.major_minor, 0)
-    )
+    return version is None or _predates_quorum_check(version)
+
+
+def _predates_quorum_check(version: Version) -> bool:
+    first_patch = {(3, 5): 30, (3, 6): 11}.get(version.major_minor, 0)  # from 3.7 on, every release has it
+    return version.major_minor < (3, 5) or version.patch < first_patch
 
 
 def quorum_problem_without(facts: EtcdFacts, member_ids: Iterable[int]) -> str:
@@ -75,14 +75,17 @@ def quorum_problem_without(facts: EtcdFacts, member_ids: Iterable[int]) -> str:
     """
     voters = [m for m in facts.members if not m.learner]
     ids = set(member_ids)
+    is_already_down = bool(ids) and ids.isdisjoint(facts.status_by_id)
+    if len(voters) < 3 or is_already_down:
+        return ""
+
     others = [m for m in voters if m.id not in ids]
     problems = _problems(others, facts)
     remaining = len(others) - len(problems)
     if not ids:
-        remaining -= 1  # the node's member is one of `others`
+        remaining -= 1  # the node's member is unknown, so assume that it is one of the healthy ones
     needed = quorum(len(voters))
-    is_already_down = bool(ids) and ids.isdisjoint(facts.status_by_id)
-    if len(voters) < 3 or remaining >= needed or is_already_down:
+    if remaining >= needed:
         return ""
     why = "; ".join(problems) or "there are too few other members"
     return f"{why}: {remaining} of {len(voters)} etcd members would be left, but quorum needs {needed}"
@@ -90,7 +93,7 @@ def quorum_problem_without(facts: EtcdFacts, member_ids: Iterable[int]) -> str:
 
 def quorum_problem_after(facts: EtcdFacts, removed: Iterable[str]) -> str:
     """Return why members must not be removed: the rest would have no healthy majority. Otherwise ""."""
-    remaining = [m for m in facts.members if f"{m.id:x}" not in set(removed) and not m.learner]
+    remaining = [m for m in facts.members if m.hex_id not in set(removed) and not m.learner]
     problems = _problems(remaining, facts)
     healthy = len(remaining) - len(problems)
     needed = quorum(len(remaining))
@@ -135,14 +138,14 @@ def initial_cluster(members: Iterable[Member], name: str, peers: Sequence[str]) 
     return ",".join(f"{member}={url}" for member, url in sorted(pairs))
 
 
-def joins(manifest: str, cluster: str) -> bool:
-    """Whether a manifest makes its member join that cluster."""
-    return manifest_for_join(manifest, cluster) == manifest
+def joins(manifest: str, initial_cluster_value: str) -> bool:
+    """Whether a manifest makes its member join the cluster with this `--initial-cluster`."""
+    return manifest_for_join(manifest, initial_cluster_value) == manifest
 
 
-def manifest_for_join(manifest: str, cluster: str) -> str:
+def manifest_for_join(manifest: str, initial_cluster_value: str) -> str:
     """Change etcd's manifest so that its member joins an existing cluster. No other setting changes."""
-    wanted = {"initial-cluster": cluster, "initial-cluster-state": _EXISTING}
+    wanted = {"initial-cluster": initial_cluster_value, "initial-cluster-state": _EXISTING}
 
     def has_wanted_flags(text: str) -> bool:
         return all(Manifest("etcd", text).flag(name) == value for name, value in wanted.items())
@@ -152,11 +155,11 @@ def manifest_for_join(manifest: str, cluster: str) -> str:
     if _STATE_VARIABLE in Manifest("etcd", manifest).variables:
         return _with_rewritten_yaml(manifest, wanted)  # this removes the variable, which would conflict with the flag
     # Editing the lines keeps the operator's comments, but only works with one flag on each line.
-    edited = _with_edited_lines(manifest, cluster)
+    edited = _with_edited_lines(manifest, initial_cluster_value)
     return edited if has_wanted_flags(edited) else _with_rewritten_yaml(manifest, wanted)
 
 
-def _with_edited_lines(manifest: str, cluster: str) -> str:
+def _with_edited_lines(manifest: str, initial_cluster_value: str) -> str:
     """Set both flags in the manifest's text. If the state flag is missing, add it after `--initial-cluster`."""
     # These match lines such as `    - "--initial-cluster=cp1=https://10.0.0.1:2380"`, with or without quotes.
     item_start = r"""^(?P<dash>[ \t]*- )(?P<quote>["']?)"""
@@ -167,7 +170,7 @@ def _with_edited_lines(manifest: str, cluster: str) -> str:
     def in_matched_style(flag: str) -> str:
         return rf"\g<dash>\g<quote>{flag}\g<quote>{carriage_return}"
 
-    new_cluster_line = in_matched_style(f"--initial-cluster={cluster}")
+    new_cluster_line = in_matched_style(f"--initial-cluster={initial_cluster_value}")
     new_state_line = in_matched_style(f"--initial-cluster-state={_EXISTING}")
     new_lines = new_cluster_line if state_line.search(manifest) else f"{new_cluster_line}\n{new_state_line}"
     text = cluster_line.sub(new_lines, manifest, count=1)

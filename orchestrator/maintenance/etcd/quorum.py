@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -33,7 +33,7 @@ def read_members(reader: ClusterReader, control_planes: Iterable[str]) -> EtcdFa
     """
     stacked = False
     control_planes = tuple(control_planes)
-    single_member_lists: list[EtcdFacts] = []
+    single_member_lists: dict[str, EtcdFacts] = {}
     for name in control_planes:
         try:
             output = reader.ask(name, ETCD)
@@ -44,17 +44,27 @@ def read_members(reader: ClusterReader, control_planes: Iterable[str]) -> EtcdFa
             continue
         if "embedded" in sections(output):  # k3s or RKE2
             return read_embedded(reader, control_planes)
-        facts = parse_etcd(output)
+        facts = _parse_with_quota(output)
+        if len(facts.members) > 1:
+            return facts
         if facts.members:
-            # All members must have the same quota, so the flag of one is enough.
-            quota = "".join(section.text for section in sections(output).get("quota", ()))
-            facts = replace(facts, statuses=with_quota(facts.statuses, quota_of(quota)))
-            if len(facts.members) > 1:
-                return facts
-            single_member_lists.append(facts)  # a stray lists only itself, so the other hosts may know better
+            single_member_lists[name] = facts  # a stray lists only itself, so the other hosts may know better
         stacked |= facts.stacked
-    # A stray has started from nothing, so the member with the most writes counts as the real one.
-    return max(single_member_lists, key=_revision, default=EtcdFacts(stacked=stacked))
+    if single_member_lists:
+        return single_member_lists[_host_of_real_member(single_member_lists)]
+    return EtcdFacts(stacked=stacked)
+
+
+def _parse_with_quota(output: str) -> EtcdFacts:
+    facts = parse_etcd(output)
+    # All members must have the same quota, so the flag of one is enough.
+    quota = "".join(section.text for section in sections(output).get("quota", ()))
+    return replace(facts, statuses=with_quota(facts.statuses, quota_of(quota)))
+
+
+def _host_of_real_member(single_member_lists: Mapping[str, EtcdFacts]) -> str:
+    """Of the members that only list themselves, choose the one with the most writes: a stray has started empty."""
+    return max(single_member_lists, key=lambda name: _revision(single_member_lists[name]))
 
 
 def _revision(facts: EtcdFacts) -> int:
@@ -62,7 +72,10 @@ def _revision(facts: EtcdFacts) -> int:
 
 
 def ask_members(reader: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdFacts]:
-    """Return the first of these nodes whose member lists all members, and that list; "" if none does."""
+    """Return the first of these nodes whose member lists all members, and that list; "" if none does.
+
+    Unlike `read_members`, skip hosts that fail. Their first error is only raised if no other host lists a member.
+    """
     error: HostError | FactUnreadable | None = None
     single_member_lists: dict[str, EtcdFacts] = {}
     for name in nodes:
@@ -74,9 +87,10 @@ def ask_members(reader: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdF
         if len(facts.members) > 1:
             return name, facts
         if facts.members:
-            single_member_lists[name] = facts  # as in `read_members`
+            single_member_lists[name] = facts  # it may be a stray
     if single_member_lists:
-        return max(single_member_lists.items(), key=lambda item: _revision(item[1]))
+        name = _host_of_real_member(single_member_lists)
+        return name, single_member_lists[name]
     if error is not None:
         raise error
     return "", EtcdFacts()
@@ -122,18 +136,22 @@ def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], job_state: s
 
 
 def why_not_restart(reader: ClusterReader, node: str, control_planes: Sequence[str]) -> str:
-    """Return why the node's member must not restart. Query the other hosts first, because its own may be down."""
-    manifest = host_facts(reader, node).manifests.get("etcd")
-    if manifest:
-        name = manifest.flag("name")
-        peers = tuple(manifest.flag("initial-advertise-peer-urls").split(","))
-    elif "embedded" in sections(reader.ask(node, ETCD)):
+    """Return why the node's member must not restart."""
+    if manifest := host_facts(reader, node).manifests.get("etcd"):
+        peer_urls = manifest.flag("initial-advertise-peer-urls").split(",")
+        return _why_quorum_needs(reader, node, control_planes, manifest.flag("name"), peer_urls)
+    if "embedded" in sections(reader.ask(node, ETCD)):  # k3s or RKE2
         return why_not_stop(read_embedded(reader, control_planes), node)
-    elif (host := parse_host(node, reader.ask(node, ETCD_HOST))).has_etcd:
-        name = host.member_name
-        peers = host.peer_urls
-    else:
-        return ""
+    host = parse_host(node, reader.ask(node, ETCD_HOST))
+    if host.has_etcd:
+        return _why_quorum_needs(reader, node, control_planes, host.member_name, host.peer_urls)
+    return ""
+
+
+def _why_quorum_needs(
+    reader: ClusterReader, node: str, control_planes: Sequence[str], member_name: str, peer_urls: Sequence[str]
+) -> str:
+    # Query the other hosts first, because the node's own member may be down.
     other_nodes = [each for each in control_planes if each != node]
     try:
         responding_node, facts = ask_members(reader, (*other_nodes, node))
@@ -141,5 +159,5 @@ def why_not_restart(reader: ClusterReader, node: str, control_planes: Sequence[s
         return f"no etcd member responds; {err}"
     if not responding_node:
         return "no etcd member responds"
-    member_ids = [m.id for m in members_of_node(facts.members, name or node, peers)]
+    member_ids = [m.id for m in members_of_node(facts.members, member_name or node, peer_urls)]
     return quorum_problem_without(facts, member_ids)

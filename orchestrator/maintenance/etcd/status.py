@@ -12,7 +12,7 @@ from dataclasses import replace
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.kubeadm import cluster_name
-from orchestrator.cluster.facts.services import API_SERVER, ETCD
+from orchestrator.cluster.facts.services import API_SERVER, ETCD, ClusterServices
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.topology import Topology, saved_hosts
 from orchestrator.engine.parallel import attempt_all, run_all
@@ -54,14 +54,18 @@ def survey(app: Connection) -> Etcd:
 def read_nodes(app: Connection) -> tuple[Node, ...]:
     """List the nodes. Raise ApiError if the cluster had control plane nodes, and now seems to have no node at all."""
     nodes = app.reader.nodes()
-    # A control plane that runs as services may have no nodes. Its hosts are saved without a boot ID.
-    if not nodes and any(host.control_plane and host.boot_id for host in saved_hosts(app).values()):
+    if not nodes and _had_control_plane_nodes(app):
         raise ApiError(
             f"{app.session.server} lists no nodes: the etcd behind the API server that responded may be empty",
             remedy=f"check the members: {suggest.orchestrator('etcd status')}\n"
             "behind a load balancer, try again, or use a kubeconfig for another control plane node",
         )
     return nodes
+
+
+def _had_control_plane_nodes(app: Connection) -> bool:
+    # A control plane that runs as services may have no Node objects. Only hosts that had one are saved with a boot ID.
+    return any(host.control_plane and host.boot_id for host in saved_hosts(app).values())
 
 
 def refuse_embedded(nodes: Sequence[Node]) -> None:
@@ -95,18 +99,27 @@ def add_service_hosts(
         return hosts, unreached
     if not hosts and managed_cluster(cluster.nodes):  # the addresses of its API servers are the provider's
         return hosts, unreached
+
     services = cluster.services(all_nodes=False)
-    names = dict.fromkeys((*services.hosts_of(API_SERVER), *services.hosts_of(ETCD)))
-    unread = [name for name in names if name not in (*hosts, *unreached)]
-    new_hosts, failed = read_hosts(cluster.app.reader, unread, all_may_be_off=True)
-    # While the API is down, a host may be known by its member's name as well.
-    known_addresses = {host.addresses for host in hosts.values() if host.addresses}
-    # Discovery may list an unreachable host by its SSH destination instead of its name.
+    discovered = dict.fromkeys((*services.hosts_of(API_SERVER), *services.hosts_of(ETCD)))
+    new_names = [name for name in discovered if name not in hosts and name not in unreached]
+    new_hosts, new_unreached = read_hosts(cluster.app.reader, new_names, all_may_be_off=True)
+
+    all_hosts = hosts | _without_duplicates(new_hosts, known=hosts)
+    errors = _discovery_errors(cluster, services) | new_unreached | unreached
+    return all_hosts, {name: why for name, why in errors.items() if name not in all_hosts}
+
+
+def _without_duplicates(hosts: Mapping[str, EtcdHost], known: Mapping[str, EtcdHost]) -> dict[str, EtcdHost]:
+    """Drop the machines that are known under another name. While the API is down, that may be their member's name."""
+    known_addresses = {host.addresses for host in known.values() if host.addresses}
+    return {name: host for name, host in hosts.items() if host.addresses not in known_addresses}
+
+
+def _discovery_errors(cluster: Topology, services: ClusterServices) -> dict[str, str]:
+    """Return host name -> why discovery could not reach it. Discovery itself may list a host by its SSH destination."""
     name_by_destination = {destination_of(host): host.name for host in cluster.other_hosts}
-    not_discovered = {name_by_destination.get(name, name): why for name, (why, _) in services.unreached.items()}
-    hosts = hosts | {name: host for name, host in new_hosts.items() if host.addresses not in known_addresses}
-    errors = not_discovered | failed | unreached
-    return hosts, {name: why for name, why in errors.items() if name not in hosts}
+    return {name_by_destination.get(name, name): why for name, (why, _) in services.unreached.items()}
 
 
 def read_hosts(
@@ -134,21 +147,22 @@ def mark_strays(hosts: Mapping[str, EtcdHost]) -> dict[str, EtcdHost]:
 
 def stray_nodes(etcd: Etcd) -> tuple[str, ...]:
     """Return the nodes that should have a member, but serve a different etcd cluster."""
-    listed = {etcd.node_of(member) for member in etcd.facts.strays}
-    return tuple(
-        name for name, host in etcd.hosts.items() if name in listed or (host.stacked and host.problem == STRAY)
-    )
+    reported_by_peers = {etcd.node_of(member) for member in etcd.facts.strays}
+    # Without an entry in the member list, only a stacked control plane node is known to need a member of this cluster.
+    self_reported = {name for name, host in etcd.hosts.items() if host.stacked and host.problem == STRAY}
+    return tuple(name for name in etcd.hosts if name in reported_by_peers or name in self_reported)
+
+
+def _has_more_writes(stray: EtcdHost, etcd: Etcd) -> bool:
+    if stray.status is None or not etcd.facts.statuses:
+        return False
+    return stray.status.revision > max(status.revision for status in etcd.facts.statuses)
 
 
 def describe_stray(etcd: Etcd, node: str) -> str:
     """Say what it means that a node serves a different etcd cluster, and how to repair it."""
     guide = suggest.orchestrator("help disaster-recovery")
-    stray_status = etcd.hosts[node].status
-    if (
-        stray_status
-        and etcd.facts.statuses
-        and stray_status.revision > max(status.revision for status in etcd.facts.statuses)
-    ):
+    if _has_more_writes(etcd.hosts[node], etcd):
         return (
             f"{node} serves a different etcd cluster with more writes, so the other members may be the ones that lost "
             f"their data. Before you replace any, see: {guide}"

@@ -13,13 +13,13 @@ from orchestrator.kube.protocols import Evicted
 from orchestrator.maintenance.drain.moves import connections
 from orchestrator.maintenance.drain.moves.queue import MoveQueue
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
-from orchestrator.maintenance.drain_rules.moved_pods import record_of_move
+from orchestrator.maintenance.drain_rules.moved_pods import existing_record
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from orchestrator.engine.actions import StepContext
-    from orchestrator.kube.model import MoveRecord, Pod
+    from orchestrator.kube.model import Pod
     from orchestrator.kube.protocols import KubeReader, KubeWriter
     from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 
@@ -92,8 +92,3 @@ def _evict_after_pause(writer: KubeWriter, pod: Pod, pause_s: float, run: StepCo
     run.clock.sleep(pause_s)  # this also lets the disruption controller update the PDB after the previous eviction
     run.guard()
     return writer.evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
-
-
-def existing_record(pod: Pod) -> MoveRecord:
-    """Return the record of a pod that has already left its ReplicaSet, without any Service labels."""
-    return record_of_move(pod, serving=0, run="", now=0.0)  # these three only apply to a new move

@@ -30,12 +30,12 @@ from orchestrator.maintenance.drain.explanations import describe_unready
 from orchestrator.maintenance.drain.kept_pods import FailedMove
 from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, Delay
 from orchestrator.maintenance.drain.moves.disconnector import Disconnector
-from orchestrator.maintenance.drain.moves.give_back import existing_record
 from orchestrator.maintenance.drain.moves.queue import MoveQueue, Overdue, WorkloadKey, workload_key
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
 from orchestrator.maintenance.drain.stranded import stranded_workloads
 from orchestrator.maintenance.drain_rules.moved_pods import (
     HASH_LABEL,
+    existing_record,
     lost_service_labels,
     record_of_move,
     workload_of,

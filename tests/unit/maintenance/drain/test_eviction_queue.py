@@ -11,7 +11,7 @@ from orchestrator.kube.selectors import Selector
 from orchestrator.maintenance.drain.eviction_queue import RETRY_MAX_S, TRY_ANYWAY_S, EvictionQueue, State
 from orchestrator.maintenance.drain.waits import RESPONSE, TURN
 from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S, explained
-from orchestrator.maintenance.drain_rules.filters import KEPT_S
+from orchestrator.maintenance.drain_rules.filters import FINALIZER_GRACE_S
 
 
 def pod(number, *, app="web", **fields):
@@ -511,7 +511,7 @@ def test_a_pod_that_only_finalizers_keep_counts_as_gone_after_a_while():
     assert queue.expire_overdue(101.0) == {}
     assert not queue.finished
 
-    [(key, why)] = queue.expire_overdue(100.0 + KEPT_S + 1).items()
+    [(key, why)] = queue.expire_overdue(100.0 + FINALIZER_GRACE_S + 1).items()
     assert queue.finished
     assert key == "default/web-0"
     assert "example.com/hold" in why

@@ -4,7 +4,7 @@ import pytest
 
 from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.selectors import Selector
-from orchestrator.maintenance.drain_rules.budgets import OVERLAP_S, explained, permanent_blocker, why_closed
+from orchestrator.maintenance.drain_rules.budgets import OVERLAP_S, explained, misconfigured_pdb_blocker, why_closed
 
 POD = Pod("shop", "web-1", "u", "n1", "Running", ready=True)
 FAILED = "jobs.batch does not implement the scale subresource"
@@ -30,7 +30,7 @@ def test_a_pdb_with_room_that_somebody_waits_for_is_reported_with_its_numbers():
 
 
 def test_a_pod_whose_pdb_cannot_be_computed_is_never_evicted():
-    found = permanent_blocker(POD, [budget(failed=FAILED, observed=False)], 0.0)
+    found = misconfigured_pdb_blocker(POD, [budget(failed=FAILED, observed=False)], 0.0)
 
     assert found.is_permanent
     assert FAILED in found.why
@@ -41,8 +41,8 @@ def test_a_pod_whose_pdb_cannot_be_computed_is_never_evicted():
 def test_pdbs_that_have_overlapped_for_long_are_meant_to_and_others_are_not():
     both = [budget("a", created=0.0), budget("b", created=100.0)]
 
-    assert permanent_blocker(POD, both, 100.0 + OVERLAP_S) is None
-    assert "(a, b)" in permanent_blocker(POD, both, 101.0 + OVERLAP_S).why
+    assert misconfigured_pdb_blocker(POD, both, 100.0 + OVERLAP_S) is None
+    assert "(a, b)" in misconfigured_pdb_blocker(POD, both, 101.0 + OVERLAP_S).why
 
 
 @pytest.mark.parametrize(
@@ -54,12 +54,12 @@ def test_pdbs_that_have_overlapped_for_long_are_meant_to_and_others_are_not():
     ],
 )
 def test_pods_that_bypass_pdbs_go_whatever_these_say(pod):
-    assert permanent_blocker(pod, [budget("a"), budget("b", failed=FAILED)], 1e9) is None
+    assert misconfigured_pdb_blocker(pod, [budget("a"), budget("b", failed=FAILED)], 1e9) is None
 
 
 def test_a_pod_that_is_not_ready_goes_where_its_pdb_always_lets_it():
-    assert permanent_blocker(unready(), [budget(failed=FAILED, always_allow_unhealthy=True)], 1e9) is None
-    assert permanent_blocker(unready(), [budget(failed=FAILED)], 1e9)
+    assert misconfigured_pdb_blocker(unready(), [budget(failed=FAILED, always_allow_unhealthy=True)], 1e9) is None
+    assert misconfigured_pdb_blocker(unready(), [budget(failed=FAILED)], 1e9)
 
 
 @pytest.mark.parametrize(

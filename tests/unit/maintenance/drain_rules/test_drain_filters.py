@@ -12,10 +12,10 @@ from orchestrator.maintenance.drain_rules.filters import (
     DAEMON_SET_LEFT,
     EMPTY_DIR,
     EMPTY_DIR_LOST,
-    LEAVING,
     MIRROR,
     NO_CONTROLLER,
     NO_CONTROLLER_LOST,
+    TERMINATING_TOO_LONG,
     PodAction,
     Rules,
     classify_pod,
@@ -95,7 +95,7 @@ def test_a_pod_that_should_have_been_gone_is_skipped_after_whole_seconds(skip_s,
     found = verdict(leaving, skip_wait_for_delete_timeout_s=skip_s)
 
     assert found.outcome is outcome
-    assert found.reasons == ((LEAVING,) if outcome is PodAction.LEAVE else ())
+    assert found.reasons == ((TERMINATING_TOO_LONG,) if outcome is PodAction.LEAVE else ())
 
 
 def test_a_pod_under_two_pdbs_is_refused_before_the_api_refuses_it():
