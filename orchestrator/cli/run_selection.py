@@ -12,7 +12,10 @@ from orchestrator.maintenance.reports import formatting
 
 
 def resolve_last(run: str, *, releases: bool = True, log: Callable[[str], None] = say) -> tuple[str, str]:
-    """Return the ID and state of the run that `last` refers to, and log it. Otherwise return `run` and ""."""
+    """Return the ID and state of the run that `last` refers to, and log it.
+
+    Any other name is returned unchanged, with an empty state.
+    """
     last = engine_runs.last(releases=releases) if run == "last" else None
     if last is None:
         return run, ""

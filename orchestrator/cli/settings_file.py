@@ -3,15 +3,13 @@
 Flags and environment variables override the file. The cluster is chosen by the kubeconfig, not by this file.
 `docs/reference/settings.md` lists the keys; `settings.schema.json` of the package is for editors.
 
-The keys in `roll.KEYS`, such as `health-checks`, have no flags, and are parsed separately into `RollSettings`.
-A `Mistake` is a zero-based line number and a message.
+Keys without a flag, such as `health-checks`, are parsed by `maintenance/custom_checks/settings.py`.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
-from functools import partial
 from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -28,7 +26,7 @@ from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.backup_store import retention
-from orchestrator.maintenance.custom_checks import settings as roll
+from orchestrator.maintenance.custom_checks import settings as check_settings
 from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
 from orchestrator.maintenance.drain_rules.interrupts import parse_workloads
@@ -45,6 +43,16 @@ _ADVICE_BY_TYPE = {"bool": "write true or false", "array": "write a list, such a
 _PATH_SEGMENT = re.compile(r"\.([A-Za-z0-9_-]+)|\[(\d+)\]")
 #: Replaces a list item of the wrong type, so that the other items keep their indexes. No real value contains NUL.
 _REMOVED = "\0removed"
+#: Key of a list -> the parser that commands use for its items.
+_ITEM_PARSERS: dict[str, Callable[[str], object]] = {
+    "move-first-of": lambda text: parse_exceptions([text]),
+    "evict-last": lambda text: parse_selector("evict-last", text),
+    "services.hosts": check_destination,
+    "services.units": parse_unit,
+    "interrupt": lambda text: parse_workloads([text]),
+    "accept-at-risk": lambda text: parse_risk(text, error_prefix="value "),
+}
+_DURATION_KEYS = ("wait-for-jobs", "drain-timeout", "replacement-timeout")
 
 
 class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="kebab"):
@@ -119,14 +127,20 @@ def settings(path: Path) -> dict[str, Any]:
     if problems:
         line, problem = problems[0]
         raise BadUsage(f"{path}:{line + 1}: {problem}", remedy=suggest.orchestrator("help settings"))
-    values = {variable: attrgetter(key.replace("-", "_"))(parsed) for key, variable in VARIABLES.items()}
+    values = {variable: _value_of(parsed, key) for key, variable in VARIABLES.items()}
     if roll_settings != RollSettings():
-        values[roll.CHECKS] = roll_settings
+        values[check_settings.CHECKS] = roll_settings
     return {
         variable: list(value) if isinstance(value, tuple) else value
         for variable, value in values.items()
         if value is not msgspec.UNSET
     }
+
+
+def _value_of(parsed: SettingsFile, key: str) -> Any:
+    """Return the value of a key such as `backup.metrics-file`."""
+    attribute_path = key.replace("-", "_")
+    return attrgetter(attribute_path)(parsed)
 
 
 def mistakes(path: Path) -> list[str]:
@@ -136,15 +150,15 @@ def mistakes(path: Path) -> list[str]:
 
 def schema() -> dict[str, Any]:
     """Return the JSON Schema of the file."""
-    schema = msgspec.json.schema(SettingsFile)
-    schema["$defs"]["SettingsFile"]["properties"] |= roll.schema()
-    return {"$schema": "https://json-schema.org/draft/2020-12/schema", "title": "orchestrator.yaml", **schema}
+    generated = msgspec.json.schema(SettingsFile)
+    generated["$defs"]["SettingsFile"]["properties"] |= check_settings.schema()
+    return {"$schema": "https://json-schema.org/draft/2020-12/schema", "title": "orchestrator.yaml", **generated}
 
 
 class _ParsedSettings(NamedTuple):
     settings: SettingsFile
     roll_settings: RollSettings
-    mistakes: list[Mistake]
+    mistakes: list[Mistake]  # each with its zero-based line number
 
 
 def _parse(path: Path) -> _ParsedSettings:
@@ -152,13 +166,13 @@ def _parse(path: Path) -> _ParsedSettings:
     text = read_text(
         path, kind="settings file", remedy=f"check the path, or create it: {suggest.orchestrator('config init', path)}"
     )
-    root, data, mistakes = load(text)
-    roll_settings, roll_mistakes = roll.read(root, path)
+    root, data, syntax_errors = load(text)
+    roll_settings, roll_mistakes = check_settings.read(root, path)
     if isinstance(data, dict):
-        data = {key: value for key, value in data.items() if key not in roll.KEYS}
+        data = {key: value for key, value in data.items() if key not in check_settings.KEYS}
     parsed, type_errors = _convert(root, {} if data is None else data)
     return _ParsedSettings(
-        parsed, roll_settings, [*mistakes, *type_errors, *_unusable_values(root, parsed), *roll_mistakes]
+        parsed, roll_settings, [*syntax_errors, *type_errors, *_unusable_values(root, parsed), *roll_mistakes]
     )
 
 
@@ -221,27 +235,18 @@ def _unusable_values(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[M
 
 def _parser_errors(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mistake]:
     """Pass values to the parsers that commands use, and yield their errors."""
-    checks: list[tuple[list[str | int], Callable[[], object]]] = []
-    for index, text in _indexed_items(parsed.move_first_of):
-        checks.append((["move-first-of", index], partial(parse_exceptions, [text])))
-    for index, text in _indexed_items(parsed.evict_last):
-        checks.append((["evict-last", index], partial(parse_selector, "evict-last", text)))
-    for index, text in _indexed_items(parsed.services.hosts):
-        checks.append((["services", "hosts", index], partial(check_destination, text)))
-    for index, text in _indexed_items(parsed.services.units):
-        checks.append((["services", "units", index], partial(parse_unit, text)))
-    for index, text in _indexed_items(parsed.interrupt):
-        checks.append((["interrupt", index], partial(parse_workloads, [text])))
-    for index, text in _indexed_items(parsed.accept_at_risk):
-        checks.append((["accept-at-risk", index], partial(parse_risk, text, error_prefix="value ")))
-    for key in ("wait-for-jobs", "drain-timeout", "replacement-timeout"):
-        text = getattr(parsed, key.replace("-", "_")) or "0"  # an unset key is checked as a valid duration
-        checks.append(([key], partial(duration, text, key)))
-    for key_path, check in checks:
-        try:
-            check()
-        except BadUsage as err:
-            yield _line_number(root, key_path), str(err)
+    for key, parse_item in _ITEM_PARSERS.items():
+        for index, text in _indexed_items(_value_of(parsed, key)):
+            try:
+                parse_item(text)
+            except BadUsage as err:
+                yield _line_number(root, [*key.split("."), index]), str(err)
+    for key in _DURATION_KEYS:
+        if text := _value_of(parsed, key):
+            try:
+                duration(text, key)
+            except BadUsage as err:
+                yield _line_number(root, [key]), str(err)
 
 
 def _explain(message: str) -> tuple[str, list[str | int]]:
@@ -257,11 +262,12 @@ def _explain(message: str) -> tuple[str, list[str | int]]:
         advice = "it has no value" if actual == "null" else _ADVICE_BY_TYPE.get(expected, "")
         problem += f": {advice}" if advice else ""
     name = ".".join(str(segment) for segment in key_path)
-    return f"{name}: {problem}" if name else problem, key_path
+    explanation = f"{name}: {problem}" if name else problem
+    return explanation, key_path
 
 
 def _unknown_key_message(key: str) -> str:
-    known_keys = set(roll.KEYS)
+    known_keys = set(check_settings.KEYS)
     for section in (SettingsFile, Backup, Services):
         known_keys.update(section.__struct_encode_fields__)
     normalized = key.strip().lower().replace("_", "-")

@@ -19,32 +19,36 @@ STEP_OPTION = re.compile(r"(drain|step[0-9]+)\.[a-z][a-z0-9-]*")
 
 
 def with_options(tasks: Sequence[Task], given: Mapping[str, str], root: Any) -> tuple[Task, ...]:
-    """Return the steps with these options. A value has one line for each time that its option was given."""
+    """Return a playbook's steps (`tasks`) with these options. Repeated values are joined with newlines."""
     changed = list(tasks)
     for name, value in sorted(given.items()):  # `stepN` comes after `drain`, and overrides it
         scope, _, key = name.partition(".")
         if scope == "drain" and key not in DRAIN_VARIABLES:
             raise BadUsage(f"--var {name}: unknown drain option", remedy=f"use one of: {', '.join(DRAIN_VARIABLES)}")
-        is_used = False
-        for index, task in enumerate(changed):
-            if not task.command:
-                continue
-            command, _ = find_command(root, task.command.split())
-            for option in command.params:
-                flag = _matching_flag(option, scope, key, step_number=index + 1)
-                if flag is None:
-                    continue
-                changed[index] = _with_option(task, option, flag, value.split("\n"))
-                is_used = True
-        if not is_used:
+        values = value.split("\n")
+        updates = [_apply_to_task(task, number, name, values, root) for number, task in enumerate(changed, start=1)]
+        if not any(updates):
             steps = ", ".join(f"step{number} ({task.name})" for number, task in enumerate(tasks, start=1))
             raise BadUsage(f"--var {name}: no matching step has this option", remedy=f"the steps are: {steps}")
+        changed = [update or task for update, task in zip(updates, changed, strict=True)]
     return tuple(changed)
+
+
+def _apply_to_task(task: Task, step_number: int, name: str, values: list[str], root: Any) -> Task | None:
+    """Return the step with the option `SCOPE.KEY` set; None if that is not one of its options."""
+    if not task.command:
+        return None
+    scope, _, key = name.partition(".")
+    command, _ = find_command(root, task.command.split())
+    for option in command.params:
+        if flag := _matching_flag(option, scope, key, step_number=step_number):
+            return _with_option(task, option, flag, values)
+    return None
 
 
 def _matching_flag(option: Any, scope: str, key: str, *, step_number: int) -> str | None:
     """Return the flag of a step's option if `SCOPE.KEY` refers to it."""
-    # The variable identifies a drain option. In other commands, the same flag has another meaning.
+    # Drain options are matched by their environment variable: other commands use the same flags differently.
     if scope == "drain" and option.envvar == DRAIN_VARIABLES[key]:
         return str(option.opts[0])
     if scope == f"step{step_number}" and f"--{key}" in (*option.opts, *option.secondary_opts):

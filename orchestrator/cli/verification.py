@@ -38,12 +38,16 @@ def add_checks(app: App, plan: Plan, mode: Verification) -> Plan:
 
 
 def _earlier_baseline(app: App, plan: Plan, mode: Verification) -> RunBaseline | None:
-    """Return the baseline of the run that this one reverses or repeats."""
-    if find_reversed := run_kind(plan.kind).reverses:
-        reversed_run = load(find_reversed)(plan, app.session.server)
+    """Return the baseline of the run that this one reverses or repeats, and tell the user about a repeated one.
+
+    Refuse an empty plan if the unfinished run has not passed its health checks.
+    """
+    if import_path := run_kind(plan.kind).reverses:
+        find_reversed_run = load(import_path)
+        reversed_run = find_reversed_run(plan, app.session.server)
         return inherited_baseline(reversed_run) if reversed_run else None
     if mode in (Verification.AFTER_A_REPAIR, Verification.BY_A_LATER_RUN):
-        return None
+        return None  # a repair may start on a broken cluster, and a run such as `cluster stop` compares nothing
     unfinished = unfinished_run(plan.kind, app.session.server)
     if unfinished is None:
         return None

@@ -36,48 +36,67 @@ class CachedCluster:
     no_upgrade_in_progress: bool  # if so, control plane nodes may have joined since the list was saved
 
 
+@dataclass(frozen=True, slots=True)
+class _KnownNodes:
+    nodes: tuple[Node, ...]
+    control_planes: set[str]
+    source: str
+
+    @property
+    def names(self) -> list[str]:
+        return [node.name for node in self.nodes]
+
+
 def load_cached_cluster(
-    app: Connection, node: str, api_error: ApiUnreachable, say: Callable[[str], None]
+    app: Connection, control_plane: str, api_error: ApiUnreachable, say: Callable[[str], None]
 ) -> CachedCluster:
-    """Return the cluster whose only control plane node is `node`. Kubelet versions are read from the hosts.
+    """Return the cluster whose only control plane node has this name. Kubelet versions are read from the hosts.
 
     Raise `api_error` if the nodes are unknown, if there are other control plane nodes, or if the API server is up.
     """
-    run = _run_that_recorded(node, runs_on(app.session))
-    nodes = saved_nodes(app.session)
-    is_saved = any(each.name == node for each in nodes)
-    if run and not is_saved:
-        nodes = nodes_of_run(run)
-        source = run.run
-        control_planes = set(run.plan.control_planes)
-    else:
-        source = SAVED
-        control_planes = {each.name for each in nodes if each.control_plane}
-    if control_planes != {node}:
-        api_error.add_note(_why_not_only_control_plane(node, {each.name for each in nodes}, control_planes))
+    run = _run_that_recorded(control_plane, runs_on(app.session))
+    known = _known_nodes(app, control_plane, run)
+    if known.control_planes != {control_plane}:
+        api_error.add_note(_why_not_only_control_plane(control_plane, known.names, known.control_planes))
         raise api_error
     if active_run := runs.active_run(app.session.server):
         raise Locked(f"run {active_run} is in progress on that cluster", remedy="stop it with Ctrl-C, then try again")
+
     if run:
         use_ssh_like(app, run)
     app.session.expects_api = True  # so that an API server that comes back gets its time to start
-    app.machines.add_nodes([n for n in nodes if n.addresses])
-    if _api_responds_on(app, node):
-        api_error.add_note(f"the API server responds on {node} itself; check the network path to {app.session.server}")
+    app.machines.add_nodes([node for node in known.nodes if node.addresses])
+    if _api_responds_on(app, control_plane):
+        api_error.add_note(
+            f"the API server responds on {control_plane} itself; check the network path to {app.session.server}"
+        )
         raise api_error
-    say(f"the API is down ({api_error}); using the nodes from {source}: {', '.join(n.name for n in nodes)}")
-    say("no node will be drained, cordoned or uncordoned")
 
-    workers = [each for each in nodes if each.name != node]
-    answers = attempt_all(workers, lambda worker: _read_kubelet_version(app, worker.name))
-    reachable = [replace(a.item, kubelet_version=a.value) for a in answers if a.value is not None]
-    unreachable = tuple(a.item.name for a in answers if a.error)
-    control_plane = next(n for n in nodes if n.name == node)
+    say(f"the API is down ({api_error}); using the nodes from {known.source}: {', '.join(known.names)}")
+    say("no node will be drained, cordoned or uncordoned")
+    return _read_cluster(app, known, control_plane, run)
+
+
+def _known_nodes(app: Connection, control_plane: str, run: Contents | None) -> _KnownNodes:
+    """Return the saved node list, or the run's if only that one includes the control plane node."""
+    saved = saved_nodes(app.session)
+    if run and not any(node.name == control_plane for node in saved):
+        return _KnownNodes(nodes_of_run(run), set(run.plan.control_planes), source=run.run)
+    return _KnownNodes(saved, {node.name for node in saved if node.control_plane}, source=SAVED)
+
+
+def _read_cluster(app: Connection, known: _KnownNodes, control_plane: str, run: Contents | None) -> CachedCluster:
+    """Complete the known nodes with the kubelet versions of the workers."""
+    workers = [node for node in known.nodes if node.name != control_plane]
+    reads = attempt_all(workers, lambda worker: _read_kubelet_version(app, worker.name))
+    reachable = [replace(read.item, kubelet_version=read.value) for read in reads if read.value is not None]
+    control_plane_node = next(node for node in known.nodes if node.name == control_plane)
+    is_upgrading = run is not None and _is_upgrading(app, run, control_plane)
     return CachedCluster(
-        (control_plane, *reachable),
-        unreachable,
-        source,
-        no_upgrade_in_progress=run is None or not _is_upgrading(app, run, node),
+        nodes=(control_plane_node, *reachable),
+        unreachable=tuple(read.item.name for read in reads if read.error),
+        source=known.source,
+        no_upgrade_in_progress=not is_upgrading,
     )
 
 

@@ -1,8 +1,4 @@
-"""Read and change a cluster together with its hosts: the classes behind `cluster.protocols`.
-
-A job is a command that runs detached on its host, so that it survives a broken connection. Its files there record how
-it ended, and it can only start again after `detached.clean` has removed them.
-"""
+"""Read and change a cluster together with its hosts: the classes behind `cluster.protocols`."""
 
 from __future__ import annotations
 
@@ -13,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from orchestrator.cluster import created
 from orchestrator.cluster.facts.layout import HostLayout
@@ -44,6 +40,9 @@ from orchestrator.transport.machine import Machine
 from orchestrator.transport.recorded import RecordingHost
 from orchestrator.transport.secrets import Secrets
 
+if TYPE_CHECKING:
+    from orchestrator.kube.session import Session
+
 #: A host's answer is reused for this long, because a preview sends the same query for each step of a node.
 FRESH_S = 1.0
 #: The timeout of a health check's command.
@@ -68,6 +67,46 @@ def _no_external_host(location: str) -> Host:
     raise BadUsage(f"cannot reach {location} from here", remedy="use a local directory")
 
 
+class _QueryKey(NamedTuple):
+    node: str
+    query: str
+    stdin: Path | None
+    args: tuple[str, ...]
+
+
+class _CachedAnswer(NamedTuple):
+    text: str
+    at: float
+
+
+class _AnswerCache:
+    """The recent answers of hosts. Thread-safe."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._answers: dict[_QueryKey, _CachedAnswer] = {}
+        self._invalidations: Counter[str] = Counter()  # by node
+        self._mutex = threading.Lock()
+
+    def get_or_ask(self, key: _QueryKey, ask: Callable[[], str]) -> str:
+        with self._mutex:
+            cached = self._answers.get(key)
+            if cached and cached.text and self._clock.now() - cached.at < FRESH_S:
+                return cached.text
+            invalidations_before = self._invalidations[key.node]
+        text = ask()
+        with self._mutex:
+            host_may_have_changed = self._invalidations[key.node] != invalidations_before
+            if not host_may_have_changed:
+                self._answers[key] = _CachedAnswer(text, self._clock.now())
+        return text
+
+    def invalidate(self, node: str) -> None:
+        with self._mutex:
+            self._invalidations[node] += 1
+            self._answers = {key: answer for key, answer in self._answers.items() if key.node != node}
+
+
 @dataclass(eq=False, repr=False)
 class NodeHosts:
     """The hosts of a cluster's nodes. Each is connected when it is first needed. Thread-safe."""
@@ -80,10 +119,9 @@ class NodeHosts:
 
     def __post_init__(self) -> None:
         self._nodes: dict[str, tuple[Node, Machine]] = {}
-        self._answers: dict[tuple[str, ...], tuple[float, str]] = {}  # (node, query, …) -> (time, answer)
-        self._remembered: dict[tuple[str, ...], tuple[str, ...]] = {}  # see `Query`; outlasts the answers
-        self._query_locks: dict[tuple[str, ...], threading.Lock] = {}
-        self._invalidations: Counter[str] = Counter()
+        self._cache = _AnswerCache(self.clock)
+        self._query_locks: dict[_QueryKey, threading.Lock] = {}
+        self._arguments_from_last_answer: dict[_QueryKey, tuple[str, ...]] = {}  # see `Query.remembers`
         self._mutex = threading.Lock()
 
     def machine(self, reader: ApiReader, node: str) -> Machine:
@@ -123,37 +161,39 @@ class NodeHosts:
         """Run a query, or reuse a fresh answer. Threads with the same query wait for one answer."""
         if query not in DEFINED:
             raise ValueError(f"{query.name} is not a defined query")
-        key = (node, query.name, str(stdin), *args)
+        key = _QueryKey(node, query.name, stdin, args)
         with self._mutex:
             query_lock = self._query_locks.setdefault(key, threading.Lock())
         with query_lock:
-            with self._mutex:
-                answered_at, cached_answer = self._answers.get(key, (0.0, ""))
-                if cached_answer and self.clock.now() - answered_at < FRESH_S:
-                    return cached_answer
-                invalidations_before = self._invalidations[node]
-            argv = command_line(query.script, (*args, *self._remembered.get(key, ())))
-            done = check_result(host, host.run(argv, timeout_s=query.timeout_s, stdin=stdin or b"", repeatable=True))
-            answer = done.stdout.decode(errors="replace")
-            if query.remembers:
-                self._remembered[key] = remembered_arguments(answer)
-            with self._mutex:
-                if self._invalidations[node] == invalidations_before:  # otherwise, the answer may be stale already
-                    self._answers[key] = (self.clock.now(), answer)
-            return answer
+            return self._cache.get_or_ask(key, lambda: self._run_query(host, query, key))
+
+    def _run_query(self, host: Host, query: Query, key: _QueryKey) -> str:
+        argv = command_line(query.script, (*key.args, *self._arguments_from_last_answer.get(key, ())))
+        done = check_result(host, host.run(argv, timeout_s=query.timeout_s, stdin=key.stdin or b"", repeatable=True))
+        answer = done.stdout.decode(errors="replace")
+        if query.remembers:
+            self._arguments_from_last_answer[key] = remembered_arguments(answer)
+        return answer
 
     def invalidate_cache(self, node: str) -> None:
         """Drop the answers of a host, because a command may change the host."""
-        with self._mutex:
-            self._invalidations[node] += 1
-            self._answers = {key: value for key, value in self._answers.items() if key[0] != node}
+        self._cache.invalidate(node)
 
 
 class ReadClient(KubeMaintenance, KubeAddons):
     """Implements `cluster.protocols.ClusterReader`."""
 
-    def __init__(self, *cluster: Any, machines: NodeHosts, check_variables: Variables = (), **options: Any) -> None:
-        super().__init__(*cluster, **options)
+    def __init__(
+        self,
+        session: Session,
+        clock: Clock,
+        sink: Sink,
+        *,
+        machines: NodeHosts,
+        check_variables: Variables = (),
+        **options: Any,
+    ) -> None:
+        super().__init__(session, clock, sink, **options)
         self._machines = machines
         self._saved_nodes = NodeListSaver(self._session)
         # Health checks get their KUBECONFIG from `local_environment`.
@@ -178,10 +218,10 @@ class ReadClient(KubeMaintenance, KubeAddons):
             return this_machine(self._clock, env).run(argv, timeout_s=CHECK_S, sudo=False)
 
     def layout(self, node: str) -> HostLayout:
-        return self._machines.layouts.of(self._machines.machine(self, node))
+        return self._machines.layouts.of(self._unrecorded_host(node))
 
     def ask_whether_up(self, node: str) -> Answer:
-        return self._machines.machine(self, node).ask_whether_up()
+        return self._unrecorded_host(node).ask_whether_up()
 
     def job_status(self, node: str, job: JobId) -> JobStatus:
         state, rc = detached.state(self._host(node), detached.Unit(job.plan, job.step))
@@ -208,6 +248,10 @@ class ReadClient(KubeMaintenance, KubeAddons):
         return open_store(url, host=host)
 
     def _host(self, node: str) -> Host:
+        """Return the host for commands. `WriteClient` overrides this to record them during a run."""
+        return self._unrecorded_host(node)
+
+    def _unrecorded_host(self, node: str) -> Machine:
         return self._machines.machine(self, node)
 
 
@@ -216,10 +260,10 @@ class WriteClient(ReadClient, ApiWriter):
 
     view_limits = ViewLimits()
 
-    def __init__(self, *cluster: Any, machines: NodeHosts, **options: Any) -> None:
-        super().__init__(*cluster, machines=machines, **options)
-        self._recorded: dict[str, RecordingHost] = {}
-        self._record: Callable[[Machine], RecordingHost] | None = None
+    def __init__(self, session: Session, clock: Clock, sink: Sink, *, machines: NodeHosts, **options: Any) -> None:
+        super().__init__(session, clock, sink, machines=machines, **options)
+        self._recorders: dict[str, RecordingHost] = {}
+        self._make_recorder: Callable[[Machine], RecordingHost] | None = None  # None outside of a run
 
     @contextlib.contextmanager
     def recording(self, directory: Path, journal: Journal, sink: Sink) -> Iterator[None]:
@@ -231,18 +275,18 @@ class WriteClient(ReadClient, ApiWriter):
         def emit(name: str, *, level: str = "info", **fields: Any) -> None:
             sink.emit(Event(name, {"run": journal.run, **fields}, level))
 
-        def record(host: Machine) -> RecordingHost:
+        def make_recorder(host: Machine) -> RecordingHost:
             return RecordingHost(host, directory, emit, self._clock, journal.command)
 
         self._session.expects_api = True  # a run waits for the API server, even for one that was down at its start
-        self._recorded.clear()
-        self._record = record
+        self._recorders.clear()
+        self._make_recorder = make_recorder
         try:
             with self.viewing(self.view_limits):
                 yield
         finally:
-            self._record = None
-            self._recorded.clear()
+            self._make_recorder = None
+            self._recorders.clear()
 
     def host(self, node: str) -> Host:
         self._machines.invalidate_cache(node)
@@ -254,7 +298,7 @@ class WriteClient(ReadClient, ApiWriter):
     def this_machine(self, env: Mapping[str, str]) -> Host:
         """Return this machine. Its commands are recorded like those of hosts."""
         machine = this_machine(self._clock, env)
-        return self._record(machine) if self._record else machine
+        return self._make_recorder(machine) if self._make_recorder else machine
 
     def run_to_completion(
         self,
@@ -268,31 +312,31 @@ class WriteClient(ReadClient, ApiWriter):
         on_line: Callable[[str], None] | None = None,
         waiting: Callable[[Exception, float], None] | None = None,
     ) -> Completed:
-        """Run a job, or reattach to it. One that failed starts again; with `restart`, so does one that succeeded.
+        """Run a detached command, or reattach to it. `ClusterWriter` describes when it starts again.
 
-        With `once`, a job only starts again after a call has returned its failure.
+        The host keeps the result of a job, and returns that until `detached.clean` has removed it.
         """
         self._machines.invalidate_cache(node)
-        machine = self._machines.machine(self, node)
+        machine = self._unrecorded_host(node)
         unit = detached.Unit(job.plan, job.step)
         state, rc = detached.state(machine, unit)
         host = self._host(node)
-        was_killed = state in ("late", "vanished")  # after its timeout, or without leaving an exit code
-        has_failed = state == "ended" and bool(rc)
-        is_restarted = state == "ended" and restart
-        if not once and (was_killed or has_failed or is_restarted):
+        if not once and _should_start_again(JobStatus(state, rc), restart=restart):
             detached.clean(host, unit)
 
-        def run(on_line: Callable[[str], None] | None) -> Completed:
+        def run(line_handler: Callable[[str], None] | None) -> Completed:
             return detached.run_detached(
-                machine, argv, unit=unit, timeout_s=timeout_s, clock=self._clock, on_line=on_line, waiting=waiting
+                machine, argv, unit=unit, timeout_s=timeout_s, clock=self._clock, on_line=line_handler, waiting=waiting
             )
 
         try:
-            done = host.recording(argv, run, on_line=on_line) if isinstance(host, RecordingHost) else run(on_line)
+            if isinstance(host, RecordingHost):  # noqa: SIM108
+                done = host.recording(argv, run, on_line=on_line)
+            else:
+                done = run(on_line)
         finally:
             self._machines.invalidate_cache(node)
-        if once and done.rc:
+        if once and done.rc:  # the caller now learns of the failure, so the next call may start again
             detached.clean(host, unit)
         return done
 
@@ -316,7 +360,13 @@ class WriteClient(ReadClient, ApiWriter):
         return local
 
     def _host(self, node: str) -> Host:
-        machine = self._machines.machine(self, node)
-        if self._record is None:
+        machine = self._unrecorded_host(node)
+        if self._make_recorder is None:
             return machine
-        return self._recorded.setdefault(node, self._record(machine))
+        return self._recorders.setdefault(node, self._make_recorder(machine))
+
+
+def _should_start_again(earlier: JobStatus, *, restart: bool) -> bool:
+    if earlier.succeeded:
+        return restart
+    return earlier.state in ("ended", "late", "vanished")  # it failed, timed out or was killed

@@ -16,7 +16,7 @@ from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.events import Event, NullSink, Sink, report_retries
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.lease import LeaseRecord, locked
-from orchestrator.engine.plan import Plan, StepParams
+from orchestrator.engine.plan import Plan, Step, StepParams
 from orchestrator.errors import ApiError, ApiUnreachable, BadUsage
 from orchestrator.features import run_kind
 from orchestrator.kube.kubeconfig import selection_hint
@@ -69,7 +69,7 @@ class ConnectionSettings:
     service_hosts: tuple[str, ...] = ()  # hosts of components that are not nodes, as `[USER@]HOST[:PORT]`
     service_units: tuple[str, ...] = ()  # units of components, as `[HOST/]COMPONENT=UNIT`
     backup_recipients: tuple[str, ...] = ()  # public keys, or `@FILE`, for the snapshots that are taken before changes
-    check_variables: tuple[tuple[str, str], ...] = ()  # a playbook's, for health checks outside of its run
+    check_variables: tuple[tuple[str, str], ...] = ()  # environment variables for a playbook's health checks
 
 
 def default_owner() -> str:
@@ -267,20 +267,27 @@ class Connection:
 
     def use_cluster_of_run(self, run: Contents) -> None:
         """Connect to the cluster and the hosts of a run, the same way as the run."""
-        if run.meta.get("ssh"):
-            self.settings = replace(self.settings, ssh=True)
-        if run.meta.get("window") and not self.settings.window:
-            self.settings = replace(self.settings, window=run.meta["window"])
+        self._adopt_settings(run)
         steps = [step.read(StepParams) for step in run.plan.steps()]
         without_api = any(step.params.without_api for step in steps)
         try:
             self._open_session(without_api=without_api, had_server=run.meta.get("server") != "")
         except ApiUnreachable as err:  # there is no kubeconfig
-            err.remedy, err.with_flags = _kubeconfig_of(run)
+            err.remedy, err.with_flags = _kubeconfig_hint(run)
             raise
         self.session.expects_api = True  # the API server responded when the run started, so wait for it if it is down
         self._refuse_other_cluster(run)
         self.origin = run
+        self._register_hosts(run, steps, without_api=without_api)
+
+    def _adopt_settings(self, run: Contents) -> None:
+        if run.meta.get("ssh"):
+            self.settings = replace(self.settings, ssh=True)
+        if run.meta.get("window") and not self.settings.window:
+            self.settings = replace(self.settings, window=run.meta["window"])
+
+    def _register_hosts(self, run: Contents, steps: Sequence[Step[StepParams]], *, without_api: bool) -> None:
+        """Make the run's hosts reachable at the addresses that it recorded."""
         addresses = {step.node: (step.params.address, step.params.provider) for step in steps if step.params.address}
         if without_api:  # the addresses of the other nodes cannot be looked up, so use those that the run recorded
             addresses = {**run.meta.get(runs.HOSTS, {}), **addresses}
@@ -300,7 +307,7 @@ class Connection:
             return  # only the CA differs, and the run itself replaces that
         else:
             which = f"a different cluster at {server}: its CA differs from that of this context"
-        remedy, flags = _kubeconfig_of(run)
+        remedy, flags = _kubeconfig_hint(run)
         raise BadUsage(f"run {run.run} belongs to {which}", remedy=remedy, with_flags=flags)
 
     def _open_session(self, *, without_api: bool, had_server: bool) -> None:
@@ -312,10 +319,10 @@ class Connection:
                 raise
             self.use_offline_session(err)
             if had_server and not self.session.server:
-                raise
+                raise  # without a URL, there is no way to verify that this is the run's cluster
 
 
-def _kubeconfig_of(run: Contents) -> tuple[str, tuple[str, ...]]:
+def _kubeconfig_hint(run: Contents) -> tuple[str, tuple[str, ...]]:
     """Return the hint on how to reach a run's cluster, and the flags for it. There are no flags for several files."""
     files = list(run.meta.get("kubeconfig") or [])
     context = run.meta.get("context") or ""

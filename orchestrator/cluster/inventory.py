@@ -86,12 +86,18 @@ class NodeListSaver:
         self._ca_sha256 = ""  # a new CA means a new file
 
     def save(self, nodes: Sequence[Node]) -> None:
-        """Save the list. During a run, unchanged nodes are the same objects, and need no comparison."""
-        last, ca_sha256 = self._last, self._session.ca_sha256
-        same = (old is new or _saved(old) == _saved(new) for old, new in zip(last, nodes, strict=True))
-        if ca_sha256 != self._ca_sha256 or len(last) != len(nodes) or not all(same):
+        """Save the list, unless it is the same as the last one."""
+        ca_sha256 = self._session.ca_sha256
+        if ca_sha256 != self._ca_sha256 or not _same_nodes(self._last, nodes):
             save_nodes(self._session, nodes)
         self._last, self._ca_sha256 = nodes, ca_sha256
+
+
+def _same_nodes(old_nodes: Sequence[Node], new_nodes: Sequence[Node]) -> bool:
+    if len(old_nodes) != len(new_nodes):
+        return False
+    # During a run, unchanged nodes are the same objects, and need no comparison.
+    return all(old is new or _saved(old) == _saved(new) for old, new in zip(old_nodes, new_nodes, strict=True))
 
 
 def saved_nodes(session: Session, suffix: str = ".json") -> tuple[Node, ...]:
@@ -151,6 +157,8 @@ def nodes_of_run(run: Contents) -> tuple[Node, ...]:
 def nodes_of_runs(session: Session) -> dict[str, Node]:
     """Return each node that a run on this cluster recorded, from the newest such run."""
     nodes: dict[str, Node] = {}
-    for run in runs_on(session):
-        nodes = {node.name: node for node in nodes_of_run(run)} | nodes
+    oldest_first = reversed(list(runs_on(session)))
+    for run in oldest_first:
+        for node in nodes_of_run(run):
+            nodes[node.name] = node
     return nodes

@@ -1,6 +1,6 @@
 """The run lock on a control plane node's disk, for runs during which the API server is down or rejects writes.
 
-Other runs check the cluster's Lease. These runs cannot acquire or renew it, because etcd is full or being replaced.
+Runs normally hold the cluster's Lease. That is impossible while etcd is full or being replaced.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ POLL_S = 1.0
 _CONFLICT = 41
 _MISSING = 44
 
-#: Source: flock(1): only the process that has locked a second file compares and writes. That lock is released when the
+#: Source: flock(1): a lock on a separate file makes the compare-and-swap atomic. That lock is released when the
 #: process exits.
 _SCRIPT = script(__file__, "node_lock.sh")
 

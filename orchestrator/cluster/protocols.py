@@ -93,7 +93,7 @@ class ClusterReader(KubeReader, CheckSource, Protocol):
         """Return `namespace/name` of each active descheduler, as far as the user may list them."""
 
     def ask(self, node: str, query: Query, *args: str, stdin: Path | None = None) -> str:
-        """Run a query on the node's host, with a file of this machine as input. The answer may be two seconds old."""
+        """Run a query on the node's host, with a file of this machine as input. The answer may be one second old."""
 
     def layout(self, node: str) -> HostLayout:
         """Return where things are on the node's host. The host is asked once."""
@@ -135,7 +135,10 @@ class ClusterReader(KubeReader, CheckSource, Protocol):
         """Return the number of objects of each `RESOURCE.GROUP`; None if forbidden."""
 
     def field_manager_uses(self, versions: Iterable[str]) -> tuple[FieldManagerUse, ...] | None:
-        """Return who set fields by API versions (`GROUP/VERSION`, or one `/RESOURCE`); None if a part is forbidden."""
+        """Return the field managers that used these APIs, each `GROUP/VERSION[/RESOURCE]`.
+
+        Return None if some of the objects may not be read.
+        """
 
     def local_file(self, name: str) -> Path | None:
         """Return the path of a file that was downloaded from a host before; None if there is none."""
@@ -171,12 +174,12 @@ class ClusterWriter(ClusterReader, KubeWriter, Protocol):
         on_line: Callable[[str], None] | None = None,
         waiting: Callable[[Exception, float], None] | None = None,
     ) -> Completed:
-        """Run a command on the node's host once and to completion, even if the connection breaks.
+        """Run a command on the node's host to completion, even if the connection breaks.
 
         If this `job` was started before:
         - and still runs, the call waits for it.
         - and succeeded, it only starts again with `restart`, which is for changes that were undone.
-        - and failed, it starts again. With `once`, it only does so after a call has returned that failure.
+        - and failed, it starts again. With `once`, a failure that no caller has seen yet is returned instead.
 
         `on_line` receives each line of output. `waiting` is called after each failure to reach the host.
         """

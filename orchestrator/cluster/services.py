@@ -64,26 +64,49 @@ def find_services(
 
     search.ask_nodes(node for node in nodes if all_nodes or node.control_plane)
     search.ask_destinations(configured_hosts)
-    # A stopped API server does not advertise its address. A host that is permanently gone must not block anything.
     saved = saved_other_hosts(app.session)
-    saved_destinations = [destination_of(host) for host in saved if host.name not in search.hosts]
-    search.ask_destinations(saved_destinations, ignore_errors=api)
-    search.ask_addresses(api_addresses)
-    etcd_urls = ClusterServices(search.hosts).etcd_servers
-    search.ask_addresses([_host_of(url) for url in etcd_urls if not url.startswith("unix")])
-
-    reached = {name: without_other_etcds(host, etcd_urls) for name, host in search.hosts.items()}
-    # The settings file does not say which cluster it is for, and a saved host may have moved to another cluster.
-    # Without the API, there are no advertised addresses to check against, so the saved hosts are assumed to belong.
-    assumed_members = () if api else [host.name for host in saved]
-    members = _cluster_members(reached, api_addresses, app.session.ca_sha256, assumed_members)
+    if api:
+        cluster_hosts = _search_with_api(search, saved, api_addresses)
+        _save_non_node_hosts(search, cluster_hosts, saved)
+    else:
+        cluster_hosts = _search_without_api(search, saved)
 
     nodes_by_host = {node.name: node for node in nodes} | search.non_nodes
-    if api:
-        unreached_saved = [host for host in saved if host.name not in reached]
-        non_node_members = [search.non_nodes[name] for name, host in members.items() if not host.is_node]
-        save_other_hosts(app.session, [*non_node_members, *unreached_saved])
-    return ClusterServices(members, search.unreached, {name: nodes_by_host[name] for name in members})
+    return ClusterServices(cluster_hosts, search.unreached, {name: nodes_by_host[name] for name in cluster_hosts})
+
+
+def _search_with_api(
+    search: _HostSearch, saved: Sequence[Node], api_addresses: Sequence[str]
+) -> dict[str, HostServices]:
+    """Finish the search at the addresses that the API servers advertise, and return the cluster's hosts."""
+    # Also ask the saved hosts, because a stopped API server does not advertise its address. Ignore their errors,
+    # because a host that is permanently gone must not block anything.
+    search.ask_saved(saved, ignore_errors=True)
+    search.ask_addresses(api_addresses)
+    reached = _follow_etcd_urls(search)
+    return _cluster_hosts(reached, api_addresses, search.app.session.ca_sha256, assumed=())
+
+
+def _search_without_api(search: _HostSearch, saved: Sequence[Node]) -> dict[str, HostServices]:
+    """Finish the search at the saved hosts. With no addresses to check them against, all are assumed to belong."""
+    search.ask_saved(saved, ignore_errors=False)
+    reached = _follow_etcd_urls(search)
+    assumed = [host.name for host in saved]
+    return _cluster_hosts(reached, api_addresses=(), ca_sha256=search.app.session.ca_sha256, assumed=assumed)
+
+
+def _follow_etcd_urls(search: _HostSearch) -> dict[str, HostServices]:
+    """Ask the hosts in `--etcd-servers`. Return all hosts that have answered, without unrelated etcd services."""
+    etcd_urls = ClusterServices(search.hosts).etcd_servers
+    search.ask_addresses([_host_of(url) for url in etcd_urls if not url.startswith("unix")])
+    return {name: without_other_etcds(host, etcd_urls) for name, host in search.hosts.items()}
+
+
+def _save_non_node_hosts(search: _HostSearch, cluster_hosts: dict[str, HostServices], saved: Sequence[Node]) -> None:
+    """Save the cluster's hosts that are not nodes, and keep the saved ones that did not answer."""
+    found = [search.non_nodes[name] for name, host in cluster_hosts.items() if not host.is_node]
+    unreached = [host for host in saved if host.name not in search.hosts]
+    save_other_hosts(search.app.session, [*found, *unreached])
 
 
 def _check_unit_settings(units: Iterable[str]) -> None:
@@ -99,17 +122,22 @@ def _api_server_addresses(app: Connection) -> tuple[str, ...]:
         return ()
 
 
-def _cluster_members(
-    hosts: dict[str, HostServices], api_addresses: Sequence[str], ca_sha256: str, assumed_members: Sequence[str]
+def _cluster_hosts(
+    hosts: dict[str, HostServices], api_addresses: Sequence[str], ca_sha256: str, assumed: Sequence[str]
 ) -> dict[str, HostServices]:
-    """Return the hosts that belong to the cluster: nodes, its API servers, their etcd, and the peers of that etcd."""
+    """Return the hosts that belong to the cluster: nodes, its API servers, their etcd, and the peers of that etcd.
+
+    Other hosts can answer too: the settings file does not say which cluster it is for, and a saved host may have moved.
+    """
 
     def is_api_server(host: HostServices) -> bool:
         has_cluster_ca = bool(ca_sha256) and host.ca_sha256 == ca_sha256
         return any(_owns_address(host, address) for address in api_addresses) or has_cluster_ca
 
-    members = {name for name, host in hosts.items() if host.is_node or name in assumed_members or is_api_server(host)}
-    with_etcd = members | _etcd_hosts_used_by(members, hosts)
+    nodes_and_api_servers = {
+        name for name, host in hosts.items() if host.is_node or name in assumed or is_api_server(host)
+    }
+    with_etcd = nodes_and_api_servers | _etcd_hosts_used_by(nodes_and_api_servers, hosts)
     with_etcd_peers = with_etcd | _etcd_hosts_used_by(with_etcd, hosts)
     return {name: host for name, host in hosts.items() if name in with_etcd_peers}
 
@@ -162,18 +190,29 @@ class _HostSearch:
             elif outcome.error:
                 self.unreached[outcome.item] = (str(outcome.error), outcome.error.remedy)
 
+    def ask_saved(self, saved: Sequence[Node], *, ignore_errors: bool) -> None:
+        destinations = [destination_of(host) for host in saved if host.name not in self.hosts]
+        self.ask_destinations(destinations, ignore_errors=ignore_errors)
+
     def ask_addresses(self, addresses: Iterable[str]) -> None:
         """Ask the hosts with these addresses or names, unless they have answered."""
         new = [address for address in addresses if self._is_new_address(address)]
-        node_by_address: dict[str, Node] = {}
-        for node in self.nodes:
-            node_addresses = [node.name, *(each.address for each in node.addresses)]
-            node_by_address |= {address: node for address in node_addresses if address in new}
-        unique_nodes = {node.name: node for node in node_by_address.values()}
+        node_by_address = self._nodes_at(new)
+        unique_nodes = {node.name: node for node in node_by_address.values()}  # a node can have several addresses
         self.ask_nodes(unique_nodes.values())
+
         others = [address for address in new if address not in node_by_address]
         # An IPv6 address is only a valid destination in brackets, which `format_destination` adds along with a port.
         self.ask_destinations(format_destination(address, 22) if ":" in address else address for address in others)
+
+    def _nodes_at(self, addresses: Sequence[str]) -> dict[str, Node]:
+        """Return the node of each of these addresses or names that belongs to one."""
+        node_by_address = {}
+        for node in self.nodes:
+            for address in (node.name, *(each.address for each in node.addresses)):
+                if address in addresses:
+                    node_by_address[address] = node
+        return node_by_address
 
     def _is_new_address(self, address: str) -> bool:
         if not address or is_loopback(address):
@@ -187,7 +226,8 @@ class _HostSearch:
         """
 
         def ask(destination: str) -> HostServices:
-            self.app.machines.add_nodes([node_at_destination(destination, destination)])
+            # The destination serves as the name until the hostname is known.
+            self.app.machines.add_nodes([node_at_destination(name=destination, destination=destination)])
             host = self._ask(destination)
             # The settings may list units under the hostname, which only the first answer reveals.
             units = self.app.settings.service_units

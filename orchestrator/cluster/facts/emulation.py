@@ -19,7 +19,7 @@ from orchestrator.cluster.facts.manifest import Manifest, value_at
 from orchestrator.kube.versions import Version, minor, parse
 
 FLAG = "emulated-version"
-#: A variable of the API server. It holds the trial's start time, so that kubeadm keeps the time along with the flag.
+#: The trial's start time is in this environment variable of the API server, so that kubeadm keeps it with the flag.
 SINCE = "ORCHESTRATOR_TRIAL_SINCE"
 _TIME_FORMAT = "%Y-%m-%dT%H:%M:%SZ"
 _SECTIONS = ("apiServer", "controllerManager", "scheduler")
@@ -73,14 +73,19 @@ def _parse_trial(value: str, since: str) -> Trial | None:
 
 
 def with_emulation(configuration: str, emulated: str, since: float | None) -> str:
-    """Make all components of a ClusterConfiguration emulate a minor version, such as `1.36`; with "", none."""
+    """Make all components of a ClusterConfiguration emulate a minor version, such as `1.36`.
+
+    An empty version removes the emulation.
+    """
     loaded = load_configuration(configuration) or {}
     start = datetime.fromtimestamp(since, UTC).strftime(_TIME_FORMAT) if emulated and since is not None else ""
+    # Source: kubeadm.k8s.io/v1beta3 has a mapping of flags, and no variables.
+    is_v1beta3 = str(loaded.get("apiVersion")).endswith("/v1beta3")
     for name in _SECTIONS:
-        section = loaded[name] = loaded.get(name) or {}
+        section = loaded.get(name) or {}
+        loaded[name] = section
         _set_entry(section, "extraArgs", FLAG, emulated)
-        # Source: kubeadm.k8s.io/v1beta3 has a mapping of flags, and no variables.
-        if str(loaded.get("apiVersion")).endswith("/v1beta3"):
+        if is_v1beta3:  # `_set_entry` wrote a list, so convert it back
             section["extraArgs"] = {entry["name"]: entry["value"] for entry in section.get("extraArgs", ())}
         elif name == "apiServer":
             _set_entry(section, "extraEnvs", SINCE, start)

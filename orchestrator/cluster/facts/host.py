@@ -6,8 +6,9 @@ An answer consists of named sections. A section's `fields` are the words after i
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from orchestrator.cluster.facts import kubeadm, packages
 from orchestrator.cluster.facts.kubeadm import Certificate
@@ -15,7 +16,7 @@ from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
 from orchestrator.cluster.facts.packages import Package, RepositoryFile
 from orchestrator.cluster.facts.pod_logs import crashes, unreadable_objects
-from orchestrator.cluster.facts.sections import Section, sections
+from orchestrator.cluster.facts.sections import Section, Sections, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import Version, parse
 from orchestrator.text import names
@@ -95,11 +96,11 @@ class HostFacts:
     @property
     def installed_version(self) -> Version | None:
         """The version of the running kubelet, if all installed packages of Kubernetes have this version."""
-        versions = {p.version for p in self.packages.values() if p.name in packages.KUBERNETES}
-        # `vendor` is the suffix after the version number, which is not compared.
-        installed = {replace(version, vendor="") if version else None for version in versions}
         fully_installed = not self.kubelet_binary_replaced and all(p.fully_installed for p in self.packages.values())
-        return self.running_kubelet_version if fully_installed and installed == {self.running_kubelet_version} else None
+        running = self.running_kubelet_version
+        package_versions = {_without_vendor(p.version) for p in self.packages.values() if p.name in packages.KUBERNETES}
+        all_match_kubelet = package_versions == {running}
+        return running if fully_installed and all_match_kubelet else None
 
     @property
     def api_server_version(self) -> Version | None:
@@ -112,55 +113,88 @@ class HostFacts:
 def parse_host(node: str, answer: str) -> HostFacts:
     """Parse the answer of `queries.HOST_VERSIONS` or `queries.EXAMINE`."""
     parts = sections(answer)
-
-    def text(name: str) -> str:
-        return "\n".join(section.text for section in parts.get(name, ())).strip()
-
-    def texts_by_subject(name: str) -> dict[str, str]:
-        return {section.fields[0]: section.text for section in parts.get(name, ())}
-
-    running = parts.get("running", [])
-    certificate_check_failed = any(map(kubeadm.has_failed, parts.get("certificates", ())))
-    certificate_error = (text("unread") or kubeadm.NO_MESSAGE) if certificate_check_failed else ""
-    has_certificates = bool(text("certificates")) and not certificate_error
-    sizes = [line.split("\t", 1) for line in text("sizes").splitlines() if "\t" in line]
+    text = partial(_joined_text, parts)
+    running_kubelets = parts.get("running", [])
+    # The kernel appends `(deleted)` to the target of /proc/PID/exe.
+    kubelet_binary_replaced = any("(deleted)" in section.fields for section in running_kubelets)
+    _program, *kubelet_args = text("arguments").split("\n")
+    certificates_error = _certificates_error(parts)
+    has_certificates = bool(text("certificates")) and not certificates_error
     return HostFacts(
         node,
-        boot=text("boot"),
-        os=text("os").split("\n")[0],
-        architecture=go_architecture(text("architecture")),
-        install_method=parts["programs"][0].fields[0] if "programs" in parts else "apt",
-        spare_binaries=frozenset(section.fields for section in parts.get("spare", ())),
-        read_only=tuple(" ".join(section.fields) for section in parts.get("readonly", ())),
+        # Binaries and packages
+        install_method=_install_method(parts),
         kubeadm=_version(text("kubeadm")),
         kubelet=_version(text("kubelet")),
-        running_kubelet_version=_version(running[0].text) if running else None,
-        kubelet_binary_replaced=any(
-            "(deleted)" in section.fields for section in running
-        ),  # the kernel adds it to /proc/PID/exe
-        arguments=tuple(text("arguments").split("\n")[1:]),  # without the program
         packages=packages.parse_installed(text("installed")),
         unfinished=text("unfinished"),
         repository_files=packages.parse_sources(parts),
-        manifests=parse_manifests(parts.get("manifest", ())),
-        components={name: _version(version) for name, version in texts_by_subject("component").items()},
-        services=frozenset(texts_by_subject("service")),
-        second_manifests=tuple(" ".join(section.fields) for section in parts.get("stray", ())),
-        shadowing_binaries=dict(section.fields for section in parts.get("stranger", ()) if len(section.fields) == 2),
-        machines=dict(line.split() for line in text("machines").splitlines() if len(line.split()) == 2),
+        spare_binaries=frozenset(section.fields for section in parts.get("spare", ())),
+        read_only=_paths(parts, "readonly"),
+        shadowing_binaries=_pairs(section.fields for section in parts.get("stranger", ())),
+        missing_binaries=frozenset(_texts_by_subject(parts, "lacks")),
+        # Processes
+        running_kubelet_version=_version(running_kubelets[0].text) if running_kubelets else None,
+        kubelet_binary_replaced=kubelet_binary_replaced,
+        arguments=tuple(kubelet_args),
+        components={name: _version(output) for name, output in _texts_by_subject(parts, "component").items()},
+        services=frozenset(_texts_by_subject(parts, "service")),
+        proxy=_version(text("proxy")),
+        # The operating system
+        boot=text("boot"),
+        os=text("os").split("\n")[0],
+        architecture=go_architecture(text("architecture")),
         disks=_disks(node, parts.get("disk", ())),
-        sizes_bytes={path: int(_number(node, "du", size)) for size, path in sizes},
+        sizes_bytes=_directory_sizes(node, text("sizes")),
         swap=bool(text("swap")),
         selinux=bool(text("selinux")),
         cgroup=cgroup_version(text("cgroup")),
-        files=texts_by_subject("file"),
         images=frozenset(text("images").split()),
+        # Configuration
+        manifests=parse_manifests(parts.get("manifest", ())),
+        second_manifests=_paths(parts, "stray"),
+        files=_texts_by_subject(parts, "file"),
         api_server=text("server"),
+        machines=_pairs(line.split() for line in text("machines").splitlines()),
         certificates=kubeadm.parse_certificates(text("certificates")) if has_certificates else (),
-        certificates_unread=certificate_error,
-        proxy=_version(text("proxy")),
-        missing_binaries=frozenset(section.fields[0] for section in parts.get("lacks", ())),
+        certificates_unread=certificates_error,
     )
+
+
+def _joined_text(parts: Sections, name: str) -> str:
+    """Return the text of all sections with this name."""
+    return "\n".join(section.text for section in parts.get(name, ())).strip()
+
+
+def _texts_by_subject(parts: Sections, name: str) -> dict[str, str]:
+    """Return the text of each section `@@NAME SUBJECT`."""
+    return {section.fields[0]: section.text for section in parts.get(name, ())}
+
+
+def _paths(parts: Sections, name: str) -> tuple[str, ...]:
+    """Return the path of each section `@@NAME PATH`. It may contain spaces."""
+    return tuple(" ".join(section.fields) for section in parts.get(name, ()))
+
+
+def _pairs(rows: Iterable[Sequence[str]]) -> dict[str, str]:
+    """Return the rows `KEY VALUE` as a mapping, and skip all others."""
+    return {row[0]: row[1] for row in rows if len(row) == 2}
+
+
+def _install_method(parts: Sections) -> str:
+    return parts["programs"][0].fields[0] if "programs" in parts else "apt"
+
+
+def _certificates_error(parts: Sections) -> str:
+    """Return why `kubeadm certs check-expiration` failed; "" if it did not."""
+    has_failed = any(map(kubeadm.has_failed, parts.get("certificates", ())))
+    message = _joined_text(parts, "unread") or kubeadm.NO_MESSAGE
+    return message if has_failed else ""
+
+
+def _directory_sizes(node: str, du_output: str) -> dict[str, int]:
+    rows = [line.split("\t", 1) for line in du_output.splitlines() if "\t" in line]
+    return {path: int(_number(node, "du", size)) for size, path in rows}
 
 
 def go_architecture(machine: str) -> str:
@@ -174,15 +208,14 @@ def cgroup_version(filesystem: str) -> str:
 
 
 def parse_clock(node: str, answer: str, between: tuple[float, float]) -> float:
-    """Return how many seconds the host's clock is ahead of this machine's, at least.
+    """Return how many seconds the host's clock is ahead of this machine's; negative if it is behind.
 
     `between` is this machine's clock before the query and after the answer. The result is 0 for a time in between.
     """
     host_time = _number(node, "date", sections(answer).text("clock"))
     before, after = between
-    behind_s = max(0.0, before - host_time)
-    ahead_s = max(0.0, host_time - after)
-    return ahead_s - behind_s
+    closest_local_time = min(max(host_time, before), after)
+    return host_time - closest_local_time
 
 
 def parse_api(answer: str) -> tuple[str, Version | None]:
@@ -251,6 +284,11 @@ def _version(text: str) -> Version | None:
     """Return the first version in the output of a binary's `--version`."""
     match = _SOME_VERSION.search(text)
     return parse(match[1]) if match else None
+
+
+def _without_vendor(version: Version | None) -> Version | None:
+    """Drop the suffix after the version number."""
+    return replace(version, vendor="") if version else None
 
 
 def _number(node: str, what: str, text: str) -> float:

@@ -124,20 +124,23 @@ def parse_host_manifests(answer: str) -> HostManifests:
 def script_environment(argv: Sequence[str], ask: Callable[..., str]) -> dict[str, str]:
     """Return the variables that a command needs from its host's files. `ask(query, *words)` runs a query there."""
 
-    def mentions(text: str) -> bool:
-        return any(text in arg for arg in argv)
+    def script_uses(text: str) -> bool:
+        return any(text in arg for arg in argv)  # `argv` is `sh -c SCRIPT …`, with the script's whole text
 
     if etcd_config.ETCD_CONFIGS.script in argv:  # this function runs that query itself, and must not recurse
         return {}
     variables = {}
-    etcd = None
-    if mentions(VALUES):
-        answer = ask(HOST_MANIFESTS, "moved") if mentions(MOVED_PREFIX) else ask(HOST_MANIFESTS)
+    etcd_manifest = None
+    if script_uses(VALUES):
+        answer = ask(HOST_MANIFESTS, "moved") if script_uses(MOVED_PREFIX) else ask(HOST_MANIFESTS)
         manifests = parse_host_manifests(answer)
         variables[VALUES] = manifests.script_values()
-        etcd = manifests.of("etcd")
-    may_have_config_file = etcd is None or etcd.flag("config-file") or "ETCD_CONFIG_FILE" in etcd.variables
-    if mentions(etcd_config.VALUES) and may_have_config_file:
+        etcd_manifest = manifests.of("etcd")
+    # Only etcd's manifest can rule out a config file. There may be none, or it may not have been read.
+    may_have_config_file = (
+        etcd_manifest is None or etcd_manifest.flag("config-file") or "ETCD_CONFIG_FILE" in etcd_manifest.variables
+    )
+    if script_uses(etcd_config.VALUES) and may_have_config_file:
         configs = etcd_config.parse_etcd_configs(ask(etcd_config.ETCD_CONFIGS))
         variables[etcd_config.VALUES] = etcd_config.script_values(configs)
     return variables

@@ -9,8 +9,8 @@ import math
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from datetime import datetime
-from typing import Any, NamedTuple
+from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import msgspec
 import yaml
@@ -48,7 +48,8 @@ _REPLACED = re.compile(
 )
 _RECOVERED = "kubeadm has tried to recover everything into the earlier state"
 #: Source: kubeadm 1.36, `CreateTimestampDir`.
-_TIMESTAMP = re.compile(r"(\d{4}-\d\d)-(\d\d)-(\d\d)-(\d\d)-(\d\d)$")
+_TIMESTAMP_FORMAT = "%Y-%m-%d-%H-%M-%S"
+_TIMESTAMP_LENGTH = len("2026-03-14-09-30-05")
 
 
 def has_failed(section: Section) -> bool:
@@ -83,7 +84,7 @@ def parse_backups(answer: str) -> tuple[KubeadmBackup, ...]:
         if manifest.version:
             without_suffix = replace(manifest.version, vendor="")
             versions_by_directory.setdefault(directory, {})[manifest.name] = without_suffix
-    etcd_copies: dict[_CreationTime, str] = {}
+    etcd_copies: dict[datetime | None, str] = {}
     for section in parts.get("data", ()):
         path, directory = section.fields[:2]
         etcd_copies[_creation_time(directory)] = path
@@ -93,26 +94,22 @@ def parse_backups(answer: str) -> tuple[KubeadmBackup, ...]:
     )
 
 
-class _CreationTime(NamedTuple):
-    month: str  # such as `2026-03`
-    second_of_month: int
-
-
-def _etcd_copy_of_same_run(manifest_directory: str, etcd_copies: Mapping[_CreationTime, str]) -> str:
+def _etcd_copy_of_same_run(manifest_directory: str, etcd_copies: Mapping[datetime | None, str]) -> str:
     """Return the path of the etcd copy that was created up to two seconds after the directory, or ""."""
     # Source: kubeadm 1.36, `NewKubeStaticPodPathManagerUsingTempDirs`: each directory gets its own timestamp.
     created = _creation_time(manifest_directory)
-    possible_times = [_CreationTime(created.month, created.second_of_month + delay_s) for delay_s in (0, 1, 2)]
+    if created is None:
+        return ""
+    possible_times = [created + timedelta(seconds=delay_s) for delay_s in (0, 1, 2)]
     return next((etcd_copies[time] for time in possible_times if time in etcd_copies), "")
 
 
-def _creation_time(directory: str) -> _CreationTime:
+def _creation_time(directory: str) -> datetime | None:
     """Parse the time in a name such as `kubeadm-backup-etcd-2026-03-14-09-30-05`."""
-    match = _TIMESTAMP.search(directory)
-    if match is None:
-        return _CreationTime(directory, 0)  # without a timestamp, it matches no other directory
-    day, hour, minute, second = map(int, match.groups()[1:])
-    return _CreationTime(match[1], ((day * 24 + hour) * 60 + minute) * 60 + second)
+    try:
+        return datetime.strptime(directory[-_TIMESTAMP_LENGTH:], _TIMESTAMP_FORMAT).replace(tzinfo=UTC)
+    except ValueError:
+        return None
 
 
 # ---- preflight -------------------------------------------------------------------------------------------------------
@@ -290,11 +287,9 @@ class DataDirMismatch:
 def parse_other_data(answer: str, current_dir: str) -> DataDirMismatch | None:
     """Parse the answer of `queries.OTHER_DATA`; None if both are one directory."""
     others = sections(answer).get("other", [])
-    return (
-        DataDirMismatch(current_dir, new_dir=others[0].fields[0], written=others[0].text.strip())
-        if others and others[0].fields
-        else None
-    )
+    if not others or not others[0].fields:
+        return None
+    return DataDirMismatch(current_dir, new_dir=others[0].fields[0], written=others[0].text.strip())
 
 
 def keep_data_instructions(node: str, data: DataDirMismatch, configuration: str, directories: Iterable[str]) -> str:
@@ -313,13 +308,19 @@ def keep_data_instructions(node: str, data: DataDirMismatch, configuration: str,
 
 def _move_data_instructions(node: str, current_dir: str, new_dir: str) -> str:
     """Return commands that stop etcd, move its data, and start it again. They keep what is in the way as `.old`."""
+    # The new manifest is written first, so that a full disk stops the commands before any data has moved.
+    # The data goes through `.new`, because the current directory may be inside the new one.
+    make_room = f"{{ [ ! -e {new_dir} ] || mv -T {new_dir} {new_dir}.old; }}"
     return (
         f"other control plane nodes use a different directory, so move the data to {new_dir}. As root on {node}:\n"
         "cd /etc/kubernetes && mv manifests/etcd.yaml . &&\n"
+        f"  cp -p etcd.yaml etcd.yaml.new && sed -i 's#{current_dir}$#{new_dir}#' etcd.yaml.new &&\n"
         f"  flock {current_dir}/member/snap/db true &&    # waits until etcd has exited\n"
-        f"  mv -T {current_dir} {new_dir}.new && {{\n"
-        f"    {{ [ ! -e {new_dir} ] || mv -T {new_dir} {new_dir}.old; }} && mv -T {new_dir}.new {new_dir} &&\n"
-        f"    sed -i 's#{current_dir}$#{new_dir}#' etcd.yaml || mv -T {new_dir}.new {current_dir}; }}\n"
+        f"  mv -T {current_dir} {new_dir}.new &&\n"
+        f"  if {make_room} && mv -T {new_dir}.new {new_dir}\n"
+        "  then mv -f etcd.yaml.new etcd.yaml\n"
+        f"  else mv -T {new_dir}.new {current_dir}    # rolls back\n"
+        "  fi\n"
         "mv etcd.yaml manifests/"
     )
 

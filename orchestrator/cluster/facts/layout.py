@@ -78,19 +78,24 @@ def parse_layout(answer: str) -> HostLayout:
 
 
 def _certificate_directory(parts: Sections) -> str:
-    """Return the directory that kubeadm's API server uses, or else its kubelet; "" if that is the default."""
+    """Return the directory that kubeadm's API server uses, or else its kubelet; "" if it is unknown."""
     api_server = _flags(parts, "kube-apiserver")
     for flag, name in _API_SERVER_FILES.items():
         if directory := _directory_of(api_server.get(flag, ""), name):
             return directory
+    return _directory_from_kubelet(parts)
+
+
+def _directory_from_kubelet(parts: Sections) -> str:
+    """Return the directory of the kubelet's client CA; "" unless that is kubeadm's `ca.crt`."""
     kubelet = _flags(parts, "kubelet")
     if kubelet.get("kubeconfig") != _KUBEADM_KUBELET_CONF:
         return ""  # not set up by kubeadm: the directory of its CA can be any, such as /var/lib/kubelet
     config = load_document(parts["kubelet-config"][0].text if "kubelet-config" in parts else "")
     in_config = str(value_at(config, "authentication", "x509", "clientCAFile") or "")
     ca_file = kubelet.get("client-ca-file") or in_config
-    # Source: Kubespray, `preinstall/tasks/0050-create_directories.yml`: `pki` is a link to the real directory. If it
-    # leads elsewhere, the kubelet was given another CA for its clients, and kubeadm's files are in the default place.
+    # Source: Kubespray, `preinstall/tasks/0050-create_directories.yml`: `pki` is a link to the real directory.
+    # So if the default ca.crt exists and does not resolve to the kubelet's client CA, that CA is a custom one.
     resolved_default_ca = parts.text("default-ca")  # where /etc/kubernetes/pki/ca.crt leads, if it exists
     if resolved_default_ca and resolved_default_ca != ca_file:
         return ""

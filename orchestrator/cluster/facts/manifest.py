@@ -153,26 +153,37 @@ class Manifest:
         """
         # Source: kubeadm 1.36 and 1.37, `phases/etcd/local.go`, `GetEtcdPodSpec`.
         old = self.data_dir
-        if self.flag("data-dir").rstrip("/") != old or dict(self.mounts).get(old) != old:
+        is_mounted_at_host_path = dict(self.mounts).get(old) == old
+        if self.flag("data-dir").rstrip("/") != old or not is_mounted_at_host_path:
             raise ValueError("its --data-dir, volume mount and hostPath are not the same directory, as kubeadm's are")
+
+        # Editing the text keeps the operator's comments and formatting, but may change too much or too little.
+        expected = self._document_with_data_dir(path)
+        edited = Manifest(self.path, _replace_path(self.text, old, path))
+        if edited.document != expected:
+            edited = Manifest(self.path, yaml.safe_dump(expected))
+        if edited.data_dir != path:
+            raise ValueError("its data directory is set by a variable or a subPath")
+        return edited
+
+    def _document_with_data_dir(self, path: str) -> Mapping[str, Any]:
+        old = self.data_dir
         document = copy.deepcopy(self.document)
-        container = document["spec"]["containers"][self.spec["containers"].index(self.container)]
+        main_index = self.spec["containers"].index(self.container)
+        container = document["spec"]["containers"][main_index]
         for mount in _mappings(container["volumeMounts"]):
             if str(mount.get("mountPath")).rstrip("/") == old:
                 volume = next(each for each in document["spec"]["volumes"] if each["name"] == mount["name"])
                 volume["hostPath"]["path"] = path
                 mount.update(mountPath=path)
-        # Matches the old directory as a complete path, not as a part of a longer one.
-        old_path_pattern = re.compile(rf"(?<![\w/.-]){re.escape(old)}/?(?![\w/.-])")
         for key in {"command", "args"} & container.keys():
-            container[key] = [old_path_pattern.sub(lambda _: path, str(arg)) for arg in _list(container[key])]
-        # Keep the operator's comments and formatting if a plain replacement has exactly this result.
-        edited = Manifest(self.path, old_path_pattern.sub(lambda _: path, self.text))
-        if edited.document != document:
-            edited = Manifest(self.path, yaml.safe_dump(document))
-        if edited.data_dir != path:
-            raise ValueError("its data directory is set by a variable or a subPath")
-        return edited
+            container[key] = [_replace_path(str(arg), old, path) for arg in _list(container[key])]
+        return document
+
+
+def _replace_path(text: str, old: str, new: str) -> str:
+    """Replace `old` where it is a complete path, not a part of a longer one."""
+    return re.sub(rf"(?<![\w/.-]){re.escape(old)}/?(?![\w/.-])", lambda _: new, text)
 
 
 def parse_flags(args: Iterable[str]) -> tuple[tuple[str, str], ...]:

@@ -30,7 +30,8 @@ SWITCHED_OFF = "lists a Kubernetes repository that is disabled or no longer exis
 #: Source: dpkg-query(1), `db:Status-Status`: packages of which at most configuration files are left.
 _GONE = ("not-installed", "config-files")
 _APT_FAILED = ("E:", "Err:", "Error:")
-#: Other warnings are about future problems, or a repository in two files. Source: apt-secure(8), and apt 2.6, seen.
+#: Warnings that mean that the update failed. Others are about future problems, or a repository in two files.
+#: Source: apt-secure(8), and apt 2.6, seen.
 _APT_WARNED = re.compile(r"(?:W|Warning): .*(?:Failed to fetch|GPG error|failed to download|signature verification)")
 _NO_RELEASE = "does not have a Release file"
 _SERVER_TROUBLE = re.compile(r"\s+(?:5\d\d|Could not|Connection|Temporary)\b")
@@ -130,6 +131,12 @@ def parse_offered(stdout: str, package: str = "kubeadm") -> Mapping[Version, str
     return offered
 
 
+@dataclass(frozen=True, slots=True)
+class _RepositoryProblem:
+    error: str  # "" if nothing is wrong
+    not_released: bool
+
+
 def parse_available(answer: str) -> AvailablePackages:
     """Parse the answer of an `offers.sh`, which updates the package lists and then prints the offered versions."""
     parts = sections(answer)
@@ -138,27 +145,34 @@ def parse_available(answer: str) -> AvailablePackages:
     if not update or not listed:
         raise FactUnreadable("the host reported no package repository", remedy="update the package lists on that host")
     output = update[0].text.strip().splitlines()
-    errors = _update_errors(output, exit_code=" ".join(update[0].fields))
+    update_errors = _update_errors(output, exit_code=" ".join(update[0].fields))
     complete, incomplete = _split_by_completeness(listed[0].text)
-    error = "; ".join(errors)
-    not_released = _is_repository_missing(output, errors)
+
     requested_minor = parts["asked"][0].fields[0] if "asked" in parts else ""
     minor_is_missing = requested_minor and requested_minor not in map(minor, complete)
-    if minor_is_missing and not error:  # the update succeeded, so the repository files have to explain it
-        sources = parse_sources(parts)
-        error = "; ".join(f"{source.path} {_why_no_packages(source, requested_minor)}" for source in sources)
-        not_released = bool(error) and all(source.used for source in sources)  # a disabled source may have the minor
+    if minor_is_missing and not update_errors:
+        problem = _explain_missing_minor(parse_sources(parts), requested_minor)
+    else:
+        problem = _RepositoryProblem("; ".join(update_errors), _is_repository_missing(output, update_errors))
+
     keyrings = {s.fields[0]: parse_keys(base64.b64decode(s.text)) for s in parts.get("key", ())}
     published = parse_keys(base64.b64decode(parts.text("published")))
     return AvailablePackages(
         versions=complete,
-        error=error,
-        not_released=not_released,
+        error=problem.error,
+        not_released=problem.not_released,
         lacking=incomplete,
         key_expiry_by_file=key_expiries(keyrings, published),
         keyrings=keyrings,
         published=published,
     )
+
+
+def _explain_missing_minor(sources: Sequence[RepositoryFile], minor_version: str) -> _RepositoryProblem:
+    """Explain from the repository files why a successful update found no packages of a minor version."""
+    error = "; ".join(f"{source.path} {_why_no_packages(source, minor_version)}" for source in sources)
+    not_released = bool(sources) and all(source.used for source in sources)  # a disabled source may have the minor
+    return _RepositoryProblem(error, not_released)
 
 
 def _split_by_completeness(madison: str) -> tuple[dict[Version, str], dict[Version, tuple[str, ...]]]:
@@ -192,8 +206,10 @@ def key_expiries(keyrings: Mapping[str, Sequence[PgpKey]], published: Sequence[P
     expiries = {}
     for path, keys in keyrings.items():
         published_keys = [key for key in keys if key.fingerprint in fingerprints]
-        signed_by_keys = () if path.startswith(TRUSTED) else keys
-        expiries[path] = max((key.expires for key in published_keys or signed_by_keys), default=math.inf)
+        is_global_keyring = path.startswith(TRUSTED)  # it also has the keys of other repositories
+        signed_by_keys = () if is_global_keyring else keys
+        repository_keys = published_keys or signed_by_keys
+        expiries[path] = max((key.expires for key in repository_keys), default=math.inf)
     return {path: at for path, at in expiries.items() if at < math.inf}
 
 
@@ -212,5 +228,6 @@ def _is_repository_missing(output: Sequence[str], errors: Sequence[str]) -> bool
     if any(re.search(r"Status code: 40[34] ", line) for line in output):
         return True
     server_failed = any(_SERVER_TROUBLE.match(line) for line in output)
+    # An `Err:` line only names the repository. Its reason is on the next line, which `server_failed` covers.
     only_release_missing = all(line.startswith("Err") or _NO_RELEASE in line for line in errors)
     return bool(errors) and only_release_missing and not server_failed

@@ -18,14 +18,17 @@ EXAMINE = define("examine", script(__file__, "examine.sh"), 60.0)
 #: The time on the host.
 CLOCK = define("clock", script(__file__, "clock.sh"), 30.0)
 #: Whether the host needs a reboot for its updates, and for which packages.
-#: Source: `/etc/kernel/postinst.d/unattended-upgrades` of Debian 12 writes `/run/reboot-required`, as update-notifier
-#: does on Ubuntu, for each kernel that is installed. Without either, the script looks for kernels that were installed
-#: since the boot. Versions would not do: a host that boots an older kernel on purpose would need a reboot forever.
-#: dnf's `needs_restarting.py`: exit code 1 also means an error, so the text counts too. needrestart 3.6,
-#: README.batch.md: KSTA is 1 if the newest kernel runs, and 0 if it cannot tell; otherwise the age of kernels counts.
+#: - Debian and Ubuntu write `/run/reboot-required` for each new kernel.
+#:   Source: `/etc/kernel/postinst.d/unattended-upgrades` of Debian 12; update-notifier on Ubuntu.
+#: - dnf exits with code 1 both for a pending reboot and for an error, so its output is checked too.
+#:   Source: dnf's `needs_restarting.py`.
+#: - needrestart's KSTA is 1 if the newest kernel runs, and 0 if it cannot tell.
+#:   Source: needrestart 3.6, README.batch.md.
+#: - Otherwise, the script looks for kernels that were installed since the boot. It does not compare versions, because a
+#:   host that boots an older kernel on purpose would then need a reboot forever.
 REBOOT = define("reboot", script(__file__, "reboot.sh"), 60.0)
 
-#: Whether the host's own API server is ready and serves authorized reads for a number of seconds.
+#: Whether the host's own API server is ready and serves authorized reads. Takes the seconds to keep checking.
 API = define("api", script(__file__, "api.sh"), 60.0)
 #: The same for the cluster's endpoint, unless that is the host's own API server.
 #: Source: kubeadm's admin.conf has the controlPlaneEndpoint if there is one, usually a load balancer.

@@ -37,7 +37,10 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 @dataclass(frozen=True, slots=True)
 class SystemdService:
-    """A component that a unit starts. Flags are named without dashes; etcd's include its variables or its file."""
+    """A component that a unit starts.
+
+    Flags are named without dashes. For etcd, they include its `ETCD_*` variables, or come from its config file.
+    """
 
     component: str
     unit: str  # such as `etcd.service`
@@ -88,7 +91,7 @@ class HostServices:
     etcd_servers: tuple[str, ...] = ()  # `--etcd-servers` of the host's API server, service or static pod
     hostname: str = ""
     addresses: tuple[str, ...] = ()
-    machine: str = ""  # equal for two names of one machine
+    machine: str = ""  # an ID that detects a host that is reached under two names
     architecture: str = ""  # as Go names it
     ca_sha256: str = ""  # SHA-256 of `--client-ca-file` of the API server's service; "" without one
     is_node: bool = True  # the host is a Node of the cluster
@@ -136,14 +139,13 @@ def parse_services(name: str, answer: str) -> HostServices:
     candidates = (_service(section, parts) for section in parts.get("service", ()))
     # If a component has a static pod, a unit for it without a process is a leftover.
     services = tuple(s for s in candidates if s.runs or s.component not in static_pods)
-    addresses = parts.text("addresses")
     architecture = parts.text("architecture")
     host = HostServices(
         name,
         services,
         static_pods,
         hostname=parts.text("hostname"),
-        addresses=tuple(_OWN_ADDRESS.findall(addresses) or addresses.split()),
+        addresses=_parse_addresses(parts.text("addresses")),
         machine=" ".join((parts.text("hostname"), *parts.text("machine").split())),
         architecture=_ARCHITECTURES.get(architecture, architecture),
         ca_sha256=parts.text("authority").partition(" ")[0],
@@ -151,6 +153,11 @@ def parse_services(name: str, answer: str) -> HostServices:
     server = host.of(API_SERVER)
     in_manifest = tuple(url for url in parts.text("servers").split(",") if url)
     return replace(host, etcd_servers=server.urls("etcd-servers") if server else in_manifest)
+
+
+def _parse_addresses(output: str) -> tuple[str, ...]:
+    """Parse the output of `ip -o address`, or else the plain list of `hostname -I`."""
+    return tuple(_OWN_ADDRESS.findall(output) or output.split())
 
 
 def _service(section: Section, parts: Sections) -> SystemdService:
@@ -189,7 +196,7 @@ def _service(section: Section, parts: Sections) -> SystemdService:
 
 
 def _flags(parts: Sections, kind: Literal["unit", "process"], component: str, unit: str) -> dict[str, str]:
-    """Return the flags of a unit or a process. Source: etcd ignores flags and variables if it has `--config-file`."""
+    """Return the flags of a unit or a process."""
 
     def text(name: str) -> str:
         return next((section.text for section in parts.get(name, ()) if section.fields == (component, unit)), "")
@@ -200,8 +207,10 @@ def _flags(parts: Sections, kind: Literal["unit", "process"], component: str, un
         uses_pflag = component != ETCD
         accumulates = uses_pflag and name in ("etcd-servers", "feature-gates")
         flags[name] = f"{flags[name]},{value}" if accumulates and name in flags else value
-    if not (etcd_config := text(f"{kind}-file")):
+    etcd_config = text(f"{kind}-file")
+    if not etcd_config:
         return flags
+    # Source: etcd ignores flags and variables if it has `--config-file`.
     return {"config-file": flags.get("config-file", ""), **config_flags(etcd_config)}
 
 

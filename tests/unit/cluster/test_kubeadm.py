@@ -123,3 +123,24 @@ def test_other_data_directory_is_described_with_its_state():
 )
 def test_the_endpoint_of_the_control_plane_is_known_by_its_host(endpoint, host):
     assert kubeadm.control_plane_endpoint(json.dumps({"controlPlaneEndpoint": endpoint})) == host
+
+
+def test_etcd_copy_is_found_across_the_end_of_a_month():
+    manifests = "/b/kubeadm-backup-manifests-2026-11-30-23-59-59"
+    copy = "/b/kubeadm-backup-etcd-2026-12-01-00-00-00"
+    manifest = f"@@manifest {manifests}/etcd.yaml {manifests}\n spec: {{containers: [image: etcd:3.6.8-0]}}\n"
+
+    [backup] = kubeadm.parse_backups(f"{manifest}@@data {copy}/etcd {copy}\n")
+
+    assert backup.data == f"{copy}/etcd"
+
+
+def test_data_directories_only_mismatch_if_the_host_reports_another():
+    assert kubeadm.parse_other_data("", "/a") is None
+    assert kubeadm.parse_other_data("@@other /b\n", "/a") == kubeadm.DataDirMismatch("/a", "/b", "")
+
+
+def test_hint_writes_the_new_manifest_before_it_moves_any_data():
+    hint = kubeadm.keep_data_instructions("cp-1", kubeadm.DataDirMismatch("/a", "/b", ""), "", ("/a", "/b"))
+
+    assert hint.index("sed -i") < hint.index("mv -T")
