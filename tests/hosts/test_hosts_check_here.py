@@ -12,7 +12,7 @@ from tests.fakes.sink import Recorder
 
 @pytest.mark.root
 def test_a_local_node_is_shown_as_this_machine():
-    with reach.pool(App(ConnectionSettings(), Recorder()), Secrets(), 0.0) as hosts:
+    with reach.open_pool(App(ConnectionSettings(), Recorder()), Secrets(), 0.0) as hosts:
         (found,) = reach.check(hosts, [LocalLocation("cp-1")], at_once=1)
 
     assert (found.name, found.via, found.error) == ("cp-1", "this machine", "")

@@ -16,7 +16,9 @@ DISARM_S = 60.0
 def defragment(nodes: Sequence[str], *, share: float, min_bytes: int) -> Plan:
     """Defragment each member whose unused space exceeds both `min_bytes` and the fraction `share` of its file."""
     build = PlanBuilder()
-    params = Defragment.Params(share=share, bytes=min_bytes, always=False, members=tuple(nodes))
+    params = Defragment.Params(
+        min_unused_fraction=share, min_unused_bytes=min_bytes, always=False, members=tuple(nodes)
+    )
     for node in nodes:
         build.add(node, params, DEFRAGMENT_S)
     return build.plan("defrag", f"defragment etcd on {', '.join(nodes)}")
@@ -28,7 +30,7 @@ def disarm(nodes: Sequence[str], *, revision: int) -> Plan:
     members = tuple(nodes)
     build = PlanBuilder()
     build.add(nodes[0], Compact.Params(revision=revision), COMPACT_S)
-    params = Defragment.Params(share=0.0, bytes=0, always=True, members=members)
+    params = Defragment.Params(min_unused_fraction=0.0, min_unused_bytes=0, always=True, members=members)
     defragmented = [build.add(node, params, DEFRAGMENT_S) for node in nodes]
     build.add(nodes[0], DisarmAlarms.Params(members=members, after=defragmented[-1]), DISARM_S)
     return build.plan("disarm", "clear etcd's NOSPACE alarm")

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+import msgspec
+
 from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -22,7 +24,7 @@ from orchestrator.engine.plan import (
 )
 from orchestrator.maintenance.etcd.hosts import parse_hash, parse_host
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
-from orchestrator.maintenance.etcd.members import CORRUPT, find_problems, serves_reads_despite
+from orchestrator.maintenance.etcd.members import CORRUPT, NOSPACE, find_problems
 from orchestrator.maintenance.etcd.queries import ETCD_HASH, ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.shell import invocation, script
@@ -44,54 +46,64 @@ class Defragment(Converge):
     label = "defragment etcd"
 
     class Params(StepParams, frozen=True):
-        share: float  # the fraction of the file that may stay unused
-        bytes: int  # skip the member if it has less unused space than this
+        # A member is only defragmented if its unused space exceeds both thresholds.
+        min_unused_fraction: float = msgspec.field(name="share")
+        min_unused_bytes: int = msgspec.field(name="bytes")
         always: bool  # ignore both thresholds
         members: tuple[str, ...]  # the nodes of all members
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        size: int | None = None  # of the database file, in bytes; None if the member does not respond
-        in_use: int | None = None
-        at: float | None = None  # when the member was last defragmented
-        troubles: list[str] = []  # the health problems that block the step
+        size_bytes: int | None = msgspec.field(default=None, name="size")  # None if the member does not respond
+        in_use_bytes: int | None = msgspec.field(default=None, name="in_use")
+        defragmented_at: float | None = msgspec.field(default=None, name="at")
+        problems: list[str] = msgspec.field(default_factory=list, name="troubles")  # those that block the step
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = parse_host(step.node, reader.ask(step.node, ETCD_HOST))
         status = host.status
-        facts = read_members(reader, step.params.members)
-        # A single member has no others that must keep serving in the meantime.
-        problems = find_problems(facts) if len(facts.members) > 1 else ()
-        if not facts.members and len(step.params.members) > 1:
-            problems = ("no member lists the others",)
         return self.Facts(
-            size=status.db_size_bytes if status else None,
-            in_use=status.in_use_bytes if status else None,
-            at=host.defragmented_at,
-            # NOSPACE does not block this step, because defragmenting is the fix for it.
-            troubles=[problem for problem in problems if not serves_reads_despite(problem) or CORRUPT in problem],
+            size_bytes=status.db_size_bytes if status else None,
+            in_use_bytes=status.in_use_bytes if status else None,
+            defragmented_at=host.defragmented_at,
+            problems=_problems_that_block_defragmenting(reader, step.params.members),
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Block while another member is unhealthy, because this one will be unavailable for a while."""
-        if facts.size is None or facts.in_use is None:
+        if facts.size_bytes is None or facts.in_use_bytes is None:
             return _not_responding(step.node)
-        unused = facts.size - facts.in_use
+        unused = facts.size_bytes - facts.in_use_bytes
         before = recorded(history, step.id, self.Facts)
-        defragmented_by_this_run = before is not None and before.at != facts.at
+        defragmented_by_this_run = before is not None and before.defragmented_at != facts.defragmented_at
         if step.params.always and defragmented_by_this_run:
-            return Done(f"{size(facts.size)} now")
-        if not step.params.always and unused <= max(step.params.share * facts.size, step.params.bytes):
-            return Done(f"{size(unused)} of {size(facts.size)} unused")
-        if facts.troubles:
-            problems = "; ".join(facts.troubles)
+            return Done(f"{size(facts.size_bytes)} now")
+        threshold_bytes = max(step.params.min_unused_fraction * facts.size_bytes, step.params.min_unused_bytes)
+        if not step.params.always and unused <= threshold_bytes:
+            return Done(f"{size(unused)} of {size(facts.size_bytes)} unused")
+        if facts.problems:
+            problems = "; ".join(facts.problems)
             return Blocked(f"etcd is not healthy: {problems}", str(suggest.orchestrator("etcd status")))
-        return Needed(f"{size(unused)} of {size(facts.size)} unused")
+        return Needed(f"{size(unused)} of {size(facts.size_bytes)} unused")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        _etcdctl(writer, step, _DEFRAGMENT, ("defrag",))
+        _etcdctl(writer, step, _DEFRAGMENT, ("defrag",), step.params.members)
         after = parse_host(step.node, writer.ask(step.node, ETCD_HOST)).status
-        run.emit("etcd.defragmented", before_bytes=facts.size, after_bytes=after.db_size_bytes if after else None)
+        run.emit("etcd.defragmented", before_bytes=facts.size_bytes, after_bytes=after.db_size_bytes if after else None)
+
+
+def _problems_that_block_defragmenting(reader: ClusterReader, member_nodes: Sequence[str]) -> list[str]:
+    etcd = read_members(reader, member_nodes)
+    if len(etcd.members) > 1:
+        # NOSPACE does not block, because defragmenting is the fix for it.
+        return [problem for problem in find_problems(etcd) if not _is_only_nospace(problem)]
+    if not etcd.members and len(member_nodes) > 1:
+        return ["no member lists the others"]
+    return []  # a single member has no others that must keep serving in the meantime
+
+
+def _is_only_nospace(problem: str) -> bool:
+    return NOSPACE in problem and CORRUPT not in problem
 
 
 class Compact(Converge):
@@ -132,12 +144,12 @@ class DisarmAlarms(Converge):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         alarms: list[str] | None  # None if no member responds
-        share: float  # the fraction of the quota that the fullest member uses
+        quota_used: float = msgspec.field(name="share")  # the fraction of the quota that the fullest member uses
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         facts = read_members(reader, step.params.members)
-        share = max((status.quota_usage for status in facts.statuses), default=0.0)
-        return self.Facts(alarms=list(facts.alarms) if facts.members else None, share=share)
+        quota_used = max((status.quota_usage for status in facts.statuses), default=0.0)
+        return self.Facts(alarms=list(facts.alarms) if facts.members else None, quota_used=quota_used)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Block if etcd would raise the alarm again immediately."""
@@ -145,9 +157,9 @@ class DisarmAlarms(Converge):
             return Needed("no etcd member responds", again=True)
         if not facts.alarms:
             return Done("no alarm")
-        if facts.share > MAX_QUOTA_USAGE:
+        if facts.quota_used > MAX_QUOTA_USAGE:
             return Blocked(
-                f"{facts.share:.0%} of the quota is in use, so etcd would raise the alarm again immediately",
+                f"{facts.quota_used:.0%} of the quota is in use, so etcd would raise the alarm again immediately",
                 "delete objects, or raise --quota-backend-bytes in etcd's manifest or unit\n"
                 f"to see what uses the space: {suggest.orchestrator('etcd verify last --deep')}",
                 unblocked_by=step.params.after,  # a preview is not blocked while that step is still to be done
@@ -158,16 +170,18 @@ class DisarmAlarms(Converge):
         if facts.alarms is None:  # no member responds yet; the runner tries again
             return
         run.guard()
-        _etcdctl(writer, step, ETCDCTL, ("alarm", "disarm"))
+        _etcdctl(writer, step, ETCDCTL, ("alarm", "disarm"), step.params.members)
 
 
 def _not_responding(node: str) -> Blocked:
     return Blocked(f"the etcd member on {node} does not respond", str(suggest.orchestrator("etcd status")))
 
 
-def _etcdctl(writer: ClusterWriter, step: Step[Any], script: str, args: Sequence[str]) -> None:
+def _etcdctl(
+    writer: ClusterWriter, step: Step[Any], shell: str, args: Sequence[str], member_nodes: Sequence[str] = ()
+) -> None:
     timeout_s = step.timeout_s or 0.0
-    argv = invocation(script, timeout=f"{timeout_s:.0f}s", arguments=args)
+    argv = invocation(shell, timeout=f"{timeout_s:.0f}s", arguments=args)
     remedy = f"check etcd's log on {step.node} with crictl logs or journalctl -u etcd"
     run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy)
-    drop_cached_facts(writer, *getattr(step.params, "members", ()))  # every host reported on all members
+    drop_cached_facts(writer, *member_nodes)  # each one's cached answer includes the status of this member

@@ -34,7 +34,7 @@ from orchestrator.commands.forecast import next_command
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
-from orchestrator.maintenance.drain_rules.params import AT_RISK, MoveFirst
+from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams, MoveFirst
 from orchestrator.maintenance.drain_rules.placement import obstacles
 from orchestrator.maintenance.drain_rules.waves import WaveSize, parse_size, waves
 from orchestrator.maintenance.forecast import node_loss, output, plan
@@ -115,11 +115,9 @@ def forecast(
     that drains nodes makes the same forecast first. On "data loss" or "blocked", it refuses to start without a flag.
     """
     selection.check()
-    accepted_names(accept, known=(), limited=[AT_RISK])  # only validates --accept
-    events = [name for name, on in {"drain": drain, "reboot": reboot, "remove": remove, "lost": lost}.items() if on]
-    if len(events) > 1:
-        raise BadUsage(f"--{events[0]} and --{events[1]} cannot be combined", remedy="use only one of them")
-    event = events[0] if events else "drain"
+    _validate_accept(accept)
+    chosen_event = _chosen_event(drain=drain, reboot=reboot, remove=remove, lost=lost)
+    event = chosen_event or "drain"
     wave_size = parse_size(max_unavailable)
     if event in ("remove", "lost") and wave_size != WaveSize(1):
         raise BadUsage(f"--max-unavailable cannot be used with --{event}", remedy="remove --max-unavailable")
@@ -139,24 +137,14 @@ def forecast(
     source = _source(files, common)
     nodes = read_nodes(source)
     names = _selected(selection, nodes)
-    facts = read_facts(source, time.time(), drained={*names}, removed=remove)
-    if lost:
-        result = node_loss.forecast(facts, names)
-    elif reboot:
-        control_planes = {node.name for node in nodes if node.control_plane}
-        workers = [name for name in names if name not in control_planes]
-        selected_control_planes = [name for name in names if name in control_planes]
-        stages = plan.rebooted(workers, wave_size.of(len(names)), selected_control_planes)
-        result = survey(source, stages, params, facts.now).forecast
-    else:
-        stages = plan.drained(waves(names, wave_size, facts.pods), removed=remove)
-        result = survey(source, stages, params, facts.now).forecast
+    result = _simulate(source, event, names, nodes, wave_size, params)
     if files:
         result = _with_file_notes(result, cast("ClusterFiles", source))
+
     detailed = pods or common.verbose
     is_blocked = any(each.blocks_command for each in result.applications)
     # Users rarely mean to drain all workers and leave them cordoned, so suggest --reboot instead.
-    if not events and not detailed and is_blocked and _selects_every_worker(names, nodes):
+    if chosen_event is None and not detailed and is_blocked and _selects_every_worker(names, nodes):
         text = next_command.suggest_rolling_forecast(result)
     else:
         suggested = None if files else next_command.command_for_event(event, names, wave_size)
@@ -165,6 +153,42 @@ def forecast(
     show(common.output, output.document(result, event), text, verbatim=True)
     if result.refused:
         raise typer.Exit(Refused.exit_code)
+
+
+def _validate_accept(accept: list[str] | None) -> None:
+    """Raise BadUsage for any value but `ApplicationsAtRisk=NAMESPACE/NAME`."""
+    accepted_names(accept, known=(), limited=[AT_RISK])
+
+
+def _chosen_event(**flags: bool) -> str | None:
+    """Return the name of the only flag that is set, if any."""
+    events = [name for name, is_set in flags.items() if is_set]
+    if len(events) > 1:
+        raise BadUsage(f"--{events[0]} and --{events[1]} cannot be combined", remedy="use only one of them")
+    return events[0] if events else None
+
+
+def _simulate(
+    source: FactSource,
+    event: str,
+    names: tuple[str, ...],
+    nodes: Sequence[Node],
+    wave_size: WaveSize,
+    params: DrainParams,
+) -> NodeForecast:
+    """Forecast the event for the nodes with these names."""
+    is_removal = event == "remove"
+    facts = read_facts(source, time.time(), drained={*names}, removed=is_removal)
+    if event == "lost":
+        return node_loss.forecast(facts, names)
+    if event == "reboot":
+        control_planes = {node.name for node in nodes if node.control_plane}
+        workers = [name for name in names if name not in control_planes]
+        selected_control_planes = [name for name in names if name in control_planes]
+        stages = plan.rebooted(workers, wave_size.of(len(names)), selected_control_planes)
+    else:
+        stages = plan.drained(waves(names, wave_size, facts.pods), removed=is_removal)
+    return survey(source, stages, params, facts.now).forecast
 
 
 def _with_file_notes(result: NodeForecast, files: ClusterFiles) -> NodeForecast:
@@ -178,7 +202,12 @@ def _with_file_notes(result: NodeForecast, files: ClusterFiles) -> NodeForecast:
 
 def _selects_every_worker(names: Sequence[str], nodes: Sequence[Node]) -> bool:
     """Return whether several nodes are selected, and only unschedulable control plane nodes remain."""
-    return len(names) > 1 and all(node.name in names or (node.control_plane and obstacles(node)) for node in nodes)
+    remaining = (node for node in nodes if node.name not in names)
+    return len(names) > 1 and all(node.control_plane and _is_unschedulable(node) for node in remaining)
+
+
+def _is_unschedulable(node: Node) -> bool:
+    return bool(obstacles(node))
 
 
 def _selected(selection: NodeSelection, nodes: Sequence[Node]) -> tuple[str, ...]:

@@ -60,26 +60,22 @@ def read_files(sources: Iterable[Path]) -> ClusterFiles:
 class ClusterFiles:
     """Answers the forecast's queries (`FactSource`) from files. The forecast always asks for all namespaces.
 
-    A query raises ApiForbidden if a kind that the cluster must have was not saved. `notes` reports all other gaps.
+    A query raises ApiForbidden if a kind that the cluster must have was not saved. The forecast then reports the kind
+    as not read, as it does without an RBAC permission. `notes` reports all other gaps.
     """
 
     def __init__(self, objects: SavedObjects | Iterable[tuple[str, Mapping[str, Any]]]) -> None:
         """Accept objects, each with the name of its file. Of two with the same name, the later one is used."""
         self._saved = objects if isinstance(objects, SavedObjects) else SavedObjects(objects)
-        self._volumes_needed = False
+        self._volumes_were_queried = False
         self._recent = RecentReads()
-        for kind in (NODE, POD):
-            manifests = self._saved.manifests(kind)
-            if not any(manifest.get("status") for manifest in manifests):
-                what = "with a status" if manifests else "at all"
-                causes = "".join(f" ({problem})" for problem in self._saved.problems)
-                message = f"the files contain no {kind.name.lower()}s {what}{causes}"
-                raise BadUsage(message, remedy=save_hint())
+        _require_with_status(self._saved, NODE)
+        _require_with_status(self._saved, POD)
 
     def notes(self) -> tuple[str, ...]:
-        """Return what is missing from the files. Call it after the queries: only then are volumes checked."""
+        """Return what is missing from the files. Volumes are only checked if the forecast has asked for them."""
         gaps = saved_gaps.find(self._saved, self.pods(), self.budgets(), self._services())
-        if self._volumes_needed:
+        if self._volumes_were_queried:
             gaps += saved_gaps.find_in_volumes(self._saved, self.pods(), self._volumes())
         return (*self._saved.problems, *gaps)
 
@@ -92,7 +88,9 @@ class ClusterFiles:
         objects = []
         for path, manifest in self._saved.with_paths(SavedKind(kind, group)):
             try:
-                objects.append(convert(decoder(shape).decode(msgspec.json.encode(manifest))))
+                as_json = msgspec.json.encode(manifest)  # to use the same decoder as for the API server's responses
+                decoded = decoder(shape).decode(as_json)
+                objects.append(convert(decoded))
             except (msgspec.MsgspecError, ValueError, KeyError, TypeError, RecursionError) as err:
                 cause = f"the field {err} is missing" if isinstance(err, KeyError) else str(err)
                 remedy = f"fix the file, or {save_hint()}"
@@ -136,7 +134,7 @@ class ClusterFiles:
     def volumes(self) -> tuple[PersistentVolume, ...]:
         if any(pod.claims for pod in self.pods()):
             self._require("PersistentVolume", _CORE_GROUP)
-        self._volumes_needed = True
+        self._volumes_were_queried = True
         return self._volumes()
 
     def _volumes(self) -> tuple[PersistentVolume, ...]:
@@ -186,6 +184,17 @@ class ClusterFiles:
 
     def recent_reads(self) -> RecentReads:
         return self._recent
+
+
+def _require_with_status(saved: SavedObjects, kind: SavedKind) -> None:
+    """Raise BadUsage unless an object of this kind has a status. Problems with the files may explain why none has."""
+    manifests = saved.manifests(kind)
+    plural = f"{kind.name.lower()}s"
+    causes = "".join(f" ({problem})" for problem in saved.problems)
+    if not manifests:
+        raise BadUsage(f"the files contain no {plural} at all{causes}", remedy=save_hint())
+    if not any(manifest.get("status") for manifest in manifests):
+        raise BadUsage(f"the files contain no {plural} with a status{causes}", remedy=save_hint())
 
 
 def _node(decoded: wire.NodeObject) -> Node:

@@ -3,8 +3,8 @@
 `kubectl get` prints nothing for a kind without objects, so an empty kind looks like one that was not saved. The notes
 therefore suggest `kubectl get --raw`, whose response states the kind even if the list is empty.
 
-`saved.typed_lists` are the kinds that were saved that way, and `saved.cluster_wide` those that were evidently saved
-from all namespaces.
+For some missing kinds, `ClusterFiles` raises ApiForbidden, and the forecast reports them as "not read". Those get no
+note here.
 """
 
 from __future__ import annotations
@@ -59,6 +59,7 @@ def find(saved: SavedObjects, pods: Sequence[Pod], pdbs: Sequence[Budget], servi
         pods_by_namespace[pod.namespace].append(pod)
     return [
         *_missing_pdbs(saved),
+        *_pods_of_some_namespaces_only(saved),
         *_missing_namespaces(saved),
         *_missing_pods(saved, pods_by_namespace, pdbs),
         *_missing_nodes(saved, pods),
@@ -108,7 +109,7 @@ def _only_from(what: str, namespaces: set[str]) -> str:
 
 def _from_one_namespace(saved: SavedObjects, kind: SavedKind) -> bool:
     """Return whether a kind may have been saved without -A, although the pods were not."""
-    if kind in saved.cluster_wide or kind in saved.typed_lists:
+    if kind in saved.cluster_wide or kind in saved.typed_lists:  # a typed list comes from `kubectl get --raw`
         return False
     return len(saved.namespaces_with(kind)) == 1 and len(saved.namespaces_with(POD)) > 1
 
@@ -126,39 +127,55 @@ def _missing_services(saved: SavedObjects) -> Iterator[str]:
         yield f"{_only_from('Services', saved.namespaces_with(SERVICE))} {_save_hint(SERVICE)}"
 
 
-def _missing_namespaces(saved: SavedObjects) -> Iterator[str]:
-    known = {manifest["metadata"]["name"] for manifest in saved.manifests(NAMESPACE)}
-    with_pods = saved.namespaces_with(POD)
+def _names_of(saved: SavedObjects, kind: SavedKind) -> set[str]:
+    return {manifest["metadata"]["name"] for manifest in saved.manifests(kind)}
+
+
+def _pods_of_some_namespaces_only(saved: SavedObjects) -> Iterator[str]:
+    namespaces = _names_of(saved, NAMESPACE)
+    namespaces_are_unknown = not namespaces
     # Where controllers were saved, `_missing_pods` checks their pods.
-    unchecked = known - saved.namespaces_with(POD, *CONTROLLERS) - _NAMESPACES_WITHOUT_PODS
-    may_have_other_namespaces = bool(unchecked) or not known
-    if POD not in saved.cluster_wide and may_have_other_namespaces:
-        yield f"{_only_from('pods', with_pods)} Pods in other namespaces are not in the forecast. {_save_pods_hint()}"
-    if saved.has(NAMESPACE) and (missing := sorted(with_pods - known)):
+    empty_namespaces = namespaces - saved.namespaces_with(POD, *CONTROLLERS) - _NAMESPACES_WITHOUT_PODS
+    if POD not in saved.cluster_wide and (namespaces_are_unknown or empty_namespaces):
+        only_from = _only_from("pods", saved.namespaces_with(POD))
+        yield f"{only_from} Pods in other namespaces are not in the forecast. {_save_pods_hint()}"
+
+
+def _missing_namespaces(saved: SavedObjects) -> Iterator[str]:
+    missing = sorted(saved.namespaces_with(POD) - _names_of(saved, NAMESPACE))
+    if saved.has(NAMESPACE) and missing:
         hint = _save_hint(NAMESPACE)
         yield f"These Namespaces are not in the files: {names(missing)}. Their labels are unknown. {hint}"
 
 
-def _missing_pods(saved: SavedObjects, pods: dict[str, list[Pod]], pdbs: Sequence[Budget]) -> Iterator[str]:
+def _missing_pods(
+    saved: SavedObjects, pods_by_namespace: dict[str, list[Pod]], pdbs: Sequence[Budget]
+) -> Iterator[str]:
     incomplete = []
     for kind in sorted(CONTROLLERS):
         for manifest in saved.manifests(kind):
             if kind == REPLICA_SET and manifest["metadata"].get("ownerReferences"):
                 continue  # its Deployment counts the pods
             owner = SavedOwner(kind, namespace_of(manifest), manifest["metadata"]["name"])
-            reported = manifest.get("status", {}).get(_POD_COUNT.get(kind.name, "replicas"), 0)
-            if isinstance(reported, int) and saved.pods_by_owner[owner] < reported:
+            reported = _reported_pod_count(kind, manifest)
+            if saved.pods_by_owner[owner] < reported:
                 incomplete.append(f"{owner} ({saved.pods_by_owner[owner]} of {reported})")
     for pdb in pdbs:
-        covered = sum(map(pdb.covers, pods[pdb.namespace]))
+        covered = sum(map(pdb.covers, pods_by_namespace[pdb.namespace]))
         if pdb.selector is not None and covered < pdb.healthy:
             incomplete.append(f"PodDisruptionBudget {pdb.key} ({covered} of {pdb.healthy})")
     if incomplete:
         yield f"The files contain fewer pods than these objects report: {names(incomplete)}. {_save_pods_hint()}"
 
 
+def _reported_pod_count(kind: SavedKind, controller: Manifest) -> int:
+    field = _POD_COUNT.get(kind.name, "replicas")
+    count = controller.get("status", {}).get(field)
+    return count if isinstance(count, int) else 0
+
+
 def _missing_nodes(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[str]:
-    known = {manifest["metadata"]["name"] for manifest in saved.manifests(NODE)}
+    known = _names_of(saved, NODE)
     used = {pod.node for pod in pods if pod.node and not pod.finished}
     if missing := sorted(used - known):
         yield (
@@ -184,16 +201,23 @@ def _missing_controllers(saved: SavedObjects) -> Iterator[str]:
         )
 
 
-def _missing_webhooks(saved: SavedObjects, pods: dict[str, list[Pod]], services: Sequence[Service]) -> Iterator[str]:
+def _missing_webhooks(
+    saved: SavedObjects, pods_by_namespace: dict[str, list[Pod]], services: Sequence[Service]
+) -> Iterator[str]:
     missing = [kind for kind in WEBHOOKS if not saved.has(kind)]
     if not missing:
         return
     # A drain affects only webhooks that pods serve, through a Service.
-    served = (service.selector.items() <= pod.labels.items() for service in services for pod in pods[service.namespace])
-    if saved.has(SERVICE) and not any(served):
+    may_serve_webhook = any(_selects_any_pod(service, pods_by_namespace[service.namespace]) for service in services)
+    if saved.has(SERVICE) and not may_serve_webhook:
         return
     what = "admission webhook configurations" if len(missing) == len(WEBHOOKS) else f"{missing[0].name}s"
     yield f"The files contain no {what}. If the cluster has any, they may reject new pods. {_save_hint(*missing)}"
+
+
+def _selects_any_pod(service: Service, pods: Sequence[Pod]) -> bool:
+    required_labels = service.selector.items()
+    return any(required_labels <= pod.labels.items() for pod in pods)
 
 
 def _missing_autoscaler(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[str]:

@@ -88,6 +88,7 @@ def _read_source(saved: SavedObjects, export: Export) -> None:
     skipped = []
 
     def select_or_skip(path: str) -> bool:
+        """Return whether to read a file. If not, add it to `skipped`, unless it is known to be irrelevant."""
         if path.lower().removesuffix(".gz").endswith(_SUFFIXES):
             return True
         if not path.endswith(_IRRELEVANT):
@@ -95,17 +96,17 @@ def _read_source(saved: SavedObjects, export: Export) -> None:
         return False
 
     for path, content in export.files(select_or_skip):
-        name = export.name_of(path)
+        file_name = export.name_of(path)
         try:
-            documents, kubectl_error = _parse(name, content)
+            documents, kubectl_error = _parse(file_name, content)
             if kubectl_error:
-                saved.problems.append(f"Objects may be missing, because {name} contains an error: {kubectl_error}")
+                saved.problems.append(f"Objects may be missing, because {file_name} contains an error: {kubectl_error}")
             if export.is_single_file or any(map(_is_from_kubernetes, documents)):
-                _add_file(saved, name, documents)
+                _add_file(saved, file_name, documents)
             else:
                 skipped.append(path)
         except RecursionError as err:
-            raise BadUsage(f"{name}: {TOO_DEEP}", remedy=save_hint()) from err
+            raise BadUsage(f"{file_name}: {TOO_DEEP}", remedy=save_hint()) from err
     if skipped:
         saved.problems.append(
             f"Skipped files in {export.title} that are empty, have an unknown extension or contain no objects: "
@@ -124,10 +125,10 @@ def _record_export_scope(saved: SavedObjects, export: Export) -> None:
         saved.cluster_wide.update(_NAMESPACED)
 
 
-def _parse(name: str, content: bytes) -> tuple[list[Any], str]:
+def _parse(file_name: str, content: bytes) -> tuple[list[Any], str]:
     """Return the documents in a file, and the first error that kubectl wrote into it, or ""."""
     # Only annotations and messages contain non-ASCII text, so a wrong encoding cannot change the forecast.
-    text = as_text(name, content, guess_encoding=True).replace("\ufeff", "")
+    text = as_text(file_name, content, guess_encoding=True).replace("\ufeff", "")
     if "==== START logs for " in text:
         text = _LOGS.sub("", text)
     kubectl_error = ""
@@ -137,10 +138,10 @@ def _parse(name: str, content: bytes) -> tuple[list[Any], str]:
     text = _WARNINGS.sub("", text)
     for description, pattern in _NOT_OBJECTS.items():
         if pattern.match(text):
-            raise BadUsage(f"{name} is {description}, not JSON or YAML objects", remedy=save_hint())
-    documents = parse_documents(name, text, text_fields=TEXT_FIELDS, split_appended=True)
+            raise BadUsage(f"{file_name} is {description}, not JSON or YAML objects", remedy=save_hint())
+    documents = parse_documents(file_name, text, text_fields=TEXT_FIELDS, split_appended=True)
     if not documents and kubectl_error:
-        raise BadUsage(f"{name} contains only an error: {kubectl_error}", remedy=save_hint())
+        raise BadUsage(f"{file_name} contains only an error: {kubectl_error}", remedy=save_hint())
     return documents, kubectl_error
 
 
@@ -155,24 +156,35 @@ def _is_watch_event(document: Any) -> bool:
     return isinstance(document, dict) and document.get("type") in _WATCH_EVENTS and "object" in document
 
 
-def _add_file(saved: SavedObjects, name: str, documents: list[Any]) -> None:
+def _add_file(saved: SavedObjects, file_name: str, documents: list[Any]) -> None:
     if not documents:
-        raise BadUsage(f"{name} is empty", remedy=save_hint())
-    outside_lists = []
+        raise BadUsage(f"{file_name} is empty", remedy=save_hint())
+    standalone_objects: list[dict[str, Any]] = []
     for document in _flatten(documents):
         if is_list(document):
-            _refuse_other_responses(name, document)
-            _record_completeness(saved, name, document)
-            added = [_add(saved, name, item) for item in list_items([document])]
-            _record_scope(saved, added)
-        elif not _is_watch_event(document):
-            outside_lists.append(_add(saved, name, document))
-        elif document["type"] == "DELETED":
-            normalized = _add(saved, name, document["object"])  # also validates it, and fills in its namespace
-            saved.remove(normalized)
-        elif document["type"] != "BOOKMARK":
-            outside_lists.append(_add(saved, name, document["object"]))
-    _record_scope(saved, outside_lists)
+            _add_list(saved, file_name, document)
+        elif _is_watch_event(document):
+            standalone_objects += _apply_watch_event(saved, file_name, document)
+        else:
+            standalone_objects.append(_add(saved, file_name, document))
+    _record_scope(saved, standalone_objects)
+
+
+def _add_list(saved: SavedObjects, file_name: str, document: dict[str, Any]) -> None:
+    _refuse_other_responses(file_name, document)
+    _record_completeness(saved, file_name, document)
+    added = [_add(saved, file_name, item) for item in list_items([document])]
+    _record_scope(saved, added)
+
+
+def _apply_watch_event(saved: SavedObjects, file_name: str, event: dict[str, Any]) -> list[dict[str, Any]]:
+    """Apply an event, and return the objects that it added."""
+    if event["type"] == "BOOKMARK":
+        return []
+    if event["type"] == "DELETED":
+        saved.remove(_as_manifest(saved, file_name, event["object"]))
+        return []
+    return [_add(saved, file_name, event["object"])]  # the object of an ERROR event is a Status, which is refused
 
 
 def _flatten(documents: list[Any]) -> Iterable[Any]:
@@ -184,19 +196,21 @@ def _flatten(documents: list[Any]) -> Iterable[Any]:
             yield document
 
 
-def _record_completeness(saved: SavedObjects, name: str, document: dict[str, Any]) -> None:
+def _record_completeness(saved: SavedObjects, file_name: str, document: dict[str, Any]) -> None:
     """Record what a list shows about its own completeness."""
     if typed := item_type(document):  # such as a PodList, unlike kubectl's generic List
         saved.typed_lists.add(kind_of(typed))
     metadata = document.get("metadata")
     # Source: Kubernetes, "API Concepts", "Retrieving large results sets in chunks".
     if isinstance(metadata, dict) and metadata.get("continue"):
-        note = f"{name} contains one page of a longer list (metadata.continue is set), so objects may be missing."
+        note = f"{file_name} contains one page of a longer list (metadata.continue is set), so objects may be missing."
         if note not in saved.problems:
             saved.problems.append(note)
     # kubectl sorts the keys, so `kind` follows the items. YAML that is cut off before it is still valid.
     if "apiVersion" in document and "kind" not in document:
-        saved.problems.append(f"{name} seems to be truncated: its list has no `kind`, which kubectl writes at the end.")
+        saved.problems.append(
+            f"{file_name} seems to be truncated: its list has no `kind`, which kubectl writes at the end."
+        )
 
 
 def _record_scope(saved: SavedObjects, manifests: list[dict[str, Any]]) -> None:
@@ -205,38 +219,44 @@ def _record_scope(saved: SavedObjects, manifests: list[dict[str, Any]]) -> None:
         saved.cluster_wide.update(map(kind_of, manifests))
 
 
-def _add(saved: SavedObjects, name: str, document: Any) -> dict[str, Any]:
-    """Check, normalize and add one object, and return it."""
-    _refuse_other_responses(name, document)
+def _add(saved: SavedObjects, file_name: str, document: Any) -> dict[str, Any]:
+    manifest = _as_manifest(saved, file_name, document)
+    saved.add(file_name, manifest)
+    return manifest
+
+
+def _as_manifest(saved: SavedObjects, file_name: str, document: Any) -> dict[str, Any]:
+    """Check and normalize one object. If it lacks a namespace, use `default`, and note that in `saved`."""
+    _refuse_other_responses(file_name, document)
     match document:
         case {"apiVersion": str(), "kind": str()}:
             pass
         case {"metadata": {"name": object_name}}:
             raise BadUsage(
-                f"{name}: cannot tell whether {object_name} is a Pod or another kind: apiVersion or kind is missing",
+                f"{file_name}: cannot tell whether {object_name} is a Pod or another kind: "
+                "apiVersion or kind is missing",
                 remedy=f"pass the whole API response instead of its items, or {save_hint()}",
             )
         case _:
-            raise _not_an_object(name)
+            raise _not_an_object(file_name)
     try:
         manifest = normalize(document)
     except ValueError as err:
-        raise BadUsage(f"{name}: {err}", remedy=save_hint()) from err
+        raise BadUsage(f"{file_name}: {err}", remedy=save_hint()) from err
     if not is_object(manifest):
-        raise _not_an_object(name)
+        raise _not_an_object(file_name)
     if kind_of(manifest) in _NAMESPACED and not namespace_of(manifest):
         manifest["metadata"]["namespace"] = "default"
         saved.without_namespace.append(f"{manifest['kind']} {manifest['metadata']['name']}")
-    saved.add(name, manifest)
     return manifest
 
 
-def _not_an_object(name: str) -> BadUsage:
-    message = f"{name}: not a Kubernetes object: apiVersion, kind and metadata.name are required"
+def _not_an_object(file_name: str) -> BadUsage:
+    message = f"{file_name}: not a Kubernetes object: apiVersion, kind and metadata.name are required"
     return BadUsage(message, remedy=save_hint())
 
 
-def _refuse_other_responses(name: str, document: Any) -> None:
+def _refuse_other_responses(file_name: str, document: Any) -> None:
     match document:
         case {"kind": "Table", "rows": _}:
             problem = "a server-side Table, not the objects themselves"
@@ -246,4 +266,4 @@ def _refuse_other_responses(name: str, document: Any) -> None:
             problem = f"an error from the API server: {message}"
         case _:
             return
-    raise BadUsage(f"{name} contains {problem}", remedy=save_hint())
+    raise BadUsage(f"{file_name} contains {problem}", remedy=save_hint())

@@ -42,20 +42,24 @@ def _normalize(value: Any, field: str, depth: int) -> Any:
         raise ValueError(TOO_DEEP)
     if isinstance(value, list):
         return [_normalize(item, field, depth + 1) for item in value]
-    if not isinstance(value, dict):
-        return _text(value) if field in TEXT_FIELDS else value
-    # A `selector` is either a map of strings, as in a Service, or a LabelSelector with these keys.
-    if field in _STRING_MAPS and not value.keys() & {"matchLabels", "matchExpressions"}:
-        return {key: _text(item) for key, item in value.items()}
-    # Source: Go, `encoding/json`: null leaves a field unset.
-    return {key: _normalize(item, key, depth + 1) for key, item in value.items() if item is not None}
+    if isinstance(value, dict):
+        # A `selector` is either a map of strings, as in a Service, or a LabelSelector.
+        if field in _STRING_MAPS and not _is_label_selector(value):
+            return {key: _text(item) for key, item in value.items()}
+        # Source: Go, `encoding/json`: null leaves a field unset.
+        return {key: _normalize(item, key, depth + 1) for key, item in value.items() if item is not None}
+    return _text(value) if field in TEXT_FIELDS else value  # a number, a boolean or null
+
+
+def _is_label_selector(value: dict[str, Any]) -> bool:
+    return "matchLabels" in value or "matchExpressions" in value
 
 
 def _text(value: Any) -> Any:
-    """Return a scalar as a string. Fractions are left for the decoder to refuse: 1.1 may have been `1.10`."""
+    """Return a scalar as a string. Floats are left for the decoder to refuse: 1.1 may have been `1.10`."""
     if value is None:
         return ""
-    return json.dumps(value) if isinstance(value, int) else value
+    return json.dumps(value) if isinstance(value, int) else value  # a bool is an int too: True becomes "true"
 
 
 def _timestamp(text: str) -> str:

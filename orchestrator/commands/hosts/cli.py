@@ -60,20 +60,19 @@ def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) 
 
     selection.check(required=False)
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
-    api_problems: list[str] = []
-    locations = ssh_hosts.locate_hosts(app, _selected(app, selection), say=api_problems.append)
-    for why in api_problems:
-        say(why)
-    with ssh_hosts.pool(app, _secrets(), RETRY_TIMEOUT_S) as pool:
-        checks = ssh_hosts.check(pool, locations, at_once=parallel)
-        usable = [location for location, result in zip(locations, checks, strict=True) if not result.error]
+    located = ssh_hosts.locate_hosts(app, _selected(app, selection))
+    if located.api_problem:
+        say(located.api_problem)
+    with ssh_hosts.open_pool(app, _secrets(), RETRY_TIMEOUT_S) as pool:
+        results = ssh_hosts.check(pool, located.locations, at_once=parallel)
+        usable = [location for location, result in zip(located.locations, results, strict=True) if not result.error]
         # The reboot checks need the Node objects, so they are skipped without the API.
-        findings = () if api_problems else ssh_hosts.readiness(pool, usable, app.read_only.nodes())
-    table = report.checked(checks, wide=common.wide)
+        findings = () if located.api_problem else ssh_hosts.find_reboot_problems(pool, usable, app.read_only.nodes())
+    table = report.checked(results, wide=common.wide)
     if findings:
         table += f"\n\n{findings_text(findings, accepted=(), can_accept=False)}"
-    show(common.output, report.host_list(checks, finding_list(findings, accepted=())), table)
-    if any(check.error for check in checks):
+    show(common.output, report.host_list(results, finding_list(findings, accepted=())), table)
+    if any(result.error for result in results):
         raise typer.Exit(HOSTS_UNREACHABLE)
 
 
@@ -88,7 +87,8 @@ def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) 
     },
 )
 def trust(
-    nodes: Hosts = None,  # noqa: ARG001  declares the argument of `selection`
+    # Declared here only for its own help text. `@command` passes the value in `selection.nodes`.
+    nodes: Hosts = None,  # noqa: ARG001
     accept: Accept = None,
     replace: Replace = False,
     yes: Yes = False,
@@ -108,22 +108,25 @@ def trust(
     selection.check()
     replacing = HOST_KEY_CHANGED in accepted_names(accept, [HOST_KEY_CHANGED]) or replace
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
-    locations = ssh_hosts.locate_hosts(app, _selected(app, selection), say=say, for_keys=True)
-    with ssh_hosts.pool(app, _secrets(), RETRY_TIMEOUT_S) as pool:
-        offered, unreachable_error = ssh_hosts.read_keys(pool, locations, replacing=replacing)
+    located = ssh_hosts.locate_hosts(app, _selected(app, selection), for_keys=True)
+    if located.api_problem:
+        say(located.api_problem)
+    with ssh_hosts.open_pool(app, _secrets(), RETRY_TIMEOUT_S) as pool:
+        offered, unreachable_error = ssh_hosts.read_keys(pool, located.locations, replacing=replacing)
         statuses = [status for host in offered for status in host.statuses]
-        new = [status for status in statuses if status.state != "known"]
-        new_keys = f"{count(len(new), 'key')} of {count(len({status.host for status in new}), 'host')}"
+        untrusted = [status for status in statuses if status.state != "known"]
+        host_count = len({status.host for status in untrusted})
+        description = f"{count(len(untrusted), 'key')} of {count(host_count, 'host')}"
         say(report.keys(statuses))
-        if new:
+        if untrusted:
             if not yes:
-                _confirm(new_keys)
+                _confirm(description)
             for host in offered:
                 ssh_hosts.trust(pool, host, replacing=replacing)
     text = "All of these keys are already trusted."
-    if new:
-        files = ", ".join(dict.fromkeys(status.file for status in new))
-        text = f"Added {new_keys} to {files}\nTo test the connections: {suggest.orchestrator('hosts check')}"
+    if untrusted:
+        files = ", ".join(dict.fromkeys(status.file for status in untrusted))
+        text = f"Added {description} to {files}\nTo test the connections: {suggest.orchestrator('hosts check')}"
     show(common.output, report.key_list(statuses), text)
     if unreachable_error:
         raise unreachable_error
@@ -136,14 +139,14 @@ def _selected(app: App, selection: NodeSelection) -> tuple[str, ...]:
     return tuple(selection.nodes or ())
 
 
-def _confirm(new_keys: str) -> None:
+def _confirm(description: str) -> None:
     if not has_terminal():
         raise Refused(
-            f"trusting {new_keys} needs confirmation, but there is no terminal; nothing was changed",
+            f"trusting {description} needs confirmation, but there is no terminal; nothing was changed",
             remedy="verify the fingerprints above, then pass --yes",
             with_flags=("--yes",),
         )
-    sys.stderr.write(f"Do the fingerprints match? Trust {new_keys}? [y/N] ")
+    sys.stderr.write(f"Do the fingerprints match? Trust {description}? [y/N] ")
     sys.stderr.flush()
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
         raise Refused("not confirmed; nothing was changed", remedy="verify the fingerprints, then try again")

@@ -38,7 +38,7 @@ from orchestrator.commands.etcd.restore import command as restores
 from orchestrator.commands.etcd.restore import output as report
 from orchestrator.commands.etcd.restore import plan as planner
 from orchestrator.commands.etcd.restore import staging, verify
-from orchestrator.commands.etcd.restore.options import NEW_PATH, RestoreOptions
+from orchestrator.commands.etcd.restore.options import DEFAULT_NEW_DATA_DIR, RestoreOptions
 from orchestrator.errors import BadUsage, GoalNotReached, Interrupted, Locked, OrchestratorError
 from orchestrator.maintenance.backups.repository import Repository
 from orchestrator.operations import WORK_NEEDED, App, RunOutcome
@@ -135,7 +135,7 @@ def restore(
             "--data-dir",
             metavar="PATH",
             rich_help_panel=_ADVANCED,
-            show_default=NEW_PATH,
+            show_default=DEFAULT_NEW_DATA_DIR,
             help="The directory for --data-dir-mode new-path.",
         ),
     ] = "",
@@ -178,7 +178,7 @@ def restore(
             name=snapshot,
             dead=tuple(skip_nodes or ()),
             accept=tuple(accept or ()),
-            target=(data_dir or NEW_PATH) if mode is DataDirMode.NEW_PATH else "",
+            target=(data_dir or DEFAULT_NEW_DATA_DIR) if mode is DataDirMode.NEW_PATH else "",
         )
         prepared = restores.prepare(app, repository, options, say, drill=common.dry_run is DryRunChoice.NONE)
         _restore_in_place(app, prepared, common.output)
@@ -267,7 +267,7 @@ def _delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[st
     plan = cleanups.cleanup_plan(app, run, kinds)
     outcome = perform.run_plan(app, plan, summary=cleanups.summary(plan, app.cluster_label))
     if app.settings.dry_run is DryRun.NONE:
-        verify.forget(app, plan)  # deletes the stored list of what the restore changed
+        verify.delete_comparison(app, plan)
     is_preview = outcome.exit_code == WORK_NEEDED
     text = "" if is_preview else cleanups.result_text(plan, has_run=bool(outcome.run))
     perform.finish(app, outcome, output, done=_CLEANED_UP_IN_JSON, shown="cleaned up", table=text)

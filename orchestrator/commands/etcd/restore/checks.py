@@ -7,7 +7,7 @@ kubelets update them. That is why `verify` waits first, and only reports the pro
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from orchestrator import suggest
@@ -30,12 +30,12 @@ class RestoredCluster:
     workloads: tuple[Workload, ...]  # all controllers, read after the pods
     unresponsive: frozenset[str] = frozenset()  # nodes whose kubelet has not renewed its Lease since the restore
     leaderless: tuple[str, ...] = ()  # components whose Lease nobody has renewed since the restore
-    dead: tuple[str, ...] = ()  # control plane nodes that the operator declared permanently gone
-    nodes_lost: tuple[str, ...] = ()  # nodes that the restore removed; `nodes_back`: those that it brought back
-    nodes_back: tuple[str, ...] = ()
-    #: PersistentVolumes that the restore removed; `volumes_back`: those that it brought back.
-    volumes_lost: tuple[str, ...] = ()
-    volumes_back: tuple[str, ...] = ()
+    skipped_nodes: tuple[str, ...] = ()  # control plane nodes that the operator declared permanently gone
+    # What the restore did to Nodes and PersistentVolumes that were created or deleted after the snapshot.
+    nodes_removed: tuple[str, ...] = ()
+    nodes_recreated: tuple[str, ...] = ()
+    volumes_removed: tuple[str, ...] = ()
+    volumes_recreated: tuple[str, ...] = ()
 
     @property
     def node_names(self) -> frozenset[str]:
@@ -55,7 +55,7 @@ def _nodes(cluster: RestoredCluster) -> Iterator[Finding]:
             "the restored Lease still belongs to the old leader, and will expire",
             temporary=True,
         )
-    for name in sorted(cluster.node_names.intersection(cluster.dead)):
+    for name in sorted(cluster.node_names.intersection(cluster.skipped_nodes)):
         yield _problem(
             "NodeDead",
             f"{name} was skipped as permanently gone, but its Node object still exists",
@@ -63,13 +63,12 @@ def _nodes(cluster: RestoredCluster) -> Iterator[Finding]:
             "reset` on it to remove its old etcd data",
         )
     for node in cluster.nodes:
-        if node.name in cluster.dead:
+        if node.name in cluster.skipped_nodes:
             continue
-        was_deleted = node.name in cluster.nodes_back
         if node.name in cluster.unresponsive:
             text = f"the kubelet on {node.name} has sent no heartbeat since the restore"
             delete = f"if the machine is gone: {suggest.kubectl('delete node', node.name)}"
-            if was_deleted:
+            if node.name in cluster.nodes_recreated:
                 yield _problem("NodeBack", f"{text}; the node had been deleted", delete, temporary=True)
             else:
                 yield _problem("NodeSilent", text, f"check the machine and its kubelet; {delete}", temporary=True)
@@ -77,7 +76,7 @@ def _nodes(cluster: RestoredCluster) -> Iterator[Finding]:
             why = f" ({node.ready_reason})" if node.ready_reason else ""
             remedy = str(suggest.kubectl("describe node", node.name))
             yield _problem("NodeNotReady", f"{node.name} is not Ready{why}", remedy, temporary=True)
-    for name in sorted(set(cluster.nodes_lost) - cluster.node_names):
+    for name in sorted(set(cluster.nodes_removed) - cluster.node_names):
         # Source: kubelet, `registerWithAPIServer`: a kubelet registers its node only when it starts.
         yield _problem(
             "NodeUnknown",
@@ -87,16 +86,16 @@ def _nodes(cluster: RestoredCluster) -> Iterator[Finding]:
 
 
 def _volumes(cluster: RestoredCluster) -> Iterator[Finding]:
-    if cluster.volumes_back:
+    if cluster.volumes_recreated:
         yield _problem(
             "VolumesBack",
-            f"deleted PersistentVolumes came back: {names(cluster.volumes_back)}",
+            f"deleted PersistentVolumes came back: {names(cluster.volumes_recreated)}",
             "their disks may be gone: check each one before a pod uses it",
         )
-    if cluster.volumes_lost:
+    if cluster.volumes_removed:
         yield _problem(
             "VolumesLost",
-            f"PersistentVolumes created since the snapshot are gone: {names(cluster.volumes_lost)}",
+            f"PersistentVolumes created since the snapshot are gone: {names(cluster.volumes_removed)}",
             "their disks still exist: import them, or delete them at the storage provider",
         )
 
@@ -106,47 +105,57 @@ def _pods(cluster: RestoredCluster) -> Iterator[Finding]:
     node_names = cluster.node_names
     orphans = [pod for pod in live if pod.node and pod.node not in node_names]
     if orphans:
-        # Source: kube-controller-manager, `podgc`, gcOrphaned: after 40 s they are deleted.
-        yield _problem(
-            "PodsOfUnknownNodes",
-            f"pods are bound to nodes that do not exist: {names([pod.key for pod in orphans])}",
-            "the controller manager deletes them within two minutes; their controllers create new ones",
-        )
-    down_nodes = cluster.unresponsive.union(cluster.dead)
+        yield _orphaned_pods(orphans)
+
+    down_nodes = cluster.unresponsive.union(cluster.skipped_nodes)
     owners = Owners(cluster.workloads)
-    degraded = [
-        app
-        for app in applications(live, cluster.workloads, owners)
-        if app.wanted is not None and app.ready < app.wanted
-    ]
+    degraded = [app for app in applications(live, cluster.workloads, owners) if _missing_pods(app) > 0]
     if degraded:
-        yield _problem(
-            "NotBack",
-            f"workloads are missing ready pods: {names([_describe_readiness(app, down_nodes) for app in degraded])}",
-            f"they may have been missing before the restore. To see why: {suggest.kubectl('get pods -A')}",
-            # Waiting only helps if more pods are missing than those on nodes that are down.
-            temporary=any(app.ready + _count_pods_on(app, down_nodes) < (app.wanted or 0) for app in degraded),
-        )
-    reported = {app.identity for app in degraded}
-    # A Job's pods are not ready once they are done.
-    unready = [
-        pod
-        for pod in live
-        if not pod.ready
-        and not pod.mirror
-        and pod not in orphans
-        and owners.identity(pod) not in reported
-        and owners.identity(pod).kind != "Job"
-    ]
-    if unready:
-        described = [f"{pod.key} ({pod.waiting_why})" if pod.waiting_why else pod.key for pod in unready]
-        yield _problem(
-            "PodsNotReady",
-            f"pods are not ready: {names(described)}",
-            "their kubelets restart them. To see why: "
-            f"{suggest.kubectl('describe pod', unready[0].name, '-n', unready[0].namespace)}",
-            temporary=any(pod.node not in down_nodes for pod in unready),
-        )
+        yield _degraded_workloads(degraded, down_nodes)
+
+    reported_workloads = {app.identity for app in degraded}
+
+    def needs_own_finding(pod: Pod) -> bool:
+        workload = owners.identity(pod)
+        is_reported = pod in orphans or workload in reported_workloads
+        return not is_reported and workload.kind != "Job"  # a Job's pods are not ready once they are done
+
+    if unready := [pod for pod in live if not pod.ready and not pod.mirror and needs_own_finding(pod)]:
+        yield _unready_pods(unready, down_nodes)
+
+
+def _orphaned_pods(pods: Sequence[Pod]) -> Finding:
+    # Source: kube-controller-manager, `podgc`, gcOrphaned: after 40 s they are deleted.
+    return _problem(
+        "PodsOfUnknownNodes",
+        f"pods are bound to nodes that do not exist: {names([pod.key for pod in pods])}",
+        "the controller manager deletes them within two minutes; their controllers create new ones",
+    )
+
+
+def _degraded_workloads(degraded: Sequence[Application], down_nodes: frozenset[str]) -> Finding:
+    waiting_may_help = any(_missing_pods(app) > _count_pods_on(app, down_nodes) for app in degraded)
+    return _problem(
+        "NotBack",
+        f"workloads are missing ready pods: {names([_describe_readiness(app, down_nodes) for app in degraded])}",
+        f"they may have been missing before the restore. To see why: {suggest.kubectl('get pods -A')}",
+        temporary=waiting_may_help,
+    )
+
+
+def _unready_pods(pods: Sequence[Pod], down_nodes: frozenset[str]) -> Finding:
+    described = [f"{pod.key} ({pod.waiting_why})" if pod.waiting_why else pod.key for pod in pods]
+    describe_first = suggest.kubectl("describe pod", pods[0].name, "-n", pods[0].namespace)
+    return _problem(
+        "PodsNotReady",
+        f"pods are not ready: {names(described)}",
+        f"their kubelets restart them. To see why: {describe_first}",
+        temporary=any(pod.node not in down_nodes for pod in pods),
+    )
+
+
+def _missing_pods(application: Application) -> int:
+    return 0 if application.wanted is None else application.wanted - application.ready
 
 
 def _count_pods_on(application: Application, down_nodes: frozenset[str]) -> int:
@@ -156,7 +165,8 @@ def _count_pods_on(application: Application, down_nodes: frozenset[str]) -> int:
 
 def _describe_readiness(application: Application, down_nodes: frozenset[str]) -> str:
     identity = application.identity
-    suffix = f", {count} on unresponsive nodes" if (count := _count_pods_on(application, down_nodes)) else ""
+    count = _count_pods_on(application, down_nodes)
+    suffix = f", {count} on unresponsive nodes" if count else ""
     where = f"{identity.kind} {identity.namespace}/{identity.name}"
     return f"{where} ({application.ready} of {application.wanted}{suffix})"
 

@@ -1,7 +1,6 @@
 """Prepare a restore of etcd: verify the snapshot, check the cluster, run a test restore, and build the plan.
 
-A snapshot's record is the .json file next to it, which describes its cluster. A stray is an etcd that responds at a
-member's address, but serves a different cluster. `trailer` says whether a snapshot ends with its checksum.
+A snapshot's record is the .json file next to it, which describes its cluster.
 """
 
 from __future__ import annotations
@@ -74,23 +73,24 @@ def prepare(
     An unreachable control plane node blocks the restore, because it would come back with its old data.
     """
     options = options.validated()
-    name = runs.new_id(planner.KIND, app.clock.wall())
-    with cleared_after_error(name):
+    plan_name = runs.new_id(planner.KIND, app.clock.wall())
+    with cleared_after_error(plan_name):
         # The snapshot comes first: while the API is down, its record lists the control plane nodes.
         say("Verifying the snapshot")
-        verified = stage_snapshot(repository, options.name, name)
+        verified = stage_snapshot(repository, options.name, plan_name)
         hosts, is_api_up = read_hosts(app, verified, options.dead, say)
-        hosts = etcds.mark_strays(hosts)  # an undo must never start from a stray's data
+        # A stray responds at a member's address, but serves a different cluster. An undo must never use its data.
+        hosts = etcds.mark_strays(hosts)
         refuse_unfinished(app.reader, "etcd restore", hosts)
         situation = RestoreSituation(
-            plan_name=name, options=options, verified=verified, hosts=hosts, is_api_up=is_api_up
+            plan_name=plan_name, options=options, verified=verified, hosts=hosts, is_api_up=is_api_up
         )
 
         warnings = _check(app, situation, say, drill=drill)
         plan, version_warnings = _build_plan(app, situation, repository)
         workload_downtime = downtime.workload_downtime(app.reader, verified) if is_api_up else downtime.UNKNOWN
         summary = restore_summary(plan, verified, workload_downtime, accepted=options.accept, now=app.clock.wall())
-        return PreparedPlan(name, plan, (*warnings, *version_warnings), summary)
+        return PreparedPlan(plan_name, plan, (*warnings, *version_warnings), summary)
 
 
 def _check(app: Connection, situation: RestoreSituation, say: Callable[[str], None], *, drill: bool) -> list[str]:
@@ -115,24 +115,25 @@ def _check(app: Connection, situation: RestoreSituation, say: Callable[[str], No
 
 def _build_plan(app: Connection, situation: RestoreSituation, repository: Repository) -> tuple[Plan, list[str]]:
     """Return the plan, and warnings about the snapshot's Kubernetes version."""
-    name = situation.plan_name
+    plan_name = situation.plan_name
     verified = situation.verified
     control_planes = _read_control_planes(app, situation)
     configuration = kubeadm_configuration(verified.path, trailer=verified.trailer)
-    version, warnings = plan_version(app.reader, situation.hosts, configuration)
-    restored = StageData.Params(
-        plan=name,
+    keep_version_params, warnings = plan_version(app.reader, situation.hosts, configuration)
+    stage_params = StageData.Params(
+        plan=plan_name,
         cluster_name=_cluster_name(app, verified.record, configuration, is_api_up=situation.is_api_up),
-        file=staged_snapshot(name),
+        file=staged_snapshot(plan_name),
         cluster=planner.initial_cluster(control_planes),
         token=f"restored-{secrets.token_hex(8)}",
         bump=revision_bump(situation.member_hosts, verified.snapshot, highest_restored_revision(app)),
         trailer=verified.trailer,
         target=situation.options.target,
     )
-    comparison = CompareStates.Params(
-        before=f"{name}-before.db" if situation.backup_source else "",  # the backup of the current state, if possible
-        file=restored.file,
+    backup_file = f"{plan_name}-before.db" if situation.backup_source else ""
+    compare_params = CompareStates.Params(
+        before=backup_file,
+        file=stage_params.file,
         trailer=verified.trailer,
         snapshot=verified.record.name if verified.record else Path(situation.options.name).name,
         diff_args=_diff_arguments(verified, repository),
@@ -140,13 +141,13 @@ def _build_plan(app: Connection, situation: RestoreSituation, repository: Reposi
     )
     plan = planner.restore(
         control_planes,
-        restored,
-        comparison,
-        revision=verified.snapshot.revision + restored.bump,
+        stage_params,
+        compare_params,
+        revision=verified.snapshot.revision + stage_params.bump,
         source=situation.backup_source,
-        hosts=recorded_hosts(app, situation.hosts),
+        recorded_hosts=recorded_hosts(app, situation.hosts),
         moved={node: manifests_to_put_back(host) for node, host in situation.hosts.items()},
-        version=version,
+        version=keep_version_params,
     )
     return plan, warnings
 
@@ -171,13 +172,16 @@ def _read_control_planes(app: Connection, situation: RestoreSituation) -> list[C
 
 
 def _diff_arguments(verified: VerifiedSnapshot, repository: Repository) -> tuple[str, ...]:
-    """Return the arguments that `etcd diff` needs to find the snapshot; none if it cannot read the file."""
+    """Return the arguments that `etcd diff` needs to find the snapshot."""
     if not verified.trailer:
-        return ()
-    # The snapshot of the previous state is in the local directory, which any --from replaces.
+        return ()  # `etcd diff` cannot read a snapshot without a checksum
+    # The pre-restore backup is in the local directory. `etcd diff` only looks there if it has no other sources.
     local = str(default_directory())
+    sources = []
+    has_other_sources = repository.urls != (local,)
+    if has_other_sources:
+        sources.append(local)
     stored = verified.stored  # None if the snapshot was passed as a file
-    sources = [] if repository.urls == (local,) else [local]
     if stored and stored.url != local:
         sources.append(stored.url)
     arguments = [stored.record.name if stored else verified.location]
@@ -189,10 +193,10 @@ def _diff_arguments(verified: VerifiedSnapshot, repository: Repository) -> tuple
     return tuple(arguments)
 
 
-def _cluster_name(app: Connection, record: Record | None, in_snapshot: str, *, is_api_up: bool) -> str:
+def _cluster_name(app: Connection, record: Record | None, snapshot_configuration: str, *, is_api_up: bool) -> str:
     """Return the name that the operator types to confirm: the kubeconfig context, as in other commands.
 
-    Without one, it is kubeadm's name of the cluster, or else of the snapshot, whose configuration is `in_snapshot`.
+    Without one, use kubeadm's name: from the running cluster, the snapshot's record, or the snapshot itself.
     """
     if app.session.choice and app.session.choice.context:
         return app.session.choice.context
@@ -202,7 +206,7 @@ def _cluster_name(app: Connection, record: Record | None, in_snapshot: str, *, i
                 return cluster_name(configuration)
     if record:
         return record.cluster
-    return cluster_name(in_snapshot) if in_snapshot else "this cluster"
+    return cluster_name(snapshot_configuration) if snapshot_configuration else "this cluster"
 
 
 def failed_early(run: str) -> bool:

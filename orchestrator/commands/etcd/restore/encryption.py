@@ -28,19 +28,20 @@ class KeyCheck:
         self._servers = [node for node, host in hosts.items() if host.api_server_etcd_urls]
         self._stored_objects = check.stored_in_snapshot(snapshot.path, trailer=snapshot.trailer, prefix=prefix)
         self._providers = {objects.cipher.provider for objects in self._stored_objects if objects.cipher}
-        self._keys = check.read_server_keys(app.reader, self._stored_objects, self._servers)
+        # This omits the hosts where the API server's flags are unknown.
+        self._keys_by_node = check.read_server_keys(app.reader, self._stored_objects, self._servers)
 
     def missing_keys(self) -> list[Finding]:
         """Return a finding for each key that an API server lacks, judging by the keys' names."""
-        return [_finding(node, problem) for node, keys in self._keys.items() for problem in keys.problems]
+        return [_finding(node, problem) for node, keys in self._keys_by_node.items() for problem in keys.problems]
 
     def require_decryption(self, say: Callable[[str], None], *, drill: bool) -> list[str]:
         """With `drill`, raise Refused if a temporary API server cannot decrypt. Return warnings about untested keys."""
         if not self._providers:  # nothing in the snapshot is encrypted
             return []
-        unknown = [node for node in self._servers if node not in self._keys]
-        results = dict.fromkeys(unknown, KeyTestResult(not_tried="its flags are unknown"))
-        if drill and self._keys:
+        with_unknown_flags = [node for node in self._servers if node not in self._keys_by_node]
+        results = dict.fromkeys(with_unknown_flags, KeyTestResult(not_tried="its flags are unknown"))
+        if drill and self._keys_by_node:
             results |= self._test_all(say)
         findings = [_finding(node, result.problem) for node, result in results.items() if result.problem]
         refuse_unaccepted(findings, accepted=(), what="the restore")
@@ -51,18 +52,25 @@ class KeyCheck:
         ]
 
     def _test_all(self, say: Callable[[str], None]) -> dict[str, KeyTestResult]:
-        # Hosts with the same file need only one test, unless each has its own KMS plugin.
-        groups: dict[str, list[str]] = {}
-        for node, keys in self._keys.items():
-            group = node if "kms" in self._providers else keys.digest
-            groups.setdefault(group, []).append(node)
-        tested = [nodes[0] for nodes in groups.values()]
-        say(f"Testing the encryption keys on {', '.join(tested)}")
-        results = run_all(tested, self._test)
-        return {node: results[nodes[0]] for nodes in groups.values() for node in nodes}
+        """Test the first host of each group, and return its result for all hosts of that group."""
+        group_by_tested_node = {group[0]: group for group in self._groups_with_same_keys()}
+        say(f"Testing the encryption keys on {', '.join(group_by_tested_node)}")
+        tested = run_all(list(group_by_tested_node), self._test)
+        results: dict[str, KeyTestResult] = {}
+        for tested_node, group in group_by_tested_node.items():
+            results |= dict.fromkeys(group, tested[tested_node])
+        return results
+
+    def _groups_with_same_keys(self) -> list[list[str]]:
+        if "kms" in self._providers:  # each host has its own KMS plugin
+            return [[node] for node in self._keys_by_node]
+        nodes_by_file_digest: dict[str, list[str]] = {}
+        for node, keys in self._keys_by_node.items():
+            nodes_by_file_digest.setdefault(keys.digest, []).append(node)
+        return list(nodes_by_file_digest.values())
 
     def _test(self, node: str) -> KeyTestResult:
-        path = self._keys[node].path
+        path = self._keys_by_node[node].path
         try:
             return try_keys(self._app.host(node), self._snapshot, ServerLocation(node), self._stored_objects, path)
         except HostError as err:

@@ -6,8 +6,8 @@ A snapshot's record is the .json file next to it, which describes its cluster.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from orchestrator import suggest
 from orchestrator.cluster import topology
@@ -37,59 +37,40 @@ from orchestrator.transport.locate import destination_of, network_address
 _INCLUDE_MOVED = "moved"
 
 
+@dataclass(frozen=True, slots=True)
+class _FoundHosts:
+    hosts: Mapping[str, EtcdHost]  # without the skipped ones
+    skippable: Sequence[str]  # the names of hosts and members that --skip-node accepts
+
+
 def read_hosts(
     app: Connection, verified: VerifiedSnapshot, skipped: Sequence[str], say: Callable[[str], None]
 ) -> tuple[Mapping[str, EtcdHost], bool]:
     """Return the API server and etcd hosts except those of --skip-node, and whether the API responds."""
-    record = verified.record
+    cluster = _discover(app, verified, say)
+    etcds.refuse_embedded(cluster.nodes)  # k3s and RKE2 manage their own datastore
+    if cluster.api_answers:
+        with contextlib.suppress(ApiError):  # no other run can continue without the API either
+            app.check_not_locked()
+        # Only the nodes: `_add_service_hosts` looks up the other hosts again.
+        control_planes = [node for node in cluster.nodes if node.control_plane]
+        found = _read_remaining(cluster, control_planes, verified.record, skipped, say)
+        _check_skipped_names(skipped, found.skippable)
+        _require_a_host(found)
+    else:
+        found = _read_remaining(cluster, cluster.control_planes, verified.record, skipped, say)
+        _require_a_host(found)
+        _check_all_members_accounted_for(app.reader, found, verified, skipped)
+    return found.hosts, cluster.api_answers
+
+
+def _discover(app: Connection, verified: VerifiedSnapshot, say: Callable[[str], None]) -> Topology:
     try:
-        cluster = Topology(app, app.read_only.nodes())
+        return Topology(app, app.read_only.nodes())
     except ApiError as err:
         cluster = _discover_offline(app, verified, err)
         say(f"The API is down ({err}). Using the control plane nodes from {cluster.source}")
-    api_answers = cluster.api_answers
-    etcds.refuse_embedded(cluster.nodes)  # k3s and RKE2 manage their own datastore
-    # With the API, hosts that are not nodes are looked up again below.
-    control_planes = [node for node in cluster.nodes if node.control_plane] if api_answers else cluster.control_planes
-    skippable = [node.name for node in control_planes]
-    if api_answers:
-        with contextlib.suppress(ApiError):  # no other run can continue without the API either
-            app.check_not_locked()
-    remaining = [name for name in skippable if name not in skipped]
-    app.machines.add_nodes([node for node in control_planes if node.name in remaining])
-    say(f"Checking {', '.join(remaining) or 'the API server and etcd hosts'}")
-    hosts = run_all(remaining, lambda node: _read_host(app.reader, node))
-
-    all_skipped = bool(skippable) and not remaining
-    etcd_is_stacked = any(host.stacked for host in hosts.values())
-    if not all_skipped and not etcd_is_stacked:
-        hosts, more_skippable = _add_service_hosts(cluster, hosts, skipped)
-        skippable += [*more_skippable, *_recorded_members_without_host(record, hosts)]
-        skippable = list(dict.fromkeys(skippable))
-
-    if api_answers:
-        _check_skipped_names(skipped, skippable)
-    if not hosts:
-        raise Refused("no control plane node is left to restore on", remedy="rebuild one on a new machine with --onto")
-    if not api_answers:
-        if record:
-            _refuse_later_members(hosts, skippable, record, skipped)
-        else:
-            _refuse_unknown_members(app.reader, hosts, skippable, verified.snapshot, skipped)
-    return hosts, api_answers
-
-
-def _member_names(hosts: Mapping[str, EtcdHost]) -> set[str]:
-    return {host.member_name for host in hosts.values()}
-
-
-def _peer_urls(hosts: Mapping[str, EtcdHost]) -> set[str]:
-    return {url for host in hosts.values() for url in host.peer_urls}
-
-
-def _recorded_members_without_host(record: Record | None, hosts: Mapping[str, EtcdHost]) -> list[str]:
-    recorded = {member.name for member in record.members} if record else set()
-    return sorted(recorded - _member_names(hosts))
+        return cluster
 
 
 def _discover_offline(app: Connection, verified: VerifiedSnapshot, err: ApiError) -> Topology:
@@ -106,10 +87,52 @@ def _discover_offline(app: Connection, verified: VerifiedSnapshot, err: ApiError
     raise err
 
 
-def _add_service_hosts(
-    cluster: Topology, labelled: dict[str, EtcdHost], skipped: Sequence[str]
-) -> tuple[dict[str, EtcdHost], Sequence[str]]:
-    """Add the hosts without a control plane label. Also return the host and member names that --skip-node accepts."""
+def _read_remaining(
+    cluster: Topology,
+    control_planes: Sequence[Node],
+    record: Record | None,
+    skipped: Sequence[str],
+    say: Callable[[str], None],
+) -> _FoundHosts:
+    """Read the control plane nodes that are not skipped. Unless etcd is stacked on them, look for further hosts."""
+    app = cluster.app
+    control_plane_names = [node.name for node in control_planes]
+    remaining = [name for name in control_plane_names if name not in skipped]
+    app.machines.add_nodes([node for node in control_planes if node.name in remaining])
+    say(f"Checking {', '.join(remaining) or 'the API server and etcd hosts'}")
+    hosts = run_all(remaining, lambda node: _read_host(app.reader, node))
+
+    all_skipped = bool(control_planes) and not remaining
+    etcd_is_stacked = any(host.stacked for host in hosts.values())
+    if all_skipped or etcd_is_stacked:
+        return _FoundHosts(hosts, skippable=control_plane_names)
+    found = _add_service_hosts(cluster, hosts, skipped)
+    skippable = [*control_plane_names, *found.skippable, *_recorded_members_without_host(record, found.hosts)]
+    return _FoundHosts(found.hosts, skippable=list(dict.fromkeys(skippable)))
+
+
+def _require_a_host(found: _FoundHosts) -> None:
+    if not found.hosts:
+        raise Refused("no control plane node is left to restore on", remedy="rebuild one on a new machine with --onto")
+
+
+def _member_names(hosts: Mapping[str, EtcdHost]) -> set[str]:
+    return {host.member_name for host in hosts.values()}
+
+
+def _has_host(member_name: str, peer_urls: Iterable[str], hosts: Mapping[str, EtcdHost]) -> bool:
+    """Return whether one of the hosts has this member, judging by its name or its address."""
+    urls_of_hosts = {url for host in hosts.values() for url in host.peer_urls}
+    return member_name in _member_names(hosts) or any(url in urls_of_hosts for url in peer_urls)
+
+
+def _recorded_members_without_host(record: Record | None, hosts: Mapping[str, EtcdHost]) -> list[str]:
+    recorded = {member.name for member in record.members} if record else set()
+    return sorted(recorded - _member_names(hosts))
+
+
+def _add_service_hosts(cluster: Topology, labelled: dict[str, EtcdHost], skipped: Sequence[str]) -> _FoundHosts:
+    """Add the hosts without a control plane label."""
     hosts, unreachable = etcds.add_service_hosts(cluster, labelled, unreached={})
     if not hosts:
         raise etcds.no_control_plane(unreachable)
@@ -119,7 +142,9 @@ def _add_service_hosts(
         remedy = f"test the connection: {suggest.orchestrator('hosts check', name)}\n{skip_hint(name)}"
         raise HostUnreachable(f"{name} is unreachable: {unreachable[name]}", remedy=remedy)
     remaining = {name: host for name, host in hosts.items() if name not in skipped}
-    return remaining, (*hosts, *unreachable, *members_without_host(cluster.app.reader, remaining))
+    return _FoundHosts(
+        remaining, skippable=(*hosts, *unreachable, *members_without_host(cluster.app.reader, remaining))
+    )
 
 
 def skip_hint(name: str) -> str:
@@ -133,9 +158,7 @@ def members_without_host(reader: ClusterReader, hosts: Mapping[str, EtcdHost]) -
     members = {member.label: member.peer_urls for member in read_members(reader, serving).members}
     if not members:
         members = {name: (url,) for host in hosts.values() for name, url in host.initial_cluster}
-    urls = _peer_urls(hosts)
-    names = _member_names(hosts)
-    return {name: peers[0] for name, peers in members.items() if name not in names and not urls & set(peers)}
+    return {name: peers[0] for name, peers in members.items() if not _has_host(name, peers, hosts)}
 
 
 def _read_host(reader: ClusterReader, node: str) -> EtcdHost:
@@ -149,12 +172,8 @@ def _read_host(reader: ClusterReader, node: str) -> EtcdHost:
 
 
 def control_plane(host: EtcdHost, location: tuple[str, str], *, api_serves: bool, is_stacked: bool) -> ControlPlane:
-    """Return what the plan needs to know about a host. With a stacked etcd, every host has all components."""
-    servers: tuple[str, ...] = KUBE_COMPONENTS
-    api_server_is_service = API_SERVER in host.units
-    has_no_api_server = not is_stacked and not host.api_server_etcd_urls
-    if api_server_is_service or has_no_api_server:
-        servers = tuple(name for name in KUBE_COMPONENTS if name in host.units)
+    """Return what the plan needs to know about a host."""
+    kube_components = _kube_components(host, is_stacked=is_stacked)
     configured_data_dir = host.manifest.data_dir if host.manifest else host.data
     address, provider = location
     destination = destination_of(Node.at(host.node, address, provider))
@@ -167,10 +186,19 @@ def control_plane(host: EtcdHost, location: tuple[str, str], *, api_serves: bool
         address=address or destination,  # `resume` finds hosts by the addresses in the steps
         provider=provider,
         api_serves=api_serves,
-        components=("etcd", *servers) if host.has_etcd else servers,
+        components=("etcd", *kube_components) if host.has_etcd else kube_components,
         units=host.unit_args,
         link=configured_data_dir if is_symlink else "",
     )
+
+
+def _kube_components(host: EtcdHost, *, is_stacked: bool) -> tuple[str, ...]:
+    """Return which of the API server, the controller manager and the scheduler the host has."""
+    has_api_server = is_stacked or bool(host.api_server_etcd_urls)
+    uses_static_pods = has_api_server and API_SERVER not in host.units
+    if uses_static_pods:
+        return KUBE_COMPONENTS
+    return tuple(name for name in KUBE_COMPONENTS if name in host.units)  # none on a host that only has etcd
 
 
 def _check_skipped_names(skipped: Sequence[str], skippable: Sequence[str]) -> None:
@@ -181,49 +209,57 @@ def _check_skipped_names(skipped: Sequence[str], skippable: Sequence[str]) -> No
             )
 
 
-def _refuse_later_members(
-    hosts: Mapping[str, EtcdHost], skippable: Sequence[str], record: Record, skipped: Sequence[str]
+@dataclass(frozen=True, slots=True)
+class _MissingMember:
+    """A member that is on none of the hosts, so that the restore would not reach it."""
+
+    name: str
+    why: str
+    remedy: str
+
+
+def _check_all_members_accounted_for(
+    reader: ClusterReader, found: _FoundHosts, verified: VerifiedSnapshot, skipped: Sequence[str]
 ) -> None:
-    """Refuse if a member joined after the snapshot and the API cannot list it: it would keep its old data."""
-    members = record.members
-    names = {m.name for m in members} | _member_names(hosts)
-    urls = {url for m in members for url in m.peer_urls} | _peer_urls(hosts)
-    joined_later = {}
+    """Without the API, the list of hosts may be incomplete. Refuse unless --skip-node covers the missing members."""
+    if verified.record:
+        missing = _members_that_joined_later(found.hosts, verified.record)
+    else:
+        missing = _members_on_unknown_hosts(reader, found.hosts, verified.snapshot)
+    _check_skipped_names(skipped, [*found.skippable, *(member.name for member in missing)])
+    for member in missing:
+        if member.name not in skipped:
+            raise Refused(
+                f"{member.why}, so it would keep its old data", remedy=f"{member.remedy}\n{skip_hint(member.name)}"
+            )
+
+
+def _members_that_joined_later(hosts: Mapping[str, EtcdHost], record: Record) -> list[_MissingMember]:
+    """Return the members that only appear in a host's --initial-cluster."""
+    missing = {}
     for node, host in hosts.items():
         for name, url in host.initial_cluster:
-            if name not in names and url not in urls:
-                joined_later[name] = (node, url)
-    _check_skipped_names(skipped, [*skippable, *joined_later])
-    for name, (node, url) in joined_later.items():
-        if name not in skipped:
-            raise Refused(
-                f"etcd member {name} ({url}) is listed in {hosts[node].settings} on {node}, but not in the snapshot's "
-                "record, so it would keep its old data",
-                remedy=f"use a snapshot from after it joined\n{skip_hint(name)}",
-            )
+            is_recorded = any(name == member.name or url in member.peer_urls for member in record.members)
+            if is_recorded or _has_host(name, [url], hosts):
+                continue
+            why = f"etcd member {name} ({url}) is listed in {host.settings} on {node}, but not in the snapshot's record"
+            missing[name] = _MissingMember(name, why, remedy="use a snapshot from after it joined")
+    return list(missing.values())
 
 
-def _refuse_unknown_members(
-    reader: ClusterReader,
-    hosts: Mapping[str, EtcdHost],
-    skippable: Sequence[str],
-    snapshot: Snapshot,
-    skipped: Sequence[str],
-) -> None:
-    """Without the API and a record, refuse if etcd or the snapshot lists a member that is on none of the hosts."""
-    names = _member_names(hosts)
-    urls = _peer_urls(hosts)
-    without_host = [m.name or m.id for m in snapshot.members if m.name not in names and not urls & set(m.peer_urls)]
-    if len(without_host) == len(snapshot.members):  # a snapshot of a different cluster has its own check
-        without_host = []
-    without_host += members_without_host(reader, hosts)
-    _check_skipped_names(skipped, [*skippable, *without_host])
-    for name in without_host:
-        if name not in skipped:
-            raise Refused(
-                f"the host of etcd member {name} is unknown while the API is down, so it would keep its old data",
-                remedy=f"use a snapshot with a record: {suggest.orchestrator('etcd list')}\n{skip_hint(name)}",
-            )
+def _members_on_unknown_hosts(
+    reader: ClusterReader, hosts: Mapping[str, EtcdHost], snapshot: Snapshot
+) -> list[_MissingMember]:
+    """Return the members that the snapshot or etcd lists, but that are on none of the hosts."""
+    from_snapshot = [m.name or m.id for m in snapshot.members if not _has_host(m.name, m.peer_urls, hosts)]
+    from_etcd = list(members_without_host(reader, hosts))
+    is_other_cluster = len(from_snapshot) == len(snapshot.members)  # `origin_findings` reports that
+    names = from_etcd if is_other_cluster else from_snapshot + from_etcd
+    remedy = f"use a snapshot with a record: {suggest.orchestrator('etcd list')}"
+    return [
+        _MissingMember(name, f"the host of etcd member {name} is unknown while the API is down", remedy)
+        for name in names
+    ]
 
 
 def foreign_host_findings(app: Connection, hosts: Mapping[str, EtcdHost]) -> Iterator[Finding]:

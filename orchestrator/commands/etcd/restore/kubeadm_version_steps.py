@@ -28,20 +28,25 @@ def plan_version(
     reader: ClusterReader, hosts: Mapping[str, EtcdHost], configuration: str
 ) -> tuple[KeepKubeadmVersion.Params | None, list[str]]:
     """Return the step that a snapshot with this ClusterConfiguration needs, if any, and warnings."""
-    servers = [host for host in hosts.values() if host.api_server_etcd_urls and "kube-apiserver" not in host.units]
-    running = _running_version(servers)
-    if running is None or not running.differs_from(configuration):
+    static_pod_hosts = [
+        host for host in hosts.values() if host.api_server_etcd_urls and "kube-apiserver" not in host.units
+    ]
+    step_params = _params_for_running_version(static_pod_hosts)
+    if step_params is None or not step_params.differs_from(configuration):
         return None, []
+    running = str(step_params)  # the version, and what it emulates
     warning = f"the control plane stays at {running}, but kube-proxy and CoreDNS revert to the snapshot's versions"
-    if reader.layout(servers[0].node).kubectl:  # the step needs kubectl on the host
-        return running, [warning]
+    if reader.layout(static_pod_hosts[0].node).kubectl:  # the step needs kubectl on the host
+        return step_params, [warning]
     edit = suggest.kubectl("-n kube-system edit configmap kubeadm-config")
     return None, [f"{warning}; afterwards, set the running version with `{edit}`"]
 
 
-def _running_version(servers: Sequence[EtcdHost]) -> KeepKubeadmVersion.Params | None:
+def _params_for_running_version(servers: Sequence[EtcdHost]) -> KeepKubeadmVersion.Params | None:
     """Return what the API servers run, if they all agree."""
-    if len({(host.api_server_version, host.trial and host.trial.emulated) for host in servers}) != 1:
+    binary_versions = {host.api_server_version for host in servers}
+    emulated_versions = {host.trial.emulated if host.trial else None for host in servers}
+    if len(binary_versions) != 1 or len(emulated_versions) != 1:
         return None  # an upgrade is in progress, and sets the version when it continues
     version = servers[0].api_server_version
     trial = servers[0].trial
@@ -92,7 +97,7 @@ class KeepKubeadmVersion(Converge):
         run.guard()
         wanted = step.params
         configuration = with_version(require_configuration(writer, step.node), wanted.version)
-        trial_differs = wanted.differs_from(configuration)
+        trial_differs = wanted.differs_from(configuration)  # the versions are equal now, so only the trial can differ
         if trial_differs:
             configuration = with_emulation(configuration, wanted.emulated, wanted.since)
         write_cluster_configuration(writer, step.node, configuration)

@@ -14,7 +14,7 @@ from orchestrator.maintenance.backups.decryption import check as decryption
 ONE_MEMBER = "one-member-lost"
 ACCEPTABLE = (OTHER_CLUSTER, ONE_MEMBER, decryption.ACCEPT, prerequisites.ACCEPT)
 #: The default of --data-dir. etcd's tutorials use this path.
-NEW_PATH = "/var/lib/etcd-from-backup"
+DEFAULT_NEW_DATA_DIR = "/var/lib/etcd-from-backup"
 _PATH = re.compile(r"(/[A-Za-z0-9][A-Za-z0-9._-]*){2,}")
 
 
@@ -29,5 +29,5 @@ class RestoreOptions:
         """Return the options with --accept spelled as in `ACCEPTABLE`. Raise BadUsage for an invalid value."""
         accept = accepted_names(self.accept, ACCEPTABLE)
         if self.target and not _PATH.fullmatch(self.target):
-            raise BadUsage(f'invalid --data-dir "{self.target}"', remedy=f"use a path such as {NEW_PATH}")
+            raise BadUsage(f'invalid --data-dir "{self.target}"', remedy=f"use a path such as {DEFAULT_NEW_DATA_DIR}")
         return replace(self, accept=accept)

@@ -6,17 +6,17 @@ from collections.abc import Iterable, Iterator
 
 from orchestrator import suggest
 from orchestrator.maintenance.findings import Finding
-from orchestrator.maintenance.snapshot_format.diff import RestoreDiff
+from orchestrator.maintenance.snapshot_format.diff import BACK, DIFFERENT, LOST, RestoreDiff
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import OldDataShape, RestoreGroupShape, RestoreReportShape
 from orchestrator.output.text import bullets, columns, count, wrapped
 from orchestrator.text import elapsed, names, size
 
-#: Headings of the three lists of objects.
+#: Headings of the three lists of objects, by their fate in the restore.
 HEADINGS = {
-    "lost": "DELETED (created after the snapshot)",
-    "back": "RECREATED (deleted after the snapshot)",
-    "different": "REVERTED (changed after the snapshot)",
+    LOST: "DELETED (created after the snapshot)",
+    BACK: "RECREATED (deleted after the snapshot)",
+    DIFFERENT: "REVERTED (changed after the snapshot)",
 }
 MAX_ROWS = 20  # in a list
 MAX_NAMES = 3  # in a row
@@ -39,7 +39,9 @@ def report(
         snapshot=snapshot,
         before=changes.before or None,
         before_revision=changes.before_revision or None,
-        **{change: changes.total(change) for change in HEADINGS},
+        lost=changes.total(LOST),
+        back=changes.total(BACK),
+        different=changes.total(DIFFERENT),
         groups=[build(RestoreGroupShape, g, fate=g.outcome, namespace=g.namespace or None) for g in changes.groups],
         diff=diff,
         findings=tuple(findings),
@@ -60,15 +62,15 @@ def _changes(report: RestoreReportShape) -> Iterator[list[str]]:
     if why_unknown := report.unknown:
         yield wrapped(f"Cannot list what the restore changed: {why_unknown}.", 2)
         return
-    for change, head in HEADINGS.items():
-        groups = [group for group in report.groups if group.fate == change]
+    for fate, heading in HEADINGS.items():
+        groups = [group for group in report.groups if group.fate == fate]
         rows = [
             (group.kind, group.namespace or "-", str(group.objects), names(group.names, MAX_NAMES, group.objects))
             for group in groups[:MAX_ROWS]
         ]
         more = [f"... and {len(groups) - MAX_ROWS} more rows"] if len(groups) > MAX_ROWS else []
         if rows:
-            yield [head, *columns(("KIND", "NAMESPACE", "COUNT", "NAMES"), rows), *more]
+            yield [heading, *columns(("KIND", "NAMESPACE", "COUNT", "NAMES"), rows), *more]
     lines = [] if report.groups else ["The restore changed no objects, apart from routine updates."]
     if report.routine:
         lines.append(f"Not shown: {count(report.routine, 'routine update')} (Leases, Events, node and pod status).")
@@ -95,14 +97,14 @@ def _result(report: RestoreReportShape, took_s: float | None) -> list[str]:
     ]
     if report.before:
         lines.append(f"Backup of the previous state: {report.before}")
-    kept: dict[str, list[str]] = {}
+    nodes_by_old_path: dict[str, list[str]] = {}
     for old in report.old_data:
         if old.path:
-            kept.setdefault(old.path, []).append(f"{old.node} ({size(old.size_bytes or 0)})")
+            nodes_by_old_path.setdefault(old.path, []).append(f"{old.node} ({size(old.size_bytes or 0)})")
         elif old.why:
             lines.append(f"Cannot check the old data on {old.node}: {old.why}")
-    for path, nodes in kept.items():
+    for path, nodes in nodes_by_old_path.items():
         lines += [f"Old data: {path}", f"  on {', '.join(nodes)}"]
-    if kept:
+    if nodes_by_old_path:
         lines += [f"To undo the restore: {report.release}", f"To delete the old data: {report.confirm}"]
     return lines

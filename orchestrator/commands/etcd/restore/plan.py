@@ -1,8 +1,6 @@
 """Plans that restore etcd on all control plane nodes, undo the restore, and delete the old data.
 
-`KUBE_COMPONENTS` are the API server, the controller manager and the scheduler. Journals store an undo as the kind
-`release`, and a cleanup as `confirm`. `target` is a new data directory, or "" if the restored data replaces the old
-data.
+Journals store an undo as the kind `release`, and a cleanup as `confirm`.
 """
 
 from __future__ import annotations
@@ -13,7 +11,7 @@ from typing import Any
 import msgspec
 
 from orchestrator.cluster.facts.kubeadm import DATA
-from orchestrator.cluster.facts.services import API_SERVER
+from orchestrator.cluster.facts.services import API_SERVER, CONTROLLER_MANAGER, SCHEDULER
 from orchestrator.commands.etcd.restore import steps
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
 from orchestrator.engine.plan import History, P, Plan, PlanBuilder, Step, StepParams
@@ -43,59 +41,62 @@ FILE_S = 120.0
 #: For members that do not have to reach a particular revision.
 ANY_REVISION = 0
 #: Added to a revision if the last one that clients have seen is unknown. Source: etcd's documentation, "Disaster
-#: recovery": it covers a week at 1,500 writes a second. Also added to old data that is put back, because the
-#: restored data started at most a million above it.
+#: recovery": it covers a week at 1,500 writes a second.
 LARGE_REVISION_BUMP = 1_000_000_000
 
 
 def restore(
     control_planes: Sequence[ControlPlane],
-    restored: steps.StageData.Params,
-    comparison: steps.CompareStates.Params,
+    stage_params: steps.StageData.Params,
+    compare_params: steps.CompareStates.Params,
     *,
-    revision: int,
-    source: str | None = None,
-    hosts: tuple[RecordedHost, ...] = (),
-    moved: Mapping[str, Sequence[MovedManifest]] | None = None,
-    version: KeepKubeadmVersion.Params | None = None,
+    revision: int,  # what the members must reach afterwards
+    source: str | None = None,  # a node with a healthy member, whose state is backed up first
+    recorded_hosts: tuple[RecordedHost, ...] = (),  # for the record of that backup
+    moved: Mapping[str, Sequence[MovedManifest]] | None = None,  # by node, the manifests that were moved away by hand
+    version: KeepKubeadmVersion.Params | None = None,  # only if the snapshot has a different version
 ) -> Plan:
-    """Build the plan of a restore. All control plane nodes finish a step before the next one begins.
-
-    `revision` is what the members must reach afterwards. `source` is a node with a healthy member, whose state is saved
-    first, if there is one. `hosts` go into that snapshot's record. `moved` lists, by node, the manifests that were
-    moved away by hand. `version` is what the control plane runs, if the snapshot has a different version.
-    """
+    """Build the plan of a restore. All control plane nodes finish a step before the next one begins."""
     # Source: etcd's documentation, "Disaster recovery": every member is restored from the same file, and all start as a
     # new cluster. Kubernetes' documentation, "Restoring an etcd cluster": API servers stop before, and start
     # afterwards.
-    build = ControlPlaneBuilder(restored.plan, control_planes, target=restored.target)
-    # `link` is the path in etcd.yaml, if that is a symlink to `data`.
-    data_dirs = {restored.target or host.link or host.data for host in control_planes}
-
+    build = ControlPlaneBuilder(stage_params.plan, control_planes, target=stage_params.target)
     if source:
-        # The snapshot is checked against an API server host, which `source` may not be.
-        servers = () if source in build.servers else build.servers
-        before = TakeSnapshot.Params(file=comparison.before, reason="pre-restore", hosts=hosts, control_planes=servers)
-        build.add(source, before, STAGE_S)
+        # The snapshot is checked against an API server host. Others are only needed if `source` is not one.
+        api_hosts = () if source in build.servers else build.servers
+        backup = TakeSnapshot.Params(
+            file=compare_params.before, reason="pre-restore", hosts=recorded_hosts, control_planes=api_hosts
+        )
+        build.add(source, backup, STAGE_S)
     # Before every other change: an undo starts all components, and needs their manifests.
     build.collect_manifests(moved or {})
-    build.on_members(restored, STAGE_S)  # `etcdutl snapshot restore` next to the live data, while etcd is still up
+    build.on_members(stage_params, STAGE_S)  # next to the live data, while etcd is still up
     build.stop_all()  # API servers and their clients, then etcd
     build.on_members(
-        lambda host: steps.SwapData.Params(stopped=build.latest(host.name, StopStaticPods.Params)),
+        lambda host: steps.SwapData.Params(stop_step_id=build.latest(host.name, StopStaticPods.Params)),
         SWAP_S,
     )
     build.start_all(revision)  # etcd, API servers, their clients
-    # If the data was moved without updating kubeadm-config, the next upgrade would start etcd on the wrong directory.
-    share_non_default_dir = len(data_dirs) == 1 and data_dirs != {DATA}
-    has_services = any(host.units for host in control_planes)
-    if share_non_default_dir and not has_services:
-        build.on_first(steps.UpdateKubeadmDataDir.Params(path=data_dirs.pop()), FILE_S)
+    if data_dir := _data_dir_for_kubeadm_config(control_planes, new_dir=stage_params.target):
+        build.on_first(steps.UpdateKubeadmDataDir.Params(path=data_dir), FILE_S)
     if version:
         build.add(build.servers[0], version, FILE_S)
-    build.on_first(comparison, STAGE_S)
+    build.on_first(compare_params, STAGE_S)
     build.clean_up()
-    return build.plan(KIND, f"restore {comparison.snapshot} on {restored.cluster_name}")
+    return build.plan(KIND, f"restore {compare_params.snapshot} on {stage_params.cluster_name}")
+
+
+def _data_dir_for_kubeadm_config(control_planes: Sequence[ControlPlane], new_dir: str) -> str | None:
+    """Return the data directory of all of kubeadm's members after the restore, unless it is the default.
+
+    Without it in kubeadm-config, the next upgrade would start etcd on the wrong directory.
+    """
+    has_services = any(host.units for host in control_planes)
+    dirs_in_manifests = {new_dir or host.link or host.data for host in control_planes}
+    if has_services or len(dirs_in_manifests) != 1:
+        return None
+    (data_dir,) = dirs_in_manifests
+    return None if data_dir == DATA else data_dir
 
 
 class ControlPlaneBuilder(PlanBuilder):
@@ -118,17 +119,15 @@ class ControlPlaneBuilder(PlanBuilder):
         if lanes:
             self.wave(*lanes)
 
-    def stop_all(self, *, back: bool = False) -> None:
-        """Stop etcd's clients, then etcd. With `back`, only on hosts that have old data to put back."""
-        # A host without a member has no old data to decide by.
-        self._on_hosts_of(
-            KUBE_COMPONENTS,
-            lambda host, names: StopStaticPods.Params(
-                names=names, only_if_old_data_saved=back and host.name in self.members
-            ),
-            STOP_S,
-        )
-        self.on_members(StopStaticPods.Params(names=("etcd",), only_if_old_data_saved=back), STOP_S)
+    def stop_all(self, *, for_undo: bool = False) -> None:
+        """Stop etcd's clients, then etcd. An undo spares the etcd hosts that have no old data to put back."""
+
+        def stop_clients(host: ControlPlane, names: tuple[str, ...]) -> StepParams:
+            has_member = host.name in self.members  # the other hosts always stop their components
+            return StopStaticPods.Params(names=names, only_if_old_data_saved=for_undo and has_member)
+
+        self._on_hosts_of(KUBE_COMPONENTS, stop_clients, STOP_S)
+        self.on_members(StopStaticPods.Params(names=("etcd",), only_if_old_data_saved=for_undo), STOP_S)
 
     def start_all(self, revision: int) -> None:
         """Start etcd, then the API servers, then their clients. Each of them needs the one before."""
@@ -136,7 +135,7 @@ class ControlPlaneBuilder(PlanBuilder):
         self.on_first(steps.WaitForQuorum.Params(members=self.members, revision=revision), QUORUM_S)
         self._on_hosts_of((API_SERVER,), lambda _, names: StartStaticPods.Params(names=names), START_S)
         self.add(self.servers[0], gate(self.servers, "api"), GATE_S)
-        api_clients = KUBE_COMPONENTS[1:]
+        api_clients = (CONTROLLER_MANAGER, SCHEDULER)
         self._on_hosts_of(api_clients, lambda _, names: StartStaticPods.Params(names=names), START_S)
         for params in last_gates(self.servers, self.members):
             self.add(params.control_planes[0], params, GATE_S)
@@ -171,27 +170,28 @@ class ControlPlaneBuilder(PlanBuilder):
     def step(self, node: str, params: P, timeout_s: float | None, mark: str = "") -> Step[P]:
         """Create a step, and fill in the parameters that describe its control plane node."""
         if isinstance(params, HostParams):
-            host = self._control_planes[node]
-            if_declared: dict[str, Any] = {
-                "name": host.member,
-                "peer": host.peer,
-                "data": host.data,
-                "link": host.link,
-                "by_kubelet": host.api_serves,
-            }
-            fields = {name: value for name, value in if_declared.items() if name in params.__struct_fields__}
-            fields |= {
-                "address": host.address,
-                "provider": host.provider,
-                "units": host.units,
-            }
-            params = msgspec.structs.replace(params, **fields)
-        return super().step(node, params, timeout_s, mark or _components_mark(params))
+            params = msgspec.structs.replace(params, **_host_fields(self._control_planes[node], params))
+        return super().step(node, params, timeout_s, mark or _id_suffix(params))
 
 
-def _components_mark(params: StepParams) -> str:
-    """Return the mark that makes the screen show which components a step stops or starts."""
-    if isinstance(params, StopStaticPods.Params | StartStaticPods.Params) and params.ACTION.startswith("restore."):
+def _host_fields(host: ControlPlane, params: HostParams) -> dict[str, Any]:
+    """Return the values that describe the host, for those fields that this kind of step has."""
+    values: dict[str, Any] = {
+        "address": host.address,
+        "provider": host.provider,
+        "units": host.units,
+        "data": host.data,
+        "link": host.link,
+        "name": host.member,
+        "peer": host.peer,
+        "by_kubelet": host.api_serves,  # a kubelet whose API server is up stops static pods itself
+    }
+    return {field: value for field, value in values.items() if field in params.__struct_fields__}
+
+
+def _id_suffix(params: StepParams) -> str:
+    """Return the end of a step's ID, from which the screen shows which components it stops or starts."""
+    if isinstance(params, StopStaticPods.Params | StartStaticPods.Params):
         return ":" + ",".join(params.names)
     return ""
 
@@ -222,52 +222,57 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """Put the old data back, and start the control plane on it."""
     if not any(step.id in history for step in plan.steps() if step.action.startswith("restore.")):
         return Plan("release", f"release {run}", waves=())
-    control_planes, restored = _read_restore_plan(plan)
-    build = ControlPlaneBuilder(restored.plan, control_planes, target=restored.target, of_run=run)
-    source = next((step.node for step in plan.steps_of(TakeSnapshot.Params)), "")
+    control_planes, stage_params = _read_restore_plan(plan)
+    build = ControlPlaneBuilder(stage_params.plan, control_planes, target=stage_params.target, of_run=run)
+    backup_node = next((step.node for step in plan.steps_of(TakeSnapshot.Params)), "")
+    had_healthy_member = any(host.name == backup_node for host in control_planes)
     etcd_was_started = has_started_etcd(plan, history)
-    # If no member responded before the restore, the old data may be damaged, so its revision is not raised.
-    raises_revision = etcd_was_started and source in {host.name for host in control_planes}
+    # Once clients have seen the restored data, the old data needs a higher revision. But if no member was healthy, the
+    # old data may be damaged, so it is put back as it is.
+    use_bumped_copy = etcd_was_started and had_healthy_member
 
-    if etcd_was_started:  # until then nobody could delete the old data
-        build.on_members(steps.RequireKeptData.Params(snapshot=bool(source)), FILE_S)
-    if raises_revision:  # above any that clients have seen since; prepared while the restored cluster is still up
-        _copy_old_data(build, restored, source)
     if etcd_was_started:
-        build.stop_all(back=True)
+        # The operator may have deleted the old data since then.
+        build.on_members(steps.RequireKeptData.Params(has_backup=bool(backup_node)), FILE_S)
+        if use_bumped_copy:
+            _copy_old_data(build, stage_params, backup_node)  # while the restored cluster is still up
+        build.stop_all(for_undo=True)
     build.on_members(
         lambda host: steps.PutOldDataBack.Params(
-            stopped=build.latest(host.name, StopStaticPods.Params), raised=raises_revision, served=etcd_was_started
+            stop_step_id=build.latest(host.name, StopStaticPods.Params),
+            use_bumped_copy=use_bumped_copy,
+            etcd_was_started=etcd_was_started,
         ),
         SWAP_S,
     )
     build.start_all(ANY_REVISION)
-    if restored.target:  # kubeadm-config in the old data has the old path, unless the path was changed later
-        build.on_first(steps.UpdateKubeadmDataDir.Params(path=restored.link or restored.data), FILE_S)
+    if stage_params.target:  # kubeadm-config in the old data has the old path, unless the path was changed later
+        build.on_first(steps.UpdateKubeadmDataDir.Params(path=stage_params.link or stage_params.data), FILE_S)
     build.clean_up()
     return build.plan("release", f"release {run}")
 
 
-def _copy_old_data(build: ControlPlaneBuilder, restored: steps.StageData.Params, source: str) -> None:
+def _copy_old_data(build: ControlPlaneBuilder, stage_params: steps.StageData.Params, source: str) -> None:
     """Add the steps that give every member a copy of the old database of `source`, with a higher revision."""
     # All copies come from one database: the databases of several members would not form one cluster.
-    staging_dir = restored.file.rpartition("/")[0]
-    file = f"{staging_dir}/{restored.plan}.old.db"
+    staging_dir = stage_params.file.rpartition("/")[0]
+    file = f"{staging_dir}/{stage_params.plan}.old.db"
     build.add(source, steps.FetchOldData.Params(file=file), STAGE_S)
-    # The copy must overtake the restored data, even if the restore has already added the large margin.
-    restore_added_margin = restored.bump >= LARGE_REVISION_BUMP
-    bump = restored.bump + LARGE_REVISION_BUMP if restore_added_margin else LARGE_REVISION_BUMP
+    # The copy must overtake the restored data. That normally started a million (`revision.MARGIN`) above the old data,
+    # so a billion is enough. If the restore itself added a billion or more, the copy needs a billion on top of that.
+    restore_used_large_bump = stage_params.bump >= LARGE_REVISION_BUMP
+    bump = stage_params.bump + LARGE_REVISION_BUMP if restore_used_large_bump else LARGE_REVISION_BUMP
     # Unlike a snapshot, a database file has no trailer with a checksum.
     copy = steps.RaiseRevision.Params(
-        file=file, cluster=restored.cluster, token=f"{restored.token}-back", bump=bump, trailer=False
+        file=file, cluster=stage_params.cluster, token=f"{stage_params.token}-back", bump=bump, trailer=False
     )
     build.on_members(copy, STAGE_S)
 
 
 def confirm(run: str, plan: Plan) -> Plan:
     """Delete the old data, once the operator is satisfied with the restore."""
-    control_planes, restored = _read_restore_plan(plan)
-    build = ControlPlaneBuilder(restored.plan, control_planes, target=restored.target)
+    control_planes, stage_params = _read_restore_plan(plan)
+    build = ControlPlaneBuilder(stage_params.plan, control_planes, target=stage_params.target)
     build.on_members(steps.ForgetOldData.Params(), SWAP_S)
     return build.plan("confirm", f"delete the old data of {run}")
 
@@ -275,15 +280,13 @@ def confirm(run: str, plan: Plan) -> Plan:
 def _read_restore_plan(plan: Plan) -> tuple[list[ControlPlane], steps.StageData.Params]:
     """Return the control plane nodes of a restore, and how the first of them was restored."""
     stages = {step.node: step.params for step in plan.steps_of(steps.StageData.Params)}
-    stops = list(plan.steps_of(StopStaticPods.Params))
+    stops_by_node: dict[str, list[StopStaticPods.Params]] = {}
+    for step in plan.steps_of(StopStaticPods.Params):
+        stops_by_node.setdefault(step.node, []).append(step.params)
     control_planes = []
-    stop_params = {step.node: step.params for step in stops}
-    for node, params in stop_params.items():
-        stage = stages.get(node)
-        components: tuple[str, ...] = ()
-        for step in stops:
-            if step.node == node:
-                components += step.params.names
+    for node, stops in stops_by_node.items():
+        stage = stages.get(node)  # None for a host without a member
+        params = stops[-1]  # each of them describes the host
         control_planes.append(
             ControlPlane(
                 name=node,
@@ -292,7 +295,7 @@ def _read_restore_plan(plan: Plan) -> tuple[list[ControlPlane], steps.StageData.
                 data=params.data,
                 address=params.address,
                 provider=params.provider,
-                components=components,
+                components=tuple(name for stop in stops for name in stop.names),
                 units=params.units,
             )
         )

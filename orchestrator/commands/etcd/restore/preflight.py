@@ -1,8 +1,4 @@
-"""Find everything that blocks a restore, so that the operator can fix it all at once.
-
-A host is `stacked` if it has both etcd's static pod and an
-API server. A member is `managed` if it is a static pod or a systemd service.
-"""
+"""Find everything that blocks a restore, so that the operator can fix it all at once."""
 
 from __future__ import annotations
 
@@ -20,7 +16,7 @@ from orchestrator.commands.etcd.restore.hosts import (
     members_without_host,
     skip_hint,
 )
-from orchestrator.commands.etcd.restore.options import NEW_PATH, ONE_MEMBER
+from orchestrator.commands.etcd.restore.options import DEFAULT_NEW_DATA_DIR, ONE_MEMBER
 from orchestrator.commands.etcd.restore.origin import OTHER_CLUSTER, origin_findings
 from orchestrator.commands.etcd.restore.situation import RestoreSituation
 from orchestrator.engine.parallel import run_all
@@ -44,7 +40,7 @@ _DEFAULT_STORAGE_VERSION = "3.5.0"
 
 
 def find_blockers(app: Connection, situation: RestoreSituation) -> Iterator[Finding]:
-    """Yield the findings that --accept does not cover. Checks that lack their facts are skipped."""
+    """Yield the findings that the user has not accepted. Checks that lack their facts are skipped."""
     reader = app.reader
     options = situation.options
     members = situation.member_hosts
@@ -109,11 +105,15 @@ def _topology_findings(situation: RestoreSituation) -> Iterator[Finding]:
 
 def _component_findings(host: EtcdHost) -> Iterator[Finding]:
     """Check that the host's components can be stopped and started again."""
-    yield from _refusal_as_findings("MissingManifest", host, manifests_to_put_back)
+    yield from _refusal_as_findings("MissingManifest", host, _require_manifests)
     yield from _refusal_as_findings("ServiceSettings", host, refuse_services)
     for component in host.unmanaged_components:
         text = f"{component} is neither a static pod nor a systemd service"
         yield _forbidden("UnmanagedComponent", host.node, text, _by_hand())
+
+
+def _require_manifests(host: EtcdHost) -> None:
+    manifests_to_put_back(host)  # raises Refused if a missing manifest cannot be put back
 
 
 def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
@@ -148,19 +148,24 @@ def _tool_findings(reader: ClusterReader, host: EtcdHost) -> list[Finding]:
 def _membership_findings(reader: ClusterReader, situation: RestoreSituation) -> Iterator[Finding]:
     """Check that every member is either restored or skipped, and that replacing a member would not be enough."""
     skipped = situation.options.dead
-    gone = skipped
-    # Without a stacked etcd, the list of nodes does not show all members, so ask etcd.
-    if not any(host.stacked for host in situation.hosts.values()):
-        peer_urls = members_without_host(reader, situation.hosts)
-        gone = tuple(peer_urls)
-        # Only the numbers can be compared: --skip-node may be a host's name, which need not be that of its member.
-        if len(gone) > len(skipped):
-            for name in sorted(set(gone) - set(skipped)):
-                text = f"the host of etcd member {name} ({peer_urls[name]}) is unknown, so it would keep its old data"
-                yield _forbidden("UnknownHost", CLUSTER, text, f"{etcds.LIST_HOSTS_HINT}\n{skip_hint(name)}")
+    if any(host.stacked for host in situation.hosts.values()):
+        gone = skipped  # each control plane node has a member
+    else:  # the list of nodes does not show all members, so ask etcd
+        without_host = members_without_host(reader, situation.hosts)
+        # Compare the numbers, because a skipped host need not have the name of its member.
+        if len(without_host) > len(skipped):
+            yield from _unknown_host_findings(without_host, skipped)
             return
+        gone = tuple(without_host)
     if ONE_MEMBER not in situation.options.accept:
         yield from _quorum_findings(situation.member_hosts, gone)
+
+
+def _unknown_host_findings(peer_urls: Mapping[str, str], skipped: Sequence[str]) -> Iterator[Finding]:
+    """Report the members without a host, except those that are skipped by their own name."""
+    for name in sorted(peer_urls.keys() - set(skipped)):
+        text = f"the host of etcd member {name} ({peer_urls[name]}) is unknown, so it would keep its old data"
+        yield _forbidden("UnknownHost", CLUSTER, text, f"{etcds.LIST_HOSTS_HINT}\n{skip_hint(name)}")
 
 
 def _quorum_findings(hosts: Mapping[str, EtcdHost], gone: Sequence[str]) -> Iterator[Finding]:
@@ -198,8 +203,10 @@ def new_directory_findings(
             yield _forbidden("NewDataDir", node, text, use_swap)
         elif Path(target).is_relative_to(host.data) or Path(host.data).is_relative_to(target):
             text = f"{unusable}: it overlaps the current one, {host.data}"
-            yield _forbidden("NewDataDir", node, text, f"choose another path, such as --data-dir {NEW_PATH}-2")
-        elif "occupied" in sections(reader.ask(node, RESTORE, plan, host.data, target)):
+            yield _forbidden(
+                "NewDataDir", node, text, f"choose another path, such as --data-dir {DEFAULT_NEW_DATA_DIR}-2"
+            )
+        elif _target_exists(reader, node, plan, host.data, target):
             text = f"{unusable}: it already exists"
             yield _forbidden("NewDataDir", node, text, f"choose another path, such as --data-dir {target}-2")
     # The plan updates kubeadm-config from the first host.
@@ -207,3 +214,7 @@ def new_directory_findings(
     if not hosts[first].service and not reader.layout(first).kubectl:
         text = "the restore needs kubectl to write the new directory to kubeadm-config"
         yield _forbidden("NewDataDir", first, text, f"install kubectl on {first}, or remove --data-dir-mode")
+
+
+def _target_exists(reader: ClusterReader, node: str, plan: str, data_dir: str, target: str) -> bool:
+    return "occupied" in sections(reader.ask(node, RESTORE, plan, data_dir, target))

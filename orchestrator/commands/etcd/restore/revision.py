@@ -17,18 +17,18 @@ from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 MARGIN = 1_000_000
 
 
-def revision_bump(hosts: Mapping[str, EtcdHost], snapshot: Snapshot, restored_before: int) -> int:
+def revision_bump(hosts: Mapping[str, EtcdHost], snapshot: Snapshot, highest_restored: int) -> int:
     """Return what to add to the snapshot's revision, so that it exceeds any revision that clients have seen.
 
     A kubelet that watches from a higher revision gets no events, and so starts and stops no pods.
     """
     live = [host.status.revision for host in hosts.values() if host.status]
-    highest = max(snapshot.revision, restored_before, *live)
-    # An etcd that lost its data starts again at revision 1, so its revision says nothing about the clients.
+    highest = max(snapshot.revision, highest_restored, *live)
     all_respond = len(live) == len(hosts)
-    is_current = all_respond and max(live) == highest
-    # `LARGE_REVISION_BUMP` is a much larger margin, for when the last revision is unknown.
-    return highest - snapshot.revision + (MARGIN if is_current else planner.LARGE_REVISION_BUMP)
+    # An etcd that is behind a known revision may have lost its data and started again at 1.
+    live_revision_is_reliable = all_respond and max(live) == highest
+    margin = MARGIN if live_revision_is_reliable else planner.LARGE_REVISION_BUMP
+    return highest + margin - snapshot.revision
 
 
 def highest_restored_revision(app: Connection) -> int:

@@ -31,9 +31,12 @@ class RestoreSituation:
     @property
     def backup_source(self) -> str | None:
         """A node with a working member, preferably without a CORRUPT alarm."""
-        corrupt = {
-            name: is_corrupt(host.status)
+        working = {
+            name: host.status
             for name, host in self.member_hosts.items()
             if host.status and serves_reads_despite(host.problem)
         }
-        return min(corrupt, key=lambda node: corrupt[node], default=None)
+        for name, status in working.items():
+            if not is_corrupt(status):
+                return name
+        return next(iter(working), None)

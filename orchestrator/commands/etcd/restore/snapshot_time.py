@@ -1,7 +1,4 @@
-"""Estimate when a snapshot without a record was taken.
-
-`trailer` says whether a snapshot ends with its checksum.
-"""
+"""Estimate when a snapshot without a record was taken."""
 
 from __future__ import annotations
 
@@ -11,10 +8,16 @@ from orchestrator.maintenance.snapshot_format.contents import find_root, form_of
 from orchestrator.maintenance.snapshot_format.mvcc import fields
 from orchestrator.maintenance.snapshot_format.snapshot import entries
 
-#: The protobuf tags that lead to `spec.renewTime.seconds`. Source: k8s.io/apimachinery, `runtime.Unknown`: the object
-#: is field 2, after `k8s` and a zero byte. k8s.io/api, coordination/v1: `spec` is field 2, and `renewTime` its field 4.
-_RENEW_TIME = (0x12, 0x12, 0x22, 0x08)
-_MAGIC_BYTES = 4
+#: Source: k8s.io/apimachinery, `runtime.Unknown`: the object is field 2, after `k8s` and a zero byte.
+_MAGIC = b"k8s\0"
+_OBJECT_FIELD = 2
+#: Source: k8s.io/api, coordination/v1: `spec` is field 2, and `renewTime` its field 4.
+_SPEC_FIELD = 2
+_RENEW_TIME_FIELD = 4
+_SECONDS_FIELD = 1
+#: Protobuf's wire types.
+_VARINT = 0
+_LENGTH_DELIMITED = 2
 #: The year 3000. A larger number is not a time, and may be too large to format.
 _LATEST = 32_503_680_000
 
@@ -23,6 +26,7 @@ def last_heartbeat(path: Path, *, trailer: bool = True) -> float | None:
     """Return when a Lease in the snapshot was last renewed; None if none is readable.
 
     Kubelets and leaders renew theirs every few seconds, so this is close to the time of the snapshot.
+    With `trailer`, the file ends with a checksum.
     """
     root = find_root(path, trailer=trailer)
     leases = entries(path, trailer=trailer, prefix=f"{root}leases/".encode())
@@ -34,12 +38,25 @@ def last_heartbeat(path: Path, *, trailer: bool = True) -> float | None:
 def _renew_time(value: bytes) -> int | None:
     if form_of(value) != "protobuf":
         return None
-    start = _MAGIC_BYTES
-    stop = len(value)
     try:
-        for wanted in _RENEW_TIME:
-            start, stop = {tag: (first, last) for tag, first, last in fields(value, start, stop)}[wanted]
-    except (KeyError, ValueError):
+        lease = _submessage(value[len(_MAGIC) :], _OBJECT_FIELD)
+        spec = _submessage(lease, _SPEC_FIELD)
+        renew_time = _submessage(spec, _RENEW_TIME_FIELD)
+        seconds = _integer(renew_time, _SECONDS_FIELD)
+    except (KeyError, ValueError):  # a field is missing, or the message is malformed
         return None
-    seconds = start  # for a number, `fields` returns the value instead of a position
     return seconds if seconds < _LATEST else None
+
+
+def _submessage(message: bytes, field_number: int) -> bytes:
+    spans = {tag: slice(start, end) for tag, start, end in fields(message, 0, len(message))}
+    return message[spans[_tag(field_number, _LENGTH_DELIMITED)]]
+
+
+def _integer(message: bytes, field_number: int) -> int:
+    values = {tag: value for tag, value, _ in fields(message, 0, len(message))}
+    return values[_tag(field_number, _VARINT)]
+
+
+def _tag(field_number: int, wire_type: int) -> int:
+    return (field_number << 3) | wire_type

@@ -1,15 +1,14 @@
 """Steps that restore a snapshot on every control plane node, undo the restore, and delete the old data.
 
-`params.data` is etcd's data directory. `params.target` is a new directory for the restored data, or "" if that replaces
-the old data. Restored data is staged next to the live data, and then swapped in. `facts.manifest_matches` means that
-etcd.yaml points to the restored data.
+Restored data is staged next to etcd's data directory, `params.data`, and then swapped in. With `params.target`, it
+goes into that new directory instead, and etcd.yaml is changed to match.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -93,6 +92,11 @@ class RestoredMemberParams(HostParams, frozen=True, kw_only=True):
         return {**member, "bump": str(self.bump), "trailer": "yes" if self.trailer else "no"}
 
 
+def _is_swapped_in(facts: StaticPodFacts) -> bool:
+    """Return whether the staged data has taken the place of the old data."""
+    return facts.old_data_saved and facts.has_member_dir and not facts.has_staged_data
+
+
 class StageData(HostStep):
     """Restore the snapshot next to the live data, without touching it."""
 
@@ -106,8 +110,7 @@ class StageData(HostStep):
         link: str = ""  # the path in etcd.yaml, if it is a symlink to `data`; plan builders fill it in
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        is_swapped_in = facts.old_data_saved and facts.has_member_dir
-        if facts.has_staged_data or is_swapped_in:
+        if facts.has_staged_data or _is_swapped_in(facts):
             return Done("the restored data is ready")
         return Needed(f"restore the snapshot next to {step.params.data}")
 
@@ -142,8 +145,13 @@ class RaiseRevision(HostStep):
         _restore_data(self, writer, step, run, purpose="raise")
 
 
-def _restore_data(action: HostStep, writer: ClusterWriter, step: Step[Any], run: StepContext, purpose: str) -> None:
-    """Send the snapshot to the host, and restore it next to the live data. `purpose` is passed to the script."""
+def _restore_data(
+    action: HostStep, writer: ClusterWriter, step: Step[Any], run: StepContext, purpose: Literal["restore", "raise"]
+) -> None:
+    """Send the snapshot to the host, and restore it next to the live data.
+
+    With "restore", the result is staged for `SwapData`. With "raise", it is the bumped copy for `PutOldDataBack`.
+    """
     run.guard()
     params: StageData.Params = step.params
     path = writer.local_file(params.file)
@@ -166,14 +174,13 @@ class SwapData(HostStep):
     shell = script(__file__, "swap_data.sh")
 
     class Params(HostParams, frozen=True):
-        stopped: str  # the id of the step that stopped etcd
+        stop_step_id: str = msgspec.field(name="stopped")  # the step that stopped etcd
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        is_swapped_in = facts.old_data_saved and not facts.has_staged_data and facts.has_member_dir
-        if is_swapped_in and facts.manifest_matches:
+        if _is_swapped_in(facts) and facts.manifest_matches:
             return Done(f"swapped; the old data ({size(facts.old_data_bytes)}) is kept")
         why = "replace the old data with the restored data"
-        return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stopped=step.params.stopped)
+        return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stopped=step.params.stop_step_id)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodFacts, run: StepContext) -> None:
         if step.params.target:
@@ -221,7 +228,7 @@ class WaitForQuorum(Converge):
         quota_used: float = msgspec.field(name="share")  # the fraction of the quota that the fullest member uses
 
     def probe_in_plan(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Facts:
-        """Read nothing: the members only start in earlier steps."""
+        """Read nothing for a preview: the members only start in earlier steps."""
         return self.Facts(problems=[], alarms=[], quota_used=0.0)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
@@ -247,10 +254,10 @@ class WaitForQuorum(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Clear the alarms once all members agree. Everything else resolves itself."""
         run.raise_if_stopping()
-        alarm_would_return = facts.quota_used >= MAX_QUOTA_USAGE and all(
-            alarm.startswith(NOSPACE) for alarm in facts.alarms
-        )
-        if not facts.problems and facts.alarms and not alarm_would_return:
+        members_agree = not facts.problems
+        only_nospace = all(alarm.startswith(NOSPACE) for alarm in facts.alarms)
+        alarm_would_return = only_nospace and facts.quota_used >= MAX_QUOTA_USAGE
+        if members_agree and facts.alarms and not alarm_would_return:
             argv = invocation(ETCDCTL, timeout="5s", arguments=["alarm", "disarm"])
             run_command(writer, step.node, argv, timeout_s=30.0, remedy=f"check etcd's log on {step.node}")
         drop_cached_facts(writer, *step.params.members)
@@ -385,14 +392,14 @@ class RequireKeptData(HostStep):
     label = "check the old data"
 
     class Params(HostParams, frozen=True):
-        snapshot: bool  # a snapshot was taken before the restore
+        has_backup: bool = msgspec.field(name="snapshot")  # a snapshot was taken before the restore
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if facts.old_data_saved and not facts.deletion_started:
             return Done("the old data exists")
         if facts.old_data_put_back and not facts.deletion_started:
             return Done("the old data is already back in place")
-        snapshot = "the pre-restore snapshot" if step.params.snapshot else "another snapshot"
+        snapshot = "the pre-restore snapshot" if step.params.has_backup else "another snapshot"
         return Blocked(
             f"{step.node}: {step.params.of_run} cannot be undone, because its old data was deleted; nothing was "
             "changed",
@@ -407,7 +414,8 @@ class FetchOldData(HostStep):
     """Download the old database from one control plane node, to use it on all of them."""
 
     # Source: etcd's documentation, "Disaster recovery": a copy of `member/snap/db` has no checksum. Its log may have
-    # entries that the database lacks: those of the last 100 ms before a kill. etcd was stopped after its API servers.
+    # entries that the database lacks: those of the last 100 ms before a kill. etcd was stopped after its API servers,
+    # so none of their writes is missing from the copy.
 
     name = "restore.fetch"
     label = "download the old database"
@@ -425,8 +433,9 @@ class FetchOldData(HostStep):
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        done = facts.downloaded or not facts.old_data_saved
-        return Done("the old database was downloaded") if done else Needed("needed to raise its revision")
+        if facts.old_data_saved and not facts.downloaded:
+            return Needed("needed to raise its revision")
+        return Done("the old database was downloaded")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
@@ -441,9 +450,9 @@ class PutOldDataBack(HostStep):
     shell = script(__file__, "put_old_data_back.sh")
 
     class Params(HostParams, frozen=True):
-        stopped: str  # the id of the step that stopped etcd; "" if there is none
-        raised: bool  # use the copy of the old data that has a higher revision
-        served: bool  # etcd ran on the restored data
+        stop_step_id: str = msgspec.field(name="stopped")  # the step that stopped etcd; "" if there is none
+        use_bumped_copy: bool = msgspec.field(name="raised")  # the copy of the old data that has a higher revision
+        etcd_was_started: bool = msgspec.field(name="served")  # on the restored data
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if not facts.old_data_saved and not facts.has_staging_dir:
@@ -451,8 +460,10 @@ class PutOldDataBack(HostStep):
         if not facts.old_data_saved:
             return Needed("remove the restored copy")
         why = "put the old data back"
-        stopped = step.params.stopped
-        return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stopped=stopped)
+        return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stopped=step.params.stop_step_id)
 
     def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:
-        return {"raised": "yes" if step.params.raised else "no", "served": "yes" if step.params.served else "no"}
+        return {
+            "raised": "yes" if step.params.use_bumped_copy else "no",
+            "served": "yes" if step.params.etcd_was_started else "no",
+        }

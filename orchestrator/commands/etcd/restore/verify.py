@@ -1,7 +1,4 @@
-"""Inspect a cluster after a restore: which objects changed, and which problems remain.
-
-In a trial, new binaries run with the previous minor version `emulated`.
-"""
+"""Inspect a cluster after a restore: which objects changed, and which problems remain."""
 
 from __future__ import annotations
 
@@ -59,28 +56,36 @@ def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], 
 def _diff_command(reader: ClusterReader, comparison: CompareStates.Params, backup_name: str) -> str:
     """Return the command that compares the pre-restore backup with the restored snapshot; "" if one is unknown."""
     snapshot_args = comparison.diff_args
-    if not snapshot_args:
+    if not snapshot_args or not backup_name:
         return ""
     needs_key = "-i" not in snapshot_args and encrypted_snapshot(reader, comparison.before)
     key_args = ("-i", KEY_FILE) if needs_key else ()
-    return str(suggest.orchestrator("etcd diff", backup_name, *snapshot_args, *key_args)) if backup_name else ""
+    return str(suggest.orchestrator("etcd diff", backup_name, *snapshot_args, *key_args))
 
 
-def forget(app: Connection, plan: Plan) -> None:
+def delete_comparison(app: Connection, plan: Plan) -> None:
     """Delete the comparison of the restore whose old data this plan deletes."""
     for name in {s.params.plan for s in plan.steps_of(ForgetOldData.Params)}:
         comparison_path(app.read_only, name).unlink(missing_ok=True)
 
 
 def _outdated_addons(reader: ClusterReader, plan: Plan) -> tuple[Finding, ...]:
-    """Report the add-ons that came back with an older version's snapshot. A trial keeps the old ones on purpose."""
-    running = next((step.params for step in plan.steps_of(KeepKubeadmVersion.Params)), None)
-    version = parse(running.version) if running and not running.emulated else None
+    """Report the add-ons that came back with an older version's snapshot."""
+    step = next(plan.steps_of(KeepKubeadmVersion.Params), None)
+    if step is None:
+        return ()
+    if step.params.emulated:  # a trial upgrade emulates the previous minor version, and keeps its add-ons on purpose
+        return ()
+    version = parse(step.params.version)
+    if version is None:
+        return ()
     try:
-        outdated = outdated_addons(reader, version) if version else None
+        outdated = outdated_addons(reader, version)
     except ApiError:  # already reported as ApiUnread
         return ()
-    return (Finding("OutdatedAddons", Severity.WARNING, CLUSTER, str(outdated), outdated.remedy),) if outdated else ()
+    if not outdated:
+        return ()
+    return (Finding("OutdatedAddons", Severity.WARNING, CLUSTER, str(outdated), outdated.remedy),)
 
 
 def _wait_for_findings(
@@ -122,7 +127,8 @@ class _LeaseRenewals:
     def poll(self, names: Iterable[str]) -> None:
         leases = {name: self._read(name) for name in names if name not in self.renewed}
         times = {name: lease.at if lease else None for name, lease in leases.items()}
-        self.first_times = times | self.first_times
+        for name, renewed_at in times.items():
+            self.first_times.setdefault(name, renewed_at)
         self.renewed |= renewed_leases(self.first_times, times)
 
 
@@ -138,10 +144,10 @@ class _ClusterProbe:
 
     def read(self) -> RestoredCluster:
         reader = self._reader
-        nodes = self._changes.nodes
-        volumes = self._changes.volumes
-        current = reader.nodes()
-        kubelets = [node.name for node in current if node.name not in self._skipped_nodes]
+        node_changes = self._changes.nodes
+        volume_changes = self._changes.volumes
+        nodes = reader.nodes()
+        kubelets = [node.name for node in nodes if node.name not in self._skipped_nodes]
         self._kubelets.poll(kubelets)
         self._leaders.poll(LEADERS)
         unresponsive = [name for name in kubelets if name not in self._kubelets.renewed]
@@ -149,16 +155,16 @@ class _ClusterProbe:
         with_lease = [name for name in LEADERS if self._leaders.first_times[name] is not None]
         leaderless = [name for name in with_lease if name not in self._leaders.renewed]
         return RestoredCluster(
-            nodes=current,
+            nodes=nodes,
             pods=reader.pods(),
             workloads=reader.workloads(),
             unresponsive=frozenset(unresponsive),
             leaderless=tuple(leaderless),
-            dead=self._skipped_nodes,
-            nodes_lost=nodes.get(diff.LOST, ()),
-            nodes_back=nodes.get(diff.BACK, ()),
-            volumes_lost=volumes.get(diff.LOST, ()),
-            volumes_back=volumes.get(diff.BACK, ()),
+            skipped_nodes=self._skipped_nodes,
+            nodes_removed=node_changes.get(diff.LOST, ()),
+            nodes_recreated=node_changes.get(diff.BACK, ()),
+            volumes_removed=volume_changes.get(diff.LOST, ()),
+            volumes_recreated=volume_changes.get(diff.BACK, ()),
         )
 
 
@@ -167,8 +173,7 @@ def _old_data(app: Connection, plan: Plan) -> Iterable[OldDataShape]:
 
     def read(node: str) -> OldDataShape:
         try:
-            # Only reads: the cleanup step knows where the old data is.
-            facts = ForgetOldData().probe(app.read_only, steps[node])
+            facts = StageData().probe(app.read_only, steps[node])
         except HostError as err:
             return OldDataShape(node, path=None, size_bytes=None, why=str(err))
         if not facts.old_data_path:

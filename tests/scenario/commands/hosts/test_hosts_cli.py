@@ -219,11 +219,11 @@ def test_the_default_is_all_nodes_and_names_need_not_be_nodes():
         node("n1", addresses=(NodeAddress("InternalIP", "10.0.0.1"),)), node("k", provider_id="kind://docker/kind/k")
     )
 
-    assert reach.locate_hosts(cluster, (), say=print) == (
+    assert reach.locate_hosts(cluster, ()).locations == (
         SshLocation("n1", "10.0.0.1"),
         ContainerLocation("docker", "k"),
     )
-    assert reach.locate_hosts(cluster, ("node/n1", "bastion", "n1"), say=print) == (
+    assert reach.locate_hosts(cluster, ("node/n1", "bastion", "n1")).locations == (
         SshLocation("n1", "10.0.0.1"),
         SshLocation("bastion", ""),
     )
@@ -232,7 +232,7 @@ def test_the_default_is_all_nodes_and_names_need_not_be_nodes():
 def test_kind_nodes_are_reached_over_ssh_on_request():
     kind = node("k", provider_id="kind://docker/kind/k", addresses=(NodeAddress("InternalIP", "10.0.0.2"),))
 
-    assert reach.locate_hosts(app(kind, ssh=True), (), say=print) == (SshLocation("k", "10.0.0.2"),)
+    assert reach.locate_hosts(app(kind, ssh=True), ()).locations == (SshLocation("k", "10.0.0.2"),)
 
 
 def test_the_command_that_accepts_a_key_has_the_options_with_which_the_host_is_found(server, capsys):
@@ -264,13 +264,14 @@ def test_nothing_is_trusted_if_all_hosts_are_unreachable(home, known_hosts, nobo
 
 
 def test_named_hosts_do_not_need_the_api():
-    said = []
     gone = app(error=ApiUnreachable("connection refused", remedy="wait"))
 
-    assert reach.locate_hosts(gone, ("n1",), say=said.append) == (SshLocation("n1", ""),)
-    assert "connection refused" in said[0]
+    located = reach.locate_hosts(gone, ("n1",))
+
+    assert located.locations == (SshLocation("n1", ""),)
+    assert "connection refused" in located.api_problem
     with pytest.raises(ApiUnreachable):
-        reach.locate_hosts(gone, (), say=said.append)
+        reach.locate_hosts(gone, ())
 
 
 @pytest.fixture

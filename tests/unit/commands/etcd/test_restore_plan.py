@@ -219,7 +219,7 @@ def test_undo_uses_one_database_for_all_members_with_a_raised_revision(plan):
     assert {p.token for p in raises} == {"t-back"}  # neither the ids of the restored members nor the first ones
     assert [(p.name, p.peer) for p in raises] == [(p.member, p.peer) for p in PLANES]
     assert step(back, "restore.fetch").params.file == "staging/restore-1.old.db"
-    assert all(s.params.raised for s in back.steps() if s.action == "restore.back")
+    assert all(s.params.use_bumped_copy for s in back.steps() if s.action == "restore.back")
 
 
 def test_undo_doubles_the_bump_if_the_last_revision_was_unknown():
@@ -237,7 +237,7 @@ def test_old_data_that_was_unresponsive_is_put_back_unchanged():
     assert [each for each, _ in waves(back)][:2] == [
         ["restore.kept"], ["restore.stop kube-apiserver kube-controller-manager kube-scheduler"],
     ]  # fmt: skip
-    assert not any(s.params.raised for s in back.steps() if s.action == "restore.back")
+    assert not any(s.params.use_bumped_copy for s in back.steps() if s.action == "restore.back")
 
 
 @pytest.mark.parametrize(
@@ -338,7 +338,7 @@ def test_data_is_swapped_only_while_etcd_and_the_api_server_are_stopped(plan):
     for running in (["etcd"], ["kube-apiserver"]):
         decision = decision_of(SwapData(), facts(staged=True, processes=running), swap, BEGUN)
         assert isinstance(decision, Blocked)
-        assert decision.unblocked_by == swap.params.stopped
+        assert decision.unblocked_by == swap.params.stop_step_id
 
     assert isinstance(decision_of(SwapData(), facts(staged=True, processes=[]), swap, BEGUN), Needed)
     assert isinstance(decision_of(SwapData(), facts(before=True, staged=True, processes=[]), swap, BEGUN), Needed)

@@ -67,13 +67,13 @@ WORKS = pod("x", ready=False, controller=OwnerRef("Job", "j", "batch/v1", "j"))
         ({"nodes": (AWAY,)}, [("NodeNotReady", True)], "NodeStatusUnknown"),
         ({"nodes": (node("n1", ready=False),)}, [("NodeNotReady", True)], "n1"),
         ({"unresponsive": frozenset({"n1"})}, [("NodeSilent", True)], "n1"),
-        ({"unresponsive": frozenset({"n1"}), "nodes_back": ("n1",)}, [("NodeBack", True)], "n1"),
-        ({"nodes_back": ("n1",)}, [], ""),
-        ({"nodes_lost": ("n2",)}, [("NodeUnknown", False)], "n2"),
-        ({"nodes_lost": ("n1",)}, [], ""),  # its kubelet has registered it again
-        ({"dead": ("n9",)}, [], ""),  # the snapshot has no node of it
-        ({"volumes_back": ("v1",)}, [("VolumesBack", False)], "v1"),
-        ({"volumes_lost": tuple("abcdefg")}, [("VolumesLost", False)], "a, b, c, d, e and 2 more"),
+        ({"unresponsive": frozenset({"n1"}), "nodes_recreated": ("n1",)}, [("NodeBack", True)], "n1"),
+        ({"nodes_recreated": ("n1",)}, [], ""),
+        ({"nodes_removed": ("n2",)}, [("NodeUnknown", False)], "n2"),
+        ({"nodes_removed": ("n1",)}, [], ""),  # its kubelet has registered it again
+        ({"skipped_nodes": ("n9",)}, [], ""),  # the snapshot has no node of it
+        ({"volumes_recreated": ("v1",)}, [("VolumesBack", False)], "v1"),
+        ({"volumes_removed": tuple("abcdefg")}, [("VolumesLost", False)], "a, b, c, d, e and 2 more"),
         ({"pods": (*WELL, pod("c", "n7"))}, [("PodsOfUnknownNodes", False)], "shop/c"),
         ({"pods": (pod("a"), pod("b", ready=False))}, [("NotBack", True)], "Deployment shop/web (1 of 2)"),
         ({"pods": (pod("a"),)}, [("NotBack", True)], "(1 of 2)"),
@@ -100,7 +100,9 @@ def test_skipped_node_gets_a_hint_and_its_pods_are_not_waited_for():
         pod("x", "cp-3", ready=False, controller=None),
     )
 
-    found = findings(RestoredCluster((node("n1"), node("cp-3", ready=False)), pods, (daemons,), dead=("cp-3",)))
+    found = findings(
+        RestoredCluster((node("n1"), node("cp-3", ready=False)), pods, (daemons,), skipped_nodes=("cp-3",))
+    )
 
     assert checks(found) == [("NodeDead", False), ("NotBack", False), ("PodsNotReady", False)]
     assert "kubectl delete node cp-3" in found[0].remedy

@@ -371,7 +371,7 @@ def test_cleanup_deletes_the_comparison(app):
     apply(CompareStates(), app.read_only, compare_of())
     plan = restore.confirm("run-1", plan_of())
 
-    verify.forget(app, plan)
-    verify.forget(app, plan)
+    verify.delete_comparison(app, plan)
+    verify.delete_comparison(app, plan)
 
     assert not comparison_path(app.read_only, "restore-1").exists()
