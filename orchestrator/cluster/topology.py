@@ -1,10 +1,4 @@
-"""Find the hosts of a cluster, with or without its API. Every command finds its hosts here.
-
-Without the API, the hosts are the ones that the user passes, and those from the first source that has a control plane
-node: the saved node list, a snapshot's record, an earlier run on this machine, `services.hosts` in the settings.
-
-`named` always means the hosts that the user passes with `--via`.
-"""
+"""Find the hosts of a cluster, with or without its API. Every command finds its hosts here."""
 
 from __future__ import annotations
 
@@ -17,6 +11,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.services import ClusterServices
 from orchestrator.cluster.services import find_services
+from orchestrator.engine.journal import Contents
 from orchestrator.errors import ApiError, BadUsage
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.transport.locate import node_at_destination, parse_destination
@@ -68,8 +63,8 @@ class Topology:
     @property
     def control_planes(self) -> tuple[Node, ...]:
         """The hosts that are known to have an API server or etcd, without asking them."""
-        named = {host.name for host in self.via_hosts}
-        return tuple(host for host in self.hosts.values() if host.control_plane or host.name in named)
+        via_names = {host.name for host in self.via_hosts}
+        return tuple(host for host in self.hosts.values() if host.control_plane or host.name in via_names)
 
     def connect(self) -> None:
         """Make all hosts reachable by name, without asking the API for their addresses."""
@@ -90,70 +85,83 @@ class Topology:
         return find_services(self.app, tuple(nodes.values()), all_nodes=all_nodes, api=self.api_answers)
 
 
-def discover(app: Connection, named: Sequence[str] = (), *, retry: bool = True) -> Topology:
-    """Find the hosts through the API, or else as `discover_offline` does. `named` only matters without the API.
+def discover(app: Connection, via: Sequence[str] = (), *, retry: bool = True) -> Topology:
+    """Find the hosts through the API, or else as `discover_offline` does. `via` only matters without the API.
 
     Without `retry`, one failed request means that the API is down.
     """
-    check_named(named)
+    check_named(via)
     try:
         if not retry:
             app.reader.ping_api()
         return Topology(app, app.reader.nodes())
     except ApiError as err:
-        return discover_offline(app, err, named)
+        return discover_offline(app, err, via)
 
 
-def discover_offline(
+def discover_offline(  # noqa: PLR0911  a return for each source
     app: Connection,
-    why: ApiError,
-    named: Sequence[str] = (),
+    api_error: ApiError,
+    via: Sequence[str] = (),
     recorded: Callable[[], RecordedHosts | None] = lambda: None,
 ) -> Topology:
-    """Find the hosts without the API, whose error is `why`. The result may have no host at all."""
-    topology = only_named(app, why, named)
-    saved = tuple(_reachable(node) for node in inventory.saved_nodes(app.session))
+    """Find the hosts without the API: those in `via`, and those from the first of these sources, if any.
+
+    1. The saved node list, if it has a control plane host.
+    2. A snapshot's record.
+    3. The newest run that has a control plane node.
+    4. Any saved node list.
+    5. The newest run.
+    6. `services.hosts` in the settings, unless there are `via` hosts.
+    """
+    topology = only_named(app, api_error, via)
+    saved = tuple(_with_fallback_address(node) for node in inventory.saved_nodes(app.session))
     if any(node.control_plane for node in saved) or topology.other_hosts:
         return replace(topology, nodes=saved, source=SAVED)
     if record := recorded():
         return replace(topology, nodes=record.hosts, source=record.source)
     runs = list(inventory.runs_on(app.session))
-    runs_with_roles = [run for run in runs if any(node.control_plane for node in inventory.nodes_of_run(run))]
-    if saved and not runs_with_roles:  # neither knows a control plane node, so the saved list comes first again
+    for run in runs:
+        if any(node.control_plane for node in inventory.nodes_of_run(run)):
+            return _with_hosts_of_run(topology, run)
+    if saved:
         return replace(topology, nodes=saved, source=SAVED)
     if runs:
-        run = (runs_with_roles or runs)[0]  # the newest
-        use_ssh_like(app, run)  # if that run used SSH, so does this command
-        return replace(topology, nodes=inventory.nodes_of_run(run), source=f"run {run.run}")
-    if app.settings.service_hosts and not named:
+        return _with_hosts_of_run(topology, runs[0])
+    if app.settings.service_hosts and not via:
         service_hosts = topology.services().nodes_by_host.values()
         return replace(topology, nodes=tuple(_as_control_plane(host) for host in service_hosts), source=SETTINGS)
     return topology
 
 
-def only_named(app: Connection, why: ApiError, named: Sequence[str]) -> Topology:
-    """Return the topology of just the hosts that the user passed, each by its name or as `[USER@]HOST[:PORT]`."""
-    check_named(named)
-    app.use_offline_session(why)
-    known = known_hosts(app) if named else {}  # it reads every journal
-    hosts = (known.get(text) or _as_control_plane(node_at_destination(text, text)) for text in named)
-    return Topology(app, nodes=(), source=NAMED, api_error=why, via_hosts=tuple(hosts))
+def _with_hosts_of_run(topology: Topology, run: Contents) -> Topology:
+    use_ssh_like(topology.app, run)  # if that run used SSH, so does this command
+    return replace(topology, nodes=inventory.nodes_of_run(run), source=f"run {run.run}")
 
 
-def only_recorded(app: Connection, why: ApiError, record: RecordedHosts) -> Topology:
+def only_named(app: Connection, api_error: ApiError, via: Sequence[str]) -> Topology:
+    """Let `app` continue offline, and return just the `via` hosts, each a name or `[USER@]HOST[:PORT]`."""
+    check_named(via)
+    app.use_offline_session(api_error)
+    known = known_hosts(app) if via else {}  # it reads every journal
+    hosts = (known.get(text) or _as_control_plane(node_at_destination(text, text)) for text in via)
+    return Topology(app, nodes=(), source=NAMED, api_error=api_error, via_hosts=tuple(hosts))
+
+
+def only_recorded(app: Connection, api_error: ApiError, record: RecordedHosts) -> Topology:
     """Return the topology of just the hosts of a snapshot that the user has chosen."""
-    return replace(only_named(app, why, ()), nodes=record.hosts, source=record.source)
+    return replace(only_named(app, api_error, ()), nodes=record.hosts, source=record.source)
 
 
-def identifies_cluster(app: Connection, why: ApiError) -> bool:
-    """Return whether the kubeconfig says which cluster is meant, although the API has failed with `why`."""
-    app.use_offline_session(why)
+def identifies_cluster(app: Connection, api_error: ApiError) -> bool:
+    """Let `app` continue offline, and return whether its kubeconfig still says which cluster is meant."""
+    app.use_offline_session(api_error)
     return bool(app.session.server)
 
 
-def check_named(named: Iterable[str]) -> None:
+def check_named(via: Iterable[str]) -> None:
     """Raise BadUsage unless each value of `--via` is a name or an SSH destination."""
-    for text in named:
+    for text in via:
         if parse_destination(text) is None or len(text.split()) != 1 or text.startswith("-"):
             raise BadUsage(f'invalid --via "{text}": must be [USER@]HOST[:PORT]', remedy="pass a control plane node")
 
@@ -174,14 +182,19 @@ def find_host(app: Connection, name: str, record: RecordedHosts | None) -> tuple
     if saved := saved_hosts(app).get(name):
         return saved, SAVED
     from_run = inventory.nodes_of_runs(app.session).get(name)
-    recorded = next((host for host in record.hosts if host.name == name), None) if record else None
+    if record and record.certain and (from_record := _find_in_record(record, name)):
+        return from_record
+    if from_run:
+        return from_run, EARLIER_RUN
     # A record that may belong to another cluster is the last resort.
-    if record and recorded and (record.certain or not from_run):
-        return recorded, record.source
-    return (from_run, EARLIER_RUN) if from_run else None
+    return _find_in_record(record, name) if record else None
 
 
-def _reachable(node: Node) -> Node:
+def _find_in_record(record: RecordedHosts, name: str) -> tuple[Node, str] | None:
+    return next(((host, record.source) for host in record.hosts if host.name == name), None)
+
+
+def _with_fallback_address(node: Node) -> Node:
     """Return a node that can be located. If it has no address, its name is used."""
     return node if node.addresses else replace(node, addresses=(NodeAddress("Hostname", node.name),))
 

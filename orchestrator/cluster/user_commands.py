@@ -79,14 +79,14 @@ def script_argv(text: str) -> tuple[str, ...]:
 
 
 def command_argv(text: str) -> tuple[str, ...]:
-    """Return the command line for a flag's value. Without shell syntax, it names the program, which plans can check.
+    """Return the command line for a flag's value. Raise ValueError if a quote is not closed.
 
-    Raise ValueError if a quote is not closed.
+    Without shell syntax, no shell is used, so a plan can check that the program exists.
     """
     if not needs_shell(text):
         return tuple(shlex.split(text))
     _check_quotes_are_closed(text)
-    return ("sh", "-ec", text)
+    return ("sh", "-ec", text)  # `script_argv` is only for this machine, and a hook may run on a node
 
 
 def _check_quotes_are_closed(text: str) -> None:
@@ -115,22 +115,24 @@ def local_environment(choice: kubeconfig.Choice | None, variables: Mapping[str, 
             environment["KUBECONFIG"] = str(choice.files[0].absolute())
         elif choice and choice.files:
             try:
-                file = Path(stack.enter_context(tempfile.TemporaryDirectory()), kubeconfig.CONTEXT_FILE)
-                content, environment["KUBECONFIG"] = kubeconfig.context_override(choice, file)
+                directory = stack.enter_context(tempfile.TemporaryDirectory())
+                file = Path(directory, kubeconfig.CONTEXT_FILE)
+                content, kubeconfig_value = kubeconfig.context_override(choice, file)
                 file.touch(mode=0o600)
                 file.write_text(content, encoding="utf-8")
             except OSError as err:
                 raise CommandFailed(
                     f"cannot write a temporary kubeconfig: {err}", remedy="set TMPDIR to a writable directory"
                 ) from err
+            environment["KUBECONFIG"] = kubeconfig_value
         yield {**environment, **variables}
 
 
 def exports(variables: Variables) -> bytes:
-    """Return the input of `with_variables`."""
+    """Return a line `export NAME=VALUE` for each variable, for with_variables.sh."""
     return os.fsencode("".join(f"export {name}={shlex.quote(value)}\n" for name, value in variables))
 
 
 def with_variables(argv: Sequence[str], file: str = "-") -> list[str]:
-    """Return a command line for a host that first reads `exports` from a file, by default from standard input."""
+    """Return a command line for a host that first reads `export` lines from a file, by default from stdin."""
     return invocation(script(__file__, "with_variables.sh"), file=file, command=argv)

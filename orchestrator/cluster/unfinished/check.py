@@ -14,6 +14,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished import facts, table
 from orchestrator.cluster.unfinished.facts import Unfinished, UnfinishedState
 from orchestrator.engine import runs
+from orchestrator.engine.journal import Contents
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import StepParams
 from orchestrator.errors import BadUsage, Refused
@@ -41,16 +42,17 @@ def refuse_unfinished(
     *,
     as_findings: Collection[UnfinishedState] = (),
 ) -> None:
-    """Raise Refused if the table does not let `command` run now. Call it before other checks, also in a dry run.
+    """Raise Refused if `table.REFUSED_IN` blocks `command` now. Call it before other checks, also in a dry run.
 
     `hosts` are those that the command needs anyway, and `nodes` is the API's list, if any. The command itself reports
     the states in `as_findings`, under names that scripts and `--accept` use.
     """
     ignored = {*as_findings, *_ignored_states()}
-    states = [each for each in read_states(reader, hosts, nodes) if each.state not in ignored]
-    if blockers := table.blocking(command, states):
-        first = table.to_resolve_first(blockers[0], states)
-        listed = [each for each in states if each in blockers or each.state is first.state]
+    unfinished = [work for work in read_states(reader, hosts, nodes) if work.state not in ignored]
+    if blockers := table.blocking(command, unfinished):
+        # The command that resolves a blocker may itself be blocked by other work, so that work is listed too.
+        prerequisite = table.to_resolve_first(blockers[0], unfinished)
+        listed = [work for work in unfinished if work in blockers or work.state is prerequisite.state]
         lines = [f"`{command}` cannot run now; nothing was changed", *(f"  {each}" for each in listed)]
         raise Refused("\n".join(lines), remedy=remedy_for(listed))
 
@@ -74,9 +76,14 @@ def _with_run_to_resume(unfinished: Unfinished) -> Unfinished:
 
     That is the last unfinished run with steps of this plan, which may be its undo.
     """
-    if not unfinished.run:
+    plan_name = unfinished.run
+    if not plan_name:
         return unfinished
     for run in runs.journals():
-        if not run.ended and any(step.read(StepParams).params.plan == unfinished.run for step in run.plan.steps()):
+        if not run.ended and _has_steps_of_plan(run, plan_name):
             return replace(facts.restoring(run.run), nodes=unfinished.nodes)
     return replace(unfinished, text=f"{unfinished.text}; only the user and machine that started it have its journal")
+
+
+def _has_steps_of_plan(run: Contents, plan_name: str) -> bool:
+    return any(step.read(StepParams).params.plan == plan_name for step in run.plan.steps())

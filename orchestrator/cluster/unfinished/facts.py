@@ -44,7 +44,7 @@ class UnfinishedState(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Unfinished:
-    """A state that the cluster is in."""
+    """Work that has begun and not ended: where it was seen, and how to resolve it."""
 
     state: UnfinishedState
     text: str  # what is unfinished, without the nodes
@@ -56,13 +56,13 @@ class Unfinished:
         return f"{self.text} ({names(self.nodes, 3)})" if self.nodes else self.text
 
 
-def _start_cluster() -> tuple[str, ...]:
+def _start_remedies() -> tuple[str, ...]:
     return (str(suggest.orchestrator("cluster start")),)
 
 
 def stopped() -> Unfinished:
     """Return the state in which `cluster stop` keeps kubelets and services down."""
-    return Unfinished(UnfinishedState.STOPPED, "the cluster is stopped", _start_cluster())
+    return Unfinished(UnfinishedState.STOPPED, "the cluster is stopped", _start_remedies())
 
 
 def restoring(run: str) -> Unfinished:
@@ -107,9 +107,8 @@ def states_of_host(node: str, answer: str) -> tuple[Unfinished, ...]:
     parts = sections(answer)
     manifests = parse_manifests(parts.get("manifest", ())).values()
     active_manifests = {manifest.name for manifest in manifests}
-    plans = set(_HOLD.findall(parts.text("holds")))
-    # Someone may have copied a manifest back manually. The run's copy then stops nothing.
-    plans |= {plan for plan, component in _MOVED.findall(parts.text("moved")) if component not in active_manifests}
+    plans = _plans_keeping_components_down(parts, active_manifests)
+    # Hosts only know a run by its plan's name. `check.read_states` looks up the run's ID.
     states = [stopped() if plan == _STOP_PLAN else restoring(plan) for plan in sorted(plans)]
     states += _stray_manifests(node, parts, active_manifests)
     if "next-authorities" in parts:  # the directory in which new CAs are staged
@@ -117,6 +116,14 @@ def states_of_host(node: str, answer: str) -> tuple[Unfinished, ...]:
     if trial := running_trial(manifests):
         states.append(on_trial(trial))
     return tuple(replace(each, nodes=(node,)) for each in states)
+
+
+def _plans_keeping_components_down(parts: Sections, active_manifests: set[str]) -> set[str]:
+    stopping_units = set(_HOLD.findall(parts.text("holds")))
+    # Someone may have copied a manifest back manually. The run's copy then stops nothing.
+    moved_manifests = _MOVED.findall(parts.text("moved"))
+    stopping_pods = {plan for plan, component in moved_manifests if component not in active_manifests}
+    return stopping_units | stopping_pods
 
 
 def _stray_manifests(node: str, parts: Sections, active_manifests: set[str]) -> Iterator[Unfinished]:
@@ -134,7 +141,7 @@ def states_of_nodes(nodes: Iterable[Node]) -> tuple[Unfinished, ...]:
     """
     tainted = tuple(n.name for n in nodes if n.ready and any(taint.key == CLUSTER_STOPPED for taint in n.taints))
     text = "a cluster stop or start has not finished, and nodes accept no pods"
-    return (Unfinished(UnfinishedState.PARTLY_STOPPED, text, _start_cluster(), tainted),) if tainted else ()
+    return (Unfinished(UnfinishedState.PARTLY_STOPPED, text, _start_remedies(), tainted),) if tainted else ()
 
 
 def states_of_controller_managers(flags: Iterable[Mapping[str, str]]) -> tuple[Unfinished, ...]:

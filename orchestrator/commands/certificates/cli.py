@@ -1,8 +1,4 @@
-"""`certificates`, `certificates renew` and `certificates replace-ca`.
-
-A survey has the certificates of all hosts.
-The source is the control plane node that has the CAs. `outcome.run` is the ID of a run, and empty if nothing ran.
-"""
+"""`certificates`, `certificates renew` and `certificates replace-ca`."""
 
 from __future__ import annotations
 
@@ -26,10 +22,11 @@ from orchestrator.cli.output import OutputFailed, discard, say, show, warn, writ
 from orchestrator.cluster.connection import DryRun
 from orchestrator.cluster.inventory import save_nodes
 from orchestrator.cluster.unfinished.check import refuse_unfinished
-from orchestrator.commands.certificates import command as commands
-from orchestrator.commands.certificates import hints, hosts, output, preflight
+from orchestrator.commands.certificates import hints, hosts, preflight
+from orchestrator.commands.certificates import output as listing
 from orchestrator.commands.certificates.clients import describe_not_restarted
 from orchestrator.commands.certificates.cluster_steps import RestartPods
+from orchestrator.commands.certificates.command import Options, PreparedRun, describe_skipped, read_own_kubeconfig
 from orchestrator.commands.certificates.facts import BACKUP_DIRECTORY, CaKind, Phase
 from orchestrator.commands.certificates.fleet import show_fleet
 from orchestrator.commands.certificates.renewal import prepare_renewal
@@ -42,7 +39,7 @@ from orchestrator.commands.certificates.steps import (
     read_host,
 )
 from orchestrator.engine import journal, runs
-from orchestrator.engine.plan import recorded
+from orchestrator.engine.plan import Plan, recorded
 from orchestrator.engine.runner import Preview
 from orchestrator.errors import BadUsage, OrchestratorError, Refused
 from orchestrator.kube.durations import long_duration
@@ -56,6 +53,10 @@ from orchestrator.text import elapsed
 
 #: In a run's metadata: the workloads and pods that it does not restart, each with the reason.
 _NOT_RESTARTED = "not_restarted"
+#: In a renewal's metadata: the nodes that it knew about, if the API could not list them.
+_KNOWN_NODES = "seen"
+#: A replacement without the API is followed by a run for the nodes that only the API knows, and one for the pods.
+_MAX_FOLLOW_UP_RUNS = 2
 #: The `outcome` of `replace-ca` in JSON. Scripts compare it, so it keeps its wording.
 _REPLACED = "switched to the new authorities"
 _PODS = "Pods"  # a heading in the help
@@ -117,7 +118,7 @@ def certificates(
     metrics_file: MetricsFile = None,
     via: Via = None,
     *,
-    several: FleetFlags,
+    fleet_flags: FleetFlags,
     common: Common,
 ) -> None:  # fmt: skip
     """List the certificates on all nodes, and when they expire.
@@ -135,9 +136,9 @@ def certificates(
             )
         return
     within_s = 0.0 if expires_within is None else long_duration(expires_within, "--expires-within")
-    if several.given:  # the flags select several clusters
+    if fleet_flags.given:
         refuse_with_fleet("--via", "--metrics-file")
-        show_fleet(several.clusters(common), common)
+        show_fleet(fleet_flags.clusters(common), common)
         return
     if metrics_file:
         check_output_file(metrics_file)
@@ -145,29 +146,29 @@ def certificates(
     survey = hosts.survey_hosts(app, via or (), skip=(), say=say)
     context = app.session.choice.context
     now = app.clock.wall()
-    user_config = commands.read_own_kubeconfig(app)
-    rows = output.list_rows(survey, user_config, context, now, within_s)
+    user_config = read_own_kubeconfig(app)
+    rows = listing.list_rows(survey, user_config, context, now, within_s)
     if metrics_file:
         try:
-            replace_file(metrics_file, output.metrics(survey, rows, context, now).encode(), 0o644)
+            replace_file(metrics_file, listing.metrics(survey, rows, context, now).encode(), 0o644)
         except OSError as err:
             raise OutputFailed(f"{metrics_file}: {err.strerror}") from err
-    show(common.output, output.document(survey, rows), output.table(rows, now, wide=common.wide))
+    show(common.output, listing.document(survey, rows), listing.table(rows, now, wide=common.wide))
     _warn_about_gaps(survey)
-    for line in output.describe_due(rows, expires_within, now):
+    for line in listing.describe_due(rows, expires_within, now):
         say(line)
     if expires_within is not None and any(row.due for row in rows):
         raise typer.Exit(Refused.exit_code)
-    if output.read_errors(survey):
+    if listing.read_errors(survey):
         raise typer.Exit(HOSTS_UNREACHABLE)
 
 
 def _warn_about_gaps(survey: hosts.Survey) -> None:
-    if output.cas_being_replaced(survey):
+    if listing.cas_being_replaced(survey):
         warn(f"warning: both the old and the new CAs are trusted. To finish the replacement: {hints.replace_ca()}")
     if not survey.has_all_nodes:
         warn("warning: the API cannot list the nodes, so some may be missing")
-    for why in output.read_errors(survey):
+    for why in listing.read_errors(survey):
         warn(f"warning: not listed: {why}")
     for remedy in dict.fromkeys(err.remedy for err in survey.unreached.values()):
         say(f"hint: {remedy}")
@@ -205,20 +206,24 @@ def renew(
     """
     selection.check(required=False)
     accepted = accepted_names(accept, (preflight.ETCD_ALARM, preflight.UNVERIFIED))
-    options = commands.Options(detour=flags.detour, kubeconfig=flags.update_kubeconfig, accept=accepted)
+    options = Options(detour=flags.detour, kubeconfig=flags.update_kubeconfig, accept=accepted)
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
     survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), say)
-    only = _selected_nodes(survey, selection)
-    involved = [node for node, host in survey.hosts.items() if not only or node in only or host.is_control_plane]
+    selected = _selected_nodes(survey, selection)
+    renews_all = not selected
+    involved = [node for node, host in survey.hosts.items() if renews_all or node in selected or host.is_control_plane]
     refuse_unfinished(app.reader, "certificates renew", involved)
-    prepared = prepare_renewal(app, survey, only, options)
+    prepared = prepare_renewal(app, survey, selected, options)
+
     # Without the API, the list of nodes may be incomplete. A second run renews the rest once the API is back.
-    may_miss_nodes = not survey.has_all_nodes and not only
-    metadata = {"seen": sorted(survey.nodes), "accept": accepted} if may_miss_nodes else {}
+    may_miss_nodes = not survey.has_all_nodes and renews_all
+    metadata = {_KNOWN_NODES: sorted(survey.nodes), "accept": accepted} if may_miss_nodes else {}
     first = _run(app, prepared, accepted, metadata)
     outcomes = [first]
     if may_miss_nodes and first.run:
-        outcomes += _renew_remaining_nodes(app, first, list(survey.nodes), accepted)
+        second = _renew_remaining_nodes(app, first, list(survey.nodes), accepted)
+        if second:
+            outcomes.append(second)
     perform.finish(app, first, common.output, "renewed", table=_finish_renewal(app, outcomes))
 
 
@@ -264,24 +269,32 @@ def resume_renewal(app: App, run: str, resume_run: Callable[[str], RunOutcome]) 
     """Resume a renewal, and then renew the nodes that the run could not know about."""
     outcome = resume_run(run)
     resumed_run = app.origin
-    if resumed_run and (seen := resumed_run.meta.get("seen")):
-        _renew_remaining_nodes(app, outcome, seen, tuple(resumed_run.meta.get("accept", ())))
+    if resumed_run and (known := resumed_run.meta.get(_KNOWN_NODES)):
+        _renew_remaining_nodes(app, outcome, known, tuple(resumed_run.meta.get("accept", ())))
     return outcome
 
 
-def _renew_remaining_nodes(app: App, outcome: RunOutcome, seen: list[str], accept: tuple[str, ...]) -> list[RunOutcome]:
+def _renew_remaining_nodes(
+    app: App, outcome: RunOutcome, known: list[str], accept: tuple[str, ...]
+) -> RunOutcome | None:
     """Renew the nodes that only the API knows, now that it is back. The user has already confirmed all nodes."""
-    source = next(outcome.plan.steps_of(RestartComponents.Params)).params.source
+    source = _ca_node_of(outcome.plan)
     survey = hosts.Survey(has_all_nodes=True)
-    survey.read(app, [node for node in hosts.list_nodes(app, source) if node.name not in seen], skip=())
+    survey.read(app, [node for node in hosts.list_nodes(app, source) if node.name not in known], skip=())
     if new_nodes := list(survey.hosts):
         survey.hosts[source] = read_host(app.reader, source)  # only for its CAs: it is not renewed again
         app.settings = replace(app.settings, yes=True)
-        options = commands.Options(detour=False, kubeconfig=False, accept=accept)
-        return [_run(app, prepare_renewal(app, survey, new_nodes, options), accept, metadata={})]
-    for warning in commands.describe_skipped(survey):
+        options = Options(detour=False, kubeconfig=False, accept=accept)
+        return _run(app, prepare_renewal(app, survey, new_nodes, options), accept, metadata={})
+    for warning in describe_skipped(survey):
         warn(f"warning: {warning}")
-    return []
+    return None
+
+
+def _ca_node_of(plan: Plan) -> str:
+    """Return the control plane node whose CAs the plan uses. Each of its restarts records that."""
+    first_restart = next(plan.steps_of(RestartComponents.Params))
+    return first_restart.params.source
 
 
 @command(
@@ -352,19 +365,24 @@ def replace_ca(
     survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), say)
     refuse_unfinished(app.reader, "certificates replace-ca", survey.hosts, survey.nodes.values())
     outcome = _run(app, prepare_replacement(app, survey, options), options.accept, metadata={})
-    # Without the API, up to two more runs follow: for the nodes that only the API knows, and then for the pods.
-    for _ in range(2):
-        if not outcome.run or not _needs_another_run(outcome):
-            break
-        app.settings = replace(app.settings, yes=True)
-        survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), say=discard)
-        later = _run(app, prepare_replacement(app, survey, options), options.accept, metadata={})
-        outcome = replace(later, took_s=outcome.took_s + later.took_s)
+    outcome = _run_follow_ups(app, outcome, flags, options)
     if _is_dry_run_with_changes(outcome):
         text = f"The CAs would be replaced{perform.suffix(app)}."
     else:
         text = _save_nodes_and_summarize(app, outcome)
     perform.finish(app, outcome, common.output, _REPLACED, table=text or "There is nothing to do.")
+
+
+def _run_follow_ups(app: App, outcome: RunOutcome, flags: CertificateFlags, options: ReplacementOptions) -> RunOutcome:
+    """Continue a replacement that has only repaired hosts. Return the last outcome, with the total duration."""
+    for _ in range(_MAX_FOLLOW_UP_RUNS):
+        if not outcome.run or not _needs_another_run(outcome):
+            break
+        app.settings = replace(app.settings, yes=True)  # the user has confirmed the whole replacement
+        survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), say=discard)
+        later = _run(app, prepare_replacement(app, survey, options), options.accept, metadata={})
+        outcome = replace(later, took_s=outcome.took_s + later.took_s)
+    return outcome
 
 
 def _needs_another_run(outcome: RunOutcome) -> bool:
@@ -373,7 +391,7 @@ def _needs_another_run(outcome: RunOutcome) -> bool:
     return {step.params.phase for step in outcome.plan.steps_of(BeginPhase.Params)} == {Phase.DROP}
 
 
-def _run(app: App, prepared: commands.PreparedRun, accepted: Sequence[str], metadata: dict[str, Any]) -> RunOutcome:
+def _run(app: App, prepared: PreparedRun, accepted: Sequence[str], metadata: dict[str, Any]) -> RunOutcome:
     def show_plan(steps: tuple[Preview, ...]) -> None:
         if steps and (app.settings.verbose or app.settings.dry_run is not DryRun.NONE):
             write_stderr(previews.text(steps))
@@ -394,8 +412,8 @@ def _run(app: App, prepared: commands.PreparedRun, accepted: Sequence[str], meta
     )
 
 
-def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:  # noqa: ARG001
-    """Wrap up a run, and return what every kind of run returns: JSON fields, text, and the exit code."""
+def resumed_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:  # noqa: ARG001
+    """Wrap up a resumed run. Return its additional JSON fields, its text, and its exit code."""
     return {}, _save_nodes_and_summarize(app, outcome), 0
 
 
@@ -413,7 +431,9 @@ def _save_nodes_and_summarize(app: App, outcome: RunOutcome) -> str:
 def _describe_result(outcome: RunOutcome) -> str:
     took = elapsed(outcome.took_s)
     old_files = f"Old files: {BACKUP_DIRECTORY}/certificates-* on each node"
-    if any(outcome.plan.steps_of(FinishReplacement.Params)):
+    is_replacement = any(outcome.plan.steps_of(BeginPhase.Params))
+    finished_replacement = any(outcome.plan.steps_of(FinishReplacement.Params))
+    if finished_replacement:
         lines = [
             *_describe_not_restarted(outcome, old_is_trusted=False),
             f"Replaced the CAs in {took}. The old CAs are no longer trusted.",
@@ -422,7 +442,7 @@ def _describe_result(outcome: RunOutcome) -> str:
         ]
     elif _needs_another_run(outcome):
         lines = [old_files, "The API is back. To continue with the other nodes and the pods:", str(hints.replace_ca())]
-    elif any(outcome.plan.steps_of(BeginPhase.Params)):
+    elif is_replacement:  # paused by --keep-old
         lines = [
             *_describe_not_restarted(outcome, old_is_trusted=True),
             f"Switched to the new CAs in {took}. The old CAs are still trusted.",
@@ -430,7 +450,7 @@ def _describe_result(outcome: RunOutcome) -> str:
             "Distribute new kubeconfigs, then remove the old CAs with:",
             str(hints.replace_ca()),
         ]
-    else:
+    else:  # a renewal
         lines = [old_files, f"To see the new expiry dates: {suggest.orchestrator('certificates')}"]
     return "\n".join(lines)
 

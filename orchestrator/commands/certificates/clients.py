@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import Query, Sections, sections
@@ -14,7 +14,7 @@ from orchestrator.commands.certificates import hints, queries
 from orchestrator.commands.certificates.copies import find_copies
 from orchestrator.commands.certificates.facts import CaKind, HostCertificates, PemCertificate, Phase
 from orchestrator.commands.certificates.host_api import read_through
-from orchestrator.commands.certificates.pods import find_stale_pods, parse_tokens, trusts_new_cas_since
+from orchestrator.commands.certificates.pods import StalePods, find_stale_pods, parse_tokens, trusts_new_cas_since
 from orchestrator.errors import Refused
 from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.infrastructure import find_infrastructure, find_webhook_services
@@ -55,38 +55,59 @@ def plan_pod_restarts(
     """Decide which workloads are rolled out: only those whose pods come back with their data."""
     if {CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS}.isdisjoint(cas):
         return PodRestarts()
-    began = source.replacement.phase_starts
+    phase_starts = source.replacement.phase_starts
     tokens = parse_tokens(_query_api(app, source, queries.TOKENS))
     pods_answer = _query_api(app, source, queries.PODS)
-    # These are restarted if possible: the pods from before the `pods` phase, or all if it has not begun.
-    candidates = find_stale_pods(pods_answer, began.get(Phase.PODS, ""), tokens)
-    # These are reported if they keep running: the pods from before the new CAs were published.
-    without_new_cas = find_stale_pods(pods_answer, trusts_new_cas_since(began), tokens)
-    without_rollout = dict.fromkeys(without_new_cas.without_rollout, _NO_ROLLOUT)
-    warnings = []
+    # Pods from before the `pods` phase are restarted if possible. Of those that keep running, only the ones from before
+    # the new CAs were published are reported.
+    to_restart = find_stale_pods(pods_answer, phase_starts.get(Phase.PODS, ""), tokens).workloads
+    to_report = find_stale_pods(pods_answer, trusts_new_cas_since(phase_starts), tokens)
+
+    if restart:
+        restarts = _plan_safe_restarts(app, source, to_restart, to_report, delete_emptydir_data=delete_emptydir_data)
+    else:
+        reasons = dict.fromkeys(to_report.workloads, _RESTARTS_DISABLED)
+        restarts = PodRestarts(not_restarted=reasons | _pods_without_rollout(to_report))
     if tokens and CaKind.SERVICE_ACCOUNTS in cas:
-        warnings.append(f"copies of the tokens in these Secrets will stop working: {names(list(tokens), 10)}")
-    if not restart:
-        disabled = dict.fromkeys(without_new_cas.controllers, _RESTARTS_DISABLED)
-        return PodRestarts(not_restarted=disabled | without_rollout, warnings=tuple(warnings))
+        warning = f"copies of the tokens in these Secrets will stop working: {names(list(tokens), 10)}"
+        restarts = replace(restarts, warnings=(warning, *restarts.warnings))
+    return restarts
+
+
+def _plan_safe_restarts(
+    app: Connection,
+    source: HostCertificates,
+    to_restart: Sequence[str],
+    to_report: StalePods,
+    *,
+    delete_emptydir_data: bool,
+) -> PodRestarts:
+    """Roll out the workloads for which the forecast finds no risk, and give the reason for the others."""
     api = read_through(app, source.node)
     all_pods = api.pods()
-    workloads = set(candidates.controllers)
-    candidate_pods = [pod for pod in all_pods if _name_of(workload_key_of(pod)) in workloads]
-    forecast = survey_replacements(api, candidate_pods, app.clock.wall(), rollout=True)
+    forecast = survey_replacements(api, _pods_of(set(to_restart), all_pods), app.clock.wall(), rollout=True)
     if delete_emptydir_data:
         forecast = forecast.accepting(RiskKind.EMPTY_DIR)
     risks = {_name_of(workload): risk for workload, risk in forecast.by_application().items()}
-    unsafe_to_restart = {name: risks[name] for name in without_new_cas.controllers if name in risks}
-    not_restarted = {name: risk.why for name, risk in unsafe_to_restart.items()} | without_rollout
+
+    at_risk = [name for name in to_report.workloads if name in risks]
+    not_restarted = {name: risks[name].why for name in at_risk} | _pods_without_rollout(to_report)
     infrastructure = _find_infrastructure(api, all_pods) if not_restarted else set()
     return PodRestarts(
-        rollouts=tuple(name for name in candidates.controllers if name not in risks),
+        rollouts=tuple(name for name in to_restart if name not in risks),
         not_restarted=not_restarted,
         infrastructure=tuple(name for name in not_restarted if name in infrastructure),
-        with_empty_dir=tuple(name for name, risk in unsafe_to_restart.items() if risk.kind is RiskKind.EMPTY_DIR),
-        warnings=(*warnings, *forecast.notes),
+        with_empty_dir=tuple(name for name in at_risk if risks[name].kind is RiskKind.EMPTY_DIR),
+        warnings=tuple(forecast.notes),
     )
+
+
+def _pods_of(workloads: Collection[str], pods: Collection[Pod]) -> list[Pod]:
+    return [pod for pod in pods if _name_of(workload_key_of(pod)) in workloads]
+
+
+def _pods_without_rollout(stale: StalePods) -> dict[str, str]:
+    return dict.fromkeys(stale.without_rollout, _NO_ROLLOUT)
 
 
 def _find_infrastructure(api: ApiReader, pods: Collection[Pod]) -> set[str]:
@@ -120,7 +141,7 @@ def describe_not_restarted(not_restarted: Mapping[str, str], *, old_is_trusted: 
 
 
 def describe_copies(app: Connection, source: HostCertificates, cas: Sequence[CaKind]) -> Iterator[str]:
-    """Yield a warning for each CA that Secrets or ConfigMaps contain, or contain a certificate from."""
+    """Warn about Secrets and ConfigMaps that contain an old CA, or a certificate that it has issued."""
     with_certificate = [ca for ca in cas if ca is not CaKind.SERVICE_ACCOUNTS]
     if not with_certificate:
         return
@@ -140,9 +161,12 @@ def describe_copies(app: Connection, source: HostCertificates, cas: Sequence[CaK
 
 def describe_users(app: Connection, source: HostCertificates) -> str:
     """Return the warning about other kubeconfigs, with the users and groups that have roles."""
-    subjects = set(_query_api(app, source, queries.SUBJECTS).text("people").splitlines()) - {""}  # each is `KIND NAME`
-    bound = sorted(subject for subject in subjects if not subject.partition(" ")[2].startswith(_BUILT_IN))
-    who = f" (roles are bound to {names(bound, 10)})" if bound else ""
+    bound = set()
+    for subject in _query_api(app, source, queries.SUBJECTS).text("people").splitlines():
+        _kind, _, name = subject.partition(" ")
+        if subject and not name.startswith(_BUILT_IN):
+            bound.add(subject)
+    who = f" (roles are bound to {names(sorted(bound), 10)})" if bound else ""
     return f"all other kubeconfigs for this cluster will stop working, including those in CI{who}"
 
 

@@ -15,14 +15,15 @@ import msgspec
 import yaml
 
 from orchestrator import suggest
-from orchestrator.cluster.facts.kubeadm import load_configuration
+from orchestrator.cluster.facts.kubeadm import load_configuration as load_yaml_mapping
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.certificates import hints, queries
 from orchestrator.commands.certificates.facts import CaKind, Phase
-from orchestrator.commands.certificates.pods import find_stale_pods, parse_tokens, trusts_new_cas_since
+from orchestrator.commands.certificates.pods import StalePods, find_stale_pods, parse_tokens, trusts_new_cas_since
 from orchestrator.commands.certificates.steps import CertificateParams, read_replacement, run_script, superseded
 from orchestrator.engine.actions import Converge, StepContext, Tools, Wait
+from orchestrator.engine.clock import Clock
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts
 from orchestrator.errors import ApiError, GoalNotReached
 from orchestrator.kube.causes import why_short_of_pods
@@ -39,6 +40,8 @@ ROLLOUT_S = 900.0
 CAUSE_INTERVAL_S = 20.0
 #: A Secret annotation, also used in list_tokens.sh: the key that signed the Secret's token.
 SIGNING_KEY = "kube-orchestrator.io/signing-key"
+#: The annotation identifies a key by this many characters of its hash.
+_KEY_ID_LENGTH = 16
 
 
 class ApiFacts(StepFacts, frozen=True, kw_only=True):
@@ -156,7 +159,7 @@ class PublishCas(Converge):
 
 def cluster_info_patch(kubeconfig: str, encoded_cas: str) -> str:
     """Return the merge patch that puts these CAs into the kubeconfig of cluster-info; "" if there is none."""
-    document = load_configuration(kubeconfig)
+    document = load_yaml_mapping(kubeconfig)
     if not document or not encoded_cas:
         return ""
     for entry in document.get("clusters") or ():
@@ -183,20 +186,22 @@ class RenewTokens(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         answer = sections(reader.ask(step.node, queries.TOKENS))
-        key = read_replacement(reader, step.node).keys.get(f"{CaKind.SERVICE_ACCOUNTS}.key", "")[:16]
-        tokens = parse_tokens(answer)  # Secret -> the word `filled` if it has a token, and its SIGNING_KEY annotation
+        key_hash = read_replacement(reader, step.node).key_hashes.get(CaKind.SERVICE_ACCOUNTS.staged_key_file, "")
+        key_id = key_hash[:_KEY_ID_LENGTH]
+        secrets = parse_tokens(answer)
         return self.Facts(
             api_error=answer.text("broken"),
-            key=key,
-            old=[name for name, fields in tokens.items() if key not in fields],
-            empty=[name for name, fields in tokens.items() if "filled" not in fields],
+            key=key_id,
+            old=[name for name, secret in secrets.items() if secret.signing_key != key_id],
+            empty=[name for name, secret in secrets.items() if not secret.has_token],
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when each Secret has a token signed with the new key."""
         if facts.api_error:
             return _retry_after_api_error(facts, step) if history.has_started else Needed("the tokens in Secrets")
-        if history.has_started and not facts.key:
+        staged_files_are_gone = history.has_started and not facts.key
+        if staged_files_are_gone:
             return superseded()
         if facts.old or facts.empty:
             # `apply` empties the old ones. Empty ones only have to wait for the controller manager.
@@ -205,9 +210,10 @@ class RenewTokens(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         patch = {"metadata": {"annotations": {SIGNING_KEY: facts.key}}, "data": {"token": None}}
-        for name in facts.old:
+        for secret in facts.old:
+            namespace, _, name = secret.partition("/")
             run.guard()
-            _patch(writer, step.node, name.replace("/", "/secret/"), patch)
+            _patch(writer, step.node, f"{namespace}/secret/{name}", patch)
 
 
 class RestartPods(Converge):
@@ -235,8 +241,8 @@ class RestartPods(Converge):
         rereading: bool = False  # the pods that keep running may not have reloaded their tokens yet
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        began = read_replacement(reader, step.node).phase_starts
-        since = began.get(Phase.PODS, "")
+        phase_starts = read_replacement(reader, step.node).phase_starts
+        since = phase_starts.get(Phase.PODS, "")
         tokens_answer = sections(reader.ask(step.node, queries.TOKENS))
         pods_answer = sections(reader.ask(step.node, queries.PODS))
         if api_error := tokens_answer.text("broken") or pods_answer.text("broken"):
@@ -244,19 +250,15 @@ class RestartPods(Converge):
         token_secrets = parse_tokens(tokens_answer)
 
         stale = find_stale_pods(pods_answer, since, token_secrets)
-        to_restart = [name for name in stale.controllers if step.params.restarts(name)]
-        some_keep_running = bool(stale.without_rollout) or len(to_restart) < len(stale.controllers)
-        now = datetime.fromisoformat(pods_answer["clock"][0].fields[0])
-        phase_age_s = (now - datetime.fromisoformat(since)).total_seconds() if since else 0.0
-
+        to_restart = [name for name in stale.workloads if step.params.restarts(name)]
+        some_keep_running = bool(_not_restarted(stale, step.params))
         # Only pods that started before the new CAs were published are reported as not restarted.
-        without_new_cas = find_stale_pods(pods_answer, trusts_new_cas_since(began), token_secrets)
-        skipped_workloads = [name for name in without_new_cas.controllers if not step.params.restarts(name)]
+        without_new_cas = find_stale_pods(pods_answer, trusts_new_cas_since(phase_starts), token_secrets)
         return self.Facts(
             since=since,
             controllers=to_restart,
-            not_restarted=[*skipped_workloads, *without_new_cas.without_rollout],
-            rereading=some_keep_running and phase_age_s < TOKEN_RELOAD_S,
+            not_restarted=_not_restarted(without_new_cas, step.params),
+            rereading=some_keep_running and _phase_age_s(pods_answer, since) < TOKEN_RELOAD_S,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -265,7 +267,8 @@ class RestartPods(Converge):
             if history.has_started:
                 return _retry_after_api_error(facts, step)
             return Needed("those with a service account token")
-        if history.has_started and not facts.since:
+        staged_files_are_gone = history.has_started and not facts.since
+        if staged_files_are_gone:
             return superseded()
         if facts.controllers:
             return Needed(names(facts.controllers), again=True)
@@ -285,18 +288,14 @@ class RestartPods(Converge):
         self._wait_for_rollout(writer, step, controller, run)
 
     def _wait_for_rollout(self, reader: ClusterReader, step: Step[Params], controller: str, run: StepContext) -> None:
-        cause = ""
-        cause_read_at = run.clock.now()
+        throttled_cause = _ThrottledCause(reader, controller, run.clock)
 
         def poll_rollout() -> str:
-            """Refresh `cause` if that is due. Return what the rollout waits for; "" once it is done."""
-            nonlocal cause, cause_read_at
+            """Return what the rollout waits for; "" once it is done."""
             latest = self.probe(reader, step)
             if not latest.api_error and controller not in latest.controllers:
                 return ""
-            if run.clock.now() - cause_read_at >= CAUSE_INTERVAL_S:
-                cause = _why_stuck(reader, controller)
-                cause_read_at = run.clock.now()
+            cause = throttled_cause.read()
             return f"{controller} still has old pods" + (f" ({cause})" if cause else "")
 
         if why := problem_after_polling(run, poll_rollout, ROLLOUT_S):
@@ -307,6 +306,37 @@ class RestartPods(Converge):
                 remedy=f"fix the rollout, then resume; to watch it: {watch}\n"
                 f"or continue without restarting pods: {hints.replace_ca('--no-restart-pods')}",
             )
+
+
+def _not_restarted(stale: StalePods, params: RestartPods.Params) -> list[str]:
+    """Return the stale workloads and pods that the step leaves running."""
+    skipped_workloads = [name for name in stale.workloads if not params.restarts(name)]
+    return [*skipped_workloads, *stale.without_rollout]
+
+
+def _phase_age_s(pods_answer: Sections, phase_start: str) -> float:
+    """Return how long ago the phase began, by the host's clock; 0 if it has not begun."""
+    if not phase_start:
+        return 0.0
+    now = datetime.fromisoformat(pods_answer["clock"][0].fields[0])
+    return (now - datetime.fromisoformat(phase_start)).total_seconds()
+
+
+class _ThrottledCause:
+    """Why a rollout is slow. It is looked up after each CAUSE_INTERVAL_S, and is empty before the first."""
+
+    def __init__(self, reader: ClusterReader, controller: str, clock: Clock) -> None:
+        self._reader = reader
+        self._controller = controller
+        self._clock = clock
+        self._cause = ""
+        self._read_at = clock.now()
+
+    def read(self) -> str:
+        if self._clock.now() - self._read_at >= CAUSE_INTERVAL_S:
+            self._cause = _why_stuck(self._reader, self._controller)
+            self._read_at = self._clock.now()
+        return self._cause
 
 
 def _why_stuck(reader: ClusterReader, controller: str) -> str:

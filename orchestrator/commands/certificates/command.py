@@ -1,9 +1,4 @@
-"""What the plans of `certificates renew` and `certificates replace-ca` share.
-
-The source is the control plane node whose CAs a run uses. The detour redirects the clients of a restarting API server
-to another one, with iptables. A file's `users` are the components that read it, and `leaves` are the files that are not
-CAs.
-"""
+"""What the plans of `certificates renew` and `certificates replace-ca` share."""
 
 from __future__ import annotations
 
@@ -51,7 +46,7 @@ class PreparedRun:
 class Options:
     """The flags of `renew` and `replace-ca`."""
 
-    detour: bool = True
+    detour: bool = True  # redirect the clients of a restarting API server to another one, with iptables
     kubeconfig: bool = True  # update the user's own kubeconfig
     accept: tuple[str, ...] = ()  # the safety checks to override
 
@@ -65,7 +60,13 @@ class PlanNotes:
 
 
 def choose_source(survey: Survey) -> HostCertificates:
-    """Return the control plane node that is furthest along in a replacement, or else has the most CA keys."""
+    """Return the node whose CAs a run uses: the furthest along in a replacement, or else the one with most CA keys."""
+    _refuse_without_kubeadm(survey)
+    return max(survey.control_planes, key=lambda host: (len(host.replacement.phase_starts), len(host.cas_with_key)))
+
+
+def _refuse_without_kubeadm(survey: Survey) -> None:
+    """Raise unless the survey has reached a control plane node that kubeadm has set up."""
     for distribution in (K3S, RKE2):
         if any(host.rancher == distribution.program for host in survey.hosts.values()):
             raise Refused(
@@ -74,7 +75,8 @@ def choose_source(survey: Survey) -> HostCertificates:
             )
     if not survey.control_planes:
         refuse_unreached(survey, [name for name in survey.unreached if survey.nodes[name].control_plane])
-        found_api_server = survey.has_all_nodes or any("kube-apiserver" in file.users for file in survey.files)
+        api_has_listed_nodes = survey.has_all_nodes
+        found_api_server = api_has_listed_nodes or any("kube-apiserver" in file.users for file in survey.files)
         if not found_api_server:
             raise Refused(
                 f"no API server on {names(list(survey.hosts))}", remedy="pass a control plane node with --via HOST"
@@ -83,16 +85,15 @@ def choose_source(survey: Survey) -> HostCertificates:
             "no host has a kubeadm control plane, so the issuer of the certificates is unknown",
             remedy=f"use the tool that issued them; to list them: {suggest.orchestrator('certificates -o wide')}",
         )
-    return max(survey.control_planes, key=lambda host: (len(host.replacement.phase_starts), len(host.signers)))
 
 
-def refuse_unreached(survey: Survey, needed: Sequence[str]) -> None:
-    """Raise the error of the first needed host that is unreachable."""
-    if needed:
-        err = survey.unreached[needed[0]]
-        err.remedy += f"\nor continue without {names(needed)}"
-        err.with_flags = tuple(f"--skip-node {name}" for name in needed)
-        for other in needed[1:]:
+def refuse_unreached(survey: Survey, unreached_names: Sequence[str]) -> None:
+    """Raise the error of the first of these unreached hosts, if there are any."""
+    if unreached_names:
+        err = survey.unreached[unreached_names[0]]
+        err.remedy += f"\nor continue without {names(unreached_names)}"
+        err.with_flags = tuple(f"--skip-node {name}" for name in unreached_names)
+        for other in unreached_names[1:]:
             err.add_note(str(survey.unreached[other]))
         raise err
 
@@ -117,31 +118,28 @@ def plan_rollout(
     notes: PlanNotes,
     *,
     restarts_servers: bool,
-) -> planner.Rollout:
+) -> planner.NodeRollout:
     """Return the order of the restarts, and note the API downtime. Refuse while etcd is out of space."""
     control_planes = {host.node: host for host in survey.control_planes}
-    serving = run_all(
-        control_planes,
-        lambda node: (
-            not control_planes[node].has_invalid_server_certificate() and api_server_responds(app.reader, node)
-        ),
-    )
-    api_is_down = not any(serving.values())
+    with_valid_certificates = [
+        node for node, host in control_planes.items() if not host.has_invalid_server_certificate()
+    ]
+    serving = _serving_nodes(app, with_valid_certificates)
+    api_is_down = not serving
     now = app.clock.wall()
+
     # With invalid certificates, each call of etcdctl would only wait for its timeout.
-    valid = [node for node, host in control_planes.items() if not host.has_invalid_server_certificate()]
-    serving_first = sorted(valid, key=lambda node: not serving[node])
+    serving_first = sorted(with_valid_certificates, key=lambda node: node not in serving)
     etcd = preflight.read_etcd(app.reader, serving_first)
     # Never delay the repair of invalid certificates, because `etcd disarm` may need them too.
-    needed = [file for file in survey.files if file.users and not file.is_self_signed]
-    urgent = not all(file.is_valid(now) for file in needed)
-    notes.warnings += preflight.check_alarms(etcd, accepted=urgent or preflight.ETCD_ALARM in options.accept)
-    leaders = [node for node in control_planes if serving[node] and node in leading_nodes(etcd)]
+    accepts_alarm = _uses_invalid_certificates(survey, now) or preflight.ETCD_ALARM in options.accept
+    notes.warnings += preflight.check_alarms(etcd, accepted=accepts_alarm)
+
+    leaders = [node for node in serving if node in leading_nodes(etcd)]
     leader = leaders[0] if leaders and len(control_planes) > 1 else ""
-    # Nodes whose API server is already down go first, and the etcd leader goes last.
-    restart_order = sorted(control_planes, key=lambda node: (serving[node], node == leader))
+    restart_order = _restart_order(control_planes, serving, leader)
     workers = [node for node, host in survey.hosts.items() if node not in control_planes and host.kubelet_name]
-    rollout = planner.Rollout(
+    rollout = planner.NodeRollout(
         name=runs.plan_name(kind, now),
         source=source.node,
         control_planes={node: control_planes[node].api_server for node in restart_order},
@@ -153,12 +151,29 @@ def plan_rollout(
         service=source.service_address,
         unready=_unready_for_other_reasons(survey, now),
     )
-    if restarts_servers and not api_is_down and len(control_planes) > 1:
+    if not restarts_servers:
+        return rollout
+
+    if not api_is_down and len(control_planes) > 1:
         rollout = replace(rollout, api_address=find_address(app.reader, control_planes, app.session.server))
-    if restarts_servers:
-        static_pods = source.static_pod_flags.keys()
-        notes.summary += _describe_downtime(rollout, stacked="etcd" in static_pods)
+    notes.summary += _describe_downtime(rollout, stacked_etcd="etcd" in source.static_pod_flags)
     return rollout
+
+
+def _serving_nodes(app: Connection, nodes: Sequence[str]) -> list[str]:
+    """Return the nodes whose API server responds."""
+    responds = run_all(nodes, lambda node: api_server_responds(app.reader, node))
+    return [node for node in nodes if responds[node]]
+
+
+def _uses_invalid_certificates(survey: Survey, now: float) -> bool:
+    files_in_use = [file for file in survey.files if file.users and not file.is_kubelet_generated]
+    return not all(file.is_valid(now) for file in files_in_use)
+
+
+def _restart_order(control_planes: Collection[str], serving: Collection[str], etcd_leader: str) -> list[str]:
+    """Put the nodes whose API server is already down first, and the etcd leader last."""
+    return sorted(control_planes, key=lambda node: (node in serving, node == etcd_leader))
 
 
 def _unready_for_other_reasons(survey: Survey, now: float) -> frozenset[str]:
@@ -172,17 +187,18 @@ def _unready_for_other_reasons(survey: Survey, now: float) -> frozenset[str]:
     return frozenset(unready)
 
 
-def _describe_downtime(rollout: planner.Rollout, *, stacked: bool) -> list[str]:
+def _describe_downtime(rollout: planner.NodeRollout, *, stacked_etcd: bool) -> list[str]:
     servers = len(rollout.control_planes)
     if rollout.api_is_down:
         return ["API downtime: already down, so all control plane nodes restart at once"]
-    if servers == 1 or (servers == 2 and stacked):  # with two members, etcd loses its quorum when one restarts
+    if servers == 1 or (servers == 2 and stacked_etcd):  # with two members, etcd loses its quorum when one restarts
         return [f"API downtime: during each restart, with only {count(servers, 'control plane node')}"]
     # The API's address, such as a virtual IP, is only worth a note if it moves to another node, or if there is no
     # detour to redirect its clients.
     address = rollout.api_address
     moves = address is not None and any(map(address.can_hand_over, address.holders))
-    if (moves or not rollout.detour) and (notes := api_address.describe(address, rollout.control_planes)):
+    address_matters = moves or not rollout.detour
+    if address_matters and (notes := api_address.describe(address, rollout.control_planes)):
         return notes
     if not rollout.detour:
         return ["API downtime: none, but requests to a restarting node fail (--no-detour)"]
@@ -213,12 +229,12 @@ def read_settings(app: Connection, survey: Survey, notes: PlanNotes) -> Certific
 
 
 def with_settings(
-    rollout: planner.Rollout,
+    rollout: planner.NodeRollout,
     settings: CertificateSettings,
     survey: Survey,
     issued: Mapping[str, Collection[str]],
     notes: PlanNotes,
-) -> planner.Rollout:
+) -> planner.NodeRollout:
     """Apply kubeadm's settings. `issued` has the paths of the certificates that the run issues on each node."""
     policy = settings.policy
     if policy.validity_s:
@@ -241,9 +257,10 @@ def refuse_wrong_clocks(app: Connection, survey: Survey) -> None:
     """Refuse if clocks differ. Certificates get this machine's time, so a host that is behind would reject them."""
 
     def is_skewed(node: str) -> bool:
-        before = app.clock.wall()
+        earliest = app.clock.wall() - MAX_CLOCK_SKEW_S
         host_time = float(app.reader.ask(node, host_queries.CLOCK).split()[-1])
-        return not before - MAX_CLOCK_SKEW_S < host_time < app.clock.wall() + MAX_CLOCK_SKEW_S
+        latest = app.clock.wall() + MAX_CLOCK_SKEW_S
+        return host_time <= earliest or host_time >= latest
 
     # The survey's clock readings may be old by now, so those that look wrong are read again.
     suspects = [node for node, host in survey.hosts.items() if abs(host.clock - app.clock.wall()) > MAX_CLOCK_SKEW_S]

@@ -60,15 +60,13 @@ def new_contents(  # noqa: C901  a case for each edit
                 files[path] = read_key(change.value)
             case FileEdit.EMBED:  # the value has the CAs for a kubeconfig
                 embed(path, "certificate-authority", change.value.encode())
-            case (
-                FileEdit.SET_SIGNER_FLAG
-            ):  # the value is the path of the certificate that the controller manager signs with
+            case FileEdit.SET_SIGNER_FLAG:  # the value is the path of the signing certificate
                 replace_value(path, _SIGNER_FLAG_PREFIX, change.value.encode())
             case FileEdit.REMOVE:
                 if key_path := leaves[path].key_path:
                     files[key_path] = None
                 files[path] = None
-            case FileEdit.ISSUE:
+            case FileEdit.ISSUE:  # the value identifies the issuing CA
                 file = leaves[path]
                 certificates, key = issue(file, change.value)
                 if file.embedded:  # a kubeconfig
@@ -77,7 +75,8 @@ def new_contents(  # noqa: C901  a case for each edit
                 elif file.key_path == path:
                     files[path] = certificates + key
                 else:  # the certificate comes last: as long as it is the old one, a resumed run recreates both
-                    files |= {file.key_path: key, path: certificates}
+                    files[file.key_path] = key
+                    files[path] = certificates
     return files
 
 

@@ -32,9 +32,12 @@ def find_copies(answer: Sections, old: PemCertificate, new: PemCertificate | Non
 
 def _depends_on(held: Sequence[PemCertificate], old: PemCertificate, new: PemCertificate | None) -> bool:
     cas = [old, new] if new else [old]
-    if any(certificate.is_issued_by(old) and not certificate.shares_key_with_any(cas) for certificate in held):
+    # The old CA has also issued itself and the cross-signed new CA. Their keys tell them from leaf certificates.
+    if any(each.is_issued_by(old) and not each.shares_key_with_any(cas) for each in held):
         return True
-    return old.shares_key_with_any(held) and (new is None or not new.shares_key_with_any(held))
+    has_old_ca = old.shares_key_with_any(held)
+    has_new_ca = new is not None and new.shares_key_with_any(held)
+    return has_old_ca and not has_new_ca
 
 
 def _parse(encoded: str) -> tuple[PemCertificate, ...]:

@@ -31,12 +31,14 @@ CONTROLLER_MANAGER = "/etc/kubernetes/manifests/kube-controller-manager.yaml"
 #: As in paths.sh.
 STAGE_DIRECTORY = "/etc/kubernetes/next-authorities"
 BACKUP_DIRECTORY = "/etc/kubernetes/tmp"
-#: The certificate with which the controller manager signs while `ca.crt` has two.
+#: The certificate with which the controller manager signs while `ca.crt` has two CAs.
 #: Source: `pkg/controller/certificates/signer/ca_provider.go`: "expected 1 certificate"; kubernetes/kubeadm#1350.
-SIGNER = "ca-signer.crt"
+SIGNER_FILE = "ca-signer.crt"
 SIGNER_FLAG = "cluster-signing-cert-file"
 #: Source: client-go `util/certificate`, `jitteryDuration`: a kubelet renews after 70 to 90 % of the lifetime.
 ROTATED_AFTER = 0.9
+#: The same fraction for a certificate that the kubelet has generated, and never renews: `renew` replaces it then.
+_REGENERATED_AFTER = 0.5
 NODE_PREFIX = "system:node:"
 #: Source: minikube, `vmpath.GuestKubernetesCertsDir`; `bootstrapper/certs.go`, `SetupCerts`: each `minikube start`
 #: copies these files there from ~/.minikube, where all profiles share the CAs.
@@ -53,15 +55,20 @@ class CaKind(StrEnum):
     SERVICE_ACCOUNTS = "service-accounts"
 
     @property
-    def key(self) -> str:
+    def key_file(self) -> str:
         """The file of the private key, relative to the certificate directory."""
         stem = {"cluster": "ca", "etcd": "etcd/ca", "front-proxy": "front-proxy-ca", "service-accounts": "sa"}[self]
         return f"{stem}.key"
 
     @property
-    def public(self) -> str:
+    def public_file(self) -> str:
         """The file of the certificate, or of the public key, relative to the certificate directory."""
-        return self.key.removesuffix("key") + ("pub" if self is CaKind.SERVICE_ACCOUNTS else "crt")
+        return self.key_file.removesuffix("key") + ("pub" if self is CaKind.SERVICE_ACCOUNTS else "crt")
+
+    @property
+    def staged_key_file(self) -> str:
+        """The file of the new private key, relative to STAGE_DIRECTORY."""
+        return f"{self}.key"
 
 
 class Phase(StrEnum):
@@ -170,7 +177,7 @@ class CertificateFile:
         return self.path.endswith(("/kubelet-client-current.pem", "/kubelet-server-current.pem"))
 
     @property
-    def is_self_signed(self) -> bool:
+    def is_kubelet_generated(self) -> bool:
         """Whether the kubelet created the certificate because it started without one. It never renews those."""
         # Source: client-go `util/cert`, `GenerateSelfSignedCertKey`.
         return self.path.endswith("/kubelet.crt") and bool(re.fullmatch(r".+-ca@\d+", self.first.issuer))
@@ -181,7 +188,7 @@ class StagedReplacement:
     """The CA replacement that is in progress on a control plane node."""
 
     public: Mapping[str, str]  # `KIND.old`, `KIND.new` and `cluster.cross` -> PEM
-    keys: Mapping[str, str]  # `KIND.key` -> SHA-256 of the new private key's file
+    key_hashes: Mapping[str, str]  # `KIND.key` -> SHA-256 of the new private key's file
     phase_starts: Mapping[str, str]  # phase -> when it began, in RFC 3339
 
     @property
@@ -192,6 +199,10 @@ class StagedReplacement:
     def certificate(self, ca: CaKind, which: str) -> PemCertificate:
         """Return the `old`, the `new` or the `cross` certificate."""
         return parse_certificates(self.public[f"{ca}.{which}"])[0]
+
+    def old_and_new(self, ca: CaKind) -> tuple[PemCertificate, ...]:
+        """Return both certificates of a CA. The service accounts have none."""
+        return parse_certificates(self.public[f"{ca}.old"] + self.public[f"{ca}.new"])
 
     def trusted(self, ca: CaKind, phase: Phase) -> tuple[str, ...]:
         """Return the PEMs that a phase trusts. The one that signs is first: kubeadm assumes that it matches the key."""
@@ -215,7 +226,7 @@ class HostCertificates:
     files: tuple[CertificateFile, ...]
     damaged: tuple[str, ...]  # files that should contain a certificate, but do not
     static_pod_flags: Mapping[str, Mapping[str, str]]  # static pod -> its flags
-    keys: Mapping[str, str]  # the private keys of CAs -> their SHA-256
+    key_hashes: Mapping[str, str]  # path of a CA's private key -> its SHA-256
     token_keys: str  # the public keys of service accounts, in PEM
     rancher: str  # `k3s`, `rke2` or ""
     replacement: StagedReplacement
@@ -231,7 +242,7 @@ class HostCertificates:
         return tuple(file for file in self.files if not file.first.is_ca)
 
     @property
-    def signers(self) -> tuple[CertificateFile, ...]:
+    def cas_with_key(self) -> tuple[CertificateFile, ...]:
         """The CAs whose private key is here."""
         return tuple(file for file in self.files if file.first.is_ca and file.key_path and not file.embedded)
 
@@ -263,7 +274,7 @@ class HostCertificates:
 
     def ca(self, ca: CaKind) -> PemCertificate:
         """Return the CA that signs. Raise Refused if its file is missing."""
-        path = self.in_pki(ca.public)
+        path = self.in_pki(ca.public_file)
         if file := self.file(path):
             return file.first
         raise Refused(f"{self.node} has no {path}", remedy="copy it from another control plane node")
@@ -306,7 +317,7 @@ def parse_replacement(answer: Sections) -> StagedReplacement:
     """Return the replacement in an answer to `STAGE` or `CERTIFICATES`."""
     return StagedReplacement(
         public={section.fields[0]: f"{section.text}\n" for section in answer.get("staged", ())},
-        keys=_heading_pairs(answer, "staged-key"),
+        key_hashes=_heading_pairs(answer, "staged-key"),
         phase_starts=_heading_pairs(answer, "began"),
     )
 
@@ -336,7 +347,7 @@ def parse_host_certificates(node: str, text: str) -> HostCertificates:
         files=tuple(files),
         damaged=tuple(damaged),
         static_pod_flags=flags,
-        keys=_heading_pairs(answer, "key"),
+        key_hashes=_heading_pairs(answer, "key"),
         token_keys=f"{answer.text('public')}\n".lstrip(),  # ends with a newline, unless it is empty
         rancher=answer["rancher"][0].fields[0] if "rancher" in answer else "",
         replacement=parse_replacement(answer),
@@ -354,7 +365,8 @@ def _parse_files(answer: Sections) -> tuple[list[CertificateFile], list[str]]:
             path, real_path, *optional_key = section.fields
             if chain := parse_certificates(section.text):
                 users = sorted({user for user, used_path in uses if used_path == real_path})
-                key = path if embedded else "".join(optional_key)  # "" if the host found no key file
+                key_file = optional_key[0] if optional_key else ""
+                key = path if embedded else key_file
                 files.append(CertificateFile(path, chain, key_path=key, embedded=embedded, users=tuple(users)))
             elif section.text or not embedded:  # a kubeconfig does not have to embed a certificate
                 damaged.append(path)
@@ -367,7 +379,9 @@ def _parse_files(answer: Sections) -> tuple[list[CertificateFile], list[str]]:
 class FileEdit(StrEnum):
     """What happens to a file."""
 
-    ISSUE = "issue"  # a new key, and a certificate for the same names; `value` is the issuing CA
+    #: A new key, and a certificate for the same names. `value` is the issuing CA: its path in a renewal, and its
+    #: `CaKind` in a replacement.
+    ISSUE = "issue"
     REMOVE = "remove"  # the certificate and its key are deleted
     PUT = "put"  # `value` is the new text
     EMBED = "embed"  # `value` contains the CAs that a kubeconfig trusts
@@ -384,35 +398,36 @@ class FileChange:
     value: str = ""
 
 
-def is_due(file: CertificateFile, now: float) -> bool:
+def should_renew(file: CertificateFile, now: float) -> bool:
     """Return whether `renew` renews a certificate. A kubelet restarts only if its own certificates need it."""
     if not file.is_valid(now):
         return True
     if file.rotates:
         return file.first.lifetime_used(now) > ROTATED_AFTER
-    if file.is_self_signed:
-        return file.first.lifetime_used(now) > 1 / 2
-    return True
+    if file.is_kubelet_generated:
+        return file.first.lifetime_used(now) > _REGENERATED_AFTER
+    return True  # all others are renewed regardless of their age
 
 
-def renewal_of(file: CertificateFile, signers: Iterable[CertificateFile]) -> FileChange | None:
+def renewal_of(file: CertificateFile, cas_with_key: Iterable[CertificateFile]) -> FileChange | None:
     """Return the change that renews a certificate; None if its key or its CA's key is elsewhere."""
-    if file.is_self_signed:
+    if file.is_kubelet_generated:
         # The kubelet creates a new one when it restarts.
         return FileChange(file.path, FileEdit.REMOVE)
-    signer = next((signer for signer in signers if file.first.is_issued_by(signer.first)), None)
-    return FileChange(file.path, FileEdit.ISSUE, signer.path) if signer and file.key_path else None
+    issuer = next((ca for ca in cas_with_key if file.first.is_issued_by(ca.first)), None)
+    return FileChange(file.path, FileEdit.ISSUE, issuer.path) if issuer and file.key_path else None
 
 
-def with_trust(chain: Iterable[PemCertificate], replacement: StagedReplacement, phase: Phase) -> str:
+def trust_bundle_for(chain: Iterable[PemCertificate], replacement: StagedReplacement, phase: Phase) -> str:
     """Return a list of trusted CAs as it has to be in a phase. CAs that are not replaced stay."""
     trusted = list(chain)
     for ca in replacement.cas:
-        old_and_new = parse_certificates("".join(replacement.trusted(ca, Phase.TRUST)))
+        old_and_new = replacement.old_and_new(ca)
         others = [certificate for certificate in trusted if not certificate.shares_key_with_any(old_and_new)]
         contains_this_ca = others != trusted
         if contains_this_ca:
-            trusted = [*parse_certificates("".join(replacement.trusted(ca, phase))), *others]
+            trusted_in_phase = parse_certificates("".join(replacement.trusted(ca, phase)))
+            trusted = [*trusted_in_phase, *others]
     return "".join(certificate.pem for certificate in trusted)
 
 
@@ -420,9 +435,9 @@ def replacement_changes(host: HostCertificates, replacement: StagedReplacement, 
     """Return what a phase still has to change on a host, in the order in which the files are replaced."""
     changes = []
     for file in host.files:
-        is_trust_bundle = file.first.is_ca and file.path != host.in_pki(SIGNER)
+        is_trust_bundle = file.first.is_ca and file.path != host.in_pki(SIGNER_FILE)
         if is_trust_bundle:
-            wanted = with_trust(file.chain, replacement, phase)
+            wanted = trust_bundle_for(file.chain, replacement, phase)
             if wanted != "".join(certificate.pem for certificate in file.chain):
                 changes.append(FileChange(file.path, FileEdit.EMBED if file.embedded else FileEdit.PUT, wanted))
     for ca in replacement.cas:
@@ -430,10 +445,10 @@ def replacement_changes(host: HostCertificates, replacement: StagedReplacement, 
             changes += _key_changes(host, replacement, ca, phase)
         if ca is not CaKind.SERVICE_ACCOUNTS and phase is not Phase.TRUST:
             changes += _certificate_changes(host, replacement, ca, phase)
-    signing = list(_signer_changes(host, replacement, phase))
+    signer_changes = list(_signer_changes(host, replacement, phase))
     # The controller manager may start at any time, and cannot sign with a file of two certificates. So it is pointed
     # away from `ca.crt` before that gets a second CA, and back only after the old CA is dropped.
-    return (*changes, *signing) if phase is Phase.DROP else (*signing, *changes)
+    return (*changes, *signer_changes) if phase is Phase.DROP else (*signer_changes, *changes)
 
 
 def _key_changes(
@@ -442,10 +457,11 @@ def _key_changes(
     """Update the public keys of service accounts, and install the new private key once the new CA signs."""
     trusted = "".join(replacement.trusted(ca, phase))
     if ca is CaKind.SERVICE_ACCOUNTS and host.token_keys != trusted:
-        yield FileChange(host.in_pki(ca.public), FileEdit.PUT, trusted)
-    key = host.in_pki(ca.key)
-    if phase is not Phase.TRUST and host.keys.get(key) != replacement.keys[f"{ca}.key"]:
-        yield FileChange(key, FileEdit.COPY, f"{STAGE_DIRECTORY}/{ca}.key")
+        yield FileChange(host.in_pki(ca.public_file), FileEdit.PUT, trusted)
+    key_path = host.in_pki(ca.key_file)
+    new_ca_signs = phase is not Phase.TRUST
+    if new_ca_signs and host.key_hashes.get(key_path) != replacement.key_hashes[ca.staged_key_file]:
+        yield FileChange(key_path, FileEdit.COPY, f"{STAGE_DIRECTORY}/{ca.staged_key_file}")
 
 
 def _certificate_changes(
@@ -461,15 +477,17 @@ def _certificate_changes(
 
 
 def _signer_changes(host: HostCertificates, replacement: StagedReplacement, phase: Phase) -> Iterator[FileChange]:
-    """Point the controller manager at `SIGNER` while `ca.crt` has two CAs, and back at `ca.crt` afterwards."""
+    """Point the controller manager at `SIGNER_FILE` while `ca.crt` has two CAs, and back at `ca.crt` afterwards."""
     current_path = host.static_pod_flags.get("kube-controller-manager", {}).get(SIGNER_FLAG)
     if not current_path or CaKind.CLUSTER not in replacement.cas:
         return
-    signing = replacement.trusted(CaKind.CLUSTER, phase)[0]
-    file = host.file(host.in_pki(SIGNER))
-    if phase is not Phase.DROP and (not file or file.first.pem != signing):
-        yield FileChange(host.in_pki(SIGNER), FileEdit.PUT, signing)
+    signing_pem = replacement.trusted(CaKind.CLUSTER, phase)[0]
+    file = host.file(host.in_pki(SIGNER_FILE))
+    if phase is not Phase.DROP and (not file or file.first.pem != signing_pem):
+        yield FileChange(host.in_pki(SIGNER_FILE), FileEdit.PUT, signing_pem)
     # The flag keeps its directory: a link to it may not exist in the container.
-    wanted = posixpath.join(posixpath.dirname(current_path), CaKind.CLUSTER.public if phase is Phase.DROP else SIGNER)
+    wanted = posixpath.join(
+        posixpath.dirname(current_path), CaKind.CLUSTER.public_file if phase is Phase.DROP else SIGNER_FILE
+    )
     if current_path != wanted:
         yield FileChange(CONTROLLER_MANAGER, FileEdit.SET_SIGNER_FLAG, wanted)

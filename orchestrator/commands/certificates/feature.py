@@ -3,7 +3,7 @@
 from orchestrator.features import Command, Feature, Holding, Run, Verification
 from orchestrator.kube import permissions as need
 
-_RESULT = "commands.certificates.cli:result"
+_RESULT = "commands.certificates.cli:resumed_result"
 _NO_UNDO = ""
 #: To verify the cluster after a change: compare workloads with their earlier state, and start probe pods.
 #: `only_with` keeps these out of the role that only lists certificates.
@@ -27,7 +27,6 @@ FEATURE = Feature(
             "commands.certificates.cli:replace_ca",
         ),
     ),
-    # FINDING lists the nodes, and LEASE takes the run lock.
     permissions={"certificates": (*need.LIST_NODES, *need.LEASE, *_VERIFICATION)},
     runs={
         "certificates-renew": Run(
@@ -37,7 +36,7 @@ FEATURE = Feature(
             resume="commands.certificates.cli:resume_renewal",
         ),
         "certificates-replace-ca": Run(
-            holding=Holding.BY_NAME,  # `hold` pauses this run only if it is the one that was held
+            holding=Holding.BY_NAME,  # a hold pauses this run only if the hold records its ID
             verification=Verification.AT_THE_END,
             undo=_NO_UNDO,
             result=_RESULT,

@@ -93,7 +93,7 @@ def survey_hosts(app: Connection, via: Sequence[str], skip: Collection[str], say
     else:
         survey.has_all_nodes = True
         survey.read(app, cluster.nodes, skip)
-        if not _control_plane_runs_on_nodes(survey):
+        if not _has_stacked_etcd(survey):
             with contextlib.suppress(ApiError):
                 survey.read(app, cluster.services(all_nodes=False).nodes_by_host.values(), skip)
     if unknown := sorted(set(skip) - survey.skipped):
@@ -103,8 +103,8 @@ def survey_hosts(app: Connection, via: Sequence[str], skip: Collection[str], say
     return survey
 
 
-def _control_plane_runs_on_nodes(survey: Survey) -> bool:
-    """Return whether API servers and etcd are on the nodes, so that no other host has certificates."""
+def _has_stacked_etcd(survey: Survey) -> bool:
+    """Return whether etcd runs on the control plane nodes, so that no other host has certificates."""
     # `rancher` is set on k3s and RKE2, which bring their own control plane.
     return any("etcd" in host.static_pod_flags or host.rancher for host in survey.hosts.values())
 
@@ -112,24 +112,31 @@ def _control_plane_runs_on_nodes(survey: Survey) -> bool:
 def _read_without_api(
     cluster: Topology, survey: Survey, skip: Collection[str], api_error: ApiError, say: Callable[[str], None]
 ) -> None:
-    """Start with the control plane nodes from `--via` and the saved list. They know the nodes, or etcd's members."""
+    """Read the control plane nodes from `--via` and the saved list, and then find the other hosts through them."""
     app = cluster.app
     saved = _without_boot_ids(cluster.nodes)
     if not cluster.hosts:
         api_error.remedy = "to continue over SSH, pass a control plane node with --via [USER@]HOST"
         raise api_error
     say(f"the API is unavailable ({api_error}); continuing over SSH")
+
     survey.read(app, [_with_node_name(app, host) for host in _without_boot_ids(cluster.via_hosts)], skip)
     survey.read(app, (node for node in saved if node.control_plane), skip)
     _refuse_other_cluster(app, survey)  # before these hosts are asked for more hosts
+
+    _read_remaining_nodes(app, survey, saved, skip)
+    survey.read(app, cluster.other_hosts, skip)
+    _refuse_other_cluster(app, survey)
+
+
+def _read_remaining_nodes(app: Connection, survey: Survey, saved: Sequence[Node], skip: Collection[str]) -> None:
+    """Read the nodes that a host's own API server lists, or else the saved ones, or else etcd's members."""
     if nodes := _list_nodes_through_any(app, survey.control_planes):
         _read_listed_nodes(app, survey, nodes, skip)
     elif saved:
         survey.read(app, saved, skip)
     else:
         survey.read(app, _find_etcd_members(app, survey), skip)
-    survey.read(app, cluster.other_hosts, skip)
-    _refuse_other_cluster(app, survey)
 
 
 def _read_listed_nodes(app: Connection, survey: Survey, nodes: Sequence[Node], skip: Collection[str]) -> None:
@@ -203,7 +210,7 @@ def _expected_cas(app: Connection, survey: Survey) -> tuple[tuple[PemCertificate
         cluster_cas = parse_certificates(app.session.identities.ca_pem.decode(errors="replace"))
     if not cluster_cas and survey.control_planes:
         first = survey.control_planes[0]
-        if file := first.file(first.in_pki(CaKind.CLUSTER.public)):
+        if file := first.file(first.in_pki(CaKind.CLUSTER.public_file)):
             cluster_cas = file.chain
             ca_origin = first.node
     for host in survey.control_planes:  # during a replacement, the cluster has two

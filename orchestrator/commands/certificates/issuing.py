@@ -44,10 +44,10 @@ class Issuer:
         now: float,
         policy: IssuingPolicy,
         *,
-        names: Sequence[str] = (),
+        added_sans: Sequence[str] = (),
         expires: float | None = None,
     ) -> tuple[bytes, bytes]:
-        """Return a certificate with the names and usages of `old` and with these `names`, and its new key.
+        """Return a certificate with the names and usages of `old` and with `added_sans`, and its new key.
 
         Unless `expires` or the policy overrides it, it is valid for a year, or as long as `old` was if that is longer.
         It never outlives the issuer.
@@ -55,7 +55,8 @@ class Issuer:
         key = new_key(old.parsed.public_key(), policy.algorithm)
         old_validity_days = (old.expires - old.valid_from) // DAY_S
         validity_s = policy.validity_s or max(YEAR_S, old_validity_days * DAY_S)
-        certificate = self.certify(old.parsed, key.public_key(), now, expires or now + validity_s, names)
+        expires = expires or now + validity_s
+        certificate = self.certify(old.parsed, key.public_key(), now, expires, added_sans)
         return certificate, private_pem(key)
 
     def certify(
@@ -64,22 +65,22 @@ class Issuer:
         key: CertificatePublicKeyTypes,
         now: float,
         expires: float,
-        names: Sequence[str] = (),
+        added_sans: Sequence[str] = (),
     ) -> bytes:
         """Return a certificate for a key, with the subject and the extensions of `template`, and with more names."""
         ca = self.certificate.parsed
         builder = _builder(template.subject, ca.subject, key, now, min(expires, self.certificate.expires))
         # The template's key identifiers are only right for its own key and issuer. The issuer's is added below.
         same_key = key == template.public_key()
-        for extension in _with_names(template, names):
-            if isinstance(extension.value, x509.SubjectKeyIdentifier) and not same_key:
-                continue
-            if not isinstance(extension.value, x509.AuthorityKeyIdentifier):
+        for extension in _with_names(template, added_sans):
+            is_old_subject_key_id = isinstance(extension.value, x509.SubjectKeyIdentifier) and not same_key
+            is_old_authority_key_id = isinstance(extension.value, x509.AuthorityKeyIdentifier)
+            if not (is_old_subject_key_id or is_old_authority_key_id):
                 builder = builder.add_extension(extension.value, extension.critical)
         for extension in ca.extensions:
             if isinstance(extension.value, x509.SubjectKeyIdentifier):
-                link = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(extension.value)
-                builder = builder.add_extension(link, critical=False)
+                authority_key_id = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(extension.value)
+                builder = builder.add_extension(authority_key_id, critical=False)
         return builder.sign(self.key, hashes.SHA256()).public_bytes(_PEM)
 
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from orchestrator.commands.certificates import hints
-from orchestrator.commands.certificates.facts import SIGNER, CertificateFile, PemCertificate, is_due
+from orchestrator.commands.certificates.facts import SIGNER_FILE, CertificateFile, PemCertificate, should_renew
 from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.own_kubeconfig import OwnKubeconfig
 from orchestrator.commands.certificates.schema import CertificateList
@@ -34,8 +35,8 @@ def list_rows(
     """Return the certificates on all hosts, and the user's own. Each CA is listed once per host."""
 
     def row(node: str | None, file: CertificateFile, certificate: PemCertificate) -> ListedCertificate:
-        # A certificate that the kubelet rotates only counts once the kubelet is late.
-        expires_soon = certificate.expires <= now + within_s and (not file.rotates or is_due(file, now))
+        rotates_in_time = file.rotates and not should_renew(file, now)
+        expires_soon = certificate.expires <= now + within_s and not rotates_in_time
         name = survey.hosts[node].short_path(file.path) if node else file.path
         return ListedCertificate(node, name, file, certificate, due=expires_soon or now < certificate.valid_from)
 
@@ -45,8 +46,8 @@ def list_rows(
         host = survey.hosts[node]
         leaves = [row(node, file, file.first) for file in host.leaves]
         cas: dict[str, ListedCertificate] = {}
-        # SIGNER is only a temporary copy of the cluster CA, for the controller manager during a replacement.
-        ca_files = [file for file in host.files if file.first.is_ca and file.path != host.in_pki(SIGNER)]
+        # SIGNER_FILE is only a temporary copy of the cluster CA, for the controller manager during a replacement.
+        ca_files = [file for file in host.files if file.first.is_ca and file.path != host.in_pki(SIGNER_FILE)]
         for file in ca_files:
             for certificate in file.chain:
                 cas.setdefault(certificate.fingerprint, row(node, file, certificate))
@@ -155,16 +156,21 @@ def document(survey: Survey, rows: Sequence[ListedCertificate]) -> CertificateLi
     )
 
 
+class _Labels(NamedTuple):
+    node: str
+    path: str
+    subject: str
+    rotates: str
+
+
 def metrics(survey: Survey, rows: Sequence[ListedCertificate], context: str, now: float) -> str:
-    """Return the text of the metrics file. If a file has two with the same name, the first to expire counts."""
+    """Return the text of the metrics file. Of a file's certificates with one subject, the first to expire counts."""
     cluster = {"context": context or "in-cluster"}
-    # The latest expiry comes first, so that an earlier one with the same labels overwrites it.
-    expires = {
-        (row.node or "", row.file.path, row.certificate.name, str(row.file.rotates).lower()): row.certificate.expires
-        for row in sorted(rows, key=lambda row: -row.certificate.expires)
-    }
-    labels = ("node", "path", "subject", "rotates")
-    samples = [(cluster | dict(zip(labels, values, strict=True)), end) for values, end in sorted(expires.items())]
+    expiries: dict[_Labels, list[float]] = {}
+    for row in rows:
+        labels = _Labels(row.node or "", row.file.path, row.certificate.name, str(row.file.rotates).lower())
+        expiries.setdefault(labels, []).append(row.certificate.expires)
+    samples = [(cluster | labels._asdict(), min(times)) for labels, times in sorted(expiries.items())]
     return (
         gauge(f"{PREFIX}timestamp_seconds", "When the certificates were read.", [(cluster, now)])
         + gauge(f"{PREFIX}unread", "How many hosts and files could not be read.", [(cluster, len(read_errors(survey)))])

@@ -37,6 +37,9 @@ class Credential:
         return bool(self.path and os.access(self.path, os.W_OK) and os.access(self.path.parent, os.W_OK))
 
 
+_NO_CREDENTIAL = Credential(b"", None, embedded=False)
+
+
 @dataclass(frozen=True, slots=True)
 class OwnKubeconfig:
     """What a context trusts, and how it logs in."""
@@ -56,30 +59,33 @@ class OwnKubeconfig:
         if not (self.certificate.is_writable and self.key.is_writable):
             return False
         # An extra copy of the key belongs to a user with another certificate, which the new key would not match.
-        return _occurrences(self.key) <= _occurrences(self.certificate)
+        key_is_shared = _occurrences(self.key) > _occurrences(self.certificate)
+        return not key_is_shared
 
 
 def read_context(files: Sequence[str], context: str) -> OwnKubeconfig:
     """Read a context as it is now."""
     paths = tuple(map(Path, files))
     unresolved = kubeconfig.Choice(paths, context, cluster="", user="")
-    choice = kubeconfig.reload(unresolved)  # reads the context's cluster (`server`) and user (`login`) from the files
+    choice = kubeconfig.reload(unresolved)  # fills in the context's cluster and user from the files
+    ca = certificate = key = _NO_CREDENTIAL
+    if cluster := choice.cluster_entry:
+        ca = _read_credential(cluster.certificate_authority_data, cluster.certificate_authority, paths)
+    if user := choice.user_entry:
+        certificate = _read_credential(user.client_certificate_data, user.client_certificate, paths)
+        key = _read_credential(user.client_key_data, user.client_key, paths)
+    return OwnKubeconfig(ca, certificate, key)
 
-    def credential(entry: object, name: str) -> Credential:
-        """Read the field `NAME_data` of a cluster or user entry, or else the file in its field `NAME`."""
-        if content := getattr(entry, f"{name}_data", b""):
-            holders = (path for path in paths if path.is_file() and base64.b64encode(content) in path.read_bytes())
-            return Credential(content, next((path.resolve() for path in holders), None), embedded=True)
-        file = Path(getattr(entry, name, ""))
-        if file.is_file() and os.access(file, os.R_OK):
-            return Credential(file.read_bytes(), file.resolve(), embedded=False)
-        return Credential(b"", None, embedded=False)
 
-    return OwnKubeconfig(
-        credential(choice.cluster_entry, "certificate_authority"),
-        credential(choice.user_entry, "client_certificate"),
-        credential(choice.user_entry, "client_key"),
-    )
+def _read_credential(data: bytes, file_name: str, kubeconfigs: Sequence[Path]) -> Credential:
+    """Return a credential that is embedded in one of the kubeconfigs as `data`, or else is in its own file."""
+    if data:
+        holders = (path for path in kubeconfigs if path.is_file() and base64.b64encode(data) in path.read_bytes())
+        return Credential(data, next((path.resolve() for path in holders), None), embedded=True)
+    file = Path(file_name)
+    if file.is_file() and os.access(file, os.R_OK):
+        return Credential(file.read_bytes(), file.resolve(), embedded=False)
+    return _NO_CREDENTIAL
 
 
 def backup_path(path: Path, plan: str) -> Path:

@@ -1,7 +1,8 @@
 """The plans for a renewal and for a CA replacement. Pure.
 
 A replacement has four phases: TRUST adds the new CAs next to the old ones, SWITCH reissues all certificates from them,
-PODS restarts workloads, and DROP removes the old CAs.
+PODS restarts workloads, and DROP removes the old CAs. If the API is down, a replacement goes straight to DROP, and
+PODS follows.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from orchestrator.commands.certificates.steps import (
     UpdateKubeconfig,
     WriteFiles,
 )
-from orchestrator.engine.plan import Plan, PlanBuilder, Step
+from orchestrator.engine.plan import Plan, PlanBuilder, Step, StepParams
 from orchestrator.maintenance.api_address import plan as handover
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.rolling.steps import TidyHost
@@ -39,7 +40,7 @@ WORKER_WAVES = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Rollout:
+class NodeRollout:
     """The hosts of a run, and the order of their restarts."""
 
     name: str  # of the plan
@@ -59,14 +60,14 @@ class Rollout:
     api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
 
 
-def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, verify: bool = True) -> Plan:
+def renew(rollout: NodeRollout, renewals: Mapping[str, tuple[Renewal, ...]], *, verify: bool = True) -> Plan:
     """Renew certificates on the nodes that have some to renew. With `verify`, wait until they are Ready."""
     build = _builder(rollout)
     nodes = [node for node in (*rollout.control_planes, *rollout.workers) if renewals.get(node)]
     control_planes = [node for node in nodes if node in rollout.control_planes]
-    files = {node: WriteFiles.Params(renewals=renewals[node]) for node in nodes}
+    writes_by_node = {node: WriteFiles.Params(renewals=renewals[node]) for node in nodes}
     # etcd rereads certificates by itself, and restarting its leader would fail the reads in flight.
-    _add_writes_and_restarts(build, rollout, files, keep_etcd=[rollout.leader])
+    _add_writes_and_restarts(build, rollout, writes_by_node, keep_etcd_on=[rollout.leader])
     if control_planes and rollout.kubeconfig:
         build.add(control_planes[0], rollout.kubeconfig, FILES_S)
     if nodes and verify:
@@ -75,11 +76,11 @@ def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, veri
     return build.plan(RENEW, "renew certificates")
 
 
-def phases_left(began: Collection[str], *, at_once: bool, keep_old: bool) -> tuple[Phase, ...]:
+def phases_left(began: Collection[str], *, api_is_down: bool, keep_old: bool) -> tuple[Phase, ...]:
     """Return the phases of a run. The latest one that has begun is repeated."""
     # With the API down, there are no clients to protect, and pods can only restart after the repair.
     # An earlier run that reached DROP may have taken that shortcut, so PODS follows there too.
-    if at_once or Phase.DROP in began:
+    if api_is_down or Phase.DROP in began:
         return Phase.DROP, Phase.PODS
     phases = list(Phase)
     first = max((phases.index(Phase(name)) for name in began), default=0)
@@ -88,7 +89,7 @@ def phases_left(began: Collection[str], *, at_once: bool, keep_old: bool) -> tup
 
 
 def replace_cas(
-    rollout: Rollout,
+    rollout: NodeRollout,
     cas: Sequence[CaKind],
     phases: Sequence[Phase],
     pods: RestartPods.Params,
@@ -103,7 +104,7 @@ def replace_cas(
         created = tuple(cas) if create and phase is phases[0] else ()
         build.add(source, BeginPhase.Params(phase=phase, create=created), FILES_S)
         if others:
-            build.wave(*([build.step(node, BeginPhase.Params(phase=phase), FILES_S)] for node in others))
+            _add_on_each(build, others, BeginPhase.Params(phase=phase))
         if phase is Phase.PODS:
             _add_pod_phase(build, source, cas, pods)
         else:
@@ -116,7 +117,7 @@ def replace_cas(
     return build.plan(REPLACE, "replace CAs")
 
 
-def _restart_order(rollout: Rollout, phase: Phase, phases: Collection[Phase]) -> list[str]:
+def _restart_order(rollout: NodeRollout, phase: Phase, phases: Collection[Phase]) -> list[str]:
     """Return the control plane nodes, with the one that will be the etcd leader in this phase last."""
     nodes = list(rollout.control_planes)
     if phase is Phase.DROP and Phase.TRUST in phases:
@@ -139,7 +140,7 @@ def _affects_pods(cas: Collection[CaKind]) -> bool:
 
 
 def _add_host_phase(
-    build: PlanBuilder, rollout: Rollout, cas: Collection[CaKind], phase: Phase, control_planes: Sequence[str]
+    build: PlanBuilder, rollout: NodeRollout, cas: Collection[CaKind], phase: Phase, control_planes: Sequence[str]
 ) -> None:
     """Bring the hosts, the user's kubeconfig and the published CAs to the state of a phase."""
     nodes = list(control_planes)
@@ -148,8 +149,8 @@ def _add_host_phase(
         nodes += rollout.workers
     # etcd only needs a restart when the set of trusted CAs changes, and SWITCH does not change it.
     restarts_etcd = CaKind.ETCD in cas and phase is not Phase.SWITCH
-    files = dict.fromkeys(nodes, WriteFiles.Params(phase=phase))
-    _add_writes_and_restarts(build, rollout, files, keep_etcd=() if restarts_etcd else control_planes)
+    writes_by_node = dict.fromkeys(nodes, WriteFiles.Params(phase=phase))
+    _add_writes_and_restarts(build, rollout, writes_by_node, keep_etcd_on=() if restarts_etcd else control_planes)
     if rollout.kubeconfig and CaKind.CLUSTER in cas:
         # The user keeps the old client certificate until all servers trust the new CA.
         # `fingerprint` selects the certificate to replace, and "" selects none.
@@ -159,7 +160,7 @@ def _add_host_phase(
     build.add(rollout.source, PublishCas.Params(), GATE_S)
 
 
-def _builder(rollout: Rollout) -> PlanBuilder:
+def _builder(rollout: NodeRollout) -> PlanBuilder:
     return PlanBuilder(
         plan=rollout.name,
         source=rollout.source,
@@ -171,24 +172,28 @@ def _builder(rollout: Rollout) -> PlanBuilder:
 
 
 def _add_writes_and_restarts(
-    build: PlanBuilder, rollout: Rollout, files: Mapping[str, WriteFiles.Params], *, keep_etcd: Collection[str]
+    build: PlanBuilder,
+    rollout: NodeRollout,
+    writes_by_node: Mapping[str, WriteFiles.Params],
+    *,
+    keep_etcd_on: Collection[str],
 ) -> None:
     """Write the files and restart components: control plane nodes one at a time, then the workers in waves.
 
-    In a rolling restart, etcd keeps running on the `keep_etcd` nodes.
+    Nodes go in the order of `writes_by_node`. In a rolling restart, etcd keeps running on those in `keep_etcd_on`.
     """
 
     def restart(node: str) -> RestartComponents.Params:
         if node not in rollout.control_planes or rollout.api_is_down:
             return RestartComponents.Params()  # no running API server stops, so no peer has to take over
         peers = tuple((peer, address) for peer, address in rollout.control_planes.items() if peer != node)
-        spare_etcd = bool(peers) and node in keep_etcd
+        spare_etcd = bool(peers) and node in keep_etcd_on
         return RestartComponents.Params(
             peers=peers, detour=rollout.detour, service=rollout.service, spare_etcd=spare_etcd
         )
 
     def lane(node: str) -> list[Step[Any]]:
-        write = replace(files[node], added_names=tuple(rollout.added_names.get(node, {}).items()))
+        write = replace(writes_by_node[node], added_names=tuple(rollout.added_names.get(node, {}).items()))
         return [
             *handover.hand_over(build, node, rollout.api_address),
             build.step(node, write, FILES_S),
@@ -196,8 +201,8 @@ def _add_writes_and_restarts(
             *handover.take_back(build, node, rollout.api_address),
         ]
 
-    control_planes = [node for node in files if node in rollout.control_planes]
-    workers = [node for node in files if node not in rollout.control_planes]
+    control_planes = [node for node in writes_by_node if node in rollout.control_planes]
+    workers = [node for node in writes_by_node if node not in rollout.control_planes]
     control_plane_waves = _split(control_planes, max_waves=1 if rollout.api_is_down else len(control_planes))
     worker_waves = _split(workers, max_waves=1 if rollout.api_is_down else WORKER_WAVES)
     for nodes in (*control_plane_waves, *worker_waves):
@@ -210,14 +215,20 @@ def _split(nodes: list[str], *, max_waves: int) -> list[list[str]]:
     return [nodes[first::waves] for first in range(waves)]
 
 
+def _add_on_each(build: PlanBuilder, nodes: Collection[str], params: StepParams) -> None:
+    """Add a wave that runs the same step on all these nodes at once."""
+    lanes = [[build.step(node, params, FILES_S)] for node in nodes]
+    build.wave(*lanes)
+
+
 def _add_cleanup(build: PlanBuilder) -> None:
     """Clean up the temporary files of the restarts."""
     steps = (step for wave in build.waves for lane in wave.lanes for step in lane.steps)
     if nodes := dict.fromkeys(step.node for step in steps if step.action == RestartComponents.name):
-        build.wave(*([build.step(node, TidyHost.Params(), FILES_S)] for node in nodes))
+        _add_on_each(build, nodes, TidyHost.Params())
 
 
-def _add_heartbeat_wait(build: PlanBuilder, rollout: Rollout, nodes: Sequence[str]) -> None:
+def _add_heartbeat_wait(build: PlanBuilder, rollout: NodeRollout, nodes: Sequence[str]) -> None:
     ready = tuple(node for node in nodes if node not in rollout.unready)
     leaders = any(node in rollout.control_planes for node in nodes)
     build.add(rollout.source, AwaitHeartbeats.Params(nodes=ready, leaders=leaders), GATE_S)

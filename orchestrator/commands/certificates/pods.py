@@ -13,47 +13,74 @@ from orchestrator.commands.certificates.facts import Phase
 class StalePods:
     """Pods with service account credentials whose containers started before a given time."""
 
-    controllers: tuple[str, ...]  # `NAMESPACE/KIND/NAME` of the workloads that a rollout restarts, in order
+    workloads: tuple[str, ...]  # `NAMESPACE/KIND/NAME` of the workloads that a rollout restarts, in order
     without_rollout: tuple[str, ...]  # `NAMESPACE/NAME` of the pods that no rollout replaces
 
 
-def trusts_new_cas_since(began: Mapping[str, str]) -> str:
-    """Return the time from which new containers trust the new CAs, or "". `began` has the start of each phase."""
-    return began.get(Phase.SWITCH) or began.get(Phase.DROP, "")  # a replacement without the API has no switch
+@dataclass(frozen=True, slots=True)
+class TokenSecret:
+    """A Secret for a service account token."""
+
+    has_token: bool
+    signing_key: str | None  # the ID of the key that signed it; None unless a replacement has renewed the token
+
+
+def trusts_new_cas_since(phase_starts: Mapping[str, str]) -> str:
+    """Return the time from which new containers trust the new CAs, or ""."""
+    return phase_starts.get(Phase.SWITCH) or phase_starts.get(
+        Phase.DROP, ""
+    )  # a replacement without the API has no switch
 
 
 def find_stale_pods(answer: Sections, since: str, token_secrets: Collection[str]) -> StalePods:
     """Return the stale pods in an answer to `PODS`. `since` is in RFC 3339, and "" for all pods."""
     # Source: client-go `rest.InClusterConfig` reads ca.crt once; kubelets renew the files of running pods.
-
-    def rows(name: str) -> list[list[str]]:
-        return [line.split("|") for line in answer.text(name).splitlines()]
-
-    deployments = {f"{namespace}/ReplicaSet/{name}": owner for namespace, name, owner in rows("replicasets")}
-    # A controller is `held` if a rollout would not replace all its pods: it is paused, OnDelete or partitioned.
-    restartable = {f"{namespace}/{name}" for namespace, name, held in rows("controllers") if not held}
-    clock = answer["clock"][0].fields[0]
-    controllers = set()
-    others = []
-    for namespace, name, owner, created, started, volumes in rows("pods"):
+    workload_by_owner = _restartable_workloads(answer)
+    now = answer["clock"][0].fields[0]
+    workloads = set()
+    without_rollout = []
+    # shop|web-5d-x7|ReplicaSet/web-5d|CREATED|STARTED STARTED|token secret:ci
+    for namespace, name, owner, created, container_starts, volumes in _rows(answer, "pods"):
         if not _mounts_token(namespace, volumes.split(), token_secrets):
             continue
-        start_times = [_last_start(created, start, clock) for start in started.split()]
-        stale_starts = [start for start in start_times if start < since] if since else start_times
-        if not stale_starts:
+        start_times = [_last_start(created, started, now) for started in container_starts.split()]
+        if not any(_is_stale(start_time, since) for start_time in start_times):
             continue
-        workload = deployments.get(f"{namespace}/{owner}", owner)
-        controller = f"{namespace}/{workload}"
-        if controller in restartable:
-            controllers.add(controller)
+        if workload := workload_by_owner.get(f"{namespace}/{owner}"):
+            workloads.add(workload)
         else:
-            others.append(f"{namespace}/{name}")
+            without_rollout.append(f"{namespace}/{name}")
+    return StalePods(tuple(sorted(workloads, key=_rollout_order)), tuple(without_rollout))
 
-    def order(controller: str) -> tuple[bool, bool, str]:
-        """The network and DNS come first: other pods need them to become ready."""
-        return "/DaemonSet/" not in controller, not controller.startswith("kube-system/"), controller
 
-    return StalePods(tuple(sorted(controllers, key=order)), tuple(others))
+def _rows(answer: Sections, section: str) -> list[list[str]]:
+    return [line.split("|") for line in answer.text(section).splitlines()]
+
+
+def _restartable_workloads(answer: Sections) -> dict[str, str]:
+    """Map each owner of pods to the workload whose rollout replaces those pods. Both are `NAMESPACE/KIND/NAME`."""
+    # shop|Deployment/web|held, where `held` means paused, OnDelete or partitioned: a rollout would leave old pods.
+    restartable = {
+        f"{namespace}/{kind_and_name}" for namespace, kind_and_name, held in _rows(answer, "controllers") if not held
+    }
+    direct_owners = {workload: workload for workload in restartable}
+    # shop|web-5d|Deployment/web
+    deployment_by_replica_set = {
+        f"{namespace}/ReplicaSet/{name}": f"{namespace}/{deployment}"
+        for namespace, name, deployment in _rows(answer, "replicasets")
+        if f"{namespace}/{deployment}" in restartable
+    }
+    return direct_owners | deployment_by_replica_set
+
+
+def _rollout_order(workload: str) -> tuple[bool, bool, str]:
+    """The network and DNS come first: other pods need them to become ready."""
+    return "/DaemonSet/" not in workload, not workload.startswith("kube-system/"), workload
+
+
+def _is_stale(start_time: str, since: str) -> bool:
+    """Compare two UTC times in RFC 3339 as strings. An unknown start, "", sorts first, and so is stale."""
+    return not since or start_time < since
 
 
 def _mounts_token(namespace: str, volumes: Collection[str], token_secrets: Collection[str]) -> bool:
@@ -63,14 +90,20 @@ def _mounts_token(namespace: str, volumes: Collection[str], token_secrets: Colle
     return any(f"{namespace}/{volume.removeprefix('secret:')}" in token_secrets for volume in volumes)
 
 
-def _last_start(created: str, started: str, clock: str) -> str:
+def _last_start(created: str, started: str, now: str) -> str:
     """Return when a container last started; "" if that is not known.
 
-    The node's clock may be behind, so the pod's creation time counts too. Future times come from a fast clock.
+    The node's clock may be behind, so the pod's creation time counts too. It may also be ahead, so future times
+    are ignored.
     """
-    return max((time for time in (created, started) if time <= clock), default="")
+    return max((time for time in (created, started) if time <= now), default="")
 
 
-def parse_tokens(answer: Sections) -> dict[str, tuple[str, ...]]:
-    """Parse the response to `TOKENS`: `NAMESPACE/NAME` -> `filled` if the Secret has a token, and its signing key."""
-    return {name: tuple(fields) for name, *fields in map(str.split, answer.text("tokens").splitlines())}
+def parse_tokens(answer: Sections) -> dict[str, TokenSecret]:
+    """Parse the answer to `TOKENS`, by `NAMESPACE/NAME`."""
+    secrets = {}
+    for line in answer.text("tokens").splitlines():
+        name, *words = line.split()  # NAMESPACE/NAME [filled] [SIGNING_KEY]
+        signing_key = next((word for word in words if word != "filled"), None)
+        secrets[name] = TokenSecret(has_token="filled" in words, signing_key=signing_key)
+    return secrets

@@ -52,21 +52,18 @@ def check_alarms(etcd: EtcdFacts, *, accepted: bool) -> list[str]:
     raise Refused(problem, remedy=remedy, with_flags=[accept_flag(ETCD_ALARM)])
 
 
-def check_heartbeats(reader: ClusterReader, source: HostCertificates, *, repairs: bool, optional: bool) -> None:
-    """Refuse if the run could not verify that the nodes come back.
-
-    If the run `repairs` the API server or the admin.conf of the source, only its kubectl can be checked now.
-    `source` is the control plane node through which the run reads the cluster. If the verification is `optional`,
-    the error offers `--accept`.
-    """
-    flags = [accept_flag(UNVERIFIED)] if optional else []
+def check_can_verify_nodes(
+    reader: ClusterReader, source: HostCertificates, *, run_repairs_api_access: bool, offers_accept: bool
+) -> None:
+    """Refuse if the run could not verify that the nodes come back, with kubectl on the node `source`."""
+    flags = [accept_flag(UNVERIFIED)] if offers_accept else []
     if not reader.layout(source.node).kubectl:
         raise Refused(
             f"{source.node} has no kubectl, which is needed to verify that the nodes come back",
             remedy=f"install kubectl on {source.node}: https://kubernetes.io/docs/tasks/tools/",
             with_flags=flags,
         )
-    if repairs:
+    if run_repairs_api_access:  # the API server or admin.conf cannot work yet
         return
     if api_error := sections(reader.ask(source.node, queries.HEARTBEATS)).text("broken"):
         admin = source.file(ADMIN_CONF)
@@ -102,7 +99,7 @@ def check_restarts(reader: ClusterReader, plan: Plan) -> None:
         return
     control_planes = restarts[0].params.control_planes
     nodes = dict.fromkeys(step.node for step in restarts)
-    problems = run_all(nodes, lambda node: _find_missing(reader, node, control_planes))
+    problems = run_all(nodes, lambda node: _host_problems(reader, node, control_planes))
     if faulty := [node for node in nodes if problems[node]]:
         raise Refused(
             "\n".join(f"{node}: {', '.join(problems[node])}" for node in faulty),
@@ -111,13 +108,16 @@ def check_restarts(reader: ClusterReader, plan: Plan) -> None:
     _check_first_restart(reader, restarts[0])
 
 
-def _find_missing(reader: ClusterReader, node: str, control_planes: Collection[str]) -> list[str]:
+def _host_problems(reader: ClusterReader, node: str, control_planes: Collection[str]) -> list[str]:
     binaries = list(_BINARIES)
     if node in control_planes and not reader.layout(node).kubectl:
         binaries.append("curl")  # queries /readyz instead of kubectl
     answer = sections(reader.ask(node, queries.HOST_CHECK, *binaries))
-    missing = ["kubectl or curl" if part.fields == ("curl",) else part.fields[0] for part in answer.get("missing", ())]
-    problems = [f"{binary} is not installed" for binary in missing]
+    problems = []
+    for part in answer.get("missing", ()):
+        binary = part.fields[0]
+        alternatives = "kubectl or curl" if binary == "curl" else binary
+        problems.append(f"{alternatives} is not installed")
     problems += [f"{part.fields[0]} is read-only" for part in answer.get("read-only", ())]
     if answer.text("kubelet") != "loaded":
         problems.append(f"systemd cannot start kubelet.service ({answer.text('kubelet') or 'no response'})")

@@ -1,12 +1,8 @@
-"""Run the checks for `certificates renew`, and build its plan.
-
-`source` is the control plane node whose CAs sign; its `signers` are the CA files whose private key it has.
-`file.first` is the first certificate in a file. A `Rollout` says which nodes restart, and how.
-"""
+"""Run the checks for `certificates renew`, and build its plan."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from orchestrator import suggest
@@ -34,8 +30,8 @@ from orchestrator.commands.certificates.facts import (
     CaKind,
     CertificateFile,
     HostCertificates,
-    is_due,
     renewal_of,
+    should_renew,
 )
 from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.own_kubeconfig import ADMIN, SUPER_ADMIN
@@ -57,37 +53,60 @@ def prepare_renewal(app: Connection, survey: Survey, only: Collection[str], opti
     now = app.clock.wall()
     notes = PlanNotes(warnings=list(describe_skipped(survey)))
     _refuse_invalid_or_external_ca(source, now)
-    hosts = [host for host in survey.hosts.values() if not only or host.node in only]
-    renewals = {host.node: _plan_host_renewals(host, source, now, notes) for host in hosts}
-    renewals = {node: files for node, files in sorted(renewals.items()) if files}
-    if renewals:
-        total = count(sum(map(len, renewals.values())), "certificate")
-        notes.summary.append(f"{total} on {names(list(renewals))}; the components that use them restart")
-    control_plane_paths = {
-        node: [each.path for each in files] for node, files in renewals.items() if survey.hosts[node].is_control_plane
-    }
-    rollout = plan_rollout(
-        app, survey, source, planner.RENEW, options, notes, restarts_servers=bool(control_plane_paths)
-    )
-    if control_plane_paths:
-        rollout = with_settings(rollout, read_settings(app, survey, notes), survey, control_plane_paths, notes)
-        if options.kubeconfig:
-            rollout = _plan_kubeconfig_update(app, rollout, source, notes)
+
+    renewals = _renewals_by_node(survey, only, source, now, notes)
+    rollout = _plan_restarts(app, survey, source, renewals, options, notes)
     notes.warnings += _describe_expiring_cas(source, before=now + (rollout.policy.validity_s or YEAR_S))
     verify = preflight.UNVERIFIED not in options.accept
     plan = planner.renew(rollout, renewals, verify=verify)
+
     if renewals and verify:
         repairs_api_access = source.node in renewals and not can_ask_api(app, source)
-        preflight.check_heartbeats(app.reader, source, repairs=repairs_api_access, optional=True)
+        preflight.check_can_verify_nodes(
+            app.reader, source, run_repairs_api_access=repairs_api_access, offers_accept=True
+        )
     preflight.check_restarts(app.reader, plan)
     return PreparedRun(plan, tuple(notes.summary), tuple(notes.warnings))
+
+
+def _renewals_by_node(
+    survey: Survey, only: Collection[str], source: HostCertificates, now: float, notes: PlanNotes
+) -> dict[str, tuple[Renewal, ...]]:
+    """Return the certificates to renew, for each selected node that has any."""
+    selected = [host for host in survey.hosts.values() if not only or host.node in only]
+    planned = {host.node: _plan_host_renewals(host, source, now, notes) for host in selected}
+    renewals = {node: files for node, files in sorted(planned.items()) if files}
+    if renewals:
+        total = count(sum(map(len, renewals.values())), "certificate")
+        notes.summary.append(f"{total} on {names(list(renewals))}; the components that use them restart")
+    return renewals
+
+
+def _plan_restarts(
+    app: Connection,
+    survey: Survey,
+    source: HostCertificates,
+    renewals: Mapping[str, tuple[Renewal, ...]],
+    options: Options,
+    notes: PlanNotes,
+) -> planner.NodeRollout:
+    """Order the restarts. kubeadm's settings and the user's kubeconfig only matter if the control plane is renewed."""
+    control_plane_paths = {
+        node: [each.path for each in files] for node, files in renewals.items() if survey.hosts[node].is_control_plane
+    }
+    renews_control_plane = bool(control_plane_paths)
+    rollout = plan_rollout(app, survey, source, planner.RENEW, options, notes, restarts_servers=renews_control_plane)
+    if not renews_control_plane:
+        return rollout
+    rollout = with_settings(rollout, read_settings(app, survey, notes), survey, control_plane_paths, notes)
+    return _plan_kubeconfig_update(app, rollout, source, notes) if options.kubeconfig else rollout
 
 
 def _describe_expiring_cas(source: HostCertificates, *, before: float) -> list[str]:
     return [
         f"{source.short_path(file.path)} expires on {day(file.first.expires)}, and so will the new certificates. "
         f"To replace it: {hints.replace_ca()}"
-        for file in source.signers
+        for file in source.cas_with_key
         if file.first.expires < before
     ]
 
@@ -98,9 +117,9 @@ def _plan_host_renewals(
     """Return the certificates to renew on a host, and warn about those that are due but not kubeadm's."""
     renewals = []
     foreign = []
-    due = [file for file in host.leaves if is_due(file, now)]
+    due = [file for file in host.leaves if should_renew(file, now)]
     for file in due:
-        change = renewal_of(file, source.signers)
+        change = renewal_of(file, source.cas_with_key)
         is_node = host.is_control_plane or bool(host.kubelet_name)
         if change and is_node:
             renewals.append(Renewal(file.path, file.first.fingerprint, ca_path=change.value))
@@ -117,16 +136,17 @@ def _plan_host_renewals(
 
 
 def _refuse_invalid_or_external_ca(source: HostCertificates, now: float) -> None:
-    for file in source.signers:
+    for file in source.cas_with_key:
         if not file.first.is_valid(now):
             by_minikube = source.is_copied_by_minikube(file.path) and file.first.expires <= now
             raise Refused(
                 f"the CA {source.short_path(file.path)} {_why_invalid(file, now)}, so new certificates would not work",
                 remedy="minikube start" if by_minikube else hints.replace_ca(),
             )
-    if source.in_pki(CaKind.CLUSTER.public) not in (file.path for file in source.signers):
+    if source.in_pki(CaKind.CLUSTER.public_file) not in (file.path for file in source.cas_with_key):
+        key_path = source.in_pki(CaKind.CLUSTER.key_file)
         raise Refused(
-            f"no control plane node has {source.in_pki(CaKind.CLUSTER.key)}: an external CA issues the certificates",
+            f"no control plane node has {key_path}: an external CA issues the certificates",
             remedy="have that CA sign the requests from `kubeadm certs generate-csr`; "
             f"see `{suggest.orchestrator('help certificates')}`",
         )
@@ -139,8 +159,8 @@ def _why_invalid(file: CertificateFile, now: float) -> str:
 
 
 def _plan_kubeconfig_update(
-    app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: PlanNotes
-) -> planner.Rollout:
+    app: Connection, rollout: planner.NodeRollout, source: HostCertificates, notes: PlanNotes
+) -> planner.NodeRollout:
     """Add the step for the user's kubeconfig, if that is a copy of admin.conf."""
     user_config = read_own_kubeconfig(app)
     client = user_config.client

@@ -1,23 +1,22 @@
 """Decide whether a CA can be replaced. It has to be kubeadm's own, and must not sign anything out of our reach.
 
-`source` is the control plane node that has the CAs. `ca.public` and `ca.key` are the file names of a CA, and
-`file.first` is the first certificate in a file.
+`source` is the control plane node that has the CAs.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
-from orchestrator.commands.certificates.facts import SIGNER, SIGNER_FLAG, CaKind, HostCertificates
+from orchestrator.commands.certificates.facts import SIGNER_FILE, SIGNER_FLAG, CaKind, HostCertificates, PemCertificate
 from orchestrator.errors import Refused
 
 #: The flags that have to point to kubeadm's files, for each CA that is replaced: CA, component, flag, allowed files.
 _FLAGS = (
-    (CaKind.CLUSTER, "kube-apiserver", "client-ca-file", (CaKind.CLUSTER.public,)),
-    (CaKind.CLUSTER, "kube-controller-manager", SIGNER_FLAG, (CaKind.CLUSTER.public, SIGNER)),
-    (CaKind.CLUSTER, "kube-controller-manager", "root-ca-file", (CaKind.CLUSTER.public,)),
-    (CaKind.ETCD, "etcd", "trusted-ca-file", (CaKind.ETCD.public,)),
-    (CaKind.FRONT_PROXY, "kube-apiserver", "requestheader-client-ca-file", (CaKind.FRONT_PROXY.public,)),
+    (CaKind.CLUSTER, "kube-apiserver", "client-ca-file", (CaKind.CLUSTER.public_file,)),
+    (CaKind.CLUSTER, "kube-controller-manager", SIGNER_FLAG, (CaKind.CLUSTER.public_file, SIGNER_FILE)),
+    (CaKind.CLUSTER, "kube-controller-manager", "root-ca-file", (CaKind.CLUSTER.public_file,)),
+    (CaKind.ETCD, "etcd", "trusted-ca-file", (CaKind.ETCD.public_file,)),
+    (CaKind.FRONT_PROXY, "kube-apiserver", "requestheader-client-ca-file", (CaKind.FRONT_PROXY.public_file,)),
     (CaKind.SERVICE_ACCOUNTS, "kube-apiserver", "service-account-key-file", ("sa.pub",)),
     (CaKind.SERVICE_ACCOUNTS, "kube-apiserver", "service-account-signing-key-file", ("sa.key",)),
 )
@@ -36,19 +35,19 @@ def refuse_unreplaceable(hosts: Collection[HostCertificates], source: HostCertif
         if why := next(_obstacles(hosts, source, ca), ""):
             others = [each for each in default_cas(source) if not any(_obstacles(hosts, source, each))]
             remedies = [f"to replace the others, pass --only {','.join(others)}"] if others else []
-            by_minikube = source.is_copied_by_minikube(source.in_pki(ca.public))
+            by_minikube = source.is_copied_by_minikube(source.in_pki(ca.public_file))
             remedies.append(_BY_MINIKUBE if by_minikube else _BY_HAND)
             raise Refused(f"the {ca} CA cannot be replaced: {why}", remedy="\n".join(remedies))
 
 
 def _obstacles(hosts: Collection[HostCertificates], source: HostCertificates, ca: CaKind) -> Iterator[str]:
-    if source.is_copied_by_minikube(source.in_pki(ca.public)):
+    if source.is_copied_by_minikube(source.in_pki(ca.public_file)):
         yield "all minikube profiles share it, and `minikube start` would restore the old one"
     for host in hosts:
         if host.is_control_plane:
             yield from _unusual_flags(host, ca)
-    if source.in_pki(ca.key) not in source.keys:
-        yield f"{source.node} has no {source.in_pki(ca.key)}, so it is an external CA"
+    if source.in_pki(ca.key_file) not in source.key_hashes:
+        yield f"{source.node} has no {source.in_pki(ca.key_file)}, so it is an external CA"
     if ca is not CaKind.SERVICE_ACCOUNTS:
         yield from _other_uses(hosts, source, ca)
 
@@ -66,18 +65,24 @@ def _unusual_flags(host: HostCertificates, ca: CaKind) -> Iterator[str]:
 
 def _other_uses(hosts: Collection[HostCertificates], source: HostCertificates, ca: CaKind) -> Iterator[str]:
     """Yield the signs that something other than kubeadm manages the CA, or depends on it."""
-    file = source.file(source.in_pki(ca.public))
-    if not file or len(file.chain) > 1 or not file.first.is_issued_by(file.first):
-        yield f"{source.in_pki(ca.public)} on {source.node} is not a single self-signed certificate"
+    file = source.file(source.in_pki(ca.public_file))
+    if not file or len(file.chain) > 1 or not _is_root_ca(file.first):
+        yield f"{source.in_pki(ca.public_file)} on {source.node} is not a single self-signed certificate"
         return
+    ca_certificate = file.first
     for host in hosts:
         run_updates_host = host.is_control_plane or (bool(host.kubelet_name) and ca is CaKind.CLUSTER)
-        in_use = [leaf for leaf in host.leaves if leaf.users and leaf.first.is_issued_by(file.first)]
+        in_use = [leaf for leaf in host.leaves if leaf.users and leaf.first.is_issued_by(ca_certificate)]
         for leaf in in_use:
             used_by_etcd_service = "etcd" in leaf.users and "etcd" not in host.static_pod_flags
-            if used_by_etcd_service or not leaf.key_path or not run_updates_host:
+            can_reissue = run_updates_host and bool(leaf.key_path) and not used_by_etcd_service
+            if not can_reissue:
                 yield f"it has also issued {leaf.path} on {host.node}, which kubeadm does not manage"
     etcd_ca_file = source.file(source.static_pod_flags["kube-apiserver"].get("etcd-cafile", ""))
     etcd_is_external = "etcd" not in source.static_pod_flags
-    if etcd_is_external and etcd_ca_file and file.first.shares_key_with_any(etcd_ca_file.chain):
+    if etcd_is_external and etcd_ca_file and ca_certificate.shares_key_with_any(etcd_ca_file.chain):
         yield "an external etcd also uses it"
+
+
+def _is_root_ca(certificate: PemCertificate) -> bool:
+    return certificate.is_issued_by(certificate)

@@ -1,7 +1,7 @@
 """Run the checks for `certificates replace-ca`, and build its plan.
 
 `source` is the control plane node that has the CAs. A replacement in progress is "staged" there: the new CAs, and
-when each phase started. A `Rollout` says which nodes restart.
+when each phase started.
 """
 
 from __future__ import annotations
@@ -64,37 +64,55 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
     notes = PlanNotes(warnings=list(describe_skipped(survey)))
     cas = _choose_cas(survey, source, options.only)
     refuse_wrong_clocks(app, survey)
+
     rollout = plan_rollout(app, survey, source, planner.REPLACE, options, notes, restarts_servers=True)
     phases = _choose_phases(app, survey, source, rollout, keep_old=options.keep_old)
     # If invalid CAs have taken the API down, this run only repairs the hosts. Clients are checked in the next one.
     only_repairs_hosts = phases == (Phase.DROP,)
-    api_is_down = rollout.api_is_down
-    repairs_api = only_repairs_hosts or api_is_down
-    preflight.check_heartbeats(app.reader, source, repairs=repairs_api, optional=False)
-    if not repairs_api and is_new:
-        preflight.check_leaders(app.reader, source)
+    _check_can_verify(app, source, repairs_api=only_repairs_hosts or rollout.api_is_down, is_new=is_new)
+
     settings = read_settings(app, survey, notes)
     if settings.policy.ca_validity_s and is_new:
         notes.summary.append(f"The new CAs are valid for {ago(settings.policy.ca_validity_s)}")
     rollout = with_settings(rollout, settings, survey, _find_reissued(survey, source, cas), notes)
-    pods = clients.PodRestarts()
+
     if only_repairs_hosts:
-        notes.summary.append("The remaining nodes and the pods follow once the API is back")
-        if options.restart_pods and not options.delete_emptydir_data:
-            notes.summary.append("Workloads with an emptyDir are only restarted with --delete-emptydir-data")
+        pod_restarts = clients.PodRestarts()
+        notes.summary += _describe_follow_up(options)
     else:
         if CaKind.CLUSTER in cas:
             rollout = _plan_kubeconfig_update(app, rollout, source, notes, wanted=options.kubeconfig)
-        pods = _plan_restarts_and_warn(app, source, cas, options, notes)
-    restarts = RestartPods.Params(restart=options.restart_pods, workloads=pods.rollouts)
-    plan = planner.replace_cas(rollout, cas, phases, restarts, create=is_new)
+        pod_restarts = _plan_restarts_and_warn(app, source, cas, options, notes)
+
+    restart_params = RestartPods.Params(restart=options.restart_pods, workloads=pod_restarts.rollouts)
+    plan = planner.replace_cas(rollout, cas, phases, restart_params, create=is_new)
     preflight.check_restarts(app.reader, plan)
-    lines = [
+    summary = (*_describe_scope(cas, rollout, phases, is_new=is_new), *notes.summary)
+    return PreparedRun(plan, summary, tuple(notes.warnings), pod_restarts.not_restarted)
+
+
+def _check_can_verify(app: Connection, source: HostCertificates, *, repairs_api: bool, is_new: bool) -> None:
+    """Refuse if the heartbeats that each phase waits for could not be read, or would not come."""
+    preflight.check_can_verify_nodes(app.reader, source, run_repairs_api_access=repairs_api, offers_accept=False)
+    if is_new and not repairs_api:
+        preflight.check_leaders(app.reader, source)
+
+
+def _describe_follow_up(options: ReplacementOptions) -> list[str]:
+    lines = ["The remaining nodes and the pods follow once the API is back"]
+    if options.restart_pods and not options.delete_emptydir_data:
+        lines.append("Workloads with an emptyDir are only restarted with --delete-emptydir-data")
+    return lines
+
+
+def _describe_scope(
+    cas: Sequence[CaKind], rollout: planner.NodeRollout, phases: Sequence[Phase], *, is_new: bool
+) -> list[str]:
+    return [
         f"CAs{'' if is_new else ' (in progress)'}: {', '.join(cas)}",
         f"Hosts: {names([*rollout.control_planes, *rollout.workers])}",
         *(f"{number}. {_PHASES[phase]}" for number, phase in enumerate(phases, start=1)),
     ]
-    return PreparedRun(plan, (*lines, *notes.summary), tuple(notes.warnings), pods.not_restarted)
 
 
 def _choose_cas(survey: Survey, source: HostCertificates, only: tuple[CaKind, ...]) -> tuple[CaKind, ...]:
@@ -111,25 +129,38 @@ def _choose_cas(survey: Survey, source: HostCertificates, only: tuple[CaKind, ..
 
 
 def _choose_phases(
-    app: Connection, survey: Survey, source: HostCertificates, rollout: planner.Rollout, *, keep_old: bool
+    app: Connection, survey: Survey, source: HostCertificates, rollout: planner.NodeRollout, *, keep_old: bool
 ) -> tuple[Phase, ...]:
     """Return the phases of this run, or raise Refused.
 
     The usual order is TRUST, SWITCH, PODS, DROP. If invalid CAs have taken the API down, it is DROP, PODS instead, and
     DROP first gets a run of its own.
     """
-    staged = source.replacement
-    has_invalid_ca = not all(file.first.is_valid(app.clock.wall()) for file in source.signers)
-    api_is_down = rollout.api_is_down
-    cas_explain_outage = has_invalid_ca or Phase.DROP in staged.phase_starts
-    if api_is_down and not cas_explain_outage:
+    if rollout.api_is_down:
+        _refuse_unrelated_outage(source, app.clock.wall())
+    phases = planner.phases_left(source.replacement.phase_starts, api_is_down=rollout.api_is_down, keep_old=keep_old)
+    if Phase.DROP in phases:
+        _check_can_drop_old_cas(survey, source, api_is_down=rollout.api_is_down, keep_old=keep_old)
+
+    is_emergency_order = phases == (Phase.DROP, Phase.PODS)
+    if not is_emergency_order:
+        return phases
+    # Only once the API and all nodes work can the forecast tell whether restarted pods would come back.
+    can_restart_pods = _hosts_have_dropped_old_cas(survey, source, rollout) and survey.has_all_nodes
+    return phases if can_restart_pods else (Phase.DROP,)
+
+
+def _refuse_unrelated_outage(source: HostCertificates, now: float) -> None:
+    """Refuse unless the CAs explain why the API is down: one is invalid, or the old ones are being removed."""
+    has_invalid_ca = not all(file.first.is_valid(now) for file in source.cas_with_key)
+    if not has_invalid_ca and Phase.DROP not in source.replacement.phase_starts:
         raise Refused(
             "no API server is ready",
             remedy=f"if certificates have expired or are not valid yet: {hints.renew()}",
         )
-    phases = planner.phases_left(staged.phase_starts, at_once=rollout.api_is_down, keep_old=keep_old)
-    if Phase.DROP not in phases:
-        return phases
+
+
+def _check_can_drop_old_cas(survey: Survey, source: HostCertificates, *, api_is_down: bool, keep_old: bool) -> None:
     if keep_old:
         raise Refused(
             "the old CAs cannot be kept: they are not valid, or are already being removed",
@@ -138,14 +169,9 @@ def _choose_phases(
     api_lists_nodes = survey.has_all_nodes
     if not api_is_down and not api_lists_nodes:
         raise Refused(f"{source.node}: admin.conf cannot list the nodes", remedy=hints.renew())
-    if phases[0] is not Phase.DROP:
-        return phases
-    # Pods are left for a later run until the API and all nodes work: only then can their return be predicted.
-    can_restart_pods = _hosts_have_dropped_old_cas(survey, source, rollout) and api_lists_nodes
-    return phases if can_restart_pods else (Phase.DROP,)
 
 
-def _hosts_have_dropped_old_cas(survey: Survey, source: HostCertificates, rollout: planner.Rollout) -> bool:
+def _hosts_have_dropped_old_cas(survey: Survey, source: HostCertificates, rollout: planner.NodeRollout) -> bool:
     staged = source.replacement
     if Phase.DROP not in staged.phase_starts:
         return False
@@ -163,19 +189,20 @@ def _find_reissued(survey: Survey, source: HostCertificates, cas: Collection[CaK
 
 
 def _plan_kubeconfig_update(
-    app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: PlanNotes, *, wanted: bool
-) -> planner.Rollout:
+    app: Connection, rollout: planner.NodeRollout, source: HostCertificates, notes: PlanNotes, *, wanted: bool
+) -> planner.NodeRollout:
     """Add the steps for the user's kubeconfig, or a warning if the user will be locked out."""
     user_config = read_own_kubeconfig(app)
     old = clients.old_ca(source, CaKind.CLUSTER)
-    client = user_config.client if user_config.client and user_config.client.is_issued_by(old) else None
-    depends_on_old_ca = old.shares_key_with_any(user_config.ca.certificates) or client is not None
+    client_to_replace = user_config.client if user_config.client and user_config.client.is_issued_by(old) else None
+    depends_on_old_ca = old.shares_key_with_any(user_config.ca.certificates) or client_to_replace is not None
     if not depends_on_old_ca:
         return rollout
-    if wanted and user_config.ca.is_writable and (not client or user_config.can_replace_key):
-        what = "the CA and your certificate" if client else "the CA"
+    will_update = wanted and user_config.ca.is_writable and (not client_to_replace or user_config.can_replace_key)
+    if will_update:
+        what = "the CA and your certificate" if client_to_replace else "the CA"
         notes.summary.append(f"Update {what} in {user_config.ca.path} (a backup is kept)")
-        return replace(rollout, kubeconfig=kubeconfig_params(app, client))
+        return replace(rollout, kubeconfig=kubeconfig_params(app, client_to_replace))
     notes.warnings.append(f"your kubeconfig is not updated; afterwards, copy {ADMIN_CONF} from {source.node}")
     return rollout
 
@@ -188,35 +215,35 @@ def _plan_restarts_and_warn(
     notes: PlanNotes,
 ) -> clients.PodRestarts:
     """Decide which pods restart, and say who loses access when the old CAs are removed."""
-    began = source.replacement.phase_starts
+    phase_starts = source.replacement.phase_starts
     pods = clients.plan_pod_restarts(
         app, source, cas, restart=options.restart_pods, delete_emptydir_data=options.delete_emptydir_data
     )
     removes_ca = CaKind.CLUSTER in cas and not options.keep_old
     leaves_stale_infrastructure = bool(pods.infrastructure)
     if removes_ca and leaves_stale_infrastructure and preflight.STALE_PODS not in options.accept:
-        _refuse_stale_infrastructure(pods, began)
+        _refuse_stale_infrastructure(pods, phase_starts)
     if pods.rollouts:
         when = "when you finish the replacement" if options.keep_old else "one at a time"
         notes.summary.append(f"Restart workloads {when}: {names(pods.rollouts)}")
     if pods.not_restarted:
         notes.warnings.append(
-            clients.describe_not_restarted(pods.not_restarted, old_is_trusted=Phase.DROP not in began)
+            clients.describe_not_restarted(pods.not_restarted, old_is_trusted=Phase.DROP not in phase_starts)
         )
     if pods.with_empty_dir:
         notes.warnings.append(f"--delete-emptydir-data would also restart {names(pods.with_empty_dir, 10)}")
     notes.warnings += [*pods.warnings, *clients.describe_copies(app, source, cas)]
     if CaKind.CLUSTER in cas:
         notes.warnings.append(clients.describe_users(app, source))
-    if not began and not options.keep_old:
+    if not phase_starts and not options.keep_old:
         notes.warnings.append("to get time to update clients, use --keep-old: it pauses while both CAs are trusted")
     return pods
 
 
-def _refuse_stale_infrastructure(pods: clients.PodRestarts, began: Mapping[str, str]) -> NoReturn:
+def _refuse_stale_infrastructure(pods: clients.PodRestarts, phase_starts: Mapping[str, str]) -> NoReturn:
     """Refuse to finish while workloads that others depend on trust only the old CA."""
     lines = [f"  {name}: {pods.not_restarted[name]}" for name in pods.infrastructure]
-    new_pods_get_new_cas = bool(trusts_new_cas_since(began))
+    new_pods_get_new_cas = bool(trusts_new_cas_since(phase_starts))
     steps = [] if new_pods_get_new_cas else [f"pause while both CAs work: {hints.replace_ca('--keep-old')}"]
     steps += [f"restart each of them: {hints.delete_pod()}", f"finish: {hints.replace_ca()}"]
     remedies = [f"{number}. {step}" for number, step in enumerate(steps, start=1)]

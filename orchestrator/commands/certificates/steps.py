@@ -1,8 +1,7 @@
 """The steps that change files and restart components, on hosts and on this machine.
 
 They serve a renewal, which has no phase, and a CA replacement, which goes through the phases in `_GOALS`. Until a
-replacement ends, its CAs are "staged" in a directory on each control plane node. `file.first` is a file's first
-certificate.
+replacement ends, its CAs are "staged" in a directory on each control plane node.
 
 `history.has_started` is False in the preview. Earlier steps have not changed anything then, so a step that depends on
 them reports Needed.
@@ -13,7 +12,7 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Iterable, Sequence
-from functools import cache, partial
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -40,7 +39,7 @@ from orchestrator.commands.certificates.facts import (
     parse_host_certificates,
     parse_replacement,
     replacement_changes,
-    with_trust,
+    trust_bundle_for,
 )
 from orchestrator.commands.certificates.own_kubeconfig import (
     ADMIN,
@@ -50,6 +49,7 @@ from orchestrator.commands.certificates.own_kubeconfig import (
     replace_credentials,
 )
 from orchestrator.engine.actions import Converge, StepContext
+from orchestrator.engine.clock import Clock
 from orchestrator.engine.host import check_result
 from orchestrator.engine.plan import (
     Blocked,
@@ -101,6 +101,11 @@ class CertificateParams(StepParams, frozen=True, kw_only=True):
     phase: Phase | None = None  # None in a renewal
     policy: IssuingPolicy = IssuingPolicy()
 
+    @property
+    def replacement_phase(self) -> Phase:
+        """The phase, for code that a renewal never reaches."""
+        return self.phase or Phase.TRUST
+
 
 def read_host(reader: ClusterReader, node: str) -> HostCertificates:
     """Read the certificates of a host."""
@@ -139,13 +144,6 @@ def _is_current_phase(replacement: StagedReplacement, phase: Phase) -> bool:
     return bool(begun) and begun[-1] == phase
 
 
-def _read_issuer(writer: ClusterWriter, source: str, name: str) -> issuing.Issuer:
-    """Read a CA with its key. `name` is the path of a current CA's certificate, or the `CaKind` of a staged CA."""
-    if name.startswith("/"):
-        return _read_current_ca(writer, source, name)
-    return _read_staged_ca(writer, source, CaKind(name))
-
-
 def _read_current_ca(writer: ClusterWriter, source: str, path: str) -> issuing.Issuer:
     certificates = parse_certificates(_read_file(writer, source, path).decode(errors="replace"))
     if not certificates:
@@ -156,7 +154,7 @@ def _read_current_ca(writer: ClusterWriter, source: str, path: str) -> issuing.I
 
 def _read_staged_ca(writer: ClusterWriter, source: str, ca: CaKind) -> issuing.Issuer:
     certificate = read_replacement(writer, source).certificate(ca, "new")
-    key_path = f"{STAGE_DIRECTORY}/{ca}.key"
+    key_path = f"{STAGE_DIRECTORY}/{ca.staged_key_file}"
     return issuing.load_issuer(certificate, _read_file(writer, source, key_path), f"{key_path} on {source}")
 
 
@@ -181,12 +179,12 @@ class BeginPhase(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         on_node = read_replacement(reader, step.node)
         on_source = read_replacement(reader, step.params.source)
-        same = not on_node.keys or on_node.keys == on_source.keys
-        return self.Facts(began=sorted(on_node.phase_starts), staged=bool(on_source.cas), same=same)
+        matches_source = not on_node.key_hashes or on_node.key_hashes == on_source.key_hashes
+        return self.Facts(began=sorted(on_node.phase_starts), staged=bool(on_source.cas), same=matches_source)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the host has recorded the phase."""
-        phase = step.params.phase or Phase.TRUST
+        phase = step.params.replacement_phase
         create = step.params.create
         if not facts.same:
             return Blocked(
@@ -211,7 +209,7 @@ class BeginPhase(Converge):
         elif not facts.began:  # this node's first phase: copy the CAs from the source
             staged = read_replacement(writer, source)
             files = {name: text.encode() for name, text in staged.public.items()}
-            files |= {name: _read_file(writer, source, f"{STAGE_DIRECTORY}/{name}") for name in staged.keys}
+            files |= {name: _read_file(writer, source, f"{STAGE_DIRECTORY}/{name}") for name in staged.key_hashes}
         lines = (f"{name} {base64.b64encode(content).decode()}" for name, content in files.items())
         run_script(writer, step.node, "create_stage.sh", phase=str(step.params.phase), lines=lines)
 
@@ -222,7 +220,7 @@ class BeginPhase(Converge):
             if ca is CaKind.SERVICE_ACCOUNTS:
                 files |= issuing.next_token_key(source.token_keys, params.policy)
             else:
-                old = _read_current_ca(writer, source.node, source.in_pki(ca.public))
+                old = _read_current_ca(writer, source.node, source.in_pki(ca.public_file))
                 files |= issuing.next_ca(ca, old, now, params.policy)
         return files
 
@@ -264,36 +262,20 @@ class WriteFiles(Converge):
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when no file is left to change."""
         if facts.files is None:
-            return superseded() if history.has_started else Needed(_GOALS[step.params.phase or Phase.TRUST])
+            return superseded() if history.has_started else Needed(_GOALS[step.params.replacement_phase])
         if facts.files:
             return Needed(names(facts.files, 20), again=True)
         return Done(_GOALS[step.params.phase] if step.params.phase else f"{len(step.params.renewals)} renewed")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        source = step.params.source
-        phase = step.params.phase
         host = read_host(writer, step.node)
-        read_issuer = cache(partial(_read_issuer, writer, source))
-        # The new cluster CA, signed by the old one.
-        cross_signed = read_replacement(writer, source).public.get("cluster.cross", "") if phase is Phase.SWITCH else ""
-
-        def issue(file: CertificateFile, ca: str) -> tuple[bytes, bytes]:
-            # kubeadm's settings do not apply to the certificates that the controller manager signs for kubelets.
-            policy = IssuingPolicy() if file.rotates else step.params.policy
-            added = dict(step.params.added_names).get(file.path, ())
-            certificate, key = read_issuer(ca).reissue(file.first, run.clock.wall(), policy, names=added)
-            if phase is None:  # a renewal keeps the CA, and so the rest of the chain
-                return certificate + "".join(link.pem for link in file.chain[1:]).encode(), key
-            if ca == CaKind.CLUSTER and file.first.is_serving:  # for clients that only trust the old CA
-                certificate += cross_signed.encode()
-            return certificate, key
-
+        reissuer = _Reissuer(writer, step.params, run.clock)
         files = new_contents(
             host,
             self._remaining_changes(writer, step, host) or (),
-            issue=issue,
+            issue=reissuer.issue,
             read=partial(_read_file, writer, step.node),
-            read_key=partial(_read_file, writer, source),
+            read_key=partial(_read_file, writer, step.params.source),
         )
         lines = [_install_line(path, content) for path, content in files.items()]
         run.guard()
@@ -315,6 +297,41 @@ class WriteFiles(Converge):
         return changes
 
 
+class _Reissuer:
+    """Issues the new certificates of one host. Each CA is read from the source node once."""
+
+    def __init__(self, writer: ClusterWriter, params: WriteFiles.Params, clock: Clock) -> None:
+        self._writer = writer
+        self._params = params
+        self._clock = clock
+        self._issuers: dict[str, issuing.Issuer] = {}
+        self._cross_signed_pem = ""  # the new cluster CA, signed by the old one
+        if params.phase is Phase.SWITCH:
+            self._cross_signed_pem = read_replacement(writer, params.source).public.get("cluster.cross", "")
+
+    def issue(self, file: CertificateFile, ca: str) -> tuple[bytes, bytes]:
+        """Return a new certificate for the file, followed by its chain, and the new key."""
+        # kubeadm's settings do not apply to the certificates that the controller manager signs for kubelets.
+        policy = IssuingPolicy() if file.rotates else self._params.policy
+        added_sans = dict(self._params.added_names).get(file.path, ())
+        if ca not in self._issuers:
+            self._issuers[ca] = self._read_issuer(ca)
+        certificate, key = self._issuers[ca].reissue(file.first, self._clock.wall(), policy, added_sans=added_sans)
+        return certificate + self._chain_for(file, ca).encode(), key
+
+    def _read_issuer(self, ca: str) -> issuing.Issuer:
+        if self._params.phase is None:  # a renewal
+            return _read_current_ca(self._writer, self._params.source, path=ca)
+        return _read_staged_ca(self._writer, self._params.source, CaKind(ca))
+
+    def _chain_for(self, file: CertificateFile, ca: str) -> str:
+        if self._params.phase is None:  # a renewal keeps the CA, and so the rest of the chain
+            return "".join(link.pem for link in file.chain[1:])
+        if self._params.phase is Phase.SWITCH and ca == CaKind.CLUSTER and file.first.is_serving:
+            return self._cross_signed_pem  # for clients that only trust the old CA
+        return ""
+
+
 def _install_line(path: str, content: bytes | None) -> str:
     """Return the input line of install_files.sh that writes or removes a file."""
     if not content:
@@ -332,10 +349,11 @@ class RestartComponents(Converge):
     class Params(CertificateParams, frozen=True, kw_only=True):
         """How a control plane node restarts. On a worker, only the kubelet restarts."""
 
-        peers: tuple[tuple[str, str], ...] = ()  # the other control plane nodes with `ADDRESS:PORT`, if one must be up
+        #: The other control plane nodes, each with `ADDRESS:PORT`. Empty if no peer has to take over.
+        peers: tuple[tuple[str, str], ...] = ()
         detour: bool = False  # redirect new connections to one of them during the restart
         service: str = ""  # the address of the `kubernetes` Service
-        #: A change of the etcd leader fails the reads in flight, and only new CAs need an etcd restart.
+        #: Keep etcd running. A change of its leader fails the reads in flight, and only new CAs need a restart.
         #: Source: etcd, "Transport security model": certificates are read again for each connection.
         spare_etcd: bool = False
 
@@ -359,7 +377,7 @@ class RestartComponents(Converge):
         if params.peers and not is_restarting:
             peer_address = self._wait_until_safe_to_restart(writer, step, facts, run)
         run.guard()
-        is_control_plane = step.node in params.control_planes or bool(params.peers)
+        is_control_plane = step.node in params.control_planes or bool(params.peers)  # workers have no peers
         if is_control_plane:
             steady_s = API_SERVER_STEADY_S if params.peers else 0  # only a rolling restart waits for load balancers
             run.emit("step.progress", doing="restarting the control plane", api_down=True)
@@ -380,7 +398,10 @@ class RestartComponents(Converge):
         return self._wait_for_peer(writer, step, run)
 
     def _write_job_input(self, writer: ClusterWriter, node: str, *, redirect_to: str) -> None:
-        """Write the peer and the pods to a file. They may change, and a resumed run finds the job by its arguments."""
+        """Write the peer and the pods to a file.
+
+        They may change, so they cannot be arguments: a resumed run must start the job with identical ones.
+        """
         pods = certificate_readers(read_pods(writer, node), writer.layout(node).pki)
         pod_names = " ".join(f"{pod.namespace}_{pod.pod_name}" for pod in pods)
         run_script(writer, node, "note_peer.sh", peer=redirect_to, site_pods=pod_names)
@@ -445,7 +466,7 @@ class UpdateKubeconfig(Converge):
         has_old_certificate = bool(user_config.client and user_config.client.fingerprint == step.params.fingerprint)
         paths = []
         is_replacement = step.params.phase is not None
-        if new_cas or is_replacement:
+        if is_replacement:
             paths.append(user_config.ca.path)
         if has_old_certificate:
             paths.append(user_config.certificate.path)
@@ -484,7 +505,7 @@ class UpdateKubeconfig(Converge):
             return admin_conf.first.pem.encode(), embedded_key(_read_file(writer, step.node, ADMIN_CONF))
         source = read_host(writer, params.source)
         if params.phase is None:  # a renewal
-            issuer = _read_current_ca(writer, params.source, source.in_pki(CaKind.CLUSTER.public))
+            issuer = _read_current_ca(writer, params.source, source.in_pki(CaKind.CLUSTER.public_file))
             return issuer.reissue(old, run.clock.wall(), params.policy)
         # A CA replacement keeps the user's expiry date, unless it has passed.
         issuer = _read_staged_ca(writer, params.source, CaKind.CLUSTER)
@@ -496,7 +517,7 @@ class UpdateKubeconfig(Converge):
         if params.phase is None:
             return ""
         trusted = user_config.ca.certificates
-        wanted = with_trust(trusted, read_replacement(reader, params.source), params.phase)
+        wanted = trust_bundle_for(trusted, read_replacement(reader, params.source), params.phase)
         return "" if wanted == "".join(certificate.pem for certificate in trusted) else wanted
 
 

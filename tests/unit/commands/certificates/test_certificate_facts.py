@@ -15,12 +15,12 @@ from orchestrator.commands.certificates.facts import (
     FileChange,
     FileEdit,
     Phase,
-    is_due,
     parse_certificates,
     parse_host_certificates,
     renewal_of,
     replacement_changes,
-    with_trust,
+    should_renew,
+    trust_bundle_for,
 )
 from orchestrator.commands.certificates.pods import find_stale_pods, parse_tokens, trusts_new_cas_since
 from orchestrator.errors import FactUnreadable, Refused
@@ -46,7 +46,7 @@ def staged(cluster, *cas):
         if ca is CaKind.SERVICE_ACCOUNTS:
             files |= issuing.next_token_key(host.token_keys, IssuingPolicy())
         else:
-            old = issuing.load_issuer(host.ca(ca), cluster.machines["cp-1"].files[host.in_pki(ca.key)], "")
+            old = issuing.load_issuer(host.ca(ca), cluster.machines["cp-1"].files[host.in_pki(ca.key_file)], "")
             files |= issuing.next_ca(ca, old, now, IssuingPolicy())
     cluster.machines["cp-1"].files |= {f"{STAGE_DIRECTORY}/{name}": content for name, content in files.items()}
     return read(cluster).replacement
@@ -137,14 +137,14 @@ def test_minikube_copies_its_own_ca_and_server_certificate_in(pki, copied):
 def test_the_certificates_of_a_kubelet_are_due_later_than_the_others(days, due):
     host = read(kubeadm_cluster(1, days=days))
 
-    assert {p for p in (SERVER, f"{KUBELET}/kubelet.crt", CLIENT) if is_due(host.file(p), host.clock)} == due
+    assert {p for p in (SERVER, f"{KUBELET}/kubelet.crt", CLIENT) if should_renew(host.file(p), host.clock)} == due
 
 
 def test_a_certificate_is_renewed_by_the_ca_that_signed_it_and_not_by_one_of_the_same_name():
     host, other = read(kubeadm_cluster(1)), read(kubeadm_cluster(1))
 
-    assert renewal_of(host.file(SERVER), host.signers) == FileChange(SERVER, FileEdit.ISSUE, CA)
-    assert renewal_of(host.file(SERVER), other.signers) is None
+    assert renewal_of(host.file(SERVER), host.cas_with_key) == FileChange(SERVER, FileEdit.ISSUE, CA)
+    assert renewal_of(host.file(SERVER), other.cas_with_key) is None
     assert renewal_of(host.file(f"{KUBELET}/kubelet.crt"), ()).edit is FileEdit.REMOVE
     assert not host.trusts(other.file(CA).chain)
 
@@ -162,7 +162,7 @@ def test_an_extended_copy_of_the_old_ca_is_replaced_and_foreign_cas_stay():
     replacement = staged(cluster, CaKind.CLUSTER, CaKind.ETCD)
     prolonged = certificate(Pair("kubernetes", key=cluster.pki.ca.private))
 
-    trusted = with_trust([foreign, prolonged], replacement, Phase.DROP)
+    trusted = trust_bundle_for([foreign, prolonged], replacement, Phase.DROP)
 
     assert trusted == replacement.public["cluster.new"] + foreign.pem
     assert replacement.certificate(CaKind.CLUSTER, "new").expires == pytest.approx(cluster.clock.wall() + 3650 * DAY_S)
@@ -232,7 +232,7 @@ def test_pods_with_tokens_that_started_before_are_rolled_out_with_the_network_fi
 
     stale = find_stale_pods(answer, "05", parse_tokens(sections(section("tokens", text="shop/ci filled"))))
 
-    assert stale.controllers == ("net/DaemonSet/cni", "kube-system/Deployment/dns", "shop/Deployment/web")
+    assert stale.workloads == ("net/DaemonSet/cni", "kube-system/Deployment/dns", "shop/Deployment/web")
     assert stale.without_rollout == ("shop/legacy", "shop/db-0", "shop/from-the-future")
 
 

@@ -6,12 +6,12 @@ import pytest
 
 from orchestrator.commands.certificates.cluster_steps import AwaitHeartbeats, RestartPods
 from orchestrator.commands.certificates.facts import CaKind, Phase
-from orchestrator.commands.certificates.plan import Rollout, phases_left, renew, replace_cas
+from orchestrator.commands.certificates.plan import NodeRollout, phases_left, renew, replace_cas
 from orchestrator.commands.certificates.steps import FinishReplacement, Renewal, RestartComponents, UpdateKubeconfig
 
 SERVERS = {"cp-2": "b:6443", "cp-1": "a:6443"}
 OWN = UpdateKubeconfig.Params(files=("config",), context="prod", fingerprint="f")
-ROLLOUT = Rollout("plan", "cp-1", SERVERS, tuple(f"n{n}" for n in range(25)), "cp-1", kubeconfig=OWN)
+ROLLOUT = NodeRollout("plan", "cp-1", SERVERS, tuple(f"n{n}" for n in range(25)), "cp-1", kubeconfig=OWN)
 PODS = RestartPods.Params(restart=True)
 ALL = dict.fromkeys((*SERVERS, *ROLLOUT.workers), (Renewal("a.crt", "f", "ca.crt"),))
 
@@ -65,7 +65,7 @@ def test_a_renewal_of_workers_leaves_the_kubeconfig_alone_and_waits_for_those_th
 
 
 @pytest.mark.parametrize(
-    ("began", "at_once", "keep_old", "left"),
+    ("began", "api_is_down", "keep_old", "left"),
     [
         ((), False, False, "trust switch pods drop"),
         ((), False, True, "trust switch"),
@@ -75,8 +75,8 @@ def test_a_renewal_of_workers_leaves_the_kubeconfig_alone_and_waits_for_those_th
         ((), True, False, "drop pods"),
     ],
 )
-def test_a_replacement_continues_with_the_phase_that_began_last(began, at_once, keep_old, left):
-    assert " ".join(phases_left(began, at_once=at_once, keep_old=keep_old)) == left
+def test_a_replacement_continues_with_the_phase_that_began_last(began, api_is_down, keep_old, left):
+    assert " ".join(phases_left(began, api_is_down=api_is_down, keep_old=keep_old)) == left
 
 
 def test_the_operator_keeps_the_old_certificate_until_the_new_ca_is_trusted():
