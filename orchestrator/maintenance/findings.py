@@ -16,8 +16,13 @@ from orchestrator.text import names
 
 #: `Finding.where` of findings about the whole cluster.
 CLUSTER = "cluster"
-#: Notes that are shown even without `-v`, because the user has waited for them, or asked for them.
-_ALWAYS_SHOWN = frozenset({"DataTried", "KeptEdits"})
+#: Notes that are shown even without `-v`.
+_ALWAYS_SHOWN = frozenset(
+    {
+        "DataTried",  # the result of the slow check that the new version can read the cluster's data
+        "KeptEdits",  # the manual edits that the user asked to keep with `--keep-edits`
+    }
+)
 _MAX_DETAIL_LINES = 40
 
 
@@ -25,7 +30,7 @@ class Severity(StrEnum):
     """What a finding means for the run, worst first."""
 
     FORBIDDEN = "forbidden"
-    """Blocks the run, and cannot be accepted."""
+    """Blocks the run, and `--accept` does not override it."""
     ERROR = "error"
     """Blocks the run until it is fixed, or accepted by name."""
     WARNING = "warning"
@@ -44,7 +49,8 @@ class Finding:
     detail: str = ""  # further lines, such as a diff
     workloads: tuple[str, ...] = ()  # the workloads that a forecast finding is about
     temporary: bool = False  # the problem may resolve itself within a minute
-    flags: tuple[str, ...] = ()  # those that override it, if `--accept` does not
+    #: Flags that resolve it instead of `--accept`, even if it is FORBIDDEN, such as `--delete-emptydir-data`.
+    flags: tuple[str, ...] = ()
 
 
 def worst_first(findings: Iterable[Finding]) -> tuple[Finding, ...]:
@@ -102,7 +108,9 @@ def findings_text(
         if not verbose and (waived or is_hidden_note(finding)):
             continue
         name = f"{finding.check}, accepted" if waived else finding.check
-        lines += wrapped(f"{finding.severity.upper()}  {name} ({names([f.where for f in group])}): {finding.text}", 4)
+        places = names([each.where for each in group])
+        heading = f"{finding.severity.upper()}  {name} ({places}): {finding.text}"
+        lines += wrapped(heading, indent=4)
         if verbose or finding.severity is not Severity.WARNING:
             lines += [f"    | {line}" for line in _detail_lines(finding, verbose=verbose)]
         if waived:
@@ -121,25 +129,25 @@ def _detail_lines(finding: Finding, *, verbose: bool) -> list[str]:
     return [*lines[:_MAX_DETAIL_LINES], f"... and {len(lines) - _MAX_DETAIL_LINES} more; use -v to see them"]
 
 
-def accept_flags(unaccepted: Sequence[Finding]) -> tuple[str, ...]:
+def accept_flags(blocking: Sequence[Finding]) -> tuple[str, ...]:
     """Return the flags that would let the run start; () if a finding cannot be accepted."""
-    can_override_all = all(finding.severity is Severity.ERROR or finding.flags for finding in unaccepted)
+    can_override_all = all(finding.severity is Severity.ERROR or finding.flags for finding in blocking)
     if not can_override_all:
         return ()
     flags: list[str] = []
-    for finding in unaccepted:
+    for finding in blocking:
         flags += finding.flags or [_accept_flag(finding)]
     return tuple(dict.fromkeys(flags))
 
 
 def _accept_flag(finding: Finding) -> str:
-    # Not `accept_flag`, which would drop the dashes from kubeadm's names, such as `Port-6443`.
+    # `orchestrator.accepting.accept_flag` would drop the dashes from kubeadm's names, such as `Port-6443`.
     return f"{ACCEPT_FLAG} {finding.check}"
 
 
-def refusal(unaccepted: Sequence[Finding], what: str = "the upgrade") -> tuple[str, str]:
+def refusal(blocking: Sequence[Finding], what: str = "the upgrade") -> tuple[str, str]:
     """Return the message and the hint for an upgrade, or another run, that preflight checks block."""
-    message = f"preflight checks block {what}; nothing was changed\n{findings_text(unaccepted, accepted=())}"
+    message = f"preflight checks block {what}; nothing was changed\n{findings_text(blocking, accepted=())}"
     return message, "fix the problems above, then run the command again"
 
 

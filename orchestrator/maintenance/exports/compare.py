@@ -70,41 +70,44 @@ def compare(before: Iterable[Mapping[str, Any]], after: Iterable[Mapping[str, An
 
     If an object appears twice, the last one wins, as with `kubectl apply`.
     """
-    old = {key_of(manifest): _json(manifest) for manifest in before}
-    new_keys: set[ObjectKey] = set()
+    before_json_by_key = {key_of(manifest): _json(manifest) for manifest in before}
+    after_keys: set[ObjectKey] = set()
     changed: dict[ObjectKey, tuple[FieldChange, ...]] = {}
     not_compared = 0
-    for manifest in after:
-        key = key_of(manifest)
-        new_keys.add(key)
+    for after_object in after:
+        key = key_of(after_object)
+        after_keys.add(key)
         changed.pop(key, None)  # forget an earlier duplicate
-        text = old.get(key)
-        if text is None:
+        if key not in before_json_by_key:
             continue
-        former = json.loads(text)
-        if LEFT_OUT in former or LEFT_OUT in manifest:
-            former, current = _comparable_outlines(former, manifest)
-            both_have_fingerprints = "encrypted" in current  # an encrypted export records one for each Secret
+        before_object = json.loads(before_json_by_key[key])
+        is_secret = key.group == "" and key.kind == "Secret"
+        if LEFT_OUT in before_object or LEFT_OUT in after_object:
+            before_fields, after_fields = _shared_secret_fields(before_object, after_object)
+            changes = tuple(compare_objects(before_fields, after_fields, secret=is_secret))
+            # An encrypted export records a fingerprint of each Secret.
+            both_have_fingerprints = "encrypted" in before_fields and "encrypted" in after_fields
             if not both_have_fingerprints:
                 not_compared += 1
         else:
-            current = manifest
-        is_secret = key.group == "" and key.kind == "Secret"
-        if changes := tuple(compare_objects(former, current, secret=is_secret)):
+            changes = tuple(compare_objects(before_object, after_object, secret=is_secret))
+        if changes:
             changed[key] = changes
-    added = sorted(new_keys - old.keys())
-    removed = sorted(old.keys() - new_keys)
+    added = sorted(after_keys - before_json_by_key.keys())
+    removed = sorted(before_json_by_key.keys() - after_keys)
     return Difference(tuple(added), tuple(removed), dict(sorted(changed.items())), not_compared)
 
 
 def implied_namespaces(difference: Difference) -> dict[ObjectKey, str]:
-    """Return the namespaces of objects that one side has without a namespace, and the other side in a single one."""
+    """Infer the namespaces that one side omits.
+
+    `Service web` on one side and `Service shop/web` on the other imply `shop`, unless there are more candidates.
+    """
     namespaces_by_key: dict[ObjectKey, list[str]] = {}
     for key in (*difference.added, *difference.removed):
         namespaces_by_key.setdefault(replace(key, namespace=""), []).append(key.namespace)
-    # Of "" and a namespace, `max` returns the namespace.
     return {
-        key: max(namespaces)
+        key: namespaces[0] or namespaces[1]
         for key, namespaces in namespaces_by_key.items()
         if len(namespaces) == 2 and "" in namespaces
     }
@@ -113,7 +116,8 @@ def implied_namespaces(difference: Difference) -> dict[ObjectKey, str]:
 def compare_objects(before: Mapping[str, Any], after: Mapping[str, Any], *, secret: bool) -> Iterator[FieldChange]:
     """Yield the smallest fields that differ. The values of a Secret are omitted."""
     for path, old, new in _compare(before, after, ()):
-        # Exports of earlier releases lack this port if the server chose it. Other fields decide whether there is one.
+        # Exports of earlier releases lack this port if the server chose it. So ignore it if one side lacks it:
+        # adding or removing it also shows as a change of `type` or `externalTrafficPolicy`.
         if path == ("spec", "healthCheckNodePort") and None in (old, new) and before.get("kind") == "Service":
             continue
         if secret and any(path[: len(part)] == part for part in _SECRET_PARTS):
@@ -126,7 +130,7 @@ def _redact(value: str | None) -> str | None:
     return None if value is None else ""
 
 
-def _comparable_outlines(
+def _shared_secret_fields(
     before: Mapping[str, Any], after: Mapping[str, Any]
 ) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
     """Reduce two versions of a Secret to what is known about both."""

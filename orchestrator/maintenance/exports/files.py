@@ -25,35 +25,40 @@ from orchestrator.paths import refuse_special_file
 
 #: The ending of an archive.
 ARCHIVE = ".tar.zst"
-#: A comment with a fact about the object; see `orchestrator.kube.manifests`.
-_FACT = re.compile(r"^# (finished|lastApplied|managedFields|ownerReferences|reclaimPolicy): (.*)$", re.MULTILINE)
-#: Facts that are too long to put before the object.
-_TRAILING_FACTS = ("managedFields", "lastApplied")
-#: The export's own directory, as a relative path.
-_TOP_DIRECTORY = ""
+#: A comment with metadata that a restore needs; see `orchestrator.kube.manifests`.
+_METADATA_COMMENT = re.compile(
+    r"^# (finished|lastApplied|managedFields|ownerReferences|reclaimPolicy): (.*)$", re.MULTILINE
+)
+#: These are too long to put before the object.
+_TRAILING_COMMENTS = ("managedFields", "lastApplied")
 _LEADING_FIELDS = ("apiVersion", "kind", "metadata")
 _LEADING_METADATA = ("name", "namespace", "labels", "annotations")
 
 
 def as_file(manifest: Mapping[str, Any], facts: Mapping[str, Any]) -> bytes:
-    """Format an object. Comments hold what a restore needs but a manifest has no field for."""
-    lines = {name: f"# {name}: {json.dumps(fact)}\n" for name, fact in facts.items()}
-    before = "".join(line for name, line in lines.items() if name not in _TRAILING_FACTS)
-    after = "".join(line for name, line in lines.items() if name in _TRAILING_FACTS)
-    # The well-known fields come first and all others by name, so that the text is always the same.
-    by_name: dict[str, Any] = msgspec.to_builtins(manifest, order="deterministic")
-    if isinstance(metadata := by_name.get("metadata"), dict):
-        by_name["metadata"] = _with_keys_first(_LEADING_METADATA, metadata)
-    return (before + as_yaml(_with_keys_first(_LEADING_FIELDS, by_name)) + after).encode(errors="surrogateescape")
+    """Format an object. `facts` is what a restore needs but a manifest has no field for; it goes into comments."""
+    comments = {name: f"# {name}: {json.dumps(value)}\n" for name, value in facts.items()}
+    header = "".join(comment for name, comment in comments.items() if name not in _TRAILING_COMMENTS)
+    footer = "".join(comment for name, comment in comments.items() if name in _TRAILING_COMMENTS)
+    text = header + as_yaml(_in_stable_order(manifest)) + footer
+    return text.encode(errors="surrogateescape")
+
+
+def _in_stable_order(manifest: Mapping[str, Any]) -> dict[str, Any]:
+    """Put the well-known fields first and sort all others, so that an object always gives the same text."""
+    sorted_manifest: dict[str, Any] = msgspec.to_builtins(manifest, order="deterministic")
+    if isinstance(metadata := sorted_manifest.get("metadata"), dict):
+        sorted_manifest["metadata"] = _with_keys_first(_LEADING_METADATA, metadata)
+    return _with_keys_first(_LEADING_FIELDS, sorted_manifest)
 
 
 def _with_keys_first(names: Sequence[str], fields: dict[str, Any]) -> dict[str, Any]:
     return {name: fields[name] for name in names if name in fields} | fields
 
 
-def read_facts(text: str) -> dict[str, Any]:
-    """Return the facts in the comments of a file. Raise ValueError if a comment is not JSON."""
-    return {name: json.loads(fact) for name, fact in _FACT.findall(text)}
+def read_restore_metadata(text: str) -> dict[str, Any]:
+    """Return what `as_file` wrote into comments. Raise ValueError if a comment is not JSON."""
+    return {name: json.loads(value) for name, value in _METADATA_COMMENT.findall(text)}
 
 
 def _index_file(index: Mapping[str, Any]) -> bytes:
@@ -74,7 +79,9 @@ class ExportWriter:
         self._is_archive = target.name.endswith(ARCHIVE)
         self._private = private
         self._written: set[str] = set()
-        self._existed_before: dict[str, bool] = {}  # has an entry for each directory that is known to exist now
+        self._started = False
+        self._known_directories: set[str] = set()  # these exist, so they need no further system calls
+        self._new_directories: set[str] = set()  # this export created them, so they have no previous files
         self._lock = threading.Lock()
         self._closed = False
         self._temporary: tempfile.TemporaryDirectory[str] | None = None
@@ -92,7 +99,7 @@ class ExportWriter:
         return self
 
     def __exit__(self, *_error: object) -> None:
-        with self._lock:  # threads that were left behind write nothing more
+        with self._lock:  # worker threads that outlive the `with` block must not write
             self._closed = True
             if self._temporary:
                 self._temporary.cleanup()
@@ -125,11 +132,11 @@ class ExportWriter:
             )
 
     def prepare_path_and_read_previous(self, path: str) -> bytes | None:
-        """Return a file of the former export, or None. Also create the file's directory if it is missing."""
-        self._make_directory(path)
-        if self._existed_before[_directory_of(path)]:
-            with suppress(OSError), open(f"{self._directory}/{path}", "rb") as file:  # noqa: PTH123  faster than Path
-                return file.read()
+        """Return a file of the previous export, or None."""
+        if _directory_of(path) in self._new_directories:
+            return None
+        with suppress(OSError), open(f"{self._directory}/{path}", "rb") as file:  # noqa: PTH123  faster than Path
+            return file.read()
         return None
 
     def add(self, path: str, content: bytes) -> None:
@@ -139,8 +146,7 @@ class ExportWriter:
                 if self._closed:
                     return
                 self._ensure_started()
-                if self.prepare_path_and_read_previous(path) != content:
-                    self._write(path, content)
+                self._write_if_changed(path, content)
                 self._written.add(path)
         except OSError as err:
             raise _unwritable(self._target, err) from err
@@ -152,15 +158,13 @@ class ExportWriter:
         """
         try:
             self._ensure_started()
-            exported = _resources_in(self.previous_index) | _resources_in(index)
+            exported_resources = _resources_in(self.previous_index) | _resources_in(index)
             for path in self._old_files():
                 ref = parse_path(path)
                 # The user's own files may have similar names, such as apps/base/kustomization.yaml.
-                if ref and (ref.resource, ref.group) in exported and not keeps(ref):
+                if ref and (ref.resource, ref.group) in exported_resources and not keeps(ref):
                     self._delete(path)
-            content = _index_file(index)
-            if self.prepare_path_and_read_previous(INDEX) != content:
-                self._write(INDEX, content)
+            self._write_if_changed(INDEX, _index_file(index))
             if self._is_archive:
                 self._pack()
         except OSError as err:
@@ -168,28 +172,31 @@ class ExportWriter:
 
     def _ensure_started(self) -> None:
         """Create the directory. Until the end, the index says that the export is not complete."""
-        if _TOP_DIRECTORY in self._existed_before:  # already started
+        if self._started:
             return
         if self._is_archive:
             self._temporary = tempfile.TemporaryDirectory(dir=self._target.parent, prefix=f".{self._target.name}.")
             self._directory = Path(self._temporary.name)
         else:
             self._directory.mkdir(mode=0o700 if self._private else 0o777, parents=True, exist_ok=True)
-        self._existed_before[_TOP_DIRECTORY] = True
+        self._started = True
         self._write(INDEX, _index_file({**self.previous_index, "complete": False}))
 
-    def _make_directory(self, path: str) -> None:
-        """Create the directory of a file, and record whether it existed before this export."""
-        directory = _directory_of(path)
-        if directory in self._existed_before:
+    def _ensure_directory(self, directory: str) -> None:
+        if directory in self._known_directories:
             return
         full_path = self._directory / directory
-        existed = full_path.is_dir()
-        full_path.mkdir(mode=0o700 if self._private else 0o777, parents=True, exist_ok=True)
-        self._existed_before[directory] = existed
+        if not full_path.is_dir():
+            full_path.mkdir(mode=0o700 if self._private else 0o777, parents=True, exist_ok=True)
+            self._new_directories.add(directory)
+        self._known_directories.add(directory)
+
+    def _write_if_changed(self, path: str, content: bytes) -> None:
+        self._ensure_directory(_directory_of(path))
+        if self.prepare_path_and_read_previous(path) != content:
+            self._write(path, content)
 
     def _write(self, path: str, content: bytes) -> None:
-        self._make_directory(path)
         mode = 0o600 if self._private else 0o666
         flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
         with os.fdopen(os.open(f"{self._directory}/{path}", flags, mode), "wb") as file:
@@ -198,7 +205,7 @@ class ExportWriter:
             file.write(content)
 
     def _old_files(self) -> Iterator[str]:
-        """Yield the files below the directory that this export did not write, except in hidden directories."""
+        """Yield the files that this export did not write. Skip hidden top-level directories, such as .git."""
         for directory, subdirectories, names in os.walk(self._directory):
             if Path(directory) == self._directory:
                 subdirectories[:] = [name for name in subdirectories if not name.startswith(".")]

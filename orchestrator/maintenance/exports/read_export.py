@@ -17,7 +17,7 @@ import yaml
 
 from orchestrator.compression import import_zstd
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.exports.files import ARCHIVE, parse_index, read_facts
+from orchestrator.maintenance.exports.files import ARCHIVE, parse_index, read_restore_metadata
 from orchestrator.maintenance.exports.layout import ENCRYPTED_SECRET_SUFFIX, INDEX
 from orchestrator.maintenance.exports.read_content import as_text, read_file, read_stream
 from orchestrator.maintenance.exports.read_manifests import TOO_DEEP, read_documents
@@ -42,7 +42,8 @@ class Export:
 
     source: Path
     index: Mapping[str, Any]  # empty without an index
-    skipped_files: set[str] = field(default_factory=set)  # files in the directory that contain no Kubernetes objects
+    #: The files that contain no Kubernetes objects. It is filled while they are read.
+    skipped_files: set[str] = field(default_factory=set)
     content: bytes | None = field(default=None, repr=False)  # of a single file: a pipe can be read only once
 
     @property
@@ -56,12 +57,16 @@ class Export:
         return self.content is not None
 
     def files(self, wanted: Callable[[str], bool] = lambda _: True) -> Iterator[tuple[str, bytes]]:
-        """Yield the path and the contents of each wanted file, except for the index and hidden files."""
+        """Yield the path and the contents of each wanted file, except for the index and hidden files.
+
+        A single file is always yielded, because the user named it.
+        """
         if self.content is None:
             yield from _files(self.source, lambda path: path != INDEX and wanted(path))
         else:
             name = self.source.name
-            path = name if name.endswith(MANIFEST_SUFFIXES) else f"{name}.yaml"  # or `objects_of` would skip it
+            # Add a suffix if needed, because `objects_of` skips files with an unknown one.
+            path = name if name.endswith(MANIFEST_SUFFIXES) else f"{name}.yaml"
             yield path, self.content
 
     def name_of(self, path: str) -> str:
@@ -90,7 +95,7 @@ class Export:
         name = self.name_of(path)
         text = as_text(name, content)
         manifests = list(list_items(parse_documents(name, text)))
-        facts = _parse_facts(name, text)
+        facts = _parse_restore_metadata(name, text)
         # A directory may also contain other tools' files. A file that the user named has to be a manifest.
         if not self.is_single_file and manifests and not any(map(is_meant_for_clusters, manifests)):
             self.skipped_files.add(path)
@@ -106,16 +111,17 @@ class Export:
 
 def read_export(source: Path) -> Export:
     """Open an export, a directory of manifests, or one file with manifests."""
-    if not source.name.endswith(ARCHIVE):
-        try:
-            if not source.is_dir():
-                return Export(source, {}, content=read_file(source))
-        except OSError as err:
-            raise _unreadable(source, err) from err
-    # There is at most one index.
-    for _, content in _files(source, lambda path: path == INDEX):
-        return Export(source, parse_index(content, source / INDEX))
-    return Export(source, {})
+    try:
+        has_many_files = source.name.endswith(ARCHIVE) or source.is_dir()
+        if not has_many_files:
+            return Export(source, index={}, content=read_file(source))
+    except OSError as err:
+        raise _unreadable(source, err) from err
+    index_file = next(_files(source, lambda path: path == INDEX), None)
+    if index_file is None:
+        return Export(source, index={})
+    _, content = index_file
+    return Export(source, parse_index(content, source / INDEX))
 
 
 def _files(source: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str, bytes]]:
@@ -124,7 +130,7 @@ def _files(source: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str, b
         if source.name.endswith(ARCHIVE):
             yield from _unpack(source, wanted)
         else:
-            for directory, subdirectories, file_names in os.walk(source):
+            for directory, subdirectories, file_names in os.walk(source, onerror=_raise):
                 subdirectories[:] = sorted(name for name in subdirectories if not name.startswith("."))
                 for name in sorted(name for name in file_names if not name.startswith(".")):
                     file = Path(directory, name)
@@ -133,6 +139,11 @@ def _files(source: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str, b
                         yield path, read_file(file)
     except OSError as err:
         raise _unreadable(source, err) from err
+
+
+def _raise(err: OSError) -> None:
+    """Stop `os.walk` at a directory that it cannot list. Otherwise, the objects in it would seem to be absent."""
+    raise err
 
 
 def _unreadable(source: Path, err: OSError) -> BadUsage:
@@ -174,9 +185,9 @@ def parse_documents(
         raise BadUsage(f"{name}: {err}", remedy=remedy) from err
 
 
-def _parse_facts(name: str, text: str) -> dict[str, Any]:
+def _parse_restore_metadata(name: str, text: str) -> dict[str, Any]:
     try:
-        return read_facts(text)
+        return read_restore_metadata(text)
     except (ValueError, RecursionError) as err:
         message = f"{name}: a comment written by `resources export` is not valid JSON"
         raise BadUsage(message, remedy="fix or remove the file") from err

@@ -52,8 +52,10 @@ def read_documents(text: str, *, text_fields: Collection[str] = (), split_append
     """Read the documents of a text, without empty ones. Raise yaml.YAMLError or ValueError if kubectl would fail.
 
     Two options accept YAML that kubectl would reject or misread. In `text_fields`, unquoted values keep their text, so
-    `1.10` does not become 1.1. With `split_appended`, a repeated top-level key starts a new document, as after `>>`.
+    `1.10` does not become 1.1. With `split_appended`, a repeated top-level key starts a new document, as in a file
+    built with `kubectl get -o yaml >> FILE`.
     """
+    # Try JSON, then YAML. If both fail, report the JSON error only if the text looks like JSON.
     json_error = None
     if text.lstrip()[:1] in ("{", "["):
         try:
@@ -81,7 +83,7 @@ def _yaml_documents(text: str, text_fields: Collection[str], *, split_appended: 
     documents = []
     for root in yaml.compose_all(text, Loader=_Composer):
         if text_fields:
-            _keep_text(root, text_fields, seen=set())
+            _tag_fields_as_strings(root, text_fields, seen=set())
         nodes = _split_at_repeated_keys(root) if split_appended else [root]
         documents += [_convert(node, cache={}) for node in nodes]
     return [document for document in documents if document is not None]
@@ -91,38 +93,40 @@ def _check_limits(text: str) -> None:
     """Refuse deep nesting, which crashes the recursive composer of libyaml, and aliases that multiply the data."""
     open_collections: list[tuple[str | None, int]] = []  # the anchor of each, and the number of values before it
     sizes: dict[str | None, int] = {}  # anchor -> the number of values that an alias of it adds
-    values = aliased = 0
+    value_count = 0
+    aliased_count = 0
     for event in yaml.parse(text, Loader=_Composer):
         if isinstance(event, yaml.CollectionStartEvent):
-            open_collections.append((event.anchor, values))
+            open_collections.append((event.anchor, value_count))
             if len(open_collections) > MAX_DEPTH:
                 raise ValueError(TOO_DEEP)
         elif isinstance(event, yaml.CollectionEndEvent):
-            anchor, before = open_collections.pop()
-            sizes[anchor] = values - before
+            anchor, count_at_start = open_collections.pop()
+            sizes[anchor] = value_count - count_at_start
         elif isinstance(event, yaml.AliasEvent):
-            values += sizes.get(event.anchor, 0)
-            aliased += sizes.get(event.anchor, 0)
-            if aliased > _MAX_ALIASED_VALUES:
+            alias_size = sizes.get(event.anchor, 0)
+            value_count += alias_size
+            aliased_count += alias_size
+            if aliased_count > _MAX_ALIASED_VALUES:
                 raise ValueError(f"YAML aliases expand to more than {_MAX_ALIASED_VALUES:,} values")
-        values += 1
+        value_count += 1
 
 
-def _keep_text(node: yaml.Node, fields: Collection[str], seen: set[int]) -> None:
+def _tag_fields_as_strings(node: yaml.Node, fields: Collection[str], seen: set[int]) -> None:
     """Tag the scalars of these fields as strings: the value itself, or its direct items."""
     if isinstance(node, yaml.ScalarNode) or id(node) in seen:
         return
     seen.add(id(node))
     if isinstance(node, yaml.SequenceNode):
         for item in node.value:
-            _keep_text(item, fields, seen)
+            _tag_fields_as_strings(item, fields, seen)
         return
     for key, value in node.value:
         if isinstance(key, yaml.ScalarNode) and key.value in fields:
             for part in _children_or_scalar(value):
-                if not part.tag and part.value not in _NULL_OR_MERGE_KEY:
+                if part.tag == _UNTAGGED and part.value not in _NULL_OR_MERGE_KEY:
                     part.tag = f"{_TAG}str"
-        _keep_text(value, fields, seen)
+        _tag_fields_as_strings(value, fields, seen)
 
 
 def _children_or_scalar(node: yaml.Node) -> list[yaml.Node]:
@@ -214,6 +218,7 @@ def _scalar(node: yaml.ScalarNode) -> Any:
 
 def _parse_number(text: str) -> float | None:
     """Read a number as Go's strconv does; None if the text is not a number."""
+    # go-yaml drops underscores, as in 1_000, only from values that start with a digit or a sign.
     plain = text if text[0] == "." else text.replace("_", "")
     if _INTEGER.fullmatch(plain):
         integer = int(plain, base=8 if _OCTAL.fullmatch(plain) else 0)  # base 0 follows the prefix
@@ -225,7 +230,7 @@ def _parse_number(text: str) -> float | None:
 
 
 def _normalize_number(value: float) -> float:
-    """Return a number as the API server reads its JSON: whole ones are integers, as far as these have 64 bits."""
+    """Return a number as the API server reads its JSON: an int if it is whole and fits in int64, else a float."""
     fits = _MIN_INT64 <= value <= _MAX_INT64
     return int(value) if fits and value == int(value) else float(value)
 

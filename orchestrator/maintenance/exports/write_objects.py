@@ -29,22 +29,25 @@ def write_objects(
     raw: bool,
     unread: str,
 ) -> int:
-    """Write the objects in a namespace, including Secrets, and return how many have a file.
+    """Write the objects, including Secrets, and return how many have a file.
 
-    `resources` has the resource, such as `deployments`, by apiVersion and kind. With `raw`, all objects are written
-    with all fields. `unread` is why some objects are missing, or "".
+    `resources` maps apiVersion and kind to a name such as `deployments`. With `raw`, all objects are written with all
+    fields. The index records the `namespace` that the objects came from, and `unread`: why some are missing, or "".
     """
     kinds = {}
     # Leave out what a controller or the API server recreates.
-    written = [stored for stored in objects if raw or not is_recreated_by_kubernetes(stored)]
-    for stored in written:
+    to_write = [stored for stored in objects if raw or not is_recreated_by_kubernetes(stored)]
+    for stored in to_write:
         api_version = stored["apiVersion"]
         kind = stored["kind"]
         metadata = stored["metadata"]
         resource = resources[api_version, kind]
         object_namespace = metadata.get("namespace", "")
-        cleaned = applicable(stored)  # without the fields that only the server writes
-        content = as_file(stored, {}) if raw else as_file(cleaned.manifest, cleaned.restore_metadata)
+        if raw:
+            content = as_file(stored, {})
+        else:
+            cleaned = applicable(stored)  # without the fields that only the server writes
+            content = as_file(cleaned.manifest, cleaned.restore_metadata)
         group = api_version.rpartition("/")[0]
         writer.add(path_of(ObjectPath(object_namespace, resource, group, metadata["name"])), content)
         kinds[resource, api_version] = {
@@ -60,4 +63,4 @@ def write_objects(
         "encrypted": {},
     }
     writer.finish(index, keeps=lambda _: False)  # a new export has no earlier files to keep
-    return len(written)
+    return len(to_write)

@@ -45,78 +45,94 @@ EXTENSION = "x-"
 def read_fleet(path: Path) -> Fleet:
     """Read and check a fleet file. The error lists each mistake with its line."""
     remedy = f"for the format, see: {suggest.orchestrator('help fleets')}"
-    root, mistakes = compose(read_text(path, kind="fleet file", remedy=remedy))
-    fleet = Fleet({}) if mistakes else _FleetReader(path.absolute().parent, mistakes).fleet(root)
-    if mistakes:
-        raise BadUsage(format_mistakes(path, mistakes), remedy=remedy)
+    root, syntax_errors = compose(read_text(path, kind="fleet file", remedy=remedy))
+    if syntax_errors:
+        raise BadUsage(format_mistakes(path, syntax_errors), remedy=remedy)
+    reader = _FleetReader(path.absolute().parent)
+    fleet = reader.fleet(root)
+    if reader.mistakes:
+        raise BadUsage(format_mistakes(path, reader.mistakes), remedy=remedy)
     return fleet
 
 
 class _FleetReader:
     """Builds a fleet from YAML nodes, and collects the mistakes."""
 
-    def __init__(self, directory: Path, mistakes: list[Mistake]) -> None:
+    def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._mistakes = mistakes
+        self.mistakes: list[Mistake] = []
 
     def fleet(self, root: yaml.Node | None) -> Fleet:
         if isinstance(root, yaml.MappingNode):
             root.value = [(key, value) for key, value in root.value if not self._text(key).startswith(EXTENSION)]
-        keys = self._mapping(root, "a fleet file", TOP_KEYS)
-        listed = keys.get("clusters")
-        if not isinstance(listed, yaml.MappingNode) or not listed.value:
-            self._report(listed or root, "`clusters` must have a line `NAME:` for each cluster")
+        fields = self._mapping(root, "a fleet file", TOP_KEYS)
+        clusters_node = fields.get("clusters")
+        if not isinstance(clusters_node, yaml.MappingNode) or not clusters_node.value:
+            self._report(clusters_node or root, "`clusters` must have a line `NAME:` for each cluster")
             return Fleet({})
-        name_nodes = {self._text(key): key for key, _ in listed.value}
-        clusters = {self._text(key): self._cluster(key, value) for key, value in listed.value}
-        first_with_context: dict[tuple[str, Path | None], str] = {}
+        name_nodes = {self._text(key): key for key, _ in clusters_node.value}
+        clusters = {self._text(key): self._cluster(key, value) for key, value in clusters_node.value}
+        self._report_duplicate_contexts(clusters, name_nodes)
+        stages = self._stages(fields["stages"], name_nodes) if "stages" in fields else ()
+        return Fleet(clusters, stages, self._jobs(fields.get("jobs")))
+
+    def _report_duplicate_contexts(
+        self, clusters: Mapping[str, FleetCluster], name_nodes: Mapping[str, yaml.Node]
+    ) -> None:
+        name_by_context: dict[tuple[str, Path | None], str] = {}
         for name, cluster in clusters.items():
-            first = first_with_context.setdefault((cluster.context, cluster.kubeconfig), name)
-            if first != name:
-                self._report(name_nodes[name], f"`{name}` has the same context as `{first}`")
-        stages = self._stages(keys["stages"], name_nodes) if "stages" in keys else ()
-        return Fleet(clusters, stages, self._jobs(keys.get("jobs")))
+            context = cluster.context, cluster.kubeconfig
+            if context in name_by_context:
+                self._report(name_nodes[name], f"`{name}` has the same context as `{name_by_context[context]}`")
+            else:
+                name_by_context[context] = name
 
     def _cluster(self, key: yaml.Node, node: yaml.Node) -> FleetCluster:
         name = self._text(key)
-        keys = self._mapping(node, "a cluster", CLUSTER_KEYS)
+        fields = self._mapping(node, "a cluster", CLUSTER_KEYS)
         if not CLUSTER_NAME.fullmatch(name):
             rule = "use up to 40 lowercase letters, digits and dashes, and set `context` below it"
             self._report(key, f"`{name}` is not a valid name for a cluster: {rule}")
-        variables = self._mapping(keys.get("vars"), "`vars`")
+        variables = self._mapping(fields.get("vars"), "`vars`")
         for variable, value in variables.items():
             if not VARIABLE_NAME.fullmatch(variable):
                 self._report(value, f"`{variable}` is not a valid variable name: use letters, digits and _")
-        self._check_lost_keys(keys, variables)
-        window_text = self._text(keys.get("window"))
-        secret = self._text(keys.get("secret"))
+        self._report_blank_keys(fields)
+        self._report_overindented_keys(fields, variables)
+        window_text = self._text(fields.get("window"))
+        secret = self._text(fields.get("secret"))
         try:
             if window_text:
                 window.check(window_text)
         except BadUsage as err:
-            self._report(keys["window"], str(err))
+            self._report(fields["window"], str(err))
         if secret and not pod.NAME.fullmatch(secret):  # never quote the value: it may be a credential
-            self._report(keys["secret"], "`secret` must be the name of a Secret")
+            self._report(fields["secret"], "`secret` must be the name of a Secret")
         return FleetCluster(
             name=name,
-            context=self._text(keys.get("context")) or name,
-            kubeconfig=self._path(keys.get("kubeconfig")),
-            config=self._path(keys.get("config")),
+            context=self._text(fields.get("context")) or name,
+            kubeconfig=self._path(fields.get("kubeconfig")),
+            config=self._path(fields.get("config")),
             variables={variable: self._text(value) for variable, value in variables.items()},
             window=window_text,
             secret=secret or f"orchestrator-{name}",
-            env_secrets=self._env_secrets(keys.get("env-secrets")),
+            env_secrets=self._env_secrets(fields.get("env-secrets")),
         )
 
-    def _check_lost_keys(self, keys: Mapping[str, yaml.Node], variables: Mapping[str, yaml.Node]) -> None:
-        """Report the keys of a cluster that would silently get their default."""
-        for name, node in keys.items():
+    def _report_blank_keys(self, fields: Mapping[str, yaml.Node]) -> None:
+        """Report each key without a value, which would silently get its default."""
+        for name, node in fields.items():
             if name in CLUSTER_KEYS and name != "vars" and is_blank(node):
                 self._report(node, f"`{name}` has no value: set one, or remove the line")
-        # A key that is indented too far becomes a variable. Suspect `config` and `kubeconfig` only if they name a file.
-        files = [name for name in ("config", "kubeconfig") if _is_file(self._locate(self._text(variables.get(name))))]
-        unset_keys = {"window", "context", *files} - keys.keys()
-        self._mistakes += misplaced_variables(keys.get("vars"), unset_keys)
+
+    def _report_overindented_keys(self, fields: Mapping[str, yaml.Node], variables: Mapping[str, yaml.Node]) -> None:
+        """Report each key of a cluster that seems to have ended up below `vars`."""
+        suspects = {"window", "context"}
+        for name in ("config", "kubeconfig"):
+            value = self._text(variables.get(name))
+            if _is_file(self._locate(value)):  # otherwise, it may well be a variable
+                suspects.add(name)
+        self.mistakes += misplaced_variables(fields.get("vars"), suspects - set(fields))
 
     def _stages(self, node: yaml.Node, clusters: Mapping[str, yaml.Node]) -> tuple[FleetStage, ...]:
         if not isinstance(node, yaml.SequenceNode) or not node.value:
@@ -125,16 +141,16 @@ class _FleetReader:
         stages: list[FleetStage] = []
         stage_of: dict[str, str] = {}
         for number, item in enumerate(node.value, start=1):
-            keys = self._mapping(item, "a stage", STAGE_KEYS)
-            name = self._text(keys.get("name")) or str(number)
+            fields = self._mapping(item, "a stage", STAGE_KEYS)
+            name = self._text(fields.get("name")) or str(number)
             if any(stage.name == name for stage in stages):
                 self._report(item, f"there is already a stage named `{name}`")
-            listed = keys.get("clusters")
+            listed = fields.get("clusters")
             members = _as_list(listed)
             if not members:
                 self._report(item, "this stage has no `clusters`")
             for member in members:
-                if len(self._mistakes) >= MAX_MISTAKES:
+                if len(self.mistakes) >= MAX_MISTAKES:
                     return ()
                 cluster = self._text(member)
                 if cluster not in clusters:
@@ -142,36 +158,36 @@ class _FleetReader:
                 elif cluster in stage_of:
                     self._report(member, f"`{cluster}` is already in stage {stage_of[cluster]}")
                 stage_of.setdefault(cluster, name)
-            stages.append(self._stage(name, tuple(map(self._text, members)), keys))
+            stages.append(self._stage(name, tuple(map(self._text, members)), fields))
         for cluster in clusters.keys() - stage_of.keys():
             self._report(clusters[cluster], f"`{cluster}` is in no stage")
         return tuple(stages)
 
-    def _stage(self, name: str, clusters: tuple[str, ...], keys: Mapping[str, yaml.Node]) -> FleetStage:
-        parallel = self._text(keys.get("parallel")) or "1"
-        approval = self._text(keys.get("approval"))
+    def _stage(self, name: str, clusters: tuple[str, ...], fields: Mapping[str, yaml.Node]) -> FleetStage:
+        parallel = self._text(fields.get("parallel")) or "1"
+        approval = self._text(fields.get("approval"))
         if not re.fullmatch(r"[0-9]{1,3}", parallel) or not 1 <= int(parallel) <= MAX_PARALLEL:
-            self._report(keys["parallel"], f"`parallel` must be a number from 1 to {MAX_PARALLEL}")
+            self._report(fields["parallel"], f"`parallel` must be a number from 1 to {MAX_PARALLEL}")
             parallel = "1"
-        if "approval" in keys and approval.lower() not in BOOLEANS:
-            self._report(keys["approval"], "`approval` must be true or false")
+        if "approval" in fields and approval.lower() not in BOOLEANS:
+            self._report(fields["approval"], "`approval` must be true or false")
         soak_s = 0.0
         try:
-            if "soak" in keys:
-                soak_s = duration(self._text(keys["soak"]), "soak")
+            if "soak" in fields:
+                soak_s = duration(self._text(fields["soak"]), "soak")
         except BadUsage as err:
-            self._report(keys["soak"], f"{err}; {err.remedy}")
+            self._report(fields["soak"], f"{err}; {err.remedy}")
         return FleetStage(name, clusters, int(parallel), soak_s, BOOLEANS.get(approval.lower(), False))
 
     def _jobs(self, node: yaml.Node | None) -> JobSettings:
-        keys = self._mapping(node, "`jobs`", JOB_KEYS)
+        fields = self._mapping(node, "`jobs`", JOB_KEYS)
         patterns = {"image": pod.IMAGE, "namespace": pod.LABEL, "storage-class": pod.NAME}
-        values = {key: self._text(value) for key, value in keys.items() if key in patterns}
+        values = {key: self._text(value) for key, value in fields.items() if key in patterns}
         for key, value in values.items():
             if not patterns[key].fullmatch(value):
-                self._report(keys[key], f"`{value}` is not a valid {key}")
-        fields = {key.replace("-", "_"): value for key, value in values.items()}
-        return JobSettings(**fields, env_secrets=self._env_secrets(keys.get("env-secrets")))
+                self._report(fields[key], f"`{value}` is not a valid {key}")
+        settings = {key.replace("-", "_"): value for key, value in values.items()}
+        return JobSettings(**settings, env_secrets=self._env_secrets(fields.get("env-secrets")))
 
     def _env_secrets(self, node: yaml.Node | None) -> tuple[str, ...]:
         names = tuple(map(self._text, _as_list(node)))
@@ -213,7 +229,7 @@ class _FleetReader:
         return {self._text(key): value for key, value in node.value}
 
     def _report(self, node: yaml.Node | None, why: str) -> None:
-        self._mistakes.append((node.start_mark.line if node else 0, why))
+        self.mistakes.append((node.start_mark.line if node else 0, why))
 
 
 def _as_list(node: yaml.Node | None) -> list[yaml.Node]:

@@ -1,4 +1,7 @@
-"""What a rollout leaves in each of its clusters, for `status` and for the other machines that call it."""
+"""Store the progress of a fleet rollout in each of its clusters, as a `RolloutMark`.
+
+`status` reads these marks, and so do other machines that run the same rollout.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +20,13 @@ _PREFIX = "rollout."
 class RolloutMark(msgspec.Struct, frozen=True, kw_only=True):
     """A rollout in one cluster. It contains no values of variables. Never rename a field."""
 
-    key: str  # identifies the rollout across calls
-    request: str  # like the key, but the same in every checkout
-    identity: str  # of the cluster: the UID of its namespace kube-system
-    at: float
-    rollout_state: str
-    state: str  # of this cluster
-    why: str
+    key: str  # the rollout's ID, computed from the paths of its playbook and fleet file, `--var` and `--rollout`
+    request: str  # a second ID that does not depend on where these files are, so that other machines can match it
+    identity: str  # the cluster's ID: the UID of its kube-system namespace
+    at: float  # when the mark was written
+    rollout_state: str  # the state of the rollout as a whole
+    state: str  # the `RunState` in this cluster, such as `pending`, `running` or `paused`
+    why: str  # the reason for `state`
     approved_by: str
     record: bytes  # the rollout's whole record of this cluster, compressed
 
@@ -48,9 +51,14 @@ def with_mark(mark: RolloutMark, records: Records) -> Records:
     """Add or replace a mark. If there is no room, drop the oldest ones, those of open rollouts last."""
     changed = {**records, _name(mark): msgspec.json.encode(mark).decode()}
     others = [other for other in marks_in(records) if _name(other) != _name(mark)]
-    for other in sorted(others, key=lambda other: (is_open(other, records), other.at)):
-        if sum(map(len, changed.values())) > CAPACITY_BYTES:
-            changed.pop(_name(other), None)
+    oldest_first = sorted(others, key=lambda other: other.at)
+    closed = [other for other in oldest_first if not is_open(other, records)]
+    still_open = [other for other in oldest_first if is_open(other, records)]
+    for other in closed + still_open:
+        size = sum(len(text) for text in changed.values())
+        if size <= CAPACITY_BYTES:
+            break
+        changed.pop(_name(other), None)
     return changed
 
 

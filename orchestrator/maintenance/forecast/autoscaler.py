@@ -8,28 +8,29 @@ from orchestrator.maintenance.forecast import scheduler
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 
 #: Karpenter labels the nodes that it adds. Source: Karpenter, `pkg/apis/v1/labels.go`.
-_KARPENTER = "karpenter.sh/nodepool"
-#: How the names of their Deployments end. The Cluster Autoscaler's ConfigMap may have another name or namespace.
-_DEPLOYMENTS = ("cluster-autoscaler", "karpenter")
+_KARPENTER_NODE_LABEL = "karpenter.sh/nodepool"
+_AUTOSCALER_NAME_SUFFIXES = ("cluster-autoscaler", "karpenter")
 
 
 def has_autoscaler(facts: ClusterFacts) -> bool:
     """Return whether the Cluster Autoscaler or Karpenter runs."""
+    # `facts.autoscaled` comes from the Cluster Autoscaler's status ConfigMap, which may have another name or namespace.
+    # So look for its Deployment, too.
     return facts.autoscaled or bool(
         having(facts.deployments, _is_autoscaler) or having(facts.nodes, _is_from_karpenter)
     )
 
 
 def _is_autoscaler(deployment: Deployment) -> bool:
-    return deployment.replicas > 0 and deployment.name.endswith(_DEPLOYMENTS)
+    return deployment.replicas > 0 and deployment.name.endswith(_AUTOSCALER_NAME_SUFFIXES)
 
 
 def _is_from_karpenter(node: Node) -> bool:
-    return _KARPENTER in node.labels
+    return _KARPENTER_NODE_LABEL in node.labels
 
 
 def may_add_node(unfit: scheduler.Unfit) -> bool:
     """Return whether a new node could run the pod. It cannot if the pod needs another node's disk."""
-    # A node is closed if it is cordoned, tainted or not Ready.
-    reasons_on_open_nodes = set(unfit.reasons) - set(scheduler.CLOSED_NODES)
-    return reasons_on_open_nodes != {scheduler.VOLUME}
+    reasons_on_available_nodes = set(unfit.reasons) - set(scheduler.NODE_UNAVAILABLE_REASONS)
+    only_volume_blocks = reasons_on_available_nodes == {scheduler.VOLUME}
+    return not only_volume_blocks

@@ -20,18 +20,26 @@ SHOWN = 10
 
 
 def _read_and_forecast(app: Connection, plan: Plan) -> NodeForecast:
-    """Forecast a plan. The whole cluster is read only if the plan evicts a pod, or removes a node that it drains."""
-    steps = list(plan.steps_of(DrainParams))
+    """Forecast a plan. The whole cluster is read only if the plan affects workloads."""
     now = app.clock.wall()
-    removes_nodes = any(stage.removed for stage in stages_of(plan))
-    verdicts = (v for step in steps for v in classify_pods(app.reader, step.node, step.params, now).verdicts)
-    affects_workloads = removes_nodes or any(verdict.outcome is not PodAction.LEAVE for verdict in verdicts)
-    if not steps or not affects_workloads:
+    if not _affects_workloads(app, plan, now):
         return NodeForecast(nodes=(), applications=())
     try:
         return survey_plan(app.reader, plan, now).forecast
     except ApiForbidden as err:
         return NodeForecast(nodes=(), applications=(), notes=(f"cannot forecast the impact on workloads: {err}",))
+
+
+def _affects_workloads(app: Connection, plan: Plan, now: float) -> bool:
+    """Return whether the plan evicts a pod, or drains and removes a node."""
+    drain_steps = list(plan.steps_of(DrainParams))
+    if drain_steps and any(stage.removed for stage in stages_of(plan)):
+        return True
+    for step in drain_steps:
+        verdicts = classify_pods(app.reader, step.node, step.params, now).verdicts
+        if any(verdict.outcome is not PodAction.LEAVE for verdict in verdicts):
+            return True
+    return False
 
 
 def precheck(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
@@ -42,12 +50,11 @@ def precheck(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
 
 
 def displaced_workloads(app: Connection, plan: Plan) -> tuple[str, ...]:
-    """Return the workloads that may find no node after the plan. Only a plan that removes nodes has any."""
+    """Return the workloads that are not simply rescheduled, if the plan removes nodes."""
     if not any(stage.removed for stage in stages_of(plan)):
         return ()
     applications = _read_and_forecast(app, plan).applications
-    # A lower rank is a worse verdict.
-    return tuple(each.name for each in applications if each.impact.verdict.rank < Verdict.MOVES.rank)
+    return tuple(each.name for each in applications if each.impact.verdict.is_worse_than(Verdict.MOVES))
 
 
 def precheck_node_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
@@ -61,6 +68,7 @@ def precheck_node_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
 
 
 def _needs_warning(workload: ApplicationForecast) -> bool:
+    # Running with fewer replicas counts as harmless, but users still notice it.
     is_noticeable = not workload.impact.is_harmless or workload.impact.is_degraded or workload.has_side_effects
     is_reported_as_error = workload.blocks_command or not workload.is_evictable
     return is_noticeable and not is_reported_as_error

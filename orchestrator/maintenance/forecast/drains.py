@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from orchestrator import suggest
 from orchestrator.kube.indexes import grouped, on_nodes
-from orchestrator.kube.model import Pod
+from orchestrator.kube.model import PersistentVolume, Pod
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain_rules.classification import runs_job
@@ -19,6 +20,7 @@ from orchestrator.maintenance.drain_rules.filters import PodAction, PodVerdict, 
 from orchestrator.maintenance.drain_rules.interrupts import is_interrupted, workload_name
 from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst
+from orchestrator.maintenance.forecast.consensus import merge_simulations
 from orchestrator.maintenance.forecast.facts import (
     ApplicationForecast,
     ClusterFacts,
@@ -29,7 +31,7 @@ from orchestrator.maintenance.forecast.facts import (
     worst,
 )
 from orchestrator.maintenance.forecast.handlings import eviction_strategies
-from orchestrator.maintenance.forecast.impacts import ImpactRules, merge_simulations
+from orchestrator.maintenance.forecast.impacts import ImpactRules
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MoveRules
 from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate, with_new_nodes
@@ -60,39 +62,51 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     nodes = tuple(dict.fromkeys(node for stage in stages for node in stage.drained))
     selector = parse_selector("--pod-selector", flags.pod_selector)
     pods = [pod for node in nodes for pod in lookup.pods_on[node] if selector.holds(pod.labels)]
-    kubectl_verdicts = {pod.key: _classify(lookup, pod, flags) for pod in pods}
+    removed_nodes = {node for stage in stages for node in stage.removed}
 
-    # Decide how each pod leaves its node.
-    rules = MoveRules(lookup, flags)
-    removals = {p.key: _removal(lookup, p, flags, rules) for p in pods if not _stays(kubectl_verdicts[p.key])}
-    # A pod that finishes by itself needs none of kubectl's flags.
-    kubectl_verdicts |= {
-        key: PodVerdict(kubectl_verdicts[key].pod, PodAction.EVICT)
-        for key, removal in removals.items()
-        if removal is Removal.FINISHES
-    }
-
-    # Simulate the drains for the pods that leave.
-    removed = {node for stage in stages for node in stage.removed}
-    impact_rules = ImpactRules(lookup, flags, rules, removed)
-    simulations = list(simulate(lookup, stages, removals, respects_pdbs=not flags.disable_eviction))
-    outcomes = [_impacts_by_workload(impact_rules, simulation, kubectl_verdicts) for simulation in simulations]
+    move_rules = MoveRules(lookup, flags)
+    leaving = _leaving_pods(lookup, pods, flags, move_rules)
+    simulations = list(simulate(lookup, stages, leaving.removals, respects_pdbs=not flags.disable_eviction))
+    impact_rules = ImpactRules(lookup, flags, move_rules, removed_nodes)
+    outcomes = [_impacts_by_workload(impact_rules, simulation, leaving.kubectl_verdicts) for simulation in simulations]
     by_workload: _ImpactsByWorkload = defaultdict(list, merge_simulations(outcomes))
 
     # Add what the simulations do not cover.
     for pod in pods:
-        if pod.key not in removals:
+        if pod.key not in leaving.removals:
             by_workload[workload_key_of(pod)].append(_staying_impact(pod))
-    for pod in _stuck_terminating(lookup, {*nodes}, flags):
+    for pod in _stuck_terminating(lookup, set(nodes), flags):
         if selector.holds(pod.labels):
             by_workload[workload_key_of(pod)].append(_stuck_impact(pod, facts.now))
-    # A new node has the labels of the old one, and so seems to have its disks.
+    # A simulated replacement node copies the old node's labels, so a local PV could match both and seem to survive.
     without_new_nodes = Lookup(facts) if any(stage.replaced for stage in stages) else lookup
-    _add_lost_volumes(without_new_nodes, removed, by_workload)
+    _add_lost_volumes(without_new_nodes, removed_nodes, by_workload)
 
-    applications = (_workload_forecast(identity, each, flags.accepted_risks) for identity, each in by_workload.items())
-    result = NodeForecast.of(nodes, applications, [*unread_notes(facts), *_unmatched_interrupts(facts, flags)])
-    return replace(result, eviction_strategies=eviction_strategies(lookup, rules, simulations))
+    applications = (_workload_forecast(key, impacts, flags.accepted_risks) for key, impacts in by_workload.items())
+    result = NodeForecast.of(nodes, applications, notes=[*unread_notes(facts), *_unmatched_interrupts(facts, flags)])
+    return replace(result, eviction_strategies=eviction_strategies(lookup, move_rules, simulations))
+
+
+class _LeavingPods(NamedTuple):
+    """How each pod leaves its node, and whether kubectl's rules allow it. Both are keyed by `pod.key`."""
+
+    removals: dict[str, Removal]
+    kubectl_verdicts: dict[str, PodVerdict]
+
+
+def _leaving_pods(lookup: Lookup, pods: Iterable[Pod], flags: DrainParams, move_rules: MoveRules) -> _LeavingPods:
+    leaving = _LeavingPods(removals={}, kubectl_verdicts={})
+    for pod in pods:
+        verdict = _classify(lookup, pod, flags)
+        if _stays(verdict):
+            continue
+        removal = _removal(lookup, pod, flags, move_rules)
+        if removal is Removal.FINISHES:
+            # Clear its refusals: a pod that finishes by itself needs none of kubectl's flags.
+            verdict = PodVerdict(verdict.pod, PodAction.EVICT)
+        leaving.removals[pod.key] = removal
+        leaving.kubectl_verdicts[pod.key] = verdict
+    return leaving
 
 
 def _unmatched_interrupts(facts: ClusterFacts, flags: DrainParams) -> list[str]:
@@ -121,10 +135,10 @@ def unread_notes(facts: ClusterFacts) -> list[str]:
 
 def _classify(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
     """Apply kubectl's rules. Whether DaemonSets may be ignored is left to the drain."""
-    daemon_set_errors: Mapping[tuple[str, str], str] = defaultdict(str)  # none: assume that every DaemonSet exists
+    all_daemon_sets_exist: Mapping[tuple[str, str], str] = defaultdict(str)  # the error is "" for every DaemonSet
     rules = replace(flags.rules(), ignore_daemonsets=True)
     budgets = () if is_interrupted(pod, flags.interrupt) else lookup.budgets_of(pod)
-    return classify_pod(pod, rules, missing=daemon_set_errors, budgets=budgets, now=lookup.facts.now)
+    return classify_pod(pod, rules, missing=all_daemon_sets_exist, budgets=budgets, now=lookup.facts.now)
 
 
 def _stuck_terminating(lookup: Lookup, nodes: set[str], flags: DrainParams) -> Iterator[Pod]:
@@ -148,23 +162,24 @@ def _removal(lookup: Lookup, pod: Pod, flags: DrainParams, rules: MoveRules) -> 
     if is_interrupted(pod, flags.interrupt):
         return Removal.INTERRUPTED
     if pod.controller is None and not pod.move:
-        return Removal.DELETED
-    # Its template sets spec.nodeName. Check the workload too: saved files lack the managedFields that `pinned` needs.
-    if pod.pinned or (workload and workload.node):
-        return Removal.RETURNS
-    return _way_to_move(pod, flags, rules)
+        return Removal.NOT_RECREATED
+    # `pod.pinned` comes from managedFields, which `kubectl get -o yaml` omits, so check the workload as well.
+    template_sets_node_name = pod.pinned or (workload and workload.node)
+    if template_sets_node_name:
+        return Removal.RECREATED_ON_SAME_NODE
+    return _removal_of_reschedulable_pod(pod, flags, rules)
 
 
-def _way_to_move(pod: Pod, flags: DrainParams, rules: MoveRules) -> Removal:
-    """Return how a pod leaves whose replacement the scheduler places."""
+def _removal_of_reschedulable_pod(pod: Pod, flags: DrainParams, rules: MoveRules) -> Removal:
+    """Choose between moving first, an EvictionRequest and a plain eviction."""
     mode = rules.mode(pod)
     may_move = mode is not MoveFirst.NEVER and not rules.obstacle(pod)
     if may_move and mode is MoveFirst.ALWAYS:
-        return Removal.MOVES_OR_STAYS
+        return Removal.MUST_MOVE_FIRST
     uses_eviction_requests = flags.eviction_requests and not flags.disable_eviction
     if pod.responders and uses_eviction_requests and not pod.move:
-        return Removal.ASKED
-    return Removal.MOVES_FIRST if may_move else Removal.EVICTED
+        return Removal.EVICTION_REQUESTED
+    return Removal.MAY_MOVE_FIRST if may_move else Removal.EVICTED
 
 
 def _impacts_by_workload(
@@ -175,7 +190,7 @@ def _impacts_by_workload(
         departures[workload_key_of(departure.pod)].append(departure)
     by_workload = {}
     for workload, its_departures in departures.items():
-        impacts = impact_rules.of(workload, its_departures)
+        impacts = impact_rules.impacts_of(workload, its_departures)
         by_workload[workload] = [_with_refusals(impact, kubectl_verdicts[impact.name]) for impact in impacts]
     return by_workload
 
@@ -185,8 +200,10 @@ def _with_refusals(impact: PodImpact, verdict: PodVerdict) -> PodImpact:
     if verdict.outcome is not PodAction.REFUSE:
         return impact
     impact = replace(impact, refusals=verdict.reasons)
-    # A reason with a remedy has to be fixed, so there is no verdict to accept.
-    if blocker := next((reason for reason in verdict.reasons if reason.remedy), None):
+    # A reason that comes with a remedy has to be fixed, so there is no verdict to accept.
+    must_be_fixed = [reason for reason in verdict.reasons if reason.remedy]
+    if must_be_fixed:
+        blocker = must_be_fixed[0]
         return replace(impact, verdict=Verdict.NEVER, why=blocker.text, remedy=blocker.remedy, verdict_to_accept=None)
     return impact
 
@@ -196,32 +213,39 @@ def _add_lost_volumes(lookup: Lookup, removed: set[str], by_workload: _ImpactsBy
     if not removed:
         return
     pods = [pod for node in removed for pod in lookup.pods_on[node]]
-    users = {volume.name: pod for pod in pods for volume in lookup.volumes_of(pod)}
+    pod_by_volume = {volume.name: pod for pod in pods for volume in lookup.volumes_of(pod)}
     # Source: Kubernetes documentation, "Generic ephemeral volumes": the PVC is named POD-VOLUME.
     ephemeral = {f"{pod.key}-{name}" for pod in pods for name in pod.ephemeral_volumes}
     for volume in lookup.facts.volumes:
         if not volume.claim or volume.claim in ephemeral:
             continue
-        user = users.get(volume.name)
-        # Without node affinity, a directory is on the node of the pod that uses it.
-        is_unpinned_directory = volume.directory and volume.node_terms is None and not volume.shared
-        user_node = user.node if user and is_unpinned_directory else ""
-        node = lookup.node_storing(volume) or user_node
+        mounting_pod = pod_by_volume.get(volume.name)
+        node = _node_with_data(lookup, volume, mounting_pod)
         if node not in removed:
             continue
         namespace, _, claim = volume.claim.partition("/")
-        identity = workload_key_of(user) if user else ApplicationKey(namespace, "PersistentVolumeClaim", claim)
-        what = f"its PVC {claim}" if user else "this PVC"
-        why = f"the data of {what} is on a local disk of {node}, which is being removed"
-        remedy = "copy the data to a volume on another node first"
-        impact = PodImpact(
-            user.key if user else volume.claim, node, Verdict.LOST, why, remedy, verdict_to_accept=Verdict.LOST
-        )
+        if mounting_pod:
+            identity = workload_key_of(mounting_pod)
+            loss = _lost_volume_impact(mounting_pod.key, node, pvc_description=f"its PVC {claim}")
+        else:
+            identity = ApplicationKey(namespace, "PersistentVolumeClaim", claim)
+            loss = _lost_volume_impact(volume.claim, node, pvc_description="this PVC")
         # The data loss replaces the pod's other impacts, except those that say why the drain refuses it.
-        by_workload[identity] = [
-            impact,
-            *(each for each in by_workload[identity] if each.name != impact.name or each.refusals),
-        ]
+        kept = [impact for impact in by_workload[identity] if impact.name != loss.name or impact.refusals]
+        by_workload[identity] = [loss, *kept]
+
+
+def _node_with_data(lookup: Lookup, volume: PersistentVolume, mounting_pod: Pod | None) -> str:
+    """Return the node whose local disk holds the volume's data; "" if none is known to."""
+    # Without node affinity, a directory is on the node of the pod that mounts it.
+    is_unpinned_directory = volume.directory and volume.node_terms is None and not volume.shared
+    return mounting_pod.node if mounting_pod and is_unpinned_directory else lookup.node_storing(volume)
+
+
+def _lost_volume_impact(name: str, node: str, *, pvc_description: str) -> PodImpact:
+    why = f"the data of {pvc_description} is on a local disk of {node}, which is being removed"
+    remedy = "copy the data to a volume on another node first"
+    return PodImpact(name, node, Verdict.LOST, why, remedy, verdict_to_accept=Verdict.LOST)
 
 
 def _workload_forecast(
@@ -232,12 +256,16 @@ def _workload_forecast(
     for impact in impacts:
         by_pod[impact.name].append(impact)
     all_impacts = [impact for pod_impacts in by_pod.values() for impact in pod_impacts]
+    worst_impacts = tuple(_worst_with_refusals(by_pod[name]) for name in sorted(by_pod))
+
+    # `--accept ApplicationsAtRisk=` takes both workload names and verdicts.
     is_accepted_by_name = f"{identity.namespace}/{identity.name}" in accepted_risks
-    accepted = is_accepted_by_name or all(
-        impact.verdict_to_accept in accepted_risks for impact in all_impacts if impact.verdict_to_accept
-    )
-    # Take the refusals from the last impact: `_add_lost_volumes` puts its own first, and that has none.
-    worst_impacts = (
-        replace(worst(pod_impacts), refusals=pod_impacts[-1].refusals) for _, pod_impacts in sorted(by_pod.items())
-    )
-    return ApplicationForecast(identity, tuple(worst_impacts), accepted)
+    verdicts_to_accept = {impact.verdict_to_accept for impact in all_impacts if impact.verdict_to_accept}
+    is_accepted_by_verdict = all(verdict in accepted_risks for verdict in verdicts_to_accept)
+    return ApplicationForecast(identity, worst_impacts, accepted=is_accepted_by_name or is_accepted_by_verdict)
+
+
+def _worst_with_refusals(impacts: Sequence[PodImpact]) -> PodImpact:
+    """Return the worst of one pod's impacts. Keep the pod's refusals, even if a milder impact carries them."""
+    refusals = next((impact.refusals for impact in impacts if impact.refusals), ())
+    return replace(worst(impacts), refusals=refusals)

@@ -41,23 +41,23 @@ class ClusterFacts:
     unread: frozenset[str] = frozenset()  # the fields that are empty because they could not be read
     now: float = 0.0
     policies: tuple[PolicySelector, ...] = ()
-    policy_engines: tuple[str, ...] = ()  # what else identifies pods by their labels
+    policy_engines: tuple[str, ...] = ()  # other software that identifies pods by label, such as Istio or Cilium
     #: Refused dry runs of the label change that makes a pod's replacement start before its eviction.
     refused_moves: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
     #: Refused dry runs of creating a new pod.
     refused_pods: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
-    #: The Longhorn volumes whose last healthy replica is on a node.
-    last_replicas: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # by node
+    #: Node -> the Longhorn volumes whose last healthy replica is on it.
+    last_replicas: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
 class NodeStage:
-    """What a command does to nodes at the same time, in the order of the fields. Each field lists node names."""
+    """One wave of a command. Each field lists node names, and the actions happen in the order of the fields."""
 
     replaced: tuple[str, ...] = ()  # a new node like each of these joins
     cordoned: tuple[str, ...] = ()
     drained: tuple[str, ...] = ()
-    back: tuple[str, ...] = ()  # in service again
+    back: tuple[str, ...] = ()  # uncordoned
     removed: tuple[str, ...] = ()
 
     def among(self, nodes: Container[str]) -> NodeStage:
@@ -81,6 +81,10 @@ class Verdict(StrEnum):
     def rank(self) -> int:
         """The position in this order; 0 is the worst."""
         return _RANKS[self]
+
+    def is_worse_than(self, other: Verdict) -> bool:
+        """Return whether this verdict comes before the other one."""
+        return self.rank < other.rank
 
     @property
     def shown(self) -> str:
@@ -109,26 +113,36 @@ class PodImpact:
     verdict: Verdict
     why: str
     remedy: str = ""
-    gap_s: float | None = None  # about how long the pod is missing; 0 if not at all, None if not known
-    rounds: int = 0  # in how many rounds its PDB lets the pods of this node go; 0 without a PDB
-    verdict_to_accept: Verdict | None = (
-        None  # commands refuse to start, unless the user accepts this verdict or the workload
-    )
+    is_expected: bool = False  # the workload is designed for this, so a summary can leave it out
+
+    # What stops the command:
+    #: The command refuses to start unless the user accepts this verdict, or the workload. It equals `verdict`, except
+    #: that it keeps the worst case when simulations disagree and `verdict` becomes UNKNOWN.
+    verdict_to_accept: Verdict | None = None
     refusals: tuple[Reason, ...] = ()  # why a drain refuses the pod by kubectl's rules
-    pending: bool = False  # its new pod cannot be scheduled, at least for a while
-    leaves_data: bool = False  # its new pod starts without the data that it wrote to a hostPath volume
-    blocking_taints: bool = False  # cordons, taints and node selectors alone keep its new pod off all nodes
-    lacks: tuple[str, ...] = ()  # why otherwise suitable nodes have no room, such as `insufficient cpu`
-    deleted_after_s: float | None = None  # when Kubernetes deletes the pod of a lost node; None if it never does
-    hangs: bool = False  # no new pod runs until the lost node is back or `node lost` fences it
-    returns: bool = False  # the pod, or its new pod, runs on the lost node when that is back
+
+    # Availability:
+    gap_s: float | None = None  # about how long the pod is missing; 0 if not at all, None if not known
+    rounds: int = 0  # how many rounds of evictions its PDB requires on this node; 0 without a PDB
     others_serve: bool = False  # while it waits for a node, its workload has Ready pods elsewhere
-    is_expected: bool = False  # all goes as the workload's owner expects, so a summary need not say how
     drops_requests: bool = False  # it cannot leave its Services before its eviction
-    data_paths: tuple[str, ...] = ()  # where it mounts emptyDir volumes that seem to hold data
-    scratch_paths: tuple[str, ...] = ()  # where it mounts the other emptyDir volumes
-    changes_revision: bool = False  # its new pod has a newer template
-    manual_step: str = ""  # what a person has to do before its new pod works
+
+    # Scheduling of its new pod:
+    pending: bool = False  # it cannot be scheduled, at least for a while
+    blocking_taints: bool = False  # cordons, taints and node selectors alone keep it off all nodes
+    lacks: tuple[str, ...] = ()  # why otherwise suitable nodes have no room, such as `insufficient cpu`
+
+    # How its new pod differs:
+    leaves_data: bool = False  # it starts without the data in the old pod's hostPath volume
+    data_paths: tuple[str, ...] = ()  # the mount paths of emptyDir volumes that seem to hold data
+    scratch_paths: tuple[str, ...] = ()  # the mount paths of the other emptyDir volumes
+    changes_revision: bool = False  # it has a newer template
+    manual_step: str = ""  # what a person has to do before it works
+
+    # Only in the forecast of a node loss:
+    deleted_after_s: float | None = None  # when Kubernetes deletes the pod; None if it never does
+    hangs: bool = False  # no new pod runs until the node is back or `node lost` fences it
+    returns_with_node: bool = False  # the pod, or its new pod, runs on the node once that is back
 
     @property
     def is_degraded(self) -> bool:
@@ -137,9 +151,9 @@ class PodImpact:
 
     @property
     def is_harmless(self) -> bool:
-        """Whether the verdict deserves no warning. The pod may still lose data."""
+        """Whether the verdict is mild. Side effects, such as lost emptyDir data, are not part of the verdict."""
         is_expected_wait = self.verdict is Verdict.WAITS and self.is_expected
-        moves_or_stays = self.verdict.rank >= Verdict.MOVES.rank
+        moves_or_stays = self.verdict in (Verdict.MOVES, Verdict.STAYS)
         return moves_or_stays or self.is_degraded or is_expected_wait
 
     @property
@@ -152,16 +166,19 @@ F = TypeVar("F", bound=PodImpact)
 
 
 def worst(impacts: Iterable[F]) -> F:
-    """Return the most important impact: the first that stops a command, else the first with the worst verdict."""
+    """Return the most important impact."""
     return min(impacts, key=_worst_first)
 
 
-def _worst_first(impact: PodImpact) -> tuple[bool, bool, int, bool, bool, int]:
-    """Return a sort key. False sorts first, so each boolean is true for the milder case."""
-    lets_command_start = impact.verdict_to_accept is None
-    finds_node = not impact.pending
-    is_never_missing = impact.gap_s == 0
-    return lets_command_start, impact.is_harmless, impact.verdict.rank, finds_node, is_never_missing, -impact.rounds
+def _worst_first(impact: PodImpact) -> tuple[int, ...]:
+    return (
+        0 if impact.verdict_to_accept else 1,  # what stops the command comes first
+        1 if impact.is_harmless else 0,  # then what does harm
+        impact.verdict.rank,
+        0 if impact.pending else 1,  # within a verdict: a pod without a node,
+        1 if impact.gap_s == 0 else 0,  # then one that is missing for a while,
+        -impact.rounds,  # then the slowest eviction
+    )
 
 
 @dataclass(frozen=True, slots=True)

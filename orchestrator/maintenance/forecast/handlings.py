@@ -35,33 +35,41 @@ def eviction_strategies(
     autoscaled = has_autoscaler(lookup.facts)
     for (node, key), departures in departures_by_pod.items():
         strategy = _strategy(lookup, rules, departures, autoscaled=autoscaled)
+        # The remaining fields are estimated from the first simulation alone.
         first = departures[0]
         by_node[node][key] = replace(
             strategy,
-            moves_alone=strategy.moves_first
-            and first.no_ready_pod_stays
-            and workload_key_of(first.pod) in lookup.webhooks,
+            moves_alone=strategy.moves_first and _is_last_webhook_backend(lookup, first),
             goes_down=_goes_down(first, strategy),
             opens_on_demand=_waits_for_pdb_to_open(lookup, first),
         )
     return dict(by_node)
 
 
+def _is_last_webhook_backend(lookup: Lookup, departure: Departure) -> bool:
+    """Return whether the admission of new pods depends on this one, so that no others should start during its move."""
+    return departure.all_ready_pods_leave and workload_key_of(departure.pod) in lookup.webhooks
+
+
 def _waits_for_pdb_to_open(lookup: Lookup, departure: Departure) -> bool:
     """Return whether the pod's PDB blocks the eviction only until an operator reacts, or a Job finishes."""
-    blocking_pdb = None if departure.has_left_node else departure.budget
-    return blocking_pdb is not None and bool(opening_condition(lookup, departure.pod, blocking_pdb))
+    if departure.has_left_node or departure.budget is None:
+        return False
+    return bool(opening_condition(lookup, departure.pod, departure.budget))
 
 
 def _goes_down(departure: Departure, strategy: EvictionStrategy) -> bool:
     """Return whether the eviction leaves the pod's workload without a Ready pod."""
-    is_protected = strategy.relabels or (departure.budget is not None and departure.budget.needed > 0)
-    if is_protected or not departure.pod.ready or departure.pod.completes or departure.removal is Removal.ASKED:
+    is_serving = departure.pod.ready and not departure.pod.completes
+    if not is_serving or departure.removal is Removal.EVICTION_REQUESTED:
         return False
-    can_take_turns = (
-        departure.ready_leaving_count != 1 and strategy.fits_elsewhere
-    )  # one pod serves while another is replaced
-    return departure.no_ready_pod_stays and not can_take_turns
+    another_pod_serves = strategy.relabels  # the drain relabels a pod only if a replacement or a sibling takes over
+    pdb_keeps_a_pod = departure.budget is not None and departure.budget.needed > 0
+    if another_pod_serves or pdb_keeps_a_pod:
+        return False
+    # Of several pods, one can serve while another is replaced.
+    can_take_turns = departure.ready_leaving_count > 1 and strategy.fits_elsewhere
+    return departure.all_ready_pods_leave and not can_take_turns
 
 
 def obstacle_to_moving_first(rules: MoveRules, departure: Departure) -> Obstacle | None:
@@ -72,7 +80,7 @@ def obstacle_to_moving_first(rules: MoveRules, departure: Departure) -> Obstacle
     wants_move = departure.needs_move or mode is MoveFirst.ALWAYS
     if mode is MoveFirst.NEVER or not wants_move:
         return None
-    if departure.no_room_for_extra_pod:
+    if not departure.extra_pod_fits:
         return _NO_NODE if departure.scheduling_failure else _NO_SURGE
     return rules.obstacle(departure.pod)
 
@@ -80,43 +88,60 @@ def obstacle_to_moving_first(rules: MoveRules, departure: Departure) -> Obstacle
 def _strategy(
     lookup: Lookup, rules: MoveRules, departures: Sequence[Departure], *, autoscaled: bool
 ) -> EvictionStrategy:
-    def may_get_new_node(departure: Departure) -> bool:
-        return autoscaled and departure.scheduling_failure is not None and may_add_node(departure.scheduling_failure)
-
-    def extra_pod_fits(departure: Departure) -> bool:
-        return not departure.no_room_for_extra_pod or may_get_new_node(departure)
-
-    pod = departures[0].pod
-    removal = departures[0].removal
-    fits_elsewhere = any(each.scheduling_failure is None or may_get_new_node(each) for each in departures)
-    refusal_accepted = rules.accepts_refusal(pod)
-    moves_first = any(each.tries_move and extra_pod_fits(each) for each in departures)
+    """Return the strategy of one pod, given its departure in each simulation."""
+    first = departures[0]
+    pod = first.pod
     mode = rules.mode(pod)
-    required = mode is MoveFirst.ALWAYS
-    obstacle = None if moves_first else obstacle_to_moving_first(rules, departures[0])
-    abrupt = rules.exits_in_service(pod)
+    moves_first = any(each.tries_move and _extra_pod_fits(each, autoscaled=autoscaled) for each in departures)
+    eviction = EvictionStrategy(
+        fits_elsewhere=any(_replacement_fits(each, autoscaled=autoscaled) for each in departures),
+        futile=rules.accepts_rejected_replacement(pod),
+        move_required=mode is MoveFirst.ALWAYS,
+        obstacle=None if moves_first else obstacle_to_moving_first(rules, first),
+        abrupt=rules.may_drop_requests_on_exit(pod),
+    )
     # These pods keep their labels, so the drain needs no details about their Services.
-    if mode is MoveFirst.NEVER or removal in (Removal.ASKED, Removal.RETURNS, Removal.INTERRUPTED):
-        return EvictionStrategy(
-            fits_elsewhere, refusal_accepted, move_required=required, obstacle=obstacle, abrupt=abrupt
-        )
+    if mode is MoveFirst.NEVER or first.removal in (
+        Removal.EVICTION_REQUESTED,
+        Removal.RECREATED_ON_SAME_NODE,
+        Removal.INTERRUPTED,
+    ):
+        return eviction
     services = lookup.services_of(pod)
-    labels, _ = rules.service_labels(pod)
-    # Leaving the Services helps only if other pods take the connections.
-    others_serve = moves_first or not any(each.no_ready_pod_stays for each in departures)
-    may_relabel = bool(labels) and rules.may_leave_services(pod, labels, moves_first=moves_first)
-    return EvictionStrategy(
-        fits_elsewhere,
-        refusal_accepted,
-        moves_first,
-        required,
-        obstacle,
-        service_labels=labels if others_serve and may_relabel else {},
+    return replace(
+        eviction,
+        moves_first=moves_first,
+        service_labels=_service_labels_to_change(rules, departures, moves_first=moves_first),
         in_service=bool(services),
-        abrupt=abrupt,
         headless=any(service.headless for service in services),
         deployment=lookup.deployment(pod),
         start_s=lookup.startup_time_s(workload_key_of(pod)),
         autoscaled=autoscaled,
         accepts_outage=rules.accepts_outage(pod),
     )
+
+
+def _replacement_fits(departure: Departure, *, autoscaled: bool) -> bool:
+    """Return whether a node can run the new pod, at least after the old one is gone."""
+    return departure.scheduling_failure is None or (autoscaled and _new_node_helps(departure))
+
+
+def _extra_pod_fits(departure: Departure, *, autoscaled: bool) -> bool:
+    """Return whether a node can run the new pod while the old one still runs."""
+    return departure.extra_pod_fits or (autoscaled and _new_node_helps(departure))
+
+
+def _new_node_helps(departure: Departure) -> bool:
+    return departure.scheduling_failure is not None and may_add_node(departure.scheduling_failure)
+
+
+def _service_labels_to_change(
+    rules: MoveRules, departures: Sequence[Departure], *, moves_first: bool
+) -> dict[str, str]:
+    """Return the labels that take the pod out of its Services; none unless that is both safe and useful."""
+    pod = departures[0].pod
+    labels = rules.service_labels(pod).to_change
+    is_safe = bool(labels) and rules.may_leave_services(pod, labels, moves_first=moves_first)
+    may_be_last_backend = any(each.all_ready_pods_leave for each in departures)
+    others_take_connections = moves_first or not may_be_last_backend
+    return labels if is_safe and others_take_connections else {}

@@ -1,16 +1,16 @@
-"""Give each pod of a simulation its verdict, with a reason and a hint, and find what all simulations agree on. Pure.
+"""Give each pod of a simulation its verdict, with a reason and a hint. Pure.
 
 A `Departure` is what became of one pod in one simulation of the drains.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Sequence
 from dataclasses import replace
 from functools import cached_property
 
 from orchestrator.kube.admission import RefusedBy
-from orchestrator.kube.model import Budget, EmptyDirContent, Pod, Workload
+from orchestrator.kube.model import Budget, EmptyDirContent, Pod, Webhook, Workload
 from orchestrator.kube.scheduling import DEFAULT_SCHEDULER
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import ApplicationKey, replicated_application
@@ -22,7 +22,7 @@ from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import may_return
 from orchestrator.maintenance.forecast import scheduler
 from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add_node
-from orchestrator.maintenance.forecast.facts import PodImpact, Verdict, worst
+from orchestrator.maintenance.forecast.facts import PodImpact, Verdict
 from orchestrator.maintenance.forecast.handlings import obstacle_to_moving_first
 from orchestrator.maintenance.forecast.lookup import NAMESPACE_NAME, Lookup
 from orchestrator.maintenance.forecast.moves import MAX_MESSAGE_LENGTH, MoveRules
@@ -36,8 +36,8 @@ from orchestrator.text import names, shorten
 _JOB_BACKOFF_S = 10.0
 #: Rules that keep a second pod of a workload off a node.
 _ONE_POD_PER_NODE = frozenset({scheduler.ANTI_AFFINITY, scheduler.PORT, scheduler.VOLUME, scheduler.SPREAD})
-#: The least informative reasons come last.
-_REASON_ORDER = {why: position for position, why in enumerate((scheduler.SELECTOR, *scheduler.CLOSED_NODES), start=1)}
+#: Reasons that say little about a pod, the least informative last.
+_GENERIC_REASONS = (scheduler.SELECTOR, *scheduler.NODE_UNAVAILABLE_REASONS)
 _MAKE_ROOM_HINT = "uncordon or add a node, or lower the pod's resource requests"
 _REMEDIES = {
     scheduler.SELECTOR: "label another node to match its nodeSelector or node affinity",
@@ -45,20 +45,22 @@ _REMEDIES = {
     scheduler.SPREAD: "set `nodeTaintsPolicy: Honor` or `ScheduleAnyway` in its topologySpreadConstraints",
     scheduler.AFFINITY: "free up room next to the pods that it needs, or make its pod affinity preferred",
     scheduler.ANTI_AFFINITY: "add a node, or make the anti-affinity preferred instead of required",
-    **dict.fromkeys((scheduler.PORT, *scheduler.CLOSED_NODES), "uncordon or add a node"),
+    **dict.fromkeys((scheduler.PORT, *scheduler.NODE_UNAVAILABLE_REASONS), "uncordon or add a node"),
 }
 _MOVES_FIRST = "its replacement starts first"
-_REQUESTS_FAIL = "a few requests may fail: it has no preStop hook, and"
 _LET_FINISH = "to let it finish first, use --wait-for-jobs 2h"
 _ADD_CONTROLLER_HINT = "run these pods under a controller, or relax the PDB so that all of them can be evicted"
-_MAY_MOVE_TWICE = "its new pods may be scheduled on nodes that are drained later"
-_MAY_NOT_FIT = "its pods may not fit, depending on the eviction order and on which nodes the scheduler picks"
-_NO_ROOM_FOR_ALL = "there is not enough room for all pods, and this workload's may be the ones that stay Pending"
 
 
 def explain_unschedulable(unfit: Unfit) -> tuple[str, str]:
     """Return why a pod cannot be scheduled, and a hint."""
-    reasons = sorted(unfit.reasons, key=lambda why: (_REASON_ORDER.get(why, 0), -unfit.reasons[why], why))
+
+    def most_informative_first(why: str) -> tuple[int, int, str]:
+        generic_rank = _GENERIC_REASONS.index(why) if why in _GENERIC_REASONS else -1
+        node_count = unfit.reasons[why]
+        return generic_rank, -node_count, why
+
+    reasons = sorted(unfit.reasons, key=most_informative_first)
     listed = ", ".join(f"{why} ({count(unfit.reasons[why], 'node')})" for why in reasons)
     main_reason = next(iter(reasons), "")
     return f"its new pod cannot be scheduled: {listed}", _REMEDIES.get(main_reason, _MAKE_ROOM_HINT)
@@ -67,18 +69,18 @@ def explain_unschedulable(unfit: Unfit) -> tuple[str, str]:
 def why_unpredictable(lookup: Lookup, pod: Pod, unfit: Unfit | None) -> str:
     """Describe why the simulations cannot predict whether the pod fits; "" if they can."""
     rules = pod.scheduling
-    unread = lookup.facts.unread
-    selectors = [term.namespace_selector for term in (*rules.affinity, *rules.anti_affinity)]
-    reasons = {
-        f"it uses the custom scheduler {rules.scheduler}": rules.scheduler != DEFAULT_SCHEDULER,
-        "it claims devices, and the forecast cannot tell which nodes have them": rules.devices and not unfit,
-        "its volumes could not be read, and may bind it to a node": pod.claims and "volumes" in unread and not unfit,
-        "its affinity rules depend on namespace labels, which could not be read": any(
-            _needs_unread_labels(lookup, selector) for selector in selectors
-        ),
-        "it fits only if the scheduler preempts lower-priority pods": unfit and unfit.preempts,
-    }
-    return next((why for why, applies in reasons.items() if applies), "")
+    seems_to_fit = unfit is None
+    if rules.scheduler != DEFAULT_SCHEDULER:
+        return f"it uses the custom scheduler {rules.scheduler}"
+    if seems_to_fit and rules.devices:
+        return "it claims devices, and the forecast cannot tell which nodes have them"
+    if seems_to_fit and pod.claims and "volumes" in lookup.facts.unread:
+        return "its volumes could not be read, and may bind it to a node"
+    if any(_needs_unread_labels(lookup, term.namespace_selector) for term in (*rules.affinity, *rules.anti_affinity)):
+        return "its affinity rules depend on namespace labels, which could not be read"
+    if unfit and unfit.preempts:
+        return "it fits only if the scheduler preempts lower-priority pods"
+    return ""
 
 
 def _needs_unread_labels(lookup: Lookup, selector: Selector | None) -> bool:
@@ -96,7 +98,8 @@ def why_job_fails(lookup: Lookup, pod: Pod, lost_pods: int, *, evicted: bool) ->
     action = workload.job.on_disruption if evicted else "Count"
     if action in ("FailJob", "FailIndex"):
         return f"podFailurePolicy: {action}"
-    return workload.job.limit if action == "Count" and lost_pods > workload.job.retries else ""
+    runs_out_of_retries = action == "Count" and lost_pods > workload.job.retries
+    return workload.job.limit if runs_out_of_retries else ""
 
 
 def with_side_effects(lookup: Lookup, impact: PodImpact, pod: Pod, *, causes_outage: bool) -> PodImpact:
@@ -113,16 +116,19 @@ def with_side_effects(lookup: Lookup, impact: PodImpact, pod: Pod, *, causes_out
 
 
 def _changes_revision(workload: Workload | None, pod: Pod) -> bool:
-    # Source: `pkg/controller/statefulset`, newVersionedStatefulSetPod: only ordinals below the partition keep theirs.
-    revision = pod.labels.get("controller-revision-hash")
-    ordinal = pod.name.rpartition("-")[2]
-    if (
-        workload is None
-        or workload.kind != "StatefulSet"
-        or not (revision and workload.revision and ordinal.isdecimal())
-    ):
+    """Return whether a StatefulSet recreates the pod from a newer template."""
+    if workload is None or workload.kind != "StatefulSet":
         return False
-    return revision != workload.revision and int(ordinal) >= workload.partition
+    revision = pod.labels.get("controller-revision-hash")
+    is_outdated = bool(revision and workload.revision) and revision != workload.revision
+    # Source: `pkg/controller/statefulset`, newVersionedStatefulSetPod: only ordinals below the partition keep their old
+    # revision.
+    ordinal = pod.name.rpartition("-")[2]
+    return is_outdated and ordinal.isdecimal() and int(ordinal) >= workload.partition
+
+
+def _describe_failed_requests(why_in_service: str) -> str:
+    return f"a few requests may fail: it has no preStop hook, and {why_in_service}"
 
 
 def _describe_gap(seconds: float | None) -> str:
@@ -136,6 +142,34 @@ def _describe_pdb(budget: Budget) -> str:
 
 def _interrupt_hint(pod: Pod) -> str:
     return f"accept its downtime with `--interrupt {workload_name(pod)}`"
+
+
+def _base_impact(departure: Departure) -> PodImpact:
+    """Return what every rule starts from: the pod is rescheduled. The rule adds `why`, and may change the verdict."""
+    impact = PodImpact(departure.pod.key, departure.node, Verdict.MOVES, why="")
+    if unfit := departure.scheduling_failure:
+        return replace(
+            impact, pending=True, lacks=unfit.capacity_reasons, blocking_taints=unfit.excluded_from_all_nodes
+        )
+    return impact
+
+
+def _tolerates_missing_pod(unfit: Unfit) -> bool:
+    """Return whether the workload runs one pod on each node or in each zone, and so is designed to lose one."""
+    specific_reasons = set(unfit.reasons) - set(_GENERIC_REASONS)
+    return bool(specific_reasons) and specific_reasons <= _ONE_POD_PER_NODE
+
+
+def _missing_pod_count(workload: Workload | None, existing_count: int) -> int:
+    """Return how many replicas the workload has yet to create."""
+    wanted_count = workload.wanted if workload and not workload.job else None
+    return max(0, wanted_count - existing_count) if wanted_count else 0
+
+
+def _may_intercept(lookup: Lookup, webhook: Webhook, pod: Pod) -> bool:
+    """Return whether the webhook's selectors match the pod. Namespace labels that could not be read might."""
+    namespace_matches = webhook.namespaces.holds(lookup.namespace_labels(pod.namespace))
+    return webhook.pods.holds(pod.labels) and (namespace_matches or _needs_unread_labels(lookup, webhook.namespaces))
 
 
 def _as_blocked(impact: PodImpact, why: str, remedy: str) -> PodImpact:
@@ -152,53 +186,53 @@ class ImpactRules:
 
     def __init__(self, lookup: Lookup, flags: DrainParams, rules: MoveRules, removed: Container[str]) -> None:
         self._lookup = lookup
-        self._removed = removed  # nodes that do not come back
+        self._removed_nodes = removed  # nodes that do not come back
         self._flags = flags
-        self._rules = rules
+        self._move_rules = rules
         self._has_autoscaler = has_autoscaler(lookup.facts)
-        self._opens_on_demand: dict[str, bool] = {}  # by the key of the PDB
+        self._cordon_unblocks_cache: dict[str, bool] = {}  # by the key of the PDB
 
-    def of(self, identity: ApplicationKey, departures: Sequence[Departure]) -> list[PodImpact]:
+    def impacts_of(self, identity: ApplicationKey, departures: Sequence[Departure]) -> list[PodImpact]:
         """Return the impact of each departure of a workload."""
         has_manual_step = any(each.pod.manual_step for each in departures)
         start_s = None if has_manual_step else self._lookup.startup_time_s(identity)
         impacts = []
         for departure in departures:
-            impact = self._impact(identity, departure, len(departures), start_s)
+            impact = self._impact_of_departure(identity, departure, len(departures), start_s)
             causes_outage = self._causes_outage(departure)
             impacts.append(with_side_effects(self._lookup, impact, departure.pod, causes_outage=causes_outage))
         return impacts
 
-    def _impact(
+    def _impact_of_departure(
         self, identity: ApplicationKey, departure: Departure, pod_count: int, start_s: float | None
     ) -> PodImpact:
         pod = departure.pod
-        unfit = departure.scheduling_failure
-        impact = PodImpact(pod.key, departure.node, Verdict.MOVES, why="")
-        if unfit:
-            impact = replace(impact, pending=True, lacks=unfit.lacks, blocking_taints=unfit.excluded_from_all_nodes)
+        base = _base_impact(departure)
         if not departure.has_left_node:
-            return self._not_evicted(impact, departure)
-        if (identity.kind == "Job" or runs_job(pod)) and (job := self._job_impact(impact, departure, pod_count)):
-            return job
-        pinned = departure.removal is Removal.RETURNS
+            return self._impact_if_not_evicted(base, departure)
+        if identity.kind == "Job" or runs_job(pod):
+            job_impact = self._job_impact(base, departure, pod_count)
+            if job_impact:
+                return job_impact
+        pinned = departure.removal is Removal.RECREATED_ON_SAME_NODE
         if pinned or may_return(pod):
             why = "its template sets spec.nodeName" if pinned else "it tolerates the cordon"
-            return replace(impact, verdict=Verdict.STAYS, why=f"{why}, so its new pod may start on the same node")
-        if departure.removal is Removal.DELETED:
-            return replace(impact, verdict=Verdict.LOST, why="it has no controller, so nothing would recreate it")
-        if why := why_unpredictable(self._lookup, pod, unfit):
-            impact = replace(impact, verdict=Verdict.UNKNOWN, why=why)
+            return replace(base, verdict=Verdict.STAYS, why=f"{why}, so its new pod may start on the same node")
+        if departure.removal is Removal.NOT_RECREATED:
+            return replace(base, verdict=Verdict.LOST, why="it has no controller, so nothing would recreate it")
+        if why := why_unpredictable(self._lookup, pod, departure.scheduling_failure):
+            impact = replace(base, verdict=Verdict.UNKNOWN, why=why)
         else:
-            impact = self._rescheduled(impact, departure, start_s)
-        return self._with_lost_data(self._with_admission(impact, pod), departure)
+            impact = self._impact_of_replacement(base, departure, start_s)
+        impact = self._with_admission(impact, pod)
+        return self._with_lost_data(impact, departure)
 
-    def _rescheduled(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
+    def _impact_of_replacement(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
         """Return the impact on a pod whose replacement goes through the scheduler."""
         if departure.scheduling_failure:
-            impact = self._unschedulable(impact, departure, departure.scheduling_failure)
+            impact = self._impact_if_pending(impact, departure, departure.scheduling_failure)
         else:
-            impact = self._scheduled(impact, departure, start_s)
+            impact = self._impact_if_schedulable(impact, departure, start_s)
         if self._causes_outage(departure):
             return self._with_webhooks(impact, departure)
         return self._with_failed_requests(impact, departure)
@@ -208,14 +242,16 @@ class ImpactRules:
         keeps_serving = impact.is_degraded or (impact.verdict is Verdict.MOVES and impact.is_expected)
         if departure.moved_first or not keeps_serving:
             return impact
-        why = self._rules.why_requests_fail(
-            departure.pod, moves_first=False, no_other_backend=departure.no_ready_pod_stays
+        why = self._move_rules.why_requests_fail(
+            departure.pod, moves_first=False, no_other_backend=departure.all_ready_pods_leave
         )
-        return replace(impact, why=f"{impact.why}; {_REQUESTS_FAIL} {why}", drops_requests=True) if why else impact
+        if not why:
+            return impact
+        return replace(impact, why=f"{impact.why}; {_describe_failed_requests(why)}", drops_requests=True)
 
     def _with_admission(self, impact: PodImpact, pod: Pod) -> PodImpact:
         """Add what the dry run of the new pod has found."""
-        refusal = self._rules.refusal_of_new_pod(pod)
+        refusal = self._move_rules.refusal_of_new_pod(pod)
         if refusal is None or impact.verdict_to_accept:
             return impact
         message = shorten(refusal.message, MAX_MESSAGE_LENGTH)
@@ -231,29 +267,29 @@ class ImpactRules:
         """Add the data that the new pod will not have."""
         pod = departure.pod
         notes = [f"the data in its ephemeral volume {name} is deleted" for name in pod.ephemeral_volumes]
-        returns_to_node = impact.pending and departure.node not in self._removed
-        paths = [] if returns_to_node else self._lookup.host_paths(pod)
+        returns_to_node = impact.pending and departure.node not in self._removed_nodes
+        paths = [] if returns_to_node else self._lookup.describe_host_paths(pod)
         notes += [f"the data in {path} stays on {departure.node}" for path in paths]
         if not notes:
             return impact
         return replace(impact, why="; ".join([impact.why, *notes]), leaves_data=bool(paths), is_expected=False)
 
-    def _replaced_first(self, impact: PodImpact, pod: Pod) -> PodImpact:
-        why_labels_stay = self._rules.why_requests_fail(pod, moves_first=True, no_other_backend=False)
+    def _impact_if_moved_first(self, impact: PodImpact, pod: Pod) -> PodImpact:
+        why_labels_stay = self._move_rules.why_requests_fail(pod, moves_first=True, no_other_backend=False)
         why = f"no downtime: {_MOVES_FIRST}"
         if why_labels_stay:
-            why = f"{_MOVES_FIRST}, but {_REQUESTS_FAIL} {why_labels_stay}"
+            why = f"{_MOVES_FIRST}, but {_describe_failed_requests(why_labels_stay)}"
         return replace(impact, why=why, gap_s=0.0, is_expected=True, drops_requests=bool(why_labels_stay))
 
     def _obstacle_suffix(self, departure: Departure) -> str:
         """Return the end of a reason that says why the pod does not move first; "" if nobody expects it to."""
-        obstacle = obstacle_to_moving_first(self._rules, departure)
+        obstacle = obstacle_to_moving_first(self._move_rules, departure)
         return f"; its replacement cannot start first: {obstacle.why}" if obstacle else ""
 
     # ---- pods that leave ---------------------------------------------------------------------------------------------
 
     def _job_impact(self, impact: PodImpact, departure: Departure, pod_count: int) -> PodImpact | None:
-        """Return the impact on a pod that runs to completion, unless it starts again as other pods do."""
+        """Return the impact on a pod that runs to completion; None if its Job simply retries it."""
         age = ago(self._lookup.facts.now - departure.pod.created)
         kind = workload_key_of(departure.pod).kind
         if departure.removal is Removal.FINISHES:
@@ -270,32 +306,33 @@ class ImpactRules:
         return None
 
     def _causes_outage(self, departure: Departure) -> bool:
-        """Return whether the pod's workload has no ready pod for a while."""
-        fits_no_node = departure.scheduling_failure is not None
-        gets_new_node = departure.scheduling_failure is not None and self._may_get_new_node(
-            departure.scheduling_failure
-        )
-        replacement_starts_first = departure.moved_first or (departure.tries_move and gets_new_node)
-        is_among_last_ready = departure.no_ready_pod_stays and departure.pod.ready
-        if replacement_starts_first or not is_among_last_ready:
+        """Return whether the pod's workload has no Ready pod for a while."""
+        is_among_last_ready = departure.all_ready_pods_leave and departure.pod.ready
+        if not is_among_last_ready:
+            return False
+        waits_for_new_node = departure.tries_move and self._may_get_new_node(departure.scheduling_failure)
+        if departure.moved_first or waits_for_new_node:
             return False
         if departure.budget:
             return departure.budget.needed == 0
-        is_deleted = self._flags.disable_eviction or departure.removal is Removal.INTERRUPTED
-        # Without a PDB, the drain keeps a workload's last Ready pods until the others have replacements.
-        drain_waits = self._flags.replacement_timeout_s > 0 and not is_deleted
-        is_only_pod = departure.ready_leaving_count == 1
-        stays_pending = fits_no_node and not gets_new_node
-        waiting_helps = not is_only_pod and not stays_pending
-        keeps_serving = drain_waits and waiting_helps and replicated_application(departure.pod) is not None
-        return not keeps_serving
+        return not self._drain_keeps_a_ready_pod(departure)
 
-    def _scheduled(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
+    def _drain_keeps_a_ready_pod(self, departure: Departure) -> bool:
+        """Without a PDB, the drain evicts the last Ready pod after the others are replaced. Return whether it can."""
+        is_deleted = self._flags.disable_eviction or departure.removal is Removal.INTERRUPTED
+        is_only_pod = departure.ready_leaving_count == 1
+        if is_deleted or is_only_pod or self._flags.replacement_timeout_s <= 0:
+            return False
+        unfit = departure.scheduling_failure
+        replacement_finds_node = unfit is None or self._may_get_new_node(unfit)
+        return replacement_finds_node and replicated_application(departure.pod) is not None
+
+    def _impact_if_schedulable(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
         pod = departure.pod
-        if departure.removal is Removal.ASKED:
+        if departure.removal is Removal.EVICTION_REQUESTED:
             return _as_delayed(impact, f"the drain waits for its responders: {names(pod.responders)}")
         if departure.moved_first:
-            return self._replaced_first(impact, pod)
+            return self._impact_if_moved_first(impact, pod)
         if workload_key_of(pod).kind == "Job":
             age = ago(self._lookup.facts.now - pod.created)
             gap_s = None if start_s is None else start_s + _JOB_BACKOFF_S
@@ -320,35 +357,49 @@ class ImpactRules:
             is_expected=True,
         )
 
-    def _unschedulable(self, impact: PodImpact, departure: Departure, unfit: Unfit) -> PodImpact:
+    def _impact_if_pending(self, impact: PodImpact, departure: Departure, unfit: Unfit) -> PodImpact:
+        """Return the impact of a Pending replacement: downtime if that is temporary or by design, else "blocked"."""
         pod = departure.pod
         node = departure.node
-        lookup = self._lookup
-        why, remedy = explain_unschedulable(unfit)
-        is_last = departure.no_ready_pod_stays and not self._has_peers(pod)
+        is_last = departure.all_ready_pods_leave and not self._has_peers(pod)
         others_serve = pod.ready and not is_last
-        others_suffix = "; its other pods keep serving" if others_serve else ""
-        down = replace(impact, verdict=Verdict.DOWN, others_serve=others_serve)
+
+        def downtime(why: str, remedy: str = "") -> PodImpact:
+            suffix = "; its other pods keep serving" if others_serve else ""
+            return replace(impact, verdict=Verdict.DOWN, why=why + suffix, remedy=remedy, others_serve=others_serve)
+
+        if why_bound := self._why_bound_to_node(pod, node):
+            return downtime(why_bound)
+
+        why, remedy = explain_unschedulable(unfit)
+        if self._may_get_new_node(unfit):
+            drain_keeps_pod = departure.all_ready_pods_leave and pod.ready and not self._causes_outage(departure)
+            return (
+                _as_delayed(impact, f"the drain waits for the autoscaler to add a node; {why}")
+                if departure.tries_move or drain_keeps_pod
+                else downtime(f"until the autoscaler adds a node, {why}")
+            )
+
+        may_wait_for_node = (
+            node == self._only_worker
+            or departure.removal is Removal.INTERRUPTED
+            or (others_serve and _tolerates_missing_pod(unfit))
+        )
+        node_returns = node not in self._removed_nodes
+        if departure.eventually_scheduled or (may_wait_for_node and node_returns):
+            return downtime(f"until {node} is back, {why}", remedy)
+        if not pod.ready and node_returns:
+            return downtime(f"it is already not Ready, and {why}", remedy)
+        return _as_blocked(impact, why, remedy)
+
+    def _why_bound_to_node(self, pod: Pod, node: str) -> str:
+        lookup = self._lookup
         if any(lookup.node_storing(volume) == node for volume in lookup.volumes_of(pod)):
-            return replace(down, why=f"its volume is on {node}{others_suffix}")
+            return f"its volume is on {node}"
         operator = lookup.operator(pod)
         if operator and not any(lookup.allows_node(pod, other) for other in lookup.nodes if other != node):
-            return replace(down, why=f"{operator} keeps it on {node}{others_suffix}")
-        if self._may_get_new_node(unfit):
-            drain_keeps_pod = departure.no_ready_pod_stays and pod.ready and not self._causes_outage(departure)
-            delayed = _as_delayed(impact, f"the drain waits for the autoscaler to add a node; {why}")
-            evicted = replace(down, why=f"until the autoscaler adds a node, {why}{others_suffix}")
-            return delayed if departure.tries_move or drain_keeps_pod else evicted
-        # A workload with one pod on each node, or in each zone, is designed to lose one for a while.
-        obstacles = {*unfit.reasons} - {*scheduler.CLOSED_NODES, scheduler.SELECTOR}
-        tolerates_loss = others_serve and bool(obstacles) and obstacles <= _ONE_POD_PER_NODE
-        is_expected = self._only_worker == node or tolerates_loss or departure.removal is Removal.INTERRUPTED
-        node_returns = node not in self._removed
-        if departure.eventually_scheduled or (is_expected and node_returns):
-            return replace(down, why=f"until {node} is back, {why}{others_suffix}", remedy=remedy)
-        if not pod.ready and node_returns:
-            return replace(down, why=f"it is already not Ready, and {why}", remedy=remedy)
-        return _as_blocked(impact, why, remedy)
+            return f"{operator} keeps it on {node}"
+        return ""
 
     def _has_peers(self, pod: Pod) -> bool:
         """Return whether a PDB groups the pod with Ready pods of the same operator on other nodes."""
@@ -364,13 +415,13 @@ class ImpactRules:
         )
         return any(peer.ready and lookup.operator(peer) == operator for peer in peers)
 
-    def _may_get_new_node(self, unfit: Unfit) -> bool:
-        """Return whether an autoscaler may add a node for the pod."""
-        return self._has_autoscaler and may_add_node(unfit)
+    def _may_get_new_node(self, unfit: Unfit | None) -> bool:
+        """Return whether the pod is Pending, and an autoscaler may add a node for it."""
+        return unfit is not None and self._has_autoscaler and may_add_node(unfit)
 
     @cached_property
     def _only_worker(self) -> str:
-        """The only node for workloads, whose drain surprises nobody; "" if there are several."""
+        """The only node for workloads, whose drain makes downtime unavoidable; "" if there are several."""
         nodes = self._lookup.facts.nodes
         workers = [n.name for n in nodes if not any("node-role.kubernetes.io/" in taint.key for taint in n.taints)]
         return workers[0] if len(workers) == 1 else ""
@@ -378,7 +429,7 @@ class ImpactRules:
     # ---- webhooks ----------------------------------------------------------------------------------------------------
 
     def _with_webhooks(self, impact: PodImpact, departure: Departure) -> PodImpact:
-        """Add what follows if the workload, which is down for a while, has to admit new pods."""
+        """Add the effect of the outage if the workload serves an admission webhook."""
         pod = departure.pod
         lookup = self._lookup
         webhooks = [each for each in lookup.webhooks.get(workload_key_of(pod), ()) if each.required]
@@ -386,31 +437,29 @@ class ImpactRules:
             return impact
         remedy = "run its pods on several nodes, and give it a PDB"
         # A webhook that has to admit its own backend's new pod is a deadlock.
-        admitting = [w for w in webhooks if w.pods.holds(pod.labels)]
-        unsure = [w for w in admitting if _needs_unread_labels(lookup, w.namespaces)]
-        matching = [
-            w for w in admitting if w not in unsure and w.namespaces.holds(lookup.namespace_labels(pod.namespace))
-        ]
-        if certain := [webhook for webhook in matching if not webhook.conditional]:
-            why = f"it is the only backend of webhook {certain[0].name}, which has to admit its new pod"
-            return _as_blocked(impact, why, remedy)
-        possible = [*matching, *unsure]
+        possible = [webhook for webhook in webhooks if _may_intercept(lookup, webhook, pod)]
+        matching = [webhook for webhook in possible if not _needs_unread_labels(lookup, webhook.namespaces)]
+        for webhook in matching:
+            if not webhook.conditional:  # the forecast cannot evaluate matchConditions
+                why = f"it is the only backend of webhook {webhook.name}, which has to admit its new pod"
+                return _as_blocked(impact, why, remedy)
         if possible and not impact.verdict_to_accept:
-            why = f"it is the only backend of webhook {possible[0].name}, which may have to admit its new pod"
+            likeliest = matching[0] if matching else possible[0]
+            why = f"it is the only backend of webhook {likeliest.name}, which may have to admit its new pod"
             return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=remedy)
         return replace(impact, why=f"{impact.why}; webhook {webhooks[0].name} rejects new pods during that time")
 
     # ---- pods that cannot leave --------------------------------------------------------------------------------------
 
-    def _not_evicted(self, impact: PodImpact, departure: Departure) -> PodImpact:
+    def _impact_if_not_evicted(self, impact: PodImpact, departure: Departure) -> PodImpact:
         pod = departure.pod
         budget = departure.budget
         unfit = departure.scheduling_failure
-        if budget and (on_purpose := self._blocked_on_purpose(impact, pod, budget)):
+        if budget and (on_purpose := self._impact_if_blocked_on_purpose(impact, pod, budget)):
             return on_purpose
         if unfit is None:
             assert budget is not None  # noqa: S101  nothing else keeps a pod
-            return self._blocked_by_pdb(impact, departure, budget)
+            return self._impact_if_blocked_by_pdb(impact, departure, budget)
         why, remedy = explain_unschedulable(unfit)
         if unknown := why_unpredictable(self._lookup, pod, unfit):
             return replace(impact, verdict=Verdict.UNKNOWN, why=unknown)
@@ -419,7 +468,7 @@ class ImpactRules:
         why = f"{_describe_pdb(budget) if budget else '--move-first always'} blocks the eviction, and {why}"
         return _as_blocked(impact, why, remedy)
 
-    def _blocked_on_purpose(self, impact: PodImpact, pod: Pod, budget: Budget) -> PodImpact | None:
+    def _impact_if_blocked_on_purpose(self, impact: PodImpact, pod: Pod, budget: Budget) -> PodImpact | None:
         """Return the impact on a pod whose PDB blocks on purpose until an operator or a Job is done; else None."""
         pdb = _describe_pdb(budget)
         if serves_volumes(pod) and (volumes := self._lookup.facts.last_replicas.get(pod.node)):
@@ -427,27 +476,29 @@ class ImpactRules:
             remedy = "add a replica on another node, or change Longhorn's setting node-drain-policy"
             return _as_blocked(impact, why, remedy)
         if condition := opening_condition(self._lookup, pod, budget):
-            if budget.key not in self._opens_on_demand:
-                self._opens_on_demand[budget.key] = opens_on_demand(self._lookup, budget)
             delayed = _as_delayed(impact, f"{pdb} blocks until {condition}")
-            return replace(delayed, is_expected=self._opens_on_demand[budget.key])
+            return replace(delayed, is_expected=self._cordon_unblocks(budget))
         if operator := operator_of(self._lookup, pod, budget):
             why = f"{pdb} never allows the eviction, because {operator} has no other instance that could take over"
             remedy = f"run a second instance, or {_interrupt_hint(pod)}"
             return _as_blocked(impact, why, remedy)
         return None
 
-    def _blocked_by_pdb(self, impact: PodImpact, departure: Departure, budget: Budget) -> PodImpact:
+    def _cordon_unblocks(self, budget: Budget) -> bool:
+        if budget.key not in self._cordon_unblocks_cache:
+            self._cordon_unblocks_cache[budget.key] = opens_on_demand(self._lookup, budget)
+        return self._cordon_unblocks_cache[budget.key]
+
+    def _impact_if_blocked_by_pdb(self, impact: PodImpact, departure: Departure, budget: Budget) -> PodImpact:
         """Return the impact on a pod whose PDB has no pod to spare."""
         pod = departure.pod
         pdb = _describe_pdb(budget)
         blockage = why_closed(budget)
         covered = self._lookup.selected(budget.selector, budget.namespace)
-        workload = self._lookup.workload(pod)
-        wanted_pods = (workload.wanted or 0) if workload and not workload.job else 0
-        missing_pods = max(0, wanted_pods - len(covered))
+        missing_pods = _missing_pod_count(self._lookup.workload(pod), len(covered))
+        is_satisfiable = 0 < budget.needed <= budget.expected and not budget.failed
         # If the replacement starts first, even a PDB that needs all pods has one to spare.
-        extra_pod_helps = departure.tries_move and 0 < budget.needed <= budget.expected and not budget.failed
+        extra_pod_helps = departure.tries_move and is_satisfiable
         may_allow_later = missing_pods > 0 or extra_pod_helps
         if blockage and blockage.is_permanent and not may_allow_later:
             why = f"{pdb}: {blockage.why}{self._obstacle_suffix(departure)}"
@@ -468,67 +519,3 @@ class ImpactRules:
             why = f"{pdb} blocks the last evictions, because evicted pods are not replaced"
             return _as_blocked(impact, why, _ADD_CONTROLLER_HINT)
         return _as_delayed(impact, f"{pdb} blocks until its status is up to date")
-
-
-# ---- merging simulations ---------------------------------------------------------------------------------------------
-
-#: The impacts on the pods of one workload in one simulation.
-_Outcome = list[PodImpact]
-
-
-def merge_simulations(simulations: Sequence[Mapping[ApplicationKey, _Outcome]]) -> dict[ApplicationKey, _Outcome]:
-    """Return for each workload the impacts of its worst simulation, or "unknown" if only some simulations go wrong."""
-    by_workload = {workload: [simulation[workload] for simulation in simulations] for workload in simulations[0]}
-    uncertain = {workload for workload, outcomes in by_workload.items() if _outcomes_differ(outcomes)}
-
-    def blocks_uncertain_workload(simulation: Mapping[ApplicationKey, _Outcome]) -> bool:
-        return any(_blocks_command(simulation[workload]) for workload in uncertain)
-
-    # If each simulation blocks some workload, the real drain will too, even though nobody knows which.
-    lacks_room = all(blocks_uncertain_workload(simulation) for simulation in simulations)
-    merged = {}
-    for workload, outcomes in by_workload.items():
-        if workload in uncertain and not all(_blocks_command(outcome) for outcome in outcomes):
-            merged[workload] = _unknown_outcome(outcomes, lacks_room=lacks_room)
-        else:
-            merged[workload] = _worst_outcome(outcomes)
-    return merged
-
-
-def _worst_outcome(outcomes: Sequence[_Outcome]) -> _Outcome:
-    worst_impact = worst(impact for outcome in outcomes for impact in outcome)
-    return next(outcome for outcome in outcomes if worst_impact in outcome)
-
-
-def _unknown_outcome(outcomes: Sequence[_Outcome], *, lacks_room: bool) -> _Outcome:
-    """Return the worst outcome with the verdict "unknown". It blocks the command only if the cluster lacks room."""
-    impacts = _worst_outcome(outcomes)
-    worst_impact = worst(impacts)
-    to_accept = worst_impact.verdict_to_accept if lacks_room else None
-    may_stay_pending = any(_has_pending_pod(outcome) for outcome in outcomes)
-    why_uncertain = _MAY_NOT_FIT if may_stay_pending else _MAY_MOVE_TWICE
-    why = _NO_ROOM_FOR_ALL if to_accept else why_uncertain
-    return [
-        replace(
-            impact,
-            verdict=Verdict.UNKNOWN,
-            why=why,
-            remedy=worst_impact.remedy,
-            gap_s=None,
-            verdict_to_accept=to_accept,
-        )
-        for impact in impacts
-    ]
-
-
-def _outcomes_differ(outcomes: Sequence[_Outcome]) -> bool:
-    distinct = {(_blocks_command(outcome), _has_pending_pod(outcome)) for outcome in outcomes}
-    return len(distinct) > 1
-
-
-def _blocks_command(outcome: _Outcome) -> bool:
-    return any(impact.verdict_to_accept for impact in outcome)
-
-
-def _has_pending_pod(outcome: _Outcome) -> bool:
-    return any(impact.pending for impact in outcome)

@@ -6,7 +6,7 @@ A "domain" is one value of a topology key, such as a zone. A "term" is one rule 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, cached_property
 from operator import attrgetter
@@ -30,14 +30,13 @@ from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import LISTED, ApplicationKey
 from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, original_labels, workload_key_of
 from orchestrator.maintenance.forecast.facts import ClusterFacts
+from orchestrator.maintenance.forecast.selector_index import ANY_NAMESPACE, BySelector, possible_matches
 
 T = TypeVar("T")
 K = TypeVar("K")
 
 #: The label that the API server gives each namespace.
 NAMESPACE_NAME = "kubernetes.io/metadata.name"
-#: Stands for all namespaces.
-_ANY_NAMESPACE = ""
 #: A pod that became ready later than this after its creation was restarted, or failed its probe in the meantime.
 _LONGEST_START_S = 1800.0
 #: The kind and API group of Kubernetes' own controllers of pods.
@@ -60,6 +59,11 @@ def _is_built_in(kind: str, api_version: str) -> bool:
     return (kind, group) in _BUILT_IN_CONTROLLERS
 
 
+def _adoption_selector(workload: Workload) -> Selector | None:
+    """Return the selector by which a controller adopts pods. Deployments adopt only ReplicaSets."""
+    return None if workload.kind == "Deployment" else workload.selector
+
+
 def _application_if_active(pod: Pod) -> ApplicationKey | None:
     return workload_key_of(pod) if _is_active(pod) else None
 
@@ -69,12 +73,12 @@ def _priority_if_active(pod: Pod) -> int | None:
 
 
 def _anti_affinity_namespace(pod: Pod) -> str | None:
-    """Return the namespace that the pod's anti-affinity is about; None if it has none, or is not active."""
+    """Return the namespace in which the pod's anti-affinity applies; None if it has none, or is not active."""
     terms = pod.scheduling.anti_affinity
     if not terms or not _is_active(pod):
         return None
     lists_namespaces = any(term.namespaces or term.namespace_selector is not None for term in terms)
-    return _ANY_NAMESPACE if lists_namespaces else pod.namespace
+    return ANY_NAMESPACE if lists_namespaces else pod.namespace
 
 
 # `grouped` keeps an index for each key function, so these two must return the same function for the same label.
@@ -85,77 +89,22 @@ def _node_label_getter(key: str) -> Callable[[Node], str | None]:
 
 @cache
 def _pod_label_getter(key: str, *, namespaced: bool) -> Callable[[Pod], tuple[str, str] | None]:
-    return lambda pod: (pod.namespace if namespaced else _ANY_NAMESPACE, pod.labels[key]) if key in pod.labels else None
+    def namespace_and_value(pod: Pod) -> tuple[str, str] | None:
+        namespace = pod.namespace if namespaced else ANY_NAMESPACE
+        return (namespace, pod.labels[key]) if key in pod.labels else None
+
+    return namespace_and_value
 
 
-def _required_labels(selector: Selector) -> Iterator[tuple[str, Sequence[str]]]:
-    """Yield each label that the selector requires, with the values that it accepts."""
-    yield from ((key, (value,)) for key, value in selector.labels.items())
-    yield from ((each.key, each.values) for each in selector.expressions if each.operator == "In")
-
-
-def _last(items: Collection[T]) -> T | None:
+def _one_or_none(items: Collection[T]) -> T | None:
+    """Return the object that an index has for a unique key. Of duplicates, the last one wins."""
     return [*items][-1] if items else None
 
 
-def _total_length(lists: Iterable[Sized]) -> int:
-    return sum(map(len, lists))
-
-
-def _term_namespaces(term: PodTerm, owner: Pod) -> Iterable[str]:
-    """Return the namespaces in which a term of the pod `owner` may select pods; "" means all."""
-    return (
-        (_ANY_NAMESPACE,)
-        if term.namespace_selector is not None
-        else dict.fromkeys(term.namespaces or (owner.namespace,))
-    )
-
-
-class BySelector(Generic[T]):
-    """An index of objects that have a pod selector, such as PDBs, to quickly find those that select a pod."""
-
-    def __init__(self, items: Iterable[tuple[str, Selector | None, T]]) -> None:
-        """Index items, each given with the namespace in which it selects ("" for all) and its selector."""
-        # Keyed by namespace, label key and label value. Selectors that require no label use "" for the last two.
-        self._buckets: dict[tuple[str, str, str], list[tuple[Selector, T]]] = defaultdict(list)
-        for namespace, selector, item in items:
-            if selector is not None:
-                for bucket in self._emptiest_buckets(namespace, selector):
-                    bucket.append((selector, item))
-
-    def _emptiest_buckets(self, namespace: str, selector: Selector) -> list[list[tuple[Selector, T]]]:
-        """Return a bucket for each value of the least used label that the selector requires. One label is enough."""
-        without_label = [self._buckets[namespace, "", ""]]
-        buckets_per_label = (
-            [self._buckets[namespace, key, value] for value in set(values)]
-            for key, values in _required_labels(selector)
-        )
-        return min(buckets_per_label, key=_total_length, default=without_label)
-
-    def selecting(self, pod: Pod) -> list[T]:
-        """Return those that select the pod."""
-        return self.matching(pod.namespace, pod.labels)
-
-    def matching(self, namespace: str, labels: Mapping[str, str]) -> list[T]:
-        """Return those that select a pod with these labels."""
-        bucket_labels = (("", ""), *labels.items())  # the first finds the selectors that require no label
-        items: list[T] = []
-        for scope in (namespace, _ANY_NAMESPACE):
-            for key, value in bucket_labels:
-                if bucket := self._buckets.get((scope, key, value)):
-                    items += [item for selector, item in bucket if selector.holds(labels)]
-        return items
-
-
-def _candidates(
-    selector: Selector, with_label: Callable[[str, str], Collection[T]], all_items: Collection[T]
-) -> list[T]:
-    """Return a small superset of what the selector matches: the items that have its rarest required label."""
-    buckets_per_label = (
-        [with_label(key, value) for value in dict.fromkeys(values)] for key, values in _required_labels(selector)
-    )
-    rarest = min(buckets_per_label, key=_total_length, default=[all_items])
-    return [item for bucket in rarest for item in bucket]
+def _term_namespaces(term: PodTerm, declaring_pod: Pod) -> Iterable[str]:
+    """Return the namespaces in which the term may select pods."""
+    listed = dict.fromkeys(term.namespaces or (declaring_pod.namespace,))
+    return listed if term.namespace_selector is None else (ANY_NAMESPACE,)
 
 
 class Lazy(Generic[K, T]):
@@ -188,98 +137,100 @@ class PodGroup:
     pods: list[Pod]
 
 
-class Tally:
-    """A number for each domain of a topology. It is kept up to date, so that no rule counts its pods again."""
+@dataclass(frozen=True, slots=True)
+class _SharedTerm:
+    """An anti-affinity term, and the pods of one namespace that all declare it."""
 
-    def __init__(self, domain_of: Callable[[str], str | None], nodes: Iterable[str]) -> None:
-        """Count one for each of the `nodes`. `domain_of` returns None for a node that does not count."""
-        self._domain_of = domain_of
-        self.counts = Counter(domain for domain in map(domain_of, nodes) if domain is not None)  # has no zeros
-        self._histogram = Counter(self.counts.values())  # how many domains have each number
-
-    def copy(self, domain_of: Callable[[str], str | None]) -> Tally:
-        """Return a tally with the same numbers, which changes independently."""
-        other = Tally(domain_of, ())
-        other.counts = self.counts.copy()
-        other._histogram = self._histogram.copy()
-        return other
-
-    def add(self, node: str, times: int) -> None:
-        """Add to the number of the node's domain."""
-        if (domain := self._domain_of(node)) is not None:
-            self._histogram[self.counts[domain]] -= 1
-            self.counts[domain] += times
-            self._histogram[self.counts[domain]] += 1
-            if not self.counts[domain]:
-                del self.counts[domain]
+    term: PodTerm
+    declared_by: PodGroup
 
     @property
-    def min_count(self) -> int:
-        """The smallest of `counts`."""
-        return min(count for count, domains in self._histogram.items() if count and domains)
+    def declaring_pod(self) -> Pod:
+        """Any of the pods: the term selects the same pods for all of them."""
+        return self.declared_by.pods[0]
+
+
+def _distinct_anti_affinity_terms(pods: Iterable[Pod]) -> Iterable[_SharedTerm]:
+    distinct: dict[tuple[str, str], _SharedTerm] = {}
+    for pod in pods:
+        for term in pod.scheduling.anti_affinity:
+            key = repr(term), pod.namespace
+            if key not in distinct:
+                distinct[key] = _SharedTerm(term, declared_by=PodGroup(term.topology_key, pods=[]))
+            distinct[key].declared_by.pods.append(pod)
+    return distinct.values()
 
 
 class Lookup:
     """The facts of a cluster, with indexes. Pods that have finished or are terminating do not count.
 
-    A run makes one for each drain. So it looks only at the nodes and namespaces that it is asked about, and finds them
-    with `grouped`, whose indexes outlive it.
+    A run creates one for each drain, which is cheap: nodes and namespaces are indexed on first use, and `grouped`
+    caches its indexes across Lookups.
     """
 
     def __init__(self, facts: ClusterFacts) -> None:
         self.facts = facts
+
+        # By node name:
         nodes = self.nodes = {node.name: node for node in facts.nodes}
         pods_by_node = by_node(facts.pods)
-        self.labels: Lazy[str, dict[str, str]] = Lazy(lambda name: {**nodes[name].labels, NODE_NAME: name})
+        self.node_labels: Lazy[str, dict[str, str]] = Lazy(lambda name: {**nodes[name].labels, NODE_NAME: name})
         self.pods_on: Lazy[str, list[Pod]] = Lazy(lambda node: [*filter(_is_active, pods_by_node.get(node, ()))])
         self.cordoned = frozenset(node.name for node in having(facts.nodes, _IS_CORDONED))
-        self.domains: dict[object, Tally] = {}  # for `Scheduler`: the nodes in each domain before anything changes
-        # Key function -> the objects, grouped by its result.
-        self._nodes_by: Lazy[Any, Mapping[Any, Collection[Node]]] = Lazy(lambda key: grouped(facts.nodes, key))
-        self._pods_by: Lazy[Any, Mapping[Any, Collection[Pod]]] = Lazy(lambda key: grouped(facts.pods, key))
-        self._volumes = grouped(facts.volumes, _CLAIM)
-        self._budgets = _selectors_by_namespace(facts.budgets, lambda budget: budget.selector)
-        self._services = _selectors_by_namespace(facts.services, lambda service: Selector(service.selector))
-        self._adopters = _selectors_by_namespace(
-            facts.workloads, lambda w: None if w.kind == "Deployment" else w.selector
-        )
-        self._node_candidates: dict[str, Sequence[str]] = {}
-        self._groups: dict[tuple[str, str, str], PodGroup] = {}
-        self._anti_affinity_indexes: dict[str, BySelector[tuple[PodTerm, PodGroup]]] = {}
+
+        # By a unique key:
+        self._volumes_by_pvc = grouped(facts.volumes, _CLAIM)
         self._workloads = grouped(facts.workloads, _IDENTITY)
         self._deployments = grouped(facts.deployments, _NAMESPACE_AND_NAME)
 
+        # By any function: `self._pods_by[f][value]` has the pods for which `f(pod) == value`.
+        self._nodes_by: Lazy[Any, Mapping[Any, Collection[Node]]] = Lazy(lambda key: grouped(facts.nodes, key))
+        self._pods_by: Lazy[Any, Mapping[Any, Collection[Pod]]] = Lazy(lambda key: grouped(facts.pods, key))
+
+        # By the pods that they select:
+        self._budgets = _selectors_by_namespace(facts.budgets, lambda budget: budget.selector)
+        self._services = _selectors_by_namespace(facts.services, lambda service: Selector(service.selector))
+        self._adopters = _selectors_by_namespace(facts.workloads, _adoption_selector)
+
+        # Cached results:
+        self._node_candidates: dict[str, Sequence[str]] = {}
+        self._groups: dict[tuple[str, str, str], PodGroup] = {}
+        self._anti_affinity_indexes: dict[str, BySelector[_SharedTerm]] = {}
+        #: Nodes per topology domain. `Scheduler` stores them here, so that all simulations share them.
+        self.initial_node_counts: dict[object, Counter[str]] = {}
+
     # ---- nodes and volumes -------------------------------------------------------------------------------------------
 
-    def candidates(self, terms: Sequence[Selector]) -> Sequence[str]:
+    def candidate_nodes(self, terms: Sequence[Selector]) -> Sequence[str]:
         """Return a small superset of the nodes that match one of the terms."""
         cache_key = repr(terms)
         if cache_key not in self._node_candidates:
-            nodes = (node for term in terms for node in _candidates(term, self._nodes_with, self.facts.nodes))
+            nodes = (node for term in terms for node in possible_matches(term, self._nodes_with, self.facts.nodes))
             self._node_candidates[cache_key] = [*dict.fromkeys(node.name for node in nodes)]
         return self._node_candidates[cache_key]
 
     def _nodes_with(self, key: str, value: str) -> Collection[Node]:
         return self._nodes_by[_node_label_getter(key)].get(value, ())
 
-    def matches(self, terms: Sequence[Selector] | None, node: str) -> bool:
+    def node_matches(self, terms: Sequence[Selector] | None, node: str) -> bool:
         """Return whether the node matches one of the terms. None means any node."""
-        return terms is None or any(term.holds(self.labels[node]) for term in terms)
+        return terms is None or any(term.holds(self.node_labels[node]) for term in terms)
 
     def allows_node(self, pod: Pod, node: str) -> bool:
         """Return whether the pod's node selector and node affinity allow the node."""
-        return pod.node_selector.items() <= self.labels[node].items() and self.matches(pod.scheduling.node_terms, node)
+        has_labels = pod.node_selector.items() <= self.node_labels[node].items()
+        return has_labels and self.node_matches(pod.scheduling.node_terms, node)
 
     def volume(self, namespace: str, claim: str) -> PersistentVolume | None:
         """Return the volume of a PVC, if it is known."""
-        return _last(self._volumes.get(f"{namespace}/{claim}", ()))
+        return _one_or_none(self._volumes_by_pvc.get(f"{namespace}/{claim}", ()))
 
     def volumes_of(self, pod: Pod) -> list[PersistentVolume]:
         """Return the volumes of the pod's PVCs, as far as they are known."""
         return [volume for claim in pod.claims if (volume := self.volume(pod.namespace, claim))]
 
-    def host_paths(self, pod: Pod) -> list[str]:
-        """Return the directories of its node that the pod writes to, and that do not keep it on the node."""
+    def describe_host_paths(self, pod: Pod) -> list[str]:
+        """Describe the directories of its node that the pod writes to, and that do not keep it on the node."""
         paths = []
         for storage in pod.storage:
             volume = self.volume(pod.namespace, storage.name) if storage.kind is StorageKind.CLAIM else None
@@ -294,18 +245,18 @@ class Lookup:
         """Return the node that has the volume's data on a disk of its own; "" if no node does."""
         if volume.node_terms is None:
             return ""
-        # Drivers of local disks bind a volume to its node, too. Those of clouds name a zone, which may have one node.
+        # A zonal cloud disk is not local, even if its zone has only one node.
         keys = (each.key.lower() for term in volume.node_terms for each in term.expressions)
         if not volume.directory and any("zone" in key or "region" in key for key in keys):
             return ""
-        nodes = [name for name in self.candidates(volume.node_terms) if self.matches(volume.node_terms, name)]
+        nodes = [name for name in self.candidate_nodes(volume.node_terms) if self.node_matches(volume.node_terms, name)]
         return nodes[0] if len(nodes) == 1 else ""
 
     # ---- pods --------------------------------------------------------------------------------------------------------
 
     @cached_property
     def pods(self) -> list[Pod]:
-        """All pods."""
+        """The pods that have not finished and are not terminating."""
         return [*filter(_is_active, self.facts.pods)]
 
     @cached_property
@@ -327,57 +278,50 @@ class Lookup:
 
         pods = self._in_namespace.get(namespace, ()) if namespace else self.facts.pods
         if len(pods) > _FEW_PODS:
-            pods = _candidates(selector, with_label, pods)
+            pods = possible_matches(selector, with_label, pods)
         return [pod for pod in pods if selector.holds(pod.labels) and _is_active(pod)]
 
     def namespace_labels(self, name: str) -> Mapping[str, str]:
         """Return the labels of a namespace."""
         return {NAMESPACE_NAME: name, **self.facts.namespaces.get(name, {})}
 
-    def term_selects(self, term: PodTerm, owner: Pod, pod: Pod) -> bool:
-        """Return whether a term of the pod `owner` is about `pod`."""
+    def term_selects(self, term: PodTerm, declaring_pod: Pod, pod: Pod) -> bool:
+        """Return whether an affinity or anti-affinity term selects `pod`."""
         if term.namespace_selector is None:
-            in_namespace = pod.namespace in (term.namespaces or (owner.namespace,))
+            in_namespace = pod.namespace in (term.namespaces or (declaring_pod.namespace,))
         else:
-            in_namespace = pod.namespace in term.namespaces or term.namespace_selector.holds(
-                self.namespace_labels(pod.namespace)
-            )
+            is_listed = pod.namespace in term.namespaces
+            in_namespace = is_listed or term.namespace_selector.holds(self.namespace_labels(pod.namespace))
         return in_namespace and term.selector is not None and term.selector.holds(pod.labels)
 
-    def group(self, topology_key: str, terms: Sequence[PodTerm], owner: Pod) -> PodGroup:
-        """Return the pods that all these terms of the pod `owner` are about."""
-        cache_key = topology_key, repr(terms), owner.namespace
+    def pods_matching_terms(self, topology_key: str, terms: Sequence[PodTerm], declaring_pod: Pod) -> PodGroup:
+        """Return the pods that all of these terms select."""
+        cache_key = topology_key, repr(terms), declaring_pod.namespace
         if cache_key not in self._groups:
-            candidates = (
-                pod for where in _term_namespaces(terms[0], owner) for pod in self.selected(terms[0].selector, where)
-            )
-            pods = [pod for pod in candidates if all(self.term_selects(term, owner, pod) for term in terms)]
+            namespaces = _term_namespaces(terms[0], declaring_pod)
+            candidates = (pod for namespace in namespaces for pod in self.selected(terms[0].selector, namespace))
+            pods = [pod for pod in candidates if all(self.term_selects(term, declaring_pod, pod) for term in terms)]
             self._groups[cache_key] = PodGroup(topology_key, pods)
         return self._groups[cache_key]
 
-    def _anti_affinity_terms(self, namespace: str) -> BySelector[tuple[PodTerm, PodGroup]]:
-        """Return the terms of the pods with this `_anti_affinity_namespace`, each with the pods that have it."""
-        if namespace in self._anti_affinity_indexes:
-            return self._anti_affinity_indexes[namespace]
-        index: dict[tuple[str, str], tuple[PodTerm, PodGroup]] = {}
-        for pod in self._pods_by[_anti_affinity_namespace].get(namespace, ()):
-            for term in pod.scheduling.anti_affinity:
-                _, group = index.setdefault((repr(term), pod.namespace), (term, PodGroup(term.topology_key, [])))
-                group.pods.append(pod)
-        self._anti_affinity_indexes[namespace] = BySelector(
-            (where, term.selector, (term, group))
-            for term, group in index.values()
-            for where in _term_namespaces(term, group.pods[0])
-        )
-        return self._anti_affinity_indexes[namespace]
+    def _anti_affinity_index(self, scope: str) -> BySelector[_SharedTerm]:
+        """Index the terms that apply within one namespace, or, for `ANY_NAMESPACE`, those that may span several."""
+        if scope not in self._anti_affinity_indexes:
+            declaring_pods = self._pods_by[_anti_affinity_namespace].get(scope, ())
+            self._anti_affinity_indexes[scope] = BySelector(
+                (namespace, shared.term.selector, shared)
+                for shared in _distinct_anti_affinity_terms(declaring_pods)
+                for namespace in _term_namespaces(shared.term, shared.declaring_pod)
+            )
+        return self._anti_affinity_indexes[scope]
 
     def repelling(self, pod: Pod) -> list[PodGroup]:
         """Return the pods that must not share a domain with `pod`, by their rules or its own."""
         theirs: list[PodGroup] = []
-        for namespace in (pod.namespace, _ANY_NAMESPACE):
-            terms = self._anti_affinity_terms(namespace).selecting(pod)
-            theirs += [owners for term, owners in terms if self.term_selects(term, owner=owners.pods[0], pod=pod)]
-        own = (self.group(term.topology_key, (term,), pod) for term in pod.scheduling.anti_affinity)
+        for scope in (pod.namespace, ANY_NAMESPACE):
+            candidates = self._anti_affinity_index(scope).selecting(pod)
+            theirs += [each.declared_by for each in candidates if self.term_selects(each.term, each.declaring_pod, pod)]
+        own = (self.pods_matching_terms(term.topology_key, (term,), pod) for term in pod.scheduling.anti_affinity)
         return [group for group in (*theirs, *own) if group.pods]
 
     def budgets_of(self, pod: Pod) -> list[Budget]:
@@ -389,12 +333,12 @@ class Lookup:
         return self._services[pod.namespace].matching(pod.namespace, original_labels(pod))
 
     def adopters(self, namespace: str, labels: Mapping[str, str]) -> list[Workload]:
-        """Return the controllers that would adopt a pod with these labels. Deployments adopt only ReplicaSets."""
+        """Return the controllers that would adopt a pod with these labels."""
         return self._adopters[namespace].matching(namespace, labels)
 
     def policies_about(self, key: str, namespace: str) -> list[PolicySelector]:
         """Return the selectors of NetworkPolicies that use this label, and can select pods of the namespace."""
-        return [*self._policies.get((key, namespace), ()), *self._policies.get((key, _ANY_NAMESPACE), ())]
+        return [*self._policies.get((key, namespace), ()), *self._policies.get((key, ANY_NAMESPACE), ())]
 
     @cached_property
     def _policies(self) -> Mapping[tuple[str, str], list[PolicySelector]]:
@@ -424,11 +368,11 @@ class Lookup:
 
     def workload(self, pod: Pod) -> Workload | None:
         """Return the Deployment, StatefulSet, Job or the like of the pod; None if there is none, or it was not read."""
-        return _last(self._workloads.get(_IDENTITY(workload_key_of(pod)), ()))
+        return _one_or_none(self._workloads.get(_IDENTITY(workload_key_of(pod)), ()))
 
     def deployment(self, pod: Pod) -> Deployment | None:
         """Return how the pod's Deployment replaces pods; None if there is none, or it was not read."""
-        return _last(self._deployments.get((pod.namespace, deployment_of(pod)), ()))
+        return _one_or_none(self._deployments.get((pod.namespace, deployment_of(pod)), ()))
 
     def operator(self, pod: Pod) -> str:
         """Return the object by which an operator manages the pod, as `Kind name`; "" if none does."""

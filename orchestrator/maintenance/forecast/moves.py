@@ -3,6 +3,9 @@
 A move starts a pod's replacement before the eviction, by removing the label that ties the pod to its ReplicaSet.
 A move must do nothing that the workload's own rollout would not do. Anything in doubt is evicted as kubectl would.
 
+A pod without a preStop hook also leaves its Services before the eviction: the drain changes the labels that they
+select, waits for connections to go elsewhere, and restores them so that the pod terminates with its original labels.
+
 `pod.move` is set once a run has begun to move the pod.
 """
 
@@ -10,6 +13,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 from orchestrator.kube.admission import Refusal, RefusedBy
 from orchestrator.kube.model import Deployment, Pod, StorageKind
@@ -28,6 +32,7 @@ from orchestrator.maintenance.drain_rules.moved_pods import (
 )
 from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst, parse_exceptions
 from orchestrator.maintenance.drain_rules.placement import may_return
+from orchestrator.maintenance.forecast.facts import Verdict
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.text import shorten
 
@@ -35,6 +40,17 @@ from orchestrator.text import shorten
 MAX_MESSAGE_LENGTH = 120
 #: Fields of `ClusterFacts` without which a move is not known to be safe.
 _REQUIRED_FACTS = {"workloads": "the other controllers", "services": "the Services"}
+
+
+class ServiceLabels(NamedTuple):
+    """How to take a pod out of its Services. Both fields are empty if that is not needed."""
+
+    to_change: dict[str, str]  # with their original values
+    why_kept: str = ""  # why no label may change
+
+
+def _keep_labels(why: str) -> ServiceLabels:
+    return ServiceLabels(to_change={}, why_kept=why)
 
 
 class MoveRules:
@@ -49,16 +65,23 @@ class MoveRules:
 
     def mode(self, pod: Pod) -> MoveFirst:
         """Return what the flags ask for. A pod that an earlier run began to move continues in any case."""
-        flags = self._flags
-        name = deployment_of(pod)
-        if not name or not serves(pod):
+        deployment = deployment_of(pod)
+        if not deployment or not serves(pod):
             return MoveFirst.NEVER
-        mode = self._mode_by_deployment.get(f"{pod.namespace}/{name}") or MoveFirst(flags.move_first or MoveFirst.NEVER)
-        auto_without_waiting = mode is MoveFirst.AUTO and not flags.replacement_timeout_s
-        # With a selector for pods, the drain would lose sight of a pod whose labels change.
-        if flags.pod_selector or auto_without_waiting:
-            mode = MoveFirst.NEVER
-        return MoveFirst.AUTO if pod.move and mode is MoveFirst.NEVER else mode
+        mode = self._requested_mode(f"{pod.namespace}/{deployment}")
+        must_finish_move = pod.move and mode is MoveFirst.NEVER
+        return MoveFirst.AUTO if must_finish_move else mode
+
+    def _requested_mode(self, deployment_key: str) -> MoveFirst:
+        flags = self._flags
+        default_mode = MoveFirst(flags.move_first or MoveFirst.NEVER)
+        mode = self._mode_by_deployment.get(deployment_key, default_mode)
+        # AUTO evicts the old pod after `--replacement-timeout`, so 0 leaves no time for a move.
+        has_no_time = mode is MoveFirst.AUTO and not flags.replacement_timeout_s
+        # With `--pod-selector`, the drain would lose sight of a pod whose labels change.
+        if has_no_time or flags.pod_selector:
+            return MoveFirst.NEVER
+        return mode
 
     def obstacle(self, pod: Pod) -> Obstacle | None:
         """Return why a pod of a Deployment must not move first; None if it may."""
@@ -66,22 +89,24 @@ class MoveRules:
             self._obstacles[pod.key] = self._first_obstacle(pod, without_hash(pod))
         return self._obstacles[pod.key]
 
-    def may_leave_services(self, pod: Pod, labels: Mapping[str, str], *, moves_first: bool) -> bool:
+    def may_leave_services(self, pod: Pod, labels_to_change: Mapping[str, str], *, moves_first: bool) -> bool:
         """Return whether a pod may have these labels changed. That starts its replacement, if it has none yet."""
-        # The pod would keep its replacement out of its zone. If it is gone before it has its labels back, the scheduler
-        # does not retry for 5 minutes. Source: kube-scheduler, `plugins/interpodaffinity`, isSchedulableAfterPodChange.
+        # The old pod's anti-affinity would keep the new pod out of its zone. If the old pod then exits before its
+        # labels are restored, the scheduler does not retry the new pod for 5 minutes.
+        # Source: kube-scheduler, `plugins/interpodaffinity`, isSchedulableAfterPodChange.
         if not moves_first and any(term.topology_key != HOSTNAME for term in pod.scheduling.anti_affinity):
             return False
-        return self._first_obstacle(pod, without_hash(pod) | dict.fromkeys(labels, DISCONNECTED_VALUE)) is None
+        new_labels = without_hash(pod) | dict.fromkeys(labels_to_change, DISCONNECTED_VALUE)
+        return self._first_obstacle(pod, new_labels) is None
 
-    def _first_obstacle(self, pod: Pod, labels: Mapping[str, str]) -> Obstacle | None:
-        accepts_risks = self.mode(pod) is MoveFirst.ALWAYS
-        return next(
-            (each for each in self._all_obstacles(pod, labels) if not (each.overridable and accepts_risks)), None
-        )
+    def _first_obstacle(self, pod: Pod, new_labels: Mapping[str, str]) -> Obstacle | None:
+        obstacles = self._all_obstacles(pod, new_labels)
+        if self.mode(pod) is MoveFirst.ALWAYS:
+            return next((each for each in obstacles if not each.overridable), None)
+        return next(obstacles, None)
 
-    def _all_obstacles(self, pod: Pod, labels: Mapping[str, str]) -> Iterator[Obstacle]:
-        """Yield the reasons not to start a replacement while the pod runs with these `labels`."""
+    def _all_obstacles(self, pod: Pod, new_labels: Mapping[str, str]) -> Iterator[Obstacle]:
+        """Yield the reasons not to start a replacement while the old pod runs with `new_labels`."""
         deployment = self._lookup.deployment(pod)
         if deployment is None:
             unread = "deployments" in self._facts.unread
@@ -93,7 +118,7 @@ class MoveRules:
             yield from map(Obstacle, self._node_obstacles(pod))
             yield from map(Obstacle, self._selector_obstacles(pod))
             yield from self._admission_obstacles(pod)
-            yield from (Obstacle(why, overridable=True) for why in self._risks(pod, deployment, labels))
+            yield from (Obstacle(why, overridable=True) for why in self._risks(pod, deployment, new_labels))
             for field, what in _REQUIRED_FACTS.items():
                 if field in self._facts.unread:
                     yield Obstacle(f"{what} could not be read", overridable=True, access_denied=True)
@@ -152,12 +177,13 @@ class MoveRules:
                 )
         if (refusal := self._facts.refused_pods.get(workload_key_of(pod))) and refusal.by is RefusedBy.QUOTA:
             yield Obstacle("a ResourceQuota has no room for an extra pod")
-        if self.accepts_refusal(pod):
+        # A rejection that the user has not accepted blocks the whole command. Once accepted, a move is pointless.
+        if self.accepts_rejected_replacement(pod):
             yield Obstacle("its new pod would be rejected")
 
-    def _risks(self, pod: Pod, deployment: Deployment, labels: Mapping[str, str]) -> Iterator[str]:
+    def _risks(self, pod: Pod, deployment: Deployment, new_labels: Mapping[str, str]) -> Iterator[str]:
         """Yield the harm that a move could do, and an eviction does not."""
-        for path in self._lookup.host_paths(pod):
+        for path in self._lookup.describe_host_paths(pod):
             yield f"it writes to {path} on its node"
         for storage in pod.storage:
             if deployment.replicas == 1 and storage.kind in (StorageKind.CLAIM, StorageKind.SHARE):
@@ -166,9 +192,9 @@ class MoveRules:
         # pod's own node is cordoned, so a rule about nodes is not affected.
         # Source: https://github.com/kubernetes/kubernetes/issues/122909
         for term in pod.scheduling.avoided_pods:  # topology spread and preferred anti-affinity
-            if term.topology_key == HOSTNAME or term.selector is None or not term.selector.holds(labels):
+            if term.topology_key == HOSTNAME or term.selector is None or not term.selector.holds(new_labels):
                 continue
-            if len(self._lookup.group(term.topology_key, (term,), pod).pods) > 1:
+            if len(self._lookup.pods_matching_terms(term.topology_key, (term,), pod).pods) > 1:
                 yield f"its spread over {term.topology_key} could get worse"
 
     def refusal_of_new_pod(self, pod: Pod) -> Refusal | None:
@@ -176,7 +202,7 @@ class MoveRules:
         refusal = self._facts.refused_pods.get(workload_key_of(pod))
         return refusal if refusal and refusal.outlasts_old_pod else None
 
-    def accepts_refusal(self, pod: Pod) -> bool:
+    def accepts_rejected_replacement(self, pod: Pod) -> bool:
         """Return whether the pod's replacement is certain to be refused, and the user accepts that."""
         refusal = self.refusal_of_new_pod(pod)
         return refusal is not None and refusal.by is RefusedBy.KUBERNETES and self.accepts_outage(pod)
@@ -184,62 +210,63 @@ class MoveRules:
     def accepts_outage(self, pod: Pod) -> bool:
         """Return whether the user accepts that the pod's workload does not come back."""
         accepted = self._flags.accepted_risks  # verdicts and workloads, from `--accept ApplicationsAtRisk=`
-        return "never" in accepted or f"{pod.namespace}/{workload_key_of(pod).name}" in accepted
+        return Verdict.NEVER in accepted or f"{pod.namespace}/{workload_key_of(pod).name}" in accepted
 
     # ---- the labels of Services --------------------------------------------------------------------------------------
 
-    def exits_in_service(self, pod: Pod) -> bool:
+    def may_drop_requests_on_exit(self, pod: Pod) -> bool:
         """Return whether the pod is in a Service without a preStop hook. False if the flags ask for plain evictions."""
         plain = self._flags.move_first in ("", MoveFirst.NEVER)  # runs of earlier versions have ""
         return not plain and not pod.pre_stop and bool(self._lookup.services_of(pod))
 
     def why_requests_fail(self, pod: Pod, *, moves_first: bool, no_other_backend: bool) -> str:
-        """Return why a pod without a preStop hook is evicted while in its Services; "" if it is not."""
+        """Return why the pod is evicted while in its Services, to follow "it has no preStop hook, and"; else ""."""
         if pod.pre_stop or not self._lookup.services_of(pod):
             return ""
-        labels, why_kept = self.service_labels(pod)
+        labels = self.service_labels(pod)
+        # Only the pods of Deployments are ever relabeled, so for others this reason would mislead.
+        if labels.why_kept and deployment_of(pod):
+            return labels.why_kept
         tries_to_leave = not no_other_backend and self.mode(pod) is not MoveFirst.NEVER
-        if tries_to_leave and self.may_leave_services(pod, labels, moves_first=moves_first):
-            return why_kept  # "" if its labels can change
-        return why_kept if why_kept and deployment_of(pod) else "cannot leave its Services first"
+        if tries_to_leave and self.may_leave_services(pod, labels.to_change, moves_first=moves_first):
+            return ""
+        return "cannot leave its Services first"
 
-    def service_labels(self, pod: Pod) -> tuple[dict[str, str], str]:
-        """Return the fewest labels without which no Service selects the pod; or no labels, and why they have to stay.
-
-        Both are empty if the pod does not need to leave its Services: it has none, or a preStop hook.
-        """
+    def service_labels(self, pod: Pod) -> ServiceLabels:
+        """Return the fewest labels without which no Service selects the pod, or why they must not change."""
         if changed := lost_service_labels(pod):
-            return changed, ""  # a run that was killed has already changed these
+            return ServiceLabels(changed)  # a run that was killed has already changed these
         services = self._lookup.services_of(pod)
         if pod.pre_stop or not services:
-            return {}, ""
+            return ServiceLabels(to_change={})
         # Source: KEP-1669: with this policy, a node drops connections unless it has a pod, even a terminating one.
         if any(service.local for service in services):
-            return {}, "its Service's traffic policy is Local"
+            return _keep_labels("its Service's traffic policy is Local")
         if {"policies", "policy_engines"} & self._facts.unread:
-            return {}, "the network policies could not be read"
+            return _keep_labels("the network policies could not be read")
         if why := why_unsafe_to_relabel(self._facts.policy_engines, pod, services):
-            return {}, why
+            return _keep_labels(why)
         return self._fewest_labels(pod, [service.selector for service in services])
 
-    def _fewest_labels(self, pod: Pod, selectors: list[Mapping[str, str]]) -> tuple[dict[str, str], str]:
+    def _fewest_labels(self, pod: Pod, selectors: list[Mapping[str, str]]) -> ServiceLabels:
         """Keep choosing the label that the most selectors use and no policy depends on, until no selector is left."""
         current = original_labels(pod)
         chosen = {}
         while selectors:
             uses = Counter(key for selector in selectors for key in selector if key != HASH_LABEL)
-            policies = {
-                key: self._policy_affected_by(pod, key, current | {key: DISCONNECTED_VALUE}) for key in sorted(uses)
-            }
-            changeable = [key for key, policy in policies.items() if not policy]
             if not uses:
-                return {}, f"a Service selects it by {HASH_LABEL}"
+                return _keep_labels(f"a Service selects it by {HASH_LABEL}")
+            keys = sorted(uses)
+            blocking_policy_by_label = {
+                key: self._policy_affected_by(pod, key, current | {key: DISCONNECTED_VALUE}) for key in keys
+            }
+            changeable = [key for key in keys if not blocking_policy_by_label[key]]
             if not changeable:
-                return {}, f"{next(iter(policies.values()))} depends on its labels"
+                return _keep_labels(f"{blocking_policy_by_label[keys[0]]} depends on its labels")
             key = max(changeable, key=lambda label: uses[label])
             chosen[key] = current[key]
             selectors = [selector for selector in selectors if key not in selector]
-        return chosen, ""
+        return ServiceLabels(chosen)
 
     def _policy_affected_by(self, pod: Pod, key: str, changed: Mapping[str, str]) -> str:
         """Describe a policy that treats the pod differently if the label `key` changes like this; "" if none."""

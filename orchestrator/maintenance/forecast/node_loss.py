@@ -16,6 +16,7 @@ from orchestrator.kube.products import Trait, has_trait
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE
 from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
+from orchestrator.maintenance.forecast.consensus import merge_simulations
 from orchestrator.maintenance.forecast.drains import unread_notes
 from orchestrator.maintenance.forecast.facts import (
     ApplicationForecast,
@@ -27,7 +28,6 @@ from orchestrator.maintenance.forecast.facts import (
 )
 from orchestrator.maintenance.forecast.impacts import (
     explain_unschedulable,
-    merge_simulations,
     why_job_fails,
     why_unpredictable,
     with_side_effects,
@@ -37,29 +37,27 @@ from orchestrator.maintenance.forecast.simulations import Departure, Removal, si
 from orchestrator.output.text import ago
 
 #: Until an unreachable node counts as not ready. Source: `--node-monitor-grace-period`: 50 s since Kubernetes 1.32.
-NOTICED_S = 50.0
+NODE_MONITOR_GRACE_S = 50.0
 _UNREACHABLE = Taint("node.kubernetes.io/unreachable", "", "NoExecute")
 
 
 def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False) -> NodeForecast:
     """Forecast the loss of nodes: without help, or with `fenced` after `orchestrator node lost`."""
     lost = set(nodes)
-    lookup = Lookup(replace(facts, nodes=tuple(replace(n, ready=False) if n.name in lost else n for n in facts.nodes)))
+    lookup = Lookup(_with_nodes_not_ready(facts, lost))
     pods = [pod for node in nodes for pod in lookup.pods_on[node]]
     loss = _Loss(lookup, lost, fenced=fenced)
-    unreplaced = {pod.key: loss.impact_if_not_replaced(pod) for pod in pods}
-    removals = {key: Removal.EVICTED for key, impact in unreplaced.items() if impact is None}
-    simulations: list[dict[ApplicationKey, list[PodImpact]]] = []
-    # To the scheduler, the loss is like a drain that ignores PDBs.
-    for simulation in simulate(lookup, [NodeStage(drained=tuple(nodes))], removals, respects_pdbs=False):
-        simulated: dict[ApplicationKey, list[PodImpact]] = defaultdict(list)
-        for departure in simulation:
-            simulated[workload_key_of(departure.pod)].append(loss.impact_of_replacement(departure))
-        simulations.append(simulated)
-    by_workload: dict[ApplicationKey, list[PodImpact]] = defaultdict(list, merge_simulations(simulations))
+    unreplaced_impacts = {pod.key: impact for pod in pods if (impact := loss.impact_if_not_replaced(pod))}
+
+    # For the pods that are replaced, the loss is like a drain that ignores PDBs.
+    removals = {pod.key: Removal.EVICTED for pod in pods if pod.key not in unreplaced_impacts}
+    simulations = simulate(lookup, [NodeStage(drained=tuple(nodes))], removals, respects_pdbs=False)
+    outcomes = [_impacts_by_workload(loss, departures) for departures in simulations]
+
+    by_workload: dict[ApplicationKey, list[PodImpact]] = defaultdict(list, merge_simulations(outcomes))
     for pod in pods:
-        if impact := unreplaced[pod.key]:
-            by_workload[workload_key_of(pod)].append(impact)
+        if pod.key in unreplaced_impacts:
+            by_workload[workload_key_of(pod)].append(unreplaced_impacts[pod.key])
     applications = (
         ApplicationForecast(key, tuple(sorted(impacts, key=lambda impact: impact.name)))
         for key, impacts in by_workload.items()
@@ -67,9 +65,21 @@ def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False)
     return NodeForecast.of(nodes, applications, (*_api_downtime_notes(facts, lost), *unread_notes(facts)))
 
 
+def _with_nodes_not_ready(facts: ClusterFacts, lost: set[str]) -> ClusterFacts:
+    nodes = tuple(replace(node, ready=False) if node.name in lost else node for node in facts.nodes)
+    return replace(facts, nodes=nodes)
+
+
+def _impacts_by_workload(loss: _Loss, departures: Sequence[Departure]) -> dict[ApplicationKey, list[PodImpact]]:
+    impacts: dict[ApplicationKey, list[PodImpact]] = defaultdict(list)
+    for departure in departures:
+        impacts[workload_key_of(departure.pod)].append(loss.impact_of_replacement(departure))
+    return impacts
+
+
 def _api_downtime_notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
     control_planes = [node for node in facts.nodes if node.control_plane]
-    members = [node for node in facts.nodes if rancher.ETCD_ROLE in node.roles]  # k3s and RKE2 label them
+    etcd_members = [node for node in facts.nodes if rancher.ETCD_ROLE in node.roles]  # k3s and RKE2 label them
 
     def survivors(nodes: Sequence[Node]) -> int:
         return sum(1 for node in nodes if node.ready and node.name not in lost)
@@ -79,11 +89,17 @@ def _api_downtime_notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
 
     effect = "the API is down, and no pod is replaced until it is back"
     remaining = f"{survivors(control_planes)} of {len(control_planes)} control plane nodes are left"
-    if loses_quorum(members):
-        yield f"{survivors(members)} of {len(members)} etcd members are left: {effect}"
-    # If etcd's members are known and keep their quorum, one API server is enough.
-    elif loses_quorum(control_planes) and (not members or survivors(control_planes) == 0):
-        yield f"{remaining}: {effect}" if members else f"{remaining}. If etcd runs on them, {effect}"
+    if loses_quorum(etcd_members):
+        yield f"{survivors(etcd_members)} of {len(etcd_members)} etcd members are left: {effect}"
+        return
+    if etcd_members:  # etcd keeps its quorum, so one API server is enough
+        is_api_at_risk = loses_quorum(control_planes) and survivors(control_planes) == 0
+        note = f"{remaining}: {effect}"
+    else:
+        is_api_at_risk = loses_quorum(control_planes)
+        note = f"{remaining}. If etcd runs on them, {effect}"
+    if is_api_at_risk:
+        yield note
 
 
 class _Loss:
@@ -97,12 +113,11 @@ class _Loss:
     def _deleted_after_s(self, pod: Pod) -> float | None:
         """Return when Kubernetes deletes the pod; None if it never does."""
         # Source: `pkg/controller/tainteviction`: the first toleration that matches the taint counts.
-        taint, noticed_s = (OUT_OF_SERVICE, 0.0) if self._fenced else (_UNREACHABLE, NOTICED_S)
+        taint, noticed_s = (OUT_OF_SERVICE, 0.0) if self._fenced else (_UNREACHABLE, NODE_MONITOR_GRACE_S)
         toleration = next((each for each in pod.tolerations if each.covers(taint)), None)
-        tolerates_forever = toleration is not None and toleration.seconds is None
-        if pod.mirror or tolerates_forever:
+        tolerated_s = toleration.seconds if toleration else 0
+        if pod.mirror or tolerated_s is None:  # without tolerationSeconds, the taint is tolerated forever
             return None
-        tolerated_s = (toleration.seconds if toleration else 0) or 0
         return noticed_s + max(0, tolerated_s)
 
     def _impact(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> PodImpact:
@@ -122,7 +137,7 @@ class _Loss:
 
     def _impact_until_node_returns(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> PodImpact:
         """Return the impact on a pod that runs on the lost node again once that is back."""
-        return replace(self._impact(pod, verdict, why, remedy), returns=True)
+        return replace(self._impact(pod, verdict, why, remedy), returns_with_node=True)
 
     def _serves_elsewhere(self, pod: Pod) -> bool:
         return any(other.ready and other.node not in self._lost for other in self._lookup.pods_of(workload_key_of(pod)))
@@ -150,27 +165,28 @@ class _Loss:
         return None if self._fenced else self._impact_if_stuck(pod)
 
     def _impact_if_stuck(self, pod: Pod) -> PodImpact | None:
-        """Return the impact on a pod whose new pod cannot start until the kubelet confirms that the old one is gone."""
-        workload = self._lookup.workload(pod)
-        shared = {v.claim for v in self._lookup.volumes_of(pod) if v.shared}
-        is_stateful = workload_key_of(pod).kind == "StatefulSet"
-        job_waits = workload and workload.job and not workload.job.replaces_early
-        has_exclusive_volume = any(f"{pod.namespace}/{claim}" not in shared for claim in pod.claims)
-        is_attached = has_exclusive_volume and self._lookup.nodes[pod.node].attached_volumes
-        reasons = {
-            "a StatefulSet starts no new pod while the old one may still be running": is_stateful,
-            "its operator starts no new pod until the old one is gone": has_trait(pod, Trait.KEEPS_NAME),
-            "its Job starts no new pod while the old one may still be running": job_waits,
-            "its new pod waits for a volume that is still attached to the node": is_attached,
-        }
-        why = next((why for why, applies in reasons.items() if applies), "")
+        why = self._why_stuck(pod)
         if not why:
             return None
         verdict = Verdict.WAITS if self._serves_elsewhere(pod) else Verdict.DOWN
         fence = suggest.orchestrator("node lost", pod.node, "--fenced")
-        return replace(
-            self._impact(pod, verdict, f"stuck: {why}", f"power off the node, then run: {fence}"), hangs=True
-        )
+        impact = self._impact(pod, verdict, f"stuck: {why}", f"power off the node, then run: {fence}")
+        return replace(impact, hangs=True)
+
+    def _why_stuck(self, pod: Pod) -> str:
+        """Return why no new pod can start until the kubelet confirms that the old one is gone; "" if one can."""
+        if workload_key_of(pod).kind == "StatefulSet":
+            return "a StatefulSet starts no new pod while the old one may still be running"
+        if has_trait(pod, Trait.KEEPS_NAME):
+            return "its operator starts no new pod until the old one is gone"
+        workload = self._lookup.workload(pod)
+        if workload and workload.job and not workload.job.replaces_early:
+            return "its Job starts no new pod while the old one may still be running"
+        shared_claims = {volume.claim for volume in self._lookup.volumes_of(pod) if volume.shared}
+        has_exclusive_volume = any(f"{pod.namespace}/{claim}" not in shared_claims for claim in pod.claims)
+        if has_exclusive_volume and self._lookup.nodes[pod.node].attached_volumes:
+            return "its new pod waits for a volume that is still attached to the node"
+        return ""
 
     def impact_of_replacement(self, departure: Departure) -> PodImpact:
         """Return the impact on a pod that its controller replaces."""
@@ -178,12 +194,8 @@ class _Loss:
         if why := why_unpredictable(self._lookup, pod, departure.scheduling_failure):
             return self._impact(pod, Verdict.UNKNOWN, why)
         if departure.scheduling_failure:
-            return replace(
-                self._impact_until_node_returns(
-                    pod, Verdict.NEVER, *explain_unschedulable(departure.scheduling_failure)
-                ),
-                pending=True,
-            )
+            why, remedy = explain_unschedulable(departure.scheduling_failure)
+            return replace(self._impact_until_node_returns(pod, Verdict.NEVER, why, remedy), pending=True)
         gap_s = (self._deleted_after_s(pod) or 0.0) + (self._lookup.startup_time_s(workload_key_of(pod)) or 0.0)
         rounded_s = round(gap_s / 60) * 60 if gap_s > 120 else gap_s
         when = "immediately" if self._fenced else f"after about {ago(rounded_s)}"

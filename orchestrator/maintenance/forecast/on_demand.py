@@ -18,40 +18,46 @@ def operator_of(lookup: Lookup, pod: Pod, budget: Budget) -> str:
 
 
 def opening_condition(lookup: Lookup, pod: Pod, budget: Budget) -> str:
-    """Return until when a closed PDB blocks the pod's eviction; "" if a drain gives it no reason to open."""
+    """Return the event that lets a closed PDB allow the eviction, to follow "blocks until"; "" if there is none."""
     identity = workload_key_of(pod)
     others = [other for other in lookup.pods_of(identity) if other.key != pod.key]
     if identity.kind == "Job":
         return f"the Job finishes; it has run for {ago(lookup.facts.now - pod.created)}"
-    # Source: CloudNativePG, `docs/src/kubernetes_upgrade.md`: the cordon makes a replica the primary, and a single
-    # instance blocks the drain. Rook, `design/ceph/ceph-managed-disruptionbudgets.md`: the PDB of a node's disks
-    # is deleted when the first is down.
+    # Source: CloudNativePG, `docs/src/kubernetes_upgrade.md`: the operator reacts to the cordon by promoting a replica,
+    # and a single instance blocks the drain.
+    # Source: Rook, `design/ceph/ceph-managed-disruptionbudgets.md`: Rook deletes the OSD PDB once an OSD is down.
     if operator := operator_of(lookup, pod, budget):
         has_own_disk = not all(volume.shared for volume in lookup.volumes_of(pod))
         is_only_instance = budget.expected <= 1 and not others
-        if is_only_instance and has_own_disk and not has_trait(pod, Trait.RESTARTED_BY_OPERATOR):
+        cannot_fail_over = is_only_instance and has_own_disk
+        if cannot_fail_over and not has_trait(pod, Trait.RESTARTED_BY_OPERATOR):
             return ""
         return f"the operator of {operator} allows the eviction"
-    # Pods of one template differ only in labels that somebody sets while they run, such as that of the primary.
+    # If the PDB covers this pod but not its siblings, it selects a role label, such as "primary", which can move.
     # Source: Zalando's postgres-operator, `pkg/controller/node.go`: the cordon moves the label `spilo-role`.
     uncovered_siblings = [p.name for p in others if p.controller == pod.controller and p.ready and not budget.covers(p)]
     return f"another pod takes over its role: {names(uncovered_siblings, 2)}" if uncovered_siblings else ""
 
 
 def opens_on_demand(lookup: Lookup, budget: Budget) -> bool:
-    """Return whether a closed PDB is healthy, and only waits for a cordon. This needs no PersistentVolumes."""
+    """Return whether a closed PDB is healthy, and a cordon is all that it takes to evict any of its pods.
+
+    This is stricter than `opening_condition`, which only says what a drain would wait for.
+    """
     pods = lookup.selected(budget.selector, budget.namespace)
-    if budget.failed or not pods or budget.healthy < max(budget.expected, budget.needed):
+    is_healthy = not budget.failed and budget.healthy >= max(budget.expected, budget.needed)
+    if not pods or not is_healthy:
         return False
+    return all(_cordon_unblocks_pod(lookup, pod, budget, covered_count=len(pods)) for pod in pods)
 
-    def opens(pod: Pod) -> bool:
-        identity = workload_key_of(pod)
-        # An operator that only manages a StatefulSet or Deployment knows nothing about a PDB that somebody has added.
-        if budget.owner is None and replicated_application(pod) and lookup.operator(pod):
-            return False
-        may_be_only_instance = pod.claims and len(pods) == 1 and len(lookup.pods_of(identity)) == 1
-        if may_be_only_instance and not has_trait(pod, Trait.RESTARTED_BY_OPERATOR):
-            return False
-        return identity.kind != "Job" and bool(opening_condition(lookup, pod, budget))
 
-    return all(map(opens, pods))
+def _cordon_unblocks_pod(lookup: Lookup, pod: Pod, budget: Budget, *, covered_count: int) -> bool:
+    # An operator that only manages a StatefulSet or Deployment knows nothing about a PDB that somebody has added.
+    if budget.owner is None and replicated_application(pod) and lookup.operator(pod):
+        return False
+    identity = workload_key_of(pod)
+    is_only_instance = covered_count == 1 and len(lookup.pods_of(identity)) == 1
+    may_have_own_disk = bool(pod.claims)  # any PVC counts, because some callers do not read PersistentVolumes
+    if is_only_instance and may_have_own_disk and not has_trait(pod, Trait.RESTARTED_BY_OPERATOR):
+        return False
+    return identity.kind != "Job" and bool(opening_condition(lookup, pod, budget))

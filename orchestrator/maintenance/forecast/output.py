@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from orchestrator.accepting import accept_flag
 from orchestrator.engine.plan import Blocked
 from orchestrator.maintenance.drain_rules.filters import EMPTY_DIR
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.forecast.facts import ApplicationForecast, NodeForecast, Verdict
-from orchestrator.maintenance.forecast.node_loss import NOTICED_S
+from orchestrator.maintenance.forecast.node_loss import NODE_MONITOR_GRACE_S
 from orchestrator.output.text import columns, count, wrapped
 from orchestrator.suggest import Suggestion
 from orchestrator.text import elapsed, names
@@ -35,17 +35,28 @@ _COUNTED = {"data loss": "with data loss", "downtime": "with downtime", "stays":
 _MAX_ROWS = 8
 
 
+class _Row(NamedTuple):
+    verdict: str
+    name: str
+    pod_count: int | None  # None in the row of a single pod
+    why: str
+
+    def cells(self) -> tuple[str, str, str, str]:
+        return self.verdict, self.name, str(self.pod_count or ""), self.why
+
+
 def _why(application: ApplicationForecast, *, brief: bool = False) -> str:
     """Return the reason for the verdict, and any further reasons why a drain refuses the workload's pods."""
     impact = application.impact
-    # A pod that needs `--force` has no controller, which the verdict LOST already says.
-    details = [
-        reason.text
-        for reason in application.refusals
-        if reason.flag and not (reason.flag == "--force" and impact.verdict is Verdict.LOST)
-    ]
-    if EMPTY_DIR.text in details and (application.data_paths or impact.scratch_paths):
-        details.remove(EMPTY_DIR.text)  # the paths are more specific
+    details = []
+    for reason in application.refusals:
+        if not reason.flag:
+            continue  # a refusal that no flag overrides has become the pod's verdict
+        if reason.flag == "--force" and impact.verdict is Verdict.LOST:
+            continue  # the verdict already says that the pod has no controller
+        if reason.text == EMPTY_DIR.text and (application.data_paths or impact.scratch_paths):
+            continue  # the paths are more specific
+        details.append(reason.text)
     if impact.scratch_paths and not brief:
         details.append(f"scratch space in emptyDir: {', '.join(impact.scratch_paths)}")
     return "; ".join([application.why, *details])
@@ -118,15 +129,18 @@ def text(
         forecast.applications, key=lambda each: (each.label != Verdict.LOST.shown, each.impact.is_harmless)
     )
     brief = not pods and len(ordered) > _MAX_ROWS
-    fine = [each for each in ordered if brief and _is_fine(each)]
-    listed = [each for each in ordered if not (brief and _is_fine(each))]
+    listed = ordered
+    fine = []
+    if brief:
+        listed = [each for each in ordered if not _is_fine(each)]
+        fine = [each for each in ordered if _is_fine(each)]
     counts = Counter(each.label for each in ordered)
     summary = ", ".join(f"{number} {_COUNTED.get(label, label)}" for label, number in counts.items())
     verb, noun = _EVENTS[event]
     headline = f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}"
     parts = [
         _wrap(headline, indent=2, width=width),
-        _table([*_rows(listed, pods=pods, brief=brief)], width) if listed else [],
+        _table([*_rows(listed, show_pods=pods, brief=brief)], width) if listed else [],
         _summary_of_fine(fine, width) if fine else [],
         _timeline(forecast, width) if event == "lost" else [],
         _labeled_lines("hint", _remedies(forecast.applications), width),
@@ -140,32 +154,35 @@ def _labeled_lines(label: str, messages: Sequence[str], width: int | None) -> li
     return [line for message in messages for line in _wrap(f"{label}: {message}", indent=2, width=width)]
 
 
-def _table(rows: Sequence[tuple[str, str, str, str]], width: int | None) -> list[str]:
+def _table(rows: Sequence[_Row], width: int | None) -> list[str]:
     """Return the rows as a table. If long names leave too little room, each reason goes below its name."""
     header = "IMPACT", "WORKLOAD", "PODS", "REASON"
-    width_before_reason = sum(max(len(row[column]) for row in (header, *rows)) + 2 for column in range(3))
+    cells = [row.cells() for row in rows]
+    width_before_reason = sum(max(len(line[column]) for line in (header, *cells)) + 2 for column in range(3))
     if width is None or width_before_reason + _MIN_REASON_WIDTH <= width:
-        return columns(header, rows, width, wide=width is None)
+        return columns(header, cells, width, wide=width is None)
     lines = []
-    for verdict, name, pods, why in rows:
-        lines.append(f"{verdict}: {name.strip()}" + (f", {count(int(pods), 'pod')}" if pods else ""))
-        lines += _wrap(f"    {why}", indent=4, width=width)
+    for row in rows:
+        pods_suffix = f", {count(row.pod_count, 'pod')}" if row.pod_count else ""
+        lines.append(f"{row.verdict}: {row.name.strip()}{pods_suffix}")
+        lines += _wrap(f"    {row.why}", indent=4, width=width)
     return lines
 
 
 def _wrap(text: str, indent: int, width: int | None) -> list[str]:
-    """Wrap a text for a terminal. In a pipe it stays one line."""
-    return wrapped(text, indent) if width else [text]
+    """Wrap a text like all other messages, unless the output is a pipe, which has no `width`."""
+    is_terminal = bool(width)
+    return wrapped(text, indent) if is_terminal else [text]
 
 
-def _rows(listed: Sequence[ApplicationForecast], *, pods: bool, brief: bool) -> Iterator[tuple[str, str, str, str]]:
+def _rows(listed: Sequence[ApplicationForecast], *, show_pods: bool, brief: bool) -> Iterator[_Row]:
     for each in listed:
-        yield each.label, each.name, str(len(each.impacts)), _why(each, brief=brief)
-        if not pods:
+        yield _Row(each.label, each.name, len(each.impacts), _why(each, brief=brief))
+        if not show_pods:
             continue
         for impact in each.impacts:
             pod_name = impact.name.partition("/")[2]
-            yield f"  {impact.label}", f"  {pod_name}", "", f"on {impact.node}: {impact.why}"
+            yield _Row(f"  {impact.label}", f"  {pod_name}", pod_count=None, why=f"on {impact.node}: {impact.why}")
 
 
 def _conclusion(forecast: NodeForecast, noun: str, command: Suggestion | None) -> list[str]:
@@ -179,7 +196,8 @@ def _conclusion(forecast: NodeForecast, noun: str, command: Suggestion | None) -
         return [f"The {noun} would be refused, and no flag overrides that."]
     flags = [*kubectl_flags, *_accept_flags([each for each in forecast.applications if each.blocks_command])]
     if command:
-        accepting = replace(command, args=(*command.args, *(word for flag in flags for word in flag.split())))
+        flag_words = " ".join(flags).split()
+        accepting = replace(command, args=(*command.args, *flag_words))
         return [f"The {noun} would be refused. To accept these risks, run:", f"  {accepting}"]
     return [f"The {noun} would be refused. To accept these risks, it needs:", f"  {' '.join(flags)}"]
 
@@ -192,18 +210,24 @@ def _timeline(forecast: NodeForecast, width: int | None) -> list[str]:
             if impact.deleted_after_s is not None:
                 evicted[impact.deleted_after_s][each.name] = None
     stuck = [each.name for each in forecast.applications if any(impact.hangs for impact in each.impacts)]
-    returning = [each.name for each in forecast.applications if any(impact.returns for impact in each.impacts)]
+    returning = [
+        each.name for each in forecast.applications if any(impact.returns_with_node for impact in each.impacts)
+    ]
     rows = [
         ("0s", "Kubernetes has not noticed; Services still send requests to the pods"),
-        (elapsed(NOTICED_S), "the pods are marked not Ready and removed from their Services"),
+        (elapsed(NODE_MONITOR_GRACE_S), "the pods are marked not Ready and removed from their Services"),
         *((elapsed(at), f"evicted: {names([*workloads])}") for at, workloads in sorted(evicted.items())),
     ]
     if stuck:
         rows.append(("after that", f"stuck until the node is back or fenced: {names(stuck)}"))
-    if first := min(evicted, default=None):
-        rows.append((f"back within {elapsed(first)}", "pods restart in place; those with restartPolicy: Never fail"))
+    if first_eviction_s := min(evicted, default=None):
+        rows.append(
+            (f"back within {elapsed(first_eviction_s)}", "pods restart in place; those with restartPolicy: Never fail")
+        )
     later = f"the node runs only {names(returning)}" if returning else "the node is empty"
-    rows.append(("back later", f"{later}; stuck pods are replaced, possibly on this node" if stuck else later))
+    if stuck:
+        later += "; stuck pods are replaced, possibly on this node"
+    rows.append(("back later", later))
     return columns(("AFTER POWER LOSS", "WHAT HAPPENS"), rows, width, wide=width is None)
 
 
@@ -245,7 +269,7 @@ def _application(each: ApplicationForecast) -> dict[str, Any]:
                 "why": pod.why,
                 "givenUpSeconds": pod.deleted_after_s,
                 "hangs": pod.hangs,
-                "returns": pod.returns,
+                "returns": pod.returns_with_node,
             }
             for pod in each.impacts
         ],

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from orchestrator.engine.plan import Plan, StepParams, Wave
+from orchestrator.engine.plan import Plan, Wave
 from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreCordonState
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.forecast.facts import NodeStage
@@ -15,35 +15,38 @@ _REMOVE = "remove.node"
 
 
 def stages_of(plan: Plan) -> tuple[NodeStage, ...]:
-    """Return a stage for each wave that changes which nodes are schedulable. New nodes replace removed ones."""
-    replaces = any(step.action == _JOIN for step in plan.steps())
-    stages = (_stage(wave, replaces=replaces) for wave in plan.waves)
+    """Return a stage for each wave that changes which nodes are schedulable.
+
+    If the plan also joins a node, every removed node counts as replaced.
+    """
+    plan_joins_node = any(step.action == _JOIN for step in plan.steps())
+    stages = (_stage(wave, plan_joins_node=plan_joins_node) for wave in plan.waves)
     return tuple(stage for stage in stages if stage != NodeStage())
 
 
-def _stage(wave: Wave, *, replaces: bool) -> NodeStage:
-    def nodes(kind: type[StepParams] | str) -> tuple[str, ...]:
-        action = kind if isinstance(kind, str) else kind.ACTION
+def _stage(wave: Wave, *, plan_joins_node: bool) -> NodeStage:
+    def nodes_with(action: str) -> tuple[str, ...]:
         return tuple(lane.node for lane in wave.lanes if any(step.action == action for step in lane.steps))
 
-    removed = nodes(_REMOVE)
+    removed = nodes_with(_REMOVE)
     return NodeStage(
-        replaced=removed if replaces else (),
-        cordoned=nodes(Cordon.Params),
-        drained=nodes(DrainParams),
-        back=nodes(RestoreCordonState.Params),
+        replaced=removed if plan_joins_node else (),
+        cordoned=nodes_with(Cordon.Params.ACTION),
+        drained=nodes_with(DrainParams.ACTION),
+        back=nodes_with(RestoreCordonState.Params.ACTION),
         removed=removed,
     )
 
 
 def drained(waves: Iterable[Sequence[str]], *, removed: bool = False) -> tuple[NodeStage, ...]:
     """Return the stages of `drain` or `node remove`: all nodes are cordoned first."""
-    stages = [NodeStage(drained=(*wave,), removed=(*wave,) if removed else ()) for wave in waves]
-    return (NodeStage(cordoned=tuple(node for stage in stages for node in stage.drained)), *stages)
+    stages = [NodeStage(drained=tuple(wave), removed=tuple(wave) if removed else ()) for wave in waves]
+    cordon_all = NodeStage(cordoned=tuple(node for stage in stages for node in stage.drained))
+    return (cordon_all, *stages)
 
 
 def rebooted(workers: Sequence[str], at_once: int = 1, control_planes: Iterable[str] = ()) -> tuple[NodeStage, ...]:
     """Return the stages of `reboot`: `at_once` workers at a time, then each control plane node."""
-    groups = (workers[first : first + at_once] for first in range(0, len(workers), at_once))
-    waves = (*groups, *([node] for node in control_planes))
-    return tuple(NodeStage(cordoned=(*wave,), drained=(*wave,), back=(*wave,)) for wave in waves)
+    worker_waves = [tuple(workers[first : first + at_once]) for first in range(0, len(workers), at_once)]
+    control_plane_waves: list[tuple[str, ...]] = [(node,) for node in control_planes]
+    return tuple(NodeStage(cordoned=wave, drained=wave, back=wave) for wave in worker_waves + control_plane_waves)

@@ -1,8 +1,4 @@
-"""Decide whether pods come back with their data if a command replaces them without draining their nodes. Pure.
-
-`facts.unread` lists the fields of `facts` that could not be read. `facts.refused_pods` has the failed dry runs of new
-pods. Such a refusal `outlasts_old_pod` if it still applies after the old pod is gone.
-"""
+"""Decide whether pods come back with their data if a command replaces them without draining their nodes. Pure."""
 
 from __future__ import annotations
 
@@ -90,7 +86,7 @@ def forecast(facts: ClusterFacts, *, rollout: bool) -> ReplacementForecast:
         risks += _scheduling_risks(lookup, pod)
         if not rollout:
             risks += _start_order_risks(lookup, pod)
-    bound = frozenset(pod.key for pod in lookup.pods if pod.node and _returns_to_node(lookup, pod))
+    bound = frozenset(pod.key for pod in lookup.pods if pod.node and _is_node_bound(lookup, pod))
     return ReplacementForecast(tuple(risks), _notes(facts), bound)
 
 
@@ -104,9 +100,9 @@ def _owner_risks(facts: ClusterFacts, owners: Owners, pod: Pod) -> Iterator[Risk
 
 
 def _data_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
-    paths = lookup.host_paths(pod)
+    paths = lookup.describe_host_paths(pod)
     volumes_unknown = bool(pod.claims) and "volumes" in lookup.facts.unread
-    if (paths or volumes_unknown) and not _returns_to_node(lookup, pod):
+    if (paths or volumes_unknown) and not _is_node_bound(lookup, pod):
         for path in paths:
             why = f"its new pod may start on another node, and the data in {path} stays on {pod.node}"
             yield Risk(pod, RiskKind.HOST_PATH, "hostPath data", why)
@@ -120,15 +116,15 @@ def _data_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
         yield Risk(pod, RiskKind.EMPTY_DIR, EMPTY_DIR_DATA, "the data in its emptyDir volumes would be deleted")
 
 
-def _is_bound_to_node(lookup: Lookup, pod: Pod) -> bool:
+def _controller_picks_node(lookup: Lookup, pod: Pod) -> bool:
     """Return whether the pod's controller chooses its node."""
     workload = lookup.workload(pod)
     return pod.pinned or of_daemon_set(pod) or (workload is not None and bool(workload.node))
 
 
-def _returns_to_node(lookup: Lookup, pod: Pod) -> bool:
+def _is_node_bound(lookup: Lookup, pod: Pod) -> bool:
     """Return whether the pod's replacement can only start on the same node."""
-    if _is_bound_to_node(lookup, pod):
+    if _controller_picks_node(lookup, pod):
         return True
     if "nodes" in lookup.facts.unread:
         return False
@@ -137,13 +133,16 @@ def _returns_to_node(lookup: Lookup, pod: Pod) -> bool:
 
 def _may_run_on(lookup: Lookup, pod: Pod, node: str) -> bool:
     """Return whether the pod's node selector and volumes allow the node. Taints and free capacity may change."""
-    mountable = all(lookup.matches(volume.node_terms, node) for volume in lookup.volumes_of(pod))
+    mountable = all(lookup.node_matches(volume.node_terms, node) for volume in lookup.volumes_of(pod))
     return mountable and lookup.allows_node(pod, node)
 
 
 def _scheduling_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
+    is_node_unknown = pod.node not in lookup.nodes
+    if is_node_unknown or _controller_picks_node(lookup, pod):
+        return
     # Source: "Assigning Pods to Nodes", `IgnoredDuringExecution`: a pod keeps running if its node loses a label.
-    if pod.node not in lookup.nodes or _is_bound_to_node(lookup, pod) or _may_run_on(lookup, pod, pod.node):
+    if _may_run_on(lookup, pod, pod.node):
         return
     if not any(_may_run_on(lookup, pod, node) for node in lookup.nodes):
         why = "no node matches the nodeSelector, node affinity and volumes of its new pod"
@@ -151,6 +150,7 @@ def _scheduling_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
 
 
 def _admission_risks(lookup: Lookup, pod: Pod, *, rollout: bool) -> Iterator[Risk]:
+    """Yield a risk if a dry run of the new pod failed, unless deleting the old pod first resolves the failure."""
     refusal = lookup.facts.refused_pods.get(workload_key_of(pod))
     if refusal is None:
         return
@@ -169,7 +169,8 @@ def _start_order_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
     workload = lookup.workload(pod)
     if workload is None or not workload.ordered or (workload.wanted or 0) < 2:
         return
-    if pod.readiness_probe or not pod.ready:
+    is_ready_without_probe = pod.ready and not pod.readiness_probe
+    if not is_ready_without_probe:
         why = "its StatefulSet creates a pod only when the previous one is ready, which may need a quorum of them"
         yield Risk(pod, RiskKind.QUORUM, "may need a quorum", why)
 

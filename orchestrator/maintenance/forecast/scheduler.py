@@ -12,15 +12,17 @@ volumezone, tainttoleration, nodeports, noderesources, podtopologyspread and int
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import partial
+from typing import NamedTuple
 
 from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.scheduling import PodTerm, Spread
 from orchestrator.kube.selectors import Selector
 from orchestrator.maintenance.drain_rules.placement import CORDON, REPELLING
-from orchestrator.maintenance.forecast.lookup import Lookup, PodGroup, Tally
+from orchestrator.maintenance.forecast.lookup import Lookup, PodGroup
+from orchestrator.maintenance.forecast.topology import DomainOf, Tally, count_by_domain
 
 #: Why a node cannot run a pod.
 CORDONED = "cordoned"
@@ -35,15 +37,12 @@ ANTI_AFFINITY = "pod anti-affinity"
 INSUFFICIENT = "insufficient "
 FULL = "too many pods"
 #: Reasons that apply to almost every pod.
-CLOSED_NODES = (NOT_READY, TAINT, CORDONED)
+NODE_UNAVAILABLE_REASONS = (NOT_READY, TAINT, CORDONED)
 #: The number of pods on a node counts as a resource. Source: `status.allocatable.pods`.
 PODS = "pods"
 
 #: This many suitable nodes are enough to choose from. The real scheduler stops early in large clusters, too.
 _MAX_FEASIBLE_NODES = 8
-#: Factors for `_add_requests`: a pod frees its resources, or occupies them.
-_RELEASE = 1
-_RESERVE = -1
 #: The part of a request by which sums of floats may be off.
 _ROUNDING = 1e-9
 
@@ -59,14 +58,39 @@ class Unfit:
     preempts: bool = False  # it would fit in place of pods with a lower priority
 
     @property
-    def lacks(self) -> tuple[str, ...]:
+    def capacity_reasons(self) -> tuple[str, ...]:
         """The reasons that are a matter of room."""
         return tuple(sorted(why for why in self.reasons if _is_lack_of_room(why)))
 
     @property
     def excluded_from_all_nodes(self) -> bool:
         """Whether the state, the taints and the labels of the nodes alone keep the pod off all of them."""
-        return {*self.reasons} <= {*CLOSED_NODES, SELECTOR}
+        return {*self.reasons} <= {*NODE_UNAVAILABLE_REASONS, SELECTOR}
+
+
+class _Candidates(NamedTuple):
+    """A small superset of the nodes that can run a pod."""
+
+    nodes: Sequence[str]
+    why_not_others: str
+
+
+class _SearchResult(NamedTuple):
+    feasible: list[str]
+    refused: dict[str, str]  # node -> why it cannot run the pod
+
+
+@dataclass(frozen=True, slots=True)
+class OldPod:
+    """A pod that still counts on its node, although its replacement has been scheduled."""
+
+    node: str
+    tallies: tuple[Tally, ...]
+
+    def terminate(self) -> None:
+        """Stop counting the pod."""
+        for tally in self.tallies:
+            tally.add(self.node, -1)
 
 
 class Scheduler:
@@ -79,7 +103,8 @@ class Scheduler:
         self._moved: dict[str, str] = {}  # key of a pod -> its node now; "" for none
         self._pods: dict[str, dict[str, Pod]] = {}  # of the nodes that were looked at
         self._free: dict[str, dict[str, float]] = {}
-        self._unfit_cache: dict[object, Unfit] = {}  # the failures of `find`
+        # The failures of `find`, until a node changes. Evictions free room only on nodes that are out of service.
+        self._unfit_cache: dict[object, Unfit] = {}
         self._node_tallies: dict[object, Tally] = {}  # for topology spread
         self._pod_tallies: dict[tuple[PodGroup, object], Tally] = {}
         self._tallies_by_pod: dict[str, list[Tally]] = defaultdict(list)  # the tallies that count each pod
@@ -89,55 +114,55 @@ class Scheduler:
 
     def set_cordoned(self, node: str, *, cordoned: bool) -> None:
         """Cordon a node, or put it back as it was found."""
-        self._add_to_tallies(node, -1)
-        if cordoned or self._lookup.nodes[node].unschedulable:
-            self._cordoned.add(node)
-        else:
-            self._cordoned.discard(node)
-        self._add_to_tallies(node, 1)
+        with self._changing(node):
+            if cordoned or self._lookup.nodes[node].unschedulable:
+                self._cordoned.add(node)
+            else:
+                self._cordoned.discard(node)
 
     def set_present(self, node: str, *, present: bool) -> None:
         """Let a node join, or remove it."""
-        self._add_to_tallies(node, -1)
-        if present:
-            self._absent.discard(node)
-        else:
-            self._absent.add(node)
-        self._add_to_tallies(node, 1)
+        with self._changing(node):
+            if present:
+                self._absent.discard(node)
+            else:
+                self._absent.add(node)
 
-    def _add_to_tallies(self, node: str, sign: int) -> None:
-        """Take a node and its pods out of all tallies before it changes (-1), or put them back afterwards (1)."""
+    @contextmanager
+    def _changing(self, node: str) -> Iterator[None]:
+        """Take a node and its pods out of all tallies, and count them again in the node's new state."""
+        self._adjust_tallies(node, delta=-1)
+        yield
+        self._adjust_tallies(node, delta=1)
         self._unfit_cache.clear()
+
+    def _adjust_tallies(self, node: str, delta: int) -> None:
         if node not in self._absent:
             of_pods = (tally for key in self._pods_on(node) for tally in self._tallies_by_pod.get(key, ()))
             for tally in (*self._node_tallies.values(), *of_pods):
-                tally.add(node, sign)
+                tally.add(node, delta)
 
     def move(self, pod: Pod, to: str) -> None:
         """Take the pod off its node, and put it on another one; "" for none."""
         tallies = self._tallies_by_pod.get(pod.key, ())
         if old := self.node_of(pod):
-            _add_requests(self._free_on(old), pod, _RELEASE)
+            _release(self._free_on(old), pod)
             del self._pods_on(old)[pod.key]
             for tally in tallies:
                 tally.add(old, -1)
         if to:
-            _add_requests(self._free_on(to), pod, _RESERVE)
+            _reserve(self._free_on(to), pod)
             self._pods_on(to)[pod.key] = pod
             for tally in tallies:
                 tally.add(to, 1)
         self._moved[pod.key] = to
 
-    def count_old_pod(self, pod: Pod, node: str) -> Callable[[], None]:
-        """Count a pod that has moved on its old node, too, until the returned function is called."""
+    def keep_counting(self, pod: Pod, old_node: str) -> OldPod:
+        """After `move`, count the pod on its old node as well, until the caller terminates the result."""
         tallies = tuple(self._tallies_by_pod.get(pod.key, ()))
-
-        def add(sign: int) -> None:
-            for tally in tallies:
-                tally.add(node, sign)
-
-        add(1)
-        return partial(add, -1)
+        for tally in tallies:
+            tally.add(old_node, 1)
+        return OldPod(old_node, tallies)
 
     # ---- questions ---------------------------------------------------------------------------------------------------
 
@@ -154,7 +179,7 @@ class Scheduler:
         """Return the pods that are on the node now."""
         return [*self._pods_on(node).values()]
 
-    def room(self, node: str) -> float:
+    def free_fraction(self, node: str) -> float:
         """Return the mean share of the node's CPU and memory that no pod has requested."""
         total = self._lookup.nodes[node].allocatable
         free = self._free_on(node)
@@ -165,15 +190,39 @@ class Scheduler:
         if "nodes" in self._lookup.facts.unread:  # nothing is known that would keep the pod off a node
             return [self.node_of(pod) or pod.node]
         inter_pod_filters = self._inter_pod_filters(pod)
-        cache_key = (*self._selection_cache_key(pod), pod.namespace, pod.claims, *pod.requests.items())
-        if not inter_pod_filters and cache_key in self._unfit_cache:
+        is_cacheable = not inter_pod_filters  # otherwise, the result changes whenever another pod moves
+        cache_key = _unfit_cache_key(pod)
+        if is_cacheable and cache_key in self._unfit_cache:
             return self._unfit_cache[cache_key]
-        why_not_candidate, candidates = self._candidates(pod)
+
+        candidates = self._candidates(pod)
+        search = self._search_round_robin(pod, candidates.nodes, inter_pod_filters)
+        if search.feasible:
+            return search.feasible
+
+        unfit = self._explain_failure(pod, search.refused, candidates.why_not_others)
+        if is_cacheable:
+            self._unfit_cache[cache_key] = unfit
+        else:
+            self._unfit_cache.pop(cache_key, None)
+        return unfit
+
+    def _candidates(self, pod: Pod) -> _Candidates:
+        """Narrow down the nodes by the pod's most selective rule."""
+        rules = [(VOLUME, volume.node_terms) for volume in self._lookup.volumes_of(pod)]
+        rules += [(SELECTOR, (Selector(pod.node_selector),)), (SELECTOR, pod.scheduling.node_terms)]
+        choices = (_Candidates(self._lookup.candidate_nodes(terms), why) for why, terms in rules if terms is not None)
+        return min(choices, key=lambda choice: len(choice.nodes))
+
+    def _search_round_robin(
+        self, pod: Pod, nodes: Sequence[str], inter_pod_filters: Sequence[_Filter]
+    ) -> _SearchResult:
+        """Check each node at most once, from where the last search stopped, until enough are feasible."""
         feasible = []
         refused = {}
-        for _ in candidates:
+        for _ in range(len(nodes)):
             self._search_position += 1
-            node = candidates[self._search_position % len(candidates)]
+            node = nodes[self._search_position % len(nodes)]
             if node in self._absent:
                 continue
             if why := self._why_unfit(pod, node, inter_pod_filters):
@@ -182,28 +231,14 @@ class Scheduler:
             feasible.append(node)
             if len(feasible) == _MAX_FEASIBLE_NODES:
                 break
-        if feasible:
-            return feasible
-        non_candidates = len(self._lookup.nodes) - len(self._absent) - len(refused)
-        reasons = Counter(refused.values()) + Counter({why_not_candidate: non_candidates})
-        unfit = Unfit(reasons, preempts=self._fits_by_preemption(pod, refused))
-        if inter_pod_filters:  # the result depends on where other pods are
-            self._unfit_cache.pop(cache_key, None)
-        else:
-            self._unfit_cache[cache_key] = unfit
-        return unfit
+        return _SearchResult(feasible, refused)
 
-    def _selection_cache_key(self, pod: Pod) -> tuple[object, ...]:
-        """Return a cache key that is equal for pods that select and tolerate the same nodes."""
-        # Such pods share one `scheduling` object.
-        return id(pod.scheduling), pod.tolerations, *pod.node_selector.items()
-
-    def _candidates(self, pod: Pod) -> tuple[str, Sequence[str]]:
-        """Return why all other nodes are ruled out, and a small superset of the nodes that can run the pod."""
-        choices = [(VOLUME, volume.node_terms) for volume in self._lookup.volumes_of(pod)]
-        choices += [(SELECTOR, (Selector(pod.node_selector),)), (SELECTOR, pod.scheduling.node_terms)]
-        narrowed = ((why, self._lookup.candidates(terms)) for why, terms in choices if terms is not None)
-        return min(narrowed, key=lambda choice: len(choice[1]))
+    def _explain_failure(self, pod: Pod, refused: Mapping[str, str], why_not_others: str) -> Unfit:
+        reasons = Counter(refused.values())
+        other_node_count = len(self._lookup.nodes) - len(self._absent) - len(refused)
+        if other_node_count > 0:
+            reasons[why_not_others] += other_node_count
+        return Unfit(reasons, preempts=self._fits_by_preemption(pod, refused))
 
     # ---- filters that look at one node -------------------------------------------------------------------------------
 
@@ -225,13 +260,13 @@ class Scheduler:
         return _insufficient_resource(pod, self._free_on(node))
 
     def _can_mount_volumes(self, pod: Pod, node: str) -> bool:
-        """Return whether the node can mount the pod's volumes. Their `places` are their zone and region labels."""
-        labels = self._lookup.labels[node]
-        return all(
-            self._lookup.matches(volume.node_terms, node)
-            and all(topology.key not in labels or topology.holds(labels) for topology in volume.topology)
-            for volume in self._lookup.volumes_of(pod)
-        )
+        """Return whether the node matches each volume's node affinity, and its zone and region labels."""
+        labels = self._lookup.node_labels[node]
+        for volume in self._lookup.volumes_of(pod):
+            in_same_zone = all(rule.holds(labels) for rule in volume.topology if rule.key in labels)
+            if not in_same_zone or not self._lookup.node_matches(volume.node_terms, node):
+                return False
+        return True
 
     def _fits_by_preemption(self, pod: Pod, refused: Mapping[str, str]) -> bool:
         """Return whether the pod would have room on a node without the pods of a lower priority."""
@@ -242,7 +277,7 @@ class Scheduler:
             free = dict(self._free_on(node))
             for other in self._pods_on(node).values():
                 if other.scheduling.priority < priority:
-                    _add_requests(free, other, _RELEASE)
+                    _release(free, other)
             if not _insufficient_resource(pod, free):
                 return True
         return False
@@ -256,7 +291,7 @@ class Scheduler:
         if node not in self._free:
             self._free[node] = dict(self._lookup.nodes[node].allocatable)
             for pod in self._lookup.pods_on[node]:
-                _add_requests(self._free[node], pod, _RESERVE)
+                _reserve(self._free[node], pod)
         return self._free[node]
 
     # ---- filters that look at other pods -----------------------------------------------------------------------------
@@ -274,13 +309,14 @@ class Scheduler:
         """Return a tally of the group's pods on eligible nodes. From now on, every change updates it."""
         if (group, cache_key) not in self._pod_tallies:
             nodes_of_pods = filter(None, map(self.node_of, group.pods))
-            tally = Tally(self._domain_getter(group.topology_key, is_eligible), nodes_of_pods)
+            domain_of = self._domain_getter(group.topology_key, is_eligible)
+            tally = Tally(domain_of, count_by_domain(domain_of, nodes_of_pods))
             self._pod_tallies[group, cache_key] = tally
             for pod in group.pods:
                 self._tallies_by_pod[pod.key].append(tally)
         return self._pod_tallies[group, cache_key]
 
-    def _domain_getter(self, key: str, is_eligible: Callable[[str], bool]) -> Callable[[str], str | None]:
+    def _domain_getter(self, key: str, is_eligible: Callable[[str], bool]) -> DomainOf:
         """Return a function from a node to its domain, or to None if the node does not count."""
         nodes = self._lookup.nodes
         return lambda node: nodes[node].labels.get(key) if is_eligible(node) else None
@@ -292,24 +328,19 @@ class Scheduler:
         cache_key = _spread_cache_key(pod, constraint)
         original_domain_of = self._domain_getter(key, _spread_eligibility(lookup, lookup.cordoned, pod, constraint))
         current_domain_of = self._domain_getter(key, _spread_eligibility(lookup, self._cordoned, pod, constraint))
-        shared_tallies = lookup.domains
-        if cache_key not in shared_tallies:
-            # Store only the numbers: the function refers to the lookup, and that cycle would keep it in memory.
-            shared_tallies[cache_key] = Tally(original_domain_of, lookup.nodes).copy(domain_of=lambda _: None)
+        if cache_key not in lookup.initial_node_counts:
+            lookup.initial_node_counts[cache_key] = count_by_domain(original_domain_of, lookup.nodes)
 
         # Subtract the changed nodes as they counted at first, then add them as they count now.
         changed = self._absent | (self._cordoned ^ lookup.cordoned)
-        unchanged_tally = shared_tallies[cache_key].copy(domain_of=original_domain_of)
-        for node in changed:
-            unchanged_tally.add(node, -1)
-        tally = unchanged_tally.copy(domain_of=current_domain_of)
-        for node in changed - self._absent:
-            tally.add(node, 1)
-        return tally
+        counts = lookup.initial_node_counts[cache_key].copy()
+        counts -= count_by_domain(original_domain_of, changed)
+        counts.update(count_by_domain(current_domain_of, changed - self._absent))
+        return Tally(current_domain_of, counts)
 
     def _anti_affinity_filter(self, repelling: Sequence[PodGroup]) -> _Filter:
         taken = [(group.topology_key, self._track_pods(group).counts) for group in repelling]
-        labels = self._lookup.labels
+        labels = self._lookup.node_labels
         return lambda node: ANTI_AFFINITY if any(labels[node].get(key) in domains for key, domains in taken) else ""
 
     def _affinity_filter(self, pod: Pod) -> _Filter:
@@ -317,35 +348,55 @@ class Scheduler:
         lookup = self._lookup
         # Only pods that match all terms count. If there are none, a pod that matches its own terms may go anywhere.
         matches = {
-            term.topology_key: self._track_pods(lookup.group(term.topology_key, terms, pod)).counts for term in terms
+            term.topology_key: self._track_pods(lookup.pods_matching_terms(term.topology_key, terms, pod)).counts
+            for term in terms
         }
         is_first_pod = not any(matches.values()) and all(lookup.term_selects(term, pod, pod) for term in terms)
 
         def refusal(node: str) -> str:
-            labels = lookup.labels[node]
+            labels = lookup.node_labels[node]
             is_satisfied = all(key in labels and (is_first_pod or labels[key] in matches[key]) for key in matches)
             return "" if is_satisfied else AFFINITY
 
         return refusal
 
     def _spread_filter(self, pod: Pod, constraint: Spread) -> _Filter:
+        """Allow the domains in which: matching pods + the new pod - the global minimum <= maxSkew."""
         key = constraint.topology_key
-        labels = self._lookup.labels
         selector = _spread_selector(pod, constraint)
-        # An empty selector counts no pods here, like a missing one.
-        counting_selector = selector if selector != Selector() else None
-        others = self._lookup.group(key, (PodTerm(key, counting_selector),), pod)
         cache_key = _spread_cache_key(pod, constraint)
-        is_eligible = _spread_eligibility(self._lookup, self._cordoned, pod, constraint)
         if cache_key not in self._node_tallies:
             self._node_tallies[cache_key] = self._count_nodes(pod, constraint)
-        pods = self._track_pods(others, cache_key, is_eligible)
-        domains = len(self._node_tallies[cache_key].counts)
-        all_domains_have_pods = len(pods.counts) == domains
-        min_pods = pods.min_count if all_domains_have_pods and domains >= constraint.min_domains else 0
+        is_eligible = _spread_eligibility(self._lookup, self._cordoned, pod, constraint)
+        pod_tally = self._track_pods(self._spread_group(pod, key, selector), cache_key, is_eligible)
+
+        minimum = _global_minimum(pod_tally, self._node_tallies[cache_key], constraint.min_domains)
         self_match = 1 if selector is not None and selector.holds(pod.labels) else 0
-        max_pods = min_pods + constraint.max_skew - self_match
-        return lambda node: "" if key in labels[node] and pods.counts[labels[node][key]] <= max_pods else SPREAD
+
+        def refusal(node: str) -> str:
+            domain = self._lookup.node_labels[node].get(key)
+            fits = domain is not None and pod_tally.counts[domain] + self_match - minimum <= constraint.max_skew
+            return "" if fits else SPREAD
+
+        return refusal
+
+    def _spread_group(self, pod: Pod, topology_key: str, selector: Selector | None) -> PodGroup:
+        """Return the pods that a spread constraint counts. An empty selector counts none, like a missing one."""
+        term = PodTerm(topology_key, None if selector == Selector() else selector)
+        return self._lookup.pods_matching_terms(topology_key, (term,), pod)
+
+
+def _global_minimum(pod_tally: Tally, node_tally: Tally, min_domains: int) -> int:
+    """Return the fewest pods in any eligible domain; 0 if there are fewer domains than `minDomains`."""
+    domain_count = len(node_tally.counts)
+    all_domains_have_pods = len(pod_tally.counts) == domain_count
+    return pod_tally.min_count if all_domains_have_pods and domain_count >= min_domains else 0
+
+
+def _unfit_cache_key(pod: Pod) -> tuple[object, ...]:
+    """Return a key that is equal for pods that need the same of a node."""
+    rules_id = id(pod.scheduling)  # `kube.wirescheduling` gives pods with equal rules the same object
+    return rules_id, pod.tolerations, *pod.node_selector.items(), pod.namespace, pod.claims, *pod.requests.items()
 
 
 def _is_lack_of_room(reason: str) -> bool:
@@ -377,11 +428,18 @@ def _spread_eligibility(
     """Return a test for whether a node counts for the constraint. By default a cordoned or tainted one does."""
     keys = {each.topology_key for each in pod.scheduling.spread}
     restricts_nodes = constraint.honors_affinity and (pod.node_selector or pod.scheduling.node_terms is not None)
-    return lambda node: (
-        keys <= lookup.nodes[node].labels.keys()
-        and (not restricts_nodes or lookup.allows_node(pod, node))
-        and not (constraint.honors_taints and _why_excluded(pod, lookup.nodes[node], cordoned))
-    )
+
+    def is_eligible(name: str) -> bool:
+        node = lookup.nodes[name]
+        has_all_keys = keys <= node.labels.keys()
+        fails_affinity = restricts_nodes and not lookup.allows_node(pod, name)
+        if not has_all_keys or fails_affinity:
+            return False
+        if constraint.honors_taints:
+            return not _why_excluded(pod, node, cordoned)
+        return True
+
+    return is_eligible
 
 
 def _spread_cache_key(pod: Pod, constraint: Spread) -> tuple[object, ...]:
@@ -391,11 +449,16 @@ def _spread_cache_key(pod: Pod, constraint: Spread) -> tuple[object, ...]:
     return constraint.topology_key, keys, selection, pod.tolerations if constraint.honors_taints else None
 
 
-def _add_requests(free: dict[str, float], pod: Pod, sign: int) -> None:
-    """Add the pod's requests, multiplied by `sign`."""
+def _reserve(free: dict[str, float], pod: Pod) -> None:
     for name, amount in (*pod.requests.items(), (PODS, 1.0)):
         if name in free:
-            free[name] += sign * amount
+            free[name] -= amount
+
+
+def _release(free: dict[str, float], pod: Pod) -> None:
+    for name, amount in (*pod.requests.items(), (PODS, 1.0)):
+        if name in free:
+            free[name] += amount
 
 
 def _insufficient_resource(pod: Pod, free: Mapping[str, float]) -> str:

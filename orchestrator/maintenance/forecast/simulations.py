@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 import zlib
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
@@ -21,7 +21,7 @@ from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeStage
 from orchestrator.maintenance.forecast.lookup import Lookup
-from orchestrator.maintenance.forecast.scheduler import PODS, Scheduler, Unfit
+from orchestrator.maintenance.forecast.scheduler import PODS, OldPod, Scheduler, Unfit
 
 #: About this many evictions are simulated in total, so large drains get fewer simulations.
 _TOTAL_EVICTIONS = 2000
@@ -35,13 +35,13 @@ _NEW = " (new)"
 class Removal(Enum):
     """How a pod leaves its node."""
 
-    MOVES_OR_STAYS = auto()  # only after its new pod serves
-    MOVES_FIRST = auto()  # the same if that helps and a node can run the new pod, else it is evicted
+    MUST_MOVE_FIRST = auto()  # only after its new pod serves
+    MAY_MOVE_FIRST = auto()  # the same if that helps and a node can run the new pod, else it is evicted
     EVICTED = auto()
-    DELETED = auto()  # without a new pod
-    RETURNS = auto()  # its new pod starts on the same node, without the scheduler
+    NOT_RECREATED = auto()  # without a new pod
+    RECREATED_ON_SAME_NODE = auto()  # its new pod starts on the same node, without the scheduler
     FINISHES = auto()  # by itself
-    ASKED = auto()  # when its responders decide, regardless of its PDB
+    EVICTION_REQUESTED = auto()  # when its responders decide, regardless of its PDB
     INTERRUPTED = auto()  # it is deleted despite its PDB, by `--interrupt`
 
 
@@ -53,11 +53,11 @@ class Departure:
     node: str
     removal: Removal
     budget: Budget | None
-    no_ready_pod_stays: bool  # no ready pod of its workload stays on another node
+    all_ready_pods_leave: bool  # no ready pod of its workload stays on another node
     ready_leaving_count: int  # the number of ready pods of its workload that leave in this stage
     needs_move: bool = False  # an eviction would interrupt its workload, or its PDB would block it
     has_left_node: bool = False
-    no_room_for_extra_pod: bool = False  # no node can run its new pod while the old one runs
+    extra_pod_fits: bool = True  # false if a move was tried, and no node could run the new pod
     moved_first: bool = False
     scheduling_failure: Unfit | None = (
         None  # why no node could run its new pod, or that of a pod for which its PDB waits
@@ -68,7 +68,7 @@ class Departure:
     @property
     def tries_move(self) -> bool:
         """Whether its new pod should start first."""
-        return self.removal is Removal.MOVES_OR_STAYS or (self.removal is Removal.MOVES_FIRST and self.needs_move)
+        return self.removal is Removal.MUST_MOVE_FIRST or (self.removal is Removal.MAY_MOVE_FIRST and self.needs_move)
 
 
 def with_new_nodes(facts: ClusterFacts, stages: Sequence[NodeStage]) -> ClusterFacts:
@@ -121,7 +121,7 @@ def _fit_in_any_order(lookup: Lookup, stages: Sequence[NodeStage], removals: Map
         rules = pod.scheduling
         if rules.affinity or rules.anti_affinity or rules.spread or rules.ports:
             return False
-        if removals[pod.key] is Removal.DELETED:  # which of them a PDB lets go depends on the order
+        if removals[pod.key] is Removal.NOT_RECREATED:  # which of them a PDB lets go depends on the order
             return False
         for resource, amount in pod.requests.items():
             total[resource] = total.get(resource, 0.0) + amount
@@ -148,8 +148,8 @@ class _Simulation:
         self._scheduler = Scheduler(lookup, (name + _NEW for stage in stages for name in stage.replaced))
         self._unreplaced_by_pdb: Counter[str] = Counter()  # ready pods that have left, and have no new ones
         self._pending: list[Departure] = []
-        # For each moved pod that still counts on its old node, the function that removes it from there.
-        self._old_pod_removers: dict[ApplicationKey, list[Callable[[], None]]] = defaultdict(list)
+        # The pods that have moved first and are still running, oldest first.
+        self._old_pods: dict[ApplicationKey, list[OldPod]] = defaultdict(list)
 
     def run(self) -> list[Departure]:
         departures = []
@@ -176,9 +176,9 @@ class _Simulation:
             for departure in waiting:
                 self._try_to_leave(departure)
             still_waiting = [departure for departure in waiting if not departure.has_left_node]
-            for workload in self._old_pod_removers:
-                self._remove_old_pods(workload)
-            self._old_pod_removers.clear()
+            for workload in self._old_pods:
+                self._terminate_old_pods(workload)
+            self._old_pods.clear()
             any_scheduled = self._schedule_pending()
             changed = any_scheduled or len(still_waiting) < len(waiting)
             waiting = still_waiting
@@ -222,7 +222,7 @@ class _Simulation:
                     node,
                     self._removals[pod.key],
                     budget,
-                    no_ready_pod_stays=workload in all_ready_leave,
+                    all_ready_pods_leave=workload in all_ready_leave,
                     ready_leaving_count=ready_leaving[workload],
                     needs_move=workload in only_on_cordoned or pdb_blocks or has_begun_move,
                 )
@@ -260,17 +260,21 @@ class _Simulation:
             moved = self._try_to_move_first(departure)
             departure.has_left_node = moved
             departure.moved_first = moved
-            departure.no_room_for_extra_pod = not moved
-            if moved or removal is Removal.MOVES_OR_STAYS:
+            departure.extra_pod_fits = moved
+            if moved or removal is Removal.MUST_MOVE_FIRST:
                 return
-        if budget and removal not in (Removal.FINISHES, Removal.ASKED) and not self._allows_eviction(budget, pod):
+        if (
+            budget
+            and removal not in (Removal.FINISHES, Removal.EVICTION_REQUESTED)
+            and not self._allows_eviction(budget, pod)
+        ):
             return
         departure.has_left_node = True
-        if removal is Removal.RETURNS:
+        if removal is Removal.RECREATED_ON_SAME_NODE:
             return
         self._scheduler.move(pod, to=_NO_NODE)
         self._add_unreplaced(departure, 1)
-        if removal in (Removal.DELETED, Removal.FINISHES):  # it gets no new pod
+        if removal in (Removal.NOT_RECREATED, Removal.FINISHES):  # it gets no new pod
             return
         # In half of the simulations, each new pod is placed before the next pod is evicted.
         places_immediately = self._number % 2 == 0
@@ -292,16 +296,15 @@ class _Simulation:
         if scheduled and pod.scheduling.spread:
             workload = workload_key_of(pod)
             deployment = self._lookup.deployment(pod)
-            self._old_pod_removers[workload].append(self._scheduler.count_old_pod(pod, departure.node))
-            if len(self._old_pod_removers[workload]) >= (deployment.max_surge if deployment else 1):
+            self._old_pods[workload].append(self._scheduler.keep_counting(pod, departure.node))
+            if len(self._old_pods[workload]) >= (deployment.max_surge if deployment else 1):
                 # In half of the simulations, the next move begins before the last old pod has ended.
-                self._remove_old_pods(workload, keep=self._number % 2)
+                self._terminate_old_pods(workload, keep=self._number % 2)
         return scheduled
 
-    def _remove_old_pods(self, workload: ApplicationKey, keep: int = 0) -> None:
-        while len(self._old_pod_removers[workload]) > keep:
-            remove_old_pod = self._old_pod_removers[workload].pop(0)
-            remove_old_pod()
+    def _terminate_old_pods(self, workload: ApplicationKey, keep: int = 0) -> None:
+        while len(self._old_pods[workload]) > keep:
+            self._old_pods[workload].pop(0).terminate()
 
     def _spare_pods(self, budget: Budget) -> int:
         """Return how many ready pods the PDB has beyond those that it needs; -1 if its status is unusable."""
@@ -352,7 +355,7 @@ class _Simulation:
     def _node_order(self, pod: Pod, node: str) -> tuple[float, int]:
         """Return a sort key that prefers the emptiest node, as kube-scheduler does by default."""
         # Every third simulation picks any node, because the preferences of pods can outweigh free capacity.
-        room = 0.0 if self._number % 3 == 2 else self._scheduler.room(node)
+        room = 0.0 if self._number % 3 == 2 else self._scheduler.free_fraction(node)
         return -room, self._pseudo_random(pod.key + node)
 
     def _pseudo_random(self, text: str) -> int:

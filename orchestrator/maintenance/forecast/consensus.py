@@ -1,0 +1,75 @@
+"""Merge the results of several simulations, and report as unknown what they disagree on. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.forecast.facts import PodImpact, Verdict, worst
+
+_MAY_MOVE_TWICE = "its new pods may be scheduled on nodes that are drained later"
+_MAY_NOT_FIT = "its pods may not fit, depending on the eviction order and on which nodes the scheduler picks"
+_NO_ROOM_FOR_ALL = "there is not enough room for all pods, and this workload's may be the ones that stay Pending"
+
+#: The impacts on the pods of one workload in one simulation.
+_Outcome = list[PodImpact]
+
+
+def merge_simulations(simulations: Sequence[Mapping[ApplicationKey, _Outcome]]) -> dict[ApplicationKey, _Outcome]:
+    """Return for each workload the impacts of its worst simulation, or "unknown" if only some simulations go wrong."""
+    by_workload = {workload: [simulation[workload] for simulation in simulations] for workload in simulations[0]}
+    varying = {workload for workload, outcomes in by_workload.items() if _outcomes_differ(outcomes)}
+
+    def blocks_a_varying_workload(simulation: Mapping[ApplicationKey, _Outcome]) -> bool:
+        return any(_blocks_command(simulation[workload]) for workload in varying)
+
+    # If each simulation blocks some workload, the real drain will too, even though nobody knows which.
+    lacks_room = all(blocks_a_varying_workload(simulation) for simulation in simulations)
+    merged = {}
+    for workload, outcomes in by_workload.items():
+        always_blocks = all(_blocks_command(outcome) for outcome in outcomes)
+        if workload in varying and not always_blocks:
+            merged[workload] = _unknown_outcome(outcomes, lacks_room=lacks_room)
+        else:
+            merged[workload] = _worst_outcome(outcomes)
+    return merged
+
+
+def _worst_outcome(outcomes: Sequence[_Outcome]) -> _Outcome:
+    worst_impact = worst(impact for outcome in outcomes for impact in outcome)
+    return next(outcome for outcome in outcomes if worst_impact in outcome)
+
+
+def _unknown_outcome(outcomes: Sequence[_Outcome], *, lacks_room: bool) -> _Outcome:
+    """Return the worst outcome with the verdict "unknown". It blocks the command only if the cluster lacks room."""
+    impacts = _worst_outcome(outcomes)
+    worst_impact = worst(impacts)
+    to_accept = worst_impact.verdict_to_accept if lacks_room else None
+    may_stay_pending = any(_has_pending_pod(outcome) for outcome in outcomes)
+    why_uncertain = _MAY_NOT_FIT if may_stay_pending else _MAY_MOVE_TWICE
+    why = _NO_ROOM_FOR_ALL if to_accept else why_uncertain
+    return [
+        replace(
+            impact,
+            verdict=Verdict.UNKNOWN,
+            why=why,
+            remedy=worst_impact.remedy,
+            gap_s=None,
+            verdict_to_accept=to_accept,
+        )
+        for impact in impacts
+    ]
+
+
+def _outcomes_differ(outcomes: Sequence[_Outcome]) -> bool:
+    distinct = {(_blocks_command(outcome), _has_pending_pod(outcome)) for outcome in outcomes}
+    return len(distinct) > 1
+
+
+def _blocks_command(outcome: _Outcome) -> bool:
+    return any(impact.verdict_to_accept for impact in outcome)
+
+
+def _has_pending_pod(outcome: _Outcome) -> bool:
+    return any(impact.pending for impact in outcome)
