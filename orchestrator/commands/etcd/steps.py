@@ -134,7 +134,7 @@ class Compact(Converge):
 
 class DisarmAlarms(Converge):
     name = "etcd.disarm"
-    label = "clear the NOSPACE alarm"
+    label = "clear etcd's alarms"
 
     class Params(StepParams, frozen=True):
         LOCK_LOCATION = "host"  # the run's lock is on a host's disk, because the API cannot store it

@@ -274,6 +274,13 @@ def open_verified(repository: Repository, name: str) -> Iterator[VerifiedSnapsho
         yield verified
 
 
+def reopen(repository: Repository, verified: VerifiedSnapshot) -> contextlib.AbstractContextManager[VerifiedSnapshot]:
+    """Open the same copy again after its context has ended. Its name alone could select another, damaged copy."""
+    if verified.stored:
+        return _open_recorded(repository, verified.stored)
+    return open_verified(repository, verified.location)
+
+
 def _open_by_name(repository: Repository, name: str) -> contextlib.AbstractContextManager[VerifiedSnapshot]:
     try:
         copy = repository.find(name)

@@ -36,7 +36,7 @@ from orchestrator.kube.durations import duration
 from orchestrator.maintenance.backup_store import retention
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups.plan import BackupRequest
-from orchestrator.maintenance.backups.repository import Repository, open_verified
+from orchestrator.maintenance.backups.repository import Repository, reopen
 from orchestrator.maintenance.backups.repository import verify as verify_copies
 from orchestrator.maintenance.snapshot_format import contents
 from orchestrator.operations import WORK_NEEDED, App, RunOutcome
@@ -242,17 +242,20 @@ def verify(
     The command checks the copy and the recovery set at every destination. It also accepts snapshots from other tools.
     """
     repository = _repository(source, common, identities=identity or (), trailer=check_hash)
-    if deep:
-        with open_verified(repository, snapshot) as verified:
-            counted = contents.count_objects(verified.path, trailer=verified.trailer)
-        counts_document = contents_output.contents_document(verified.where, verified.snapshot, counted)
-        show(common.output, counts_document, contents_output.format_contents(counts_document, wide=common.wide))
-        return
     result = verify_copies(repository, snapshot)
     for url, err in result.failed_updates:
         say(f"{url}: the copy is intact, but its record could not be updated: {err}")
-    document = report.verified_document(result.first_intact.where, result.first_intact.snapshot, result.copies)
-    show(common.output, document, report.format_verified(document))
+    intact = result.first_intact
+    if deep:
+        for problem in report.copy_problems(result.copies):
+            say(problem)
+        with reopen(repository, intact) as verified:
+            counted = contents.count_objects(verified.path, trailer=verified.trailer)
+        counts_document = contents_output.contents_document(intact.where, verified.snapshot, counted)
+        show(common.output, counts_document, contents_output.format_contents(counts_document, wide=common.wide))
+    else:
+        document = report.verified_document(intact.where, intact.snapshot, result.copies)
+        show(common.output, document, report.format_verified(document))
     if result.failures:
         raise result.failures[0]
 

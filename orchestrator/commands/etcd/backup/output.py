@@ -356,6 +356,11 @@ def format_verified(result: SnapshotVerified) -> str:
     return "\n".join(lines)
 
 
+def copy_problems(copies: Sequence[Copy]) -> list[str]:
+    """Return a line for each copy that is missing or damaged, or whose recovery set is unusable."""
+    return [_describe_copy(copy) for copy in copies if _copy_problem(copy) or copy.recovery_set]
+
+
 def _describe_copy(copy: Copy) -> str:
     return _copy_problem(copy) or f"{copy.url}: intact; recovery set: {_recovery_status(copy.recovery_set)}"
 

@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 
 from msgspec.structs import replace
 
+from orchestrator.cli import output as terminal
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.etcd.backup import metrics
 from orchestrator.engine.host import Host
-from orchestrator.errors import BackupError
-from orchestrator.maintenance.backup_store.records import Drill
+from orchestrator.errors import BackupError, OrchestratorError, SnapshotInvalid
+from orchestrator.maintenance.backup_store.records import Drill, Record
 from orchestrator.maintenance.backups.drill import results
 from orchestrator.maintenance.backups.drill import temporary_server as server
 from orchestrator.maintenance.backups.drill.compare_keys import compare_keys, count_keys_arguments
 from orchestrator.maintenance.backups.drill.results import summary
 from orchestrator.maintenance.backups.drill.schema import DrillResult
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
+from orchestrator.maintenance.backups.snapshot_steps import read_record
 from orchestrator.maintenance.snapshot_format import contents
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.shell import script
@@ -42,26 +45,50 @@ def drill(
     """Restore a snapshot into a temporary etcd, and compare the keys.
 
     With `api_server`, also start an API server, which reads all objects. The result is saved in the record at every
-    destination; a failure there is only a warning. It is also written to `metrics_file`.
+    destination; a failure there is only a warning. It is also written to `metrics_file`, where a damaged snapshot
+    counts as a failed drill.
     """
     say("reading the snapshot")
-    with open_verified(repository, name) as copy:
+    with ExitStack() as stack:
+        try:
+            copy = stack.enter_context(open_verified(repository, name))
+        except SnapshotInvalid:
+            if metrics_file:
+                _write_metrics(metrics_file, _find_record(repository, name), repository.now(), ok=False)
+            raise
         location = server.resolve_location(app, location, copy, say)
         what = ", with a temporary API server" if api_server else ""
         say(f"restoring it into a temporary etcd on {location.where}{what}")
         test_restore = _drill_with_api_server if api_server else compare_keys
         result = test_restore(location.connect(app), copy, location)
-    if copy.stored is None:  # a plain file, not a copy at a destination whose record could be updated
-        return replace(result, snapshot=name)
-    record = copy.stored.record
-    outcome = Drill(at=repository.now(), ok=result.ok, where=result.where, text=summary(result))
-    _, failures = repository.rewrite(record, drill=outcome)
-    for url, err in failures:
-        say(f"cannot save the result in the record at {url}: {err}")
+    finished_at = repository.now()
+    if copy.stored:  # only the records of copies at destinations are updated
+        name = copy.stored.record.name
+        outcome = Drill(at=finished_at, ok=result.ok, where=result.where, text=summary(result))
+        _, failures = repository.rewrite(copy.stored.record, drill=outcome)
+        for url, err in failures:
+            say(f"cannot save the result in the record at {url}: {err}")
     if metrics_file:
-        drill_metrics = metrics.Metrics(cluster=record.cluster, drill_at=outcome.at, drill_ok=outcome.ok)
-        metrics.update(metrics_file, drill_metrics)
-    return replace(result, snapshot=record.name)
+        _write_metrics(metrics_file, copy.record, finished_at, ok=result.ok)
+    return replace(result, snapshot=name)
+
+
+def _find_record(repository: Repository, name: str) -> Record | None:
+    """Return the record of a snapshot that cannot be opened; None if none is found."""
+    try:
+        if Path(name).is_file():
+            return read_record(Path(name))
+        return repository.find(name).record
+    except OrchestratorError:
+        return None
+
+
+def _write_metrics(path: Path, record: Record | None, at: float, *, ok: bool) -> None:
+    """Write the result for the record's cluster. Without a record, print a warning, even with --quiet."""
+    if record is None:
+        terminal.say(f"warning: {path} was not updated: found no record that identifies the snapshot's cluster")
+        return
+    metrics.update(path, metrics.Metrics(cluster=record.cluster, drill_at=at, drill_ok=ok))
 
 
 def try_restore(app: Connection, path: Path, expected: Snapshot, node: str, *, trailer: bool) -> None:

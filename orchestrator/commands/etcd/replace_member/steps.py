@@ -347,7 +347,11 @@ class PromoteLearner(MemberListStep):
             return Needed("once the new member is in sync")
         if not facts.new_id:
             return Blocked(
-                f"{step.node} is not in the member list", "somebody removed it: undo the run, and start again"
+                f"{step.node} is not in the member list",
+                "somebody removed it, so this run cannot finish\n"
+                f"on {step.node}, move any /etc/kubernetes/orchestrator-{step.params.plan}/kube-*.yaml back to the "
+                "kubelet's manifest directory\n"
+                f"then start again: {suggest.orchestrator('etcd replace-member', step.node)}",
             )
         why = "promote it to a voter"
         if facts.behind is None:

@@ -433,9 +433,11 @@ class FetchOldData(HostStep):
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        if facts.old_data_saved and not facts.downloaded:
-            return Needed("needed to raise its revision")
-        return Done("the old database was downloaded")
+        if facts.downloaded:
+            return Done("the old database was downloaded")
+        if not facts.old_data_saved:
+            return Done("no old database to download")
+        return Needed("needed to raise its revision")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()

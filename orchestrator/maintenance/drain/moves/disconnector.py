@@ -9,7 +9,8 @@ A pod goes through these stages:
 2. `disconnect` changes its labels, and `_on_left_services` tracks it as a `_DisconnectedPod`. A pod that must keep its
    labels goes to `_evict_without_relabeling` instead, and skips the other stages.
 3. `_on_endpoints_read` finds it in no EndpointSlice, and sets `evict_at` to the end of its pause.
-4. `pop_due` sets `is_evicting` and yields it for eviction, or reconnects it if its PDB is no longer met.
+4. `pop_due` sets `is_evicting` and yields it for eviction, or reconnects it if its PDB is no longer met. A
+   reconnected pod returns to stage 1, but only once.
 5. `restore_service_labels` puts its labels back, and stops tracking it.
 """
 
@@ -89,6 +90,7 @@ class Disconnector:
         self._notify = notify
         self._marked: set[str] = set()  # UIDs of the pods for which `disconnect` comes before the eviction
         self._disconnected: dict[str, _DisconnectedPod] = {}  # by UID
+        self._retried: set[str] = set()  # UIDs of the pods that were reconnected, and marked again
         self._read_at: dict[str, float] = defaultdict(float)  # when to read the EndpointSlices of a namespace
         self._dry_run_passed: set[str] = set()  # Deployments
         self._refused: set[str] = set()  # Deployments whose pods may not leave their Services
@@ -196,7 +198,18 @@ class Disconnector:
             if all(budget.healthy >= budget.needed for budget in self._evictions.budgets_covering(pod)):
                 yield pod
             else:
+                self._retry_disconnect_or_warn(pod)
                 self._drain.workers.submit(pod.key, partial(self._reconnect, pod))
+
+    def _retry_disconnect_or_warn(self, pod: Pod) -> None:
+        """Mark a reconnected pod again, but only once, so that a flapping PDB cannot make the drain loop."""
+        if pod.uid in self._retried:
+            self._drain.warn_continuing_without(
+                f"removing {pod.key} from its Services before eviction", "its PDB was no longer met in two attempts"
+            )
+        else:
+            self._retried.add(pod.uid)
+            self.mark_for_disconnect(pod)
 
     def next_at(self) -> float | None:
         """Return when `poll_endpoints` or `pop_due` has something to do; None if neither has."""

@@ -565,3 +565,12 @@ def test_next_drill_deletes_abandoned_directories_only(run, stand):
         holder.stdin.close()
 
     assert (old.exists(), held.exists(), new.exists()) == (False, True, True)
+
+
+def test_drill_without_a_record_warns_that_it_writes_no_metrics(run, tmp_path):
+    metrics_file = tmp_path / "etcd.prom"
+
+    found = run("drill", "--quiet", "--metrics-file", str(metrics_file))
+
+    assert (found.code, metrics_file.exists()) == (0, False)
+    assert "was not updated" in " ".join(found.err.split())

@@ -6,6 +6,7 @@ import pytest
 
 from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.protocols import Denied
+from orchestrator.maintenance.drain.moves import connections
 from orchestrator.maintenance.drain.moves.mover import MOVES
 from tests.fakes.crash import Crash, Death, Life
 from tests.scenario.maintenance.drain.test_moves import (
@@ -262,6 +263,29 @@ def test_a_pod_serves_again_if_its_pdb_loses_another_pod_during_the_pause(world,
 
     assert sorted(serving) == ["web-5d9c-1", "web-5d9c-3"]
     assert on(cluster, "node-1") == []
+
+
+@pytest.mark.parametrize("fails_again", [False, True])
+def test_reconnected_pod_leaves_its_services_once_more(world, cluster, monkeypatch, fails_again):
+    web(cluster, 3, on=("node-1", "node-2", "node-3"), ready_after_s=600.0)
+    cluster.add_budget("shop", "web", min_available=2, app="web")
+    disconnects = []
+    leave = connections.leave
+
+    def leave_and_lose_a_pod(writer, pod, *args):
+        if fails_again or not disconnects:
+            cluster.after(1, lambda: cluster.change_pod("shop/web-5d9c-2", ready=False))
+            cluster.after(20, lambda: cluster.change_pod("shop/web-5d9c-2", ready=True))
+        disconnects.append(pod.key)
+        return leave(writer, pod, *args)
+
+    monkeypatch.setattr(connections, "leave", leave_and_lose_a_pod)
+
+    world.start(drain("node-1"))
+
+    assert on(cluster, "node-1") == []
+    assert disconnects == [OLD, OLD]
+    assert any(OLD in what for what, _ in warnings(world)) is fails_again
 
 
 # ---- extra pods and labels ------------------------------------------------------------------------------------------

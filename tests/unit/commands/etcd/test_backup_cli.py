@@ -14,7 +14,7 @@ import pyrage
 import pytest
 
 from orchestrator.cli.main import main
-from orchestrator.commands.etcd.backup import monitoring
+from orchestrator.commands.etcd.backup import metrics, monitoring
 from orchestrator.errors import Refused
 from orchestrator.features import load, run_kind
 from orchestrator.maintenance.backup_store import records
@@ -505,6 +505,30 @@ def test_verify_leaves_no_temporary_files(run, place, tmp_path):
     run("verify", "last", "--from", place)
 
     assert list((tmp_path / "state" / "orchestrator" / "snapshots" / "staging").iterdir()) == []
+
+
+@pytest.mark.parametrize("damaged", ["a", "b"])
+def test_verify_deep_checks_every_copy(run, tmp_path, damaged):
+    keep(tmp_path / "a", 1)
+    record = keep(tmp_path / "b", 1)
+    (tmp_path / damaged / record.data.file).write_bytes(bytes(len(SNAPSHOT)))
+
+    found = run("verify", "last", "--deep", "--from", tmp_path / "a", "--from", tmp_path / "b", "-o", "json")
+
+    assert (found.code, json.loads(found.out)["kind"]) == (40, "SnapshotContents")
+    assert "DAMAGED" in found.err
+
+
+@pytest.mark.parametrize("by_path", [False, True])
+def test_drill_of_a_damaged_snapshot_resets_the_success_metric(run, place, tmp_path, by_path):
+    file = place / keep(place, 1).data.file
+    file.write_bytes(bytes(len(SNAPSHOT)))
+    metrics_file = tmp_path / "etcd.prom"
+    metrics.update(metrics_file, metrics.Metrics(cluster="prod", drill_ok=True))
+
+    found = run("drill", file if by_path else "last", "--from", place, "--metrics-file", metrics_file)
+
+    assert (found.code, read_backups(metrics_file)[0].drill_ok) == (40, False)
 
 
 # ---- policies and pins ----------------------------------------------------------------------------------------

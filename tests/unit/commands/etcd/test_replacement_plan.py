@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from orchestrator.commands.etcd.replace_member import plan as planner
 from orchestrator.commands.etcd.replace_member import steps as actions
+from orchestrator.commands.etcd.steps import DisarmAlarms
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import Refused
 from orchestrator.maintenance.etcd.member_changes import MemberParams
@@ -347,3 +348,16 @@ def test_member_of_another_cluster_stops_before_the_backup():
         "cp-2 etcd.snapshot",
         "cp-3 member.aside",
     ]
+
+
+def test_hint_for_a_removed_learner_is_a_new_replacement(plan):
+    decision = decision_of(actions.PromoteLearner(), listed(old=[]), step(plan, "member.promote"), BEGUN)
+
+    assert "etcd replace-member cp-3" in decision.remedy
+
+
+def test_replacement_does_not_label_its_alarms_nospace():
+    plan = planner.replace("cp-3", MEMBER, "cp-2", alarms=True)
+
+    assert any(plan.steps_of(DisarmAlarms.Params))
+    assert "NOSPACE" not in DisarmAlarms.label

@@ -541,3 +541,9 @@ def test_running_version_is_written_after_everything_has_started():
     made = restore_plan(PLANES, version=KeepKubeadmVersion.Params(version="v1.36.3"))
 
     assert waves(made)[-4:] == [(["restore.version"], ["cp-1"]), (["restore.compare"], ["cp-1"]), *CLEAR]
+
+
+def test_fetch_without_old_data_reports_no_download(plan):
+    fetch = step(restore.undo("run-1", plan, past_until(plan, 6)), "restore.fetch")
+
+    assert decision_of(FetchOldData(), facts(), fetch, BEGUN) == Done("no old database to download")

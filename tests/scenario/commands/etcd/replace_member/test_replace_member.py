@@ -615,3 +615,20 @@ def test_finished_plan_has_nothing_left_to_do(world, plan):
     found = {p.step.action: p.decision for p in world.preview(plan)}
     assert isinstance(found["member.remove"], Done)
     assert isinstance(found["member.add"], Done)
+
+
+def test_hint_for_a_removed_learner_leads_to_a_complete_replacement(world, plan, desk):
+    site = world.site
+    with suppress(Crash):
+        world.start(plan, life=At(("member", "promote")))
+    del site.listed[site.joined]
+    with pytest.raises(Refused) as caught:
+        world.resume()
+    assert "/etc/kubernetes/orchestrator-replace-1/kube-*.yaml" in caught.value.remedy
+
+    for manifest in site.at("/etc/kubernetes/orchestrator-replace-1").glob("kube-*.yaml"):
+        manifest.rename(site.at("/etc/kubernetes/manifests") / manifest.name)
+    site.pass_time(60)
+    world.start(prepare(desk).plan, run="run-2")
+
+    assert sorted(name for name, _, votes in site.listed.values() if votes) == ["cp-1", "cp-2", LOST]
