@@ -41,7 +41,7 @@ class NodeHooks:
         return _steps(build, node, "after", self.after)
 
     def around(self, build: PlanBuilder, node: str, steps: list[Step[Any]]) -> list[Step[Any]]:
-        """Return the steps between both hooks."""
+        """Return the before hook, `steps`, and the after hook."""
         return [*self.before_steps(build, node), *steps, *self.after_steps(build, node)]
 
 
@@ -92,7 +92,8 @@ class RunHook(RunOnce):
     class Params(StepParams, frozen=True):
         """A command that the user gave."""
 
-        PREPARES = True  # it prepares the node for maintenance, which a later step of the lane has to revert
+        # Once a hook has started, the runner does not pause the lane, so that the after hook is not left outstanding.
+        PREPARES = True
 
         argv: tuple[str, ...]
         run_timeout_s: float
@@ -111,6 +112,7 @@ class RunHook(RunOnce):
         env_prefix = ["env", f"ORCHESTRATOR_NODE={step.node}", f"ORCHESTRATOR_RUN={run.run}"]
         if params.on_node:
             host = writer.host(step.node)
+            # The wrapper reads the variables from stdin, which keeps secrets out of the argument list.
             argv = with_variables(params.argv) if params.variables else params.argv
             result = host.run([*env_prefix, *argv], timeout_s=params.run_timeout_s, stdin=exports(params.variables))
         else:

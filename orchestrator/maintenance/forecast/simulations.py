@@ -11,11 +11,11 @@ from __future__ import annotations
 import math
 import zlib
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
-from orchestrator.kube.model import Budget, Pod
+from orchestrator.kube.model import Budget, Node, Pod
 from orchestrator.kube.scheduling import HOSTNAME
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
@@ -35,20 +35,21 @@ _NEW = " (new)"
 class Removal(Enum):
     """How a pod leaves its node."""
 
-    MUST_MOVE_FIRST = auto()  # only after its new pod serves
-    MAY_MOVE_FIRST = auto()  # the same if that helps and a node can run the new pod, else it is evicted
-    EVICTED = auto()
-    NOT_RECREATED = auto()  # without a new pod
-    RECREATED_ON_SAME_NODE = auto()  # its new pod starts on the same node, without the scheduler
-    FINISHES = auto()  # by itself
-    EVICTION_REQUESTED = auto()  # when its responders decide, regardless of its PDB
-    INTERRUPTED = auto()  # it is deleted despite its PDB, by `--interrupt`
+    EVICTED = auto()  # it is evicted, and the scheduler places its replacement
+    MUST_MOVE_FIRST = auto()  # it stays until its replacement is Ready
+    MAY_MOVE_FIRST = auto()  # it moves first if that helps and a node has room; otherwise, it is evicted
+    NOT_RECREATED = auto()  # it is evicted, and has no controller that would replace it
+    RECREATED_ON_SAME_NODE = auto()  # its replacement bypasses the scheduler
+    FINISHES = auto()  # the drain waits until it completes
+    EVICTION_REQUESTED = auto()  # the controllers that answer its EvictionRequest remove it, regardless of its PDB
+    INTERRUPTED = auto()  # `--interrupt` deletes it despite its PDB
 
 
 @dataclass(slots=True)
 class Departure:
     """What became of a pod when its node was drained."""
 
+    # Known when the drain starts:
     pod: Pod
     node: str
     removal: Removal
@@ -56,14 +57,15 @@ class Departure:
     all_ready_pods_leave: bool  # no ready pod of its workload stays on another node
     ready_leaving_count: int  # the number of ready pods of its workload that leave in this stage
     needs_move: bool = False  # an eviction would interrupt its workload, or its PDB would block it
-    has_left_node: bool = False
-    extra_pod_fits: bool = True  # false if a move was tried, and no node could run the new pod
-    moved_first: bool = False
-    scheduling_failure: Unfit | None = (
-        None  # why no node could run its new pod, or that of a pod for which its PDB waits
-    )
-    eventually_scheduled: bool = False  # its new pod has a node, at the latest at the end of the command
     rounds: int = 0  # how many rounds of evictions its PDB requires
+
+    # Filled in by the simulation:
+    has_left_node: bool = False
+    moved_first: bool = False
+    extra_pod_fits: bool = True  # false if a move was tried, and no node could run the new pod
+    #: Why its replacement is Pending. If its PDB blocks it: why the replacement of another covered pod is.
+    scheduling_failure: Unfit | None = None
+    eventually_scheduled: bool = False  # its new pod has a node, at the latest at the end of the command
 
     @property
     def tries_move(self) -> bool:
@@ -76,39 +78,42 @@ def with_new_nodes(facts: ClusterFacts, stages: Sequence[NodeStage]) -> ClusterF
     old = {name for stage in stages for name in stage.replaced}
     if not old:
         return facts
-    nodes = [
-        replace(
-            node,
-            name=node.name + _NEW,
-            labels={
-                key: value + _NEW if key == HOSTNAME or value == node.name else value
-                for key, value in node.labels.items()
-            },
-            taints=tuple(taint for taint in node.taints if not taint.key.startswith("node.kubernetes.io/")),
-            unschedulable=False,
-            ready=True,
-        )
-        for node in facts.nodes
-        if node.name in old
-    ]
+    nodes = [_replacement_node(node) for node in facts.nodes if node.name in old]
     daemons = (p for p in facts.pods if p.node in old and p.controller and p.controller.kind == "DaemonSet")
     pods = [replace(pod, name=pod.name + _NEW, node=pod.node + _NEW) for pod in daemons]
     return replace(facts, nodes=(*facts.nodes, *nodes), pods=(*facts.pods, *pods))
+
+
+def _replacement_node(old: Node) -> Node:
+    own_labels = {key: value + _NEW for key, value in old.labels.items() if key == HOSTNAME or value == old.name}
+    lasting_taints = tuple(taint for taint in old.taints if not taint.key.startswith("node.kubernetes.io/"))
+    return replace(
+        old,
+        name=old.name + _NEW,
+        labels={**old.labels, **own_labels},
+        taints=lasting_taints,
+        unschedulable=False,
+        ready=True,
+    )
 
 
 def simulate(
     lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal], *, respects_pdbs: bool
 ) -> Iterator[list[Departure]]:
     """Yield the departures of each simulation. `removals` is by pod key."""
-    simulations = min(_MAX_SIMULATIONS, max(_MIN_SIMULATIONS, _TOTAL_EVICTIONS // max(1, len(removals))))
-    if simulations > _MIN_SIMULATIONS and _fit_in_any_order(lookup, stages, removals):
-        simulations = _MIN_SIMULATIONS
-    for number in range(simulations):
-        yield _Simulation(lookup, stages, removals, number, respects_pdbs=respects_pdbs).run()
+    for number in range(_simulation_count(lookup, stages, removals)):
+        yield _Simulation(lookup, stages, removals, _Variant(number), respects_pdbs=respects_pdbs).run()
+
+
+def _simulation_count(lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal]) -> int:
+    affordable = _TOTAL_EVICTIONS // max(1, len(removals))
+    if affordable <= _MIN_SIMULATIONS or _fit_in_any_order(lookup, stages, removals):
+        return _MIN_SIMULATIONS
+    return min(affordable, _MAX_SIMULATIONS)
 
 
 def _fit_in_any_order(lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal]) -> bool:
-    """Return whether all pods leave at once, none has a rule about others, and each finds a node with room for all."""
+    """Return whether the order cannot matter: the pods leave together, ignore each other, and have plenty of room."""
     drains = [stage.drained for stage in stages if stage.drained]
     if len(drains) != 1 or any(stage.replaced for stage in stages):
         return False
@@ -125,7 +130,38 @@ def _fit_in_any_order(lookup: Lookup, stages: Sequence[NodeStage], removals: Map
             return False
         for resource, amount in pod.requests.items():
             total[resource] = total.get(resource, 0.0) + amount
-    return not any(isinstance(scheduler.find(replace(pod, requests=total)), Unfit) for pod in pods)
+
+    def has_node_with_room_for_all(pod: Pod) -> bool:
+        as_large_as_all = replace(pod, requests=total)
+        return not isinstance(scheduler.find(as_large_as_all), Unfit)
+
+    return all(has_node_with_room_for_all(pod) for pod in pods)
+
+
+class _Variant:
+    """The choices in which simulations differ, derived from the number of the simulation."""
+
+    def __init__(self, number: int) -> None:
+        self._seed = number
+        self.evicts_largest_first = number == 0
+        self.evicts_smallest_first = number == 1  # all later simulations evict in random order
+        self.schedules_between_evictions = number % 2 == 0
+        self.overlaps_moves = number % 2 == 1  # the next move begins before the last old pod has terminated
+        self.ignores_free_capacity = number % 3 == 2  # in reality, the preferences of a pod can outweigh it
+
+    def eviction_order(self, pod: Pod) -> tuple[float, str]:
+        """Return the pod's sort key."""
+        size = pod.requests.get("cpu", 0.0) + pod.requests.get("memory", 0.0) / 2**32  # 4 GiB count as one CPU
+        if self.evicts_largest_first:
+            return -size, pod.key
+        if self.evicts_smallest_first:
+            return size, pod.key
+        return self.pseudo_random(pod.key), pod.key
+
+    def pseudo_random(self, text: str) -> int:
+        """Return a number that looks random, and is the same in each forecast."""
+        # CRCs of similar texts are correlated. Cubing modulo a prime scrambles them.
+        return pow(zlib.crc32(f"{self._seed}{text}".encode()), 3, 2**31 - 1)
 
 
 class _Simulation:
@@ -136,16 +172,17 @@ class _Simulation:
         lookup: Lookup,
         stages: Sequence[NodeStage],
         removals: Mapping[str, Removal],
-        number: int,
+        variant: _Variant,
         *,
         respects_pdbs: bool,
     ) -> None:
         self._lookup = lookup
         self._stages = stages
         self._removals = removals
-        self._number = number
+        self._variant = variant
         self._respects_pdbs = respects_pdbs
-        self._scheduler = Scheduler(lookup, (name + _NEW for stage in stages for name in stage.replaced))
+        yet_to_join = [name + _NEW for stage in stages for name in stage.replaced]
+        self._scheduler = Scheduler(lookup, absent=yet_to_join)
         self._unreplaced_by_pdb: Counter[str] = Counter()  # ready pods that have left, and have no new ones
         self._pending: list[Departure] = []
         # The pods that have moved first and are still running, oldest first.
@@ -163,6 +200,7 @@ class _Simulation:
                 self._scheduler.set_cordoned(node, cordoned=False)
             for node in stage.removed:
                 self._scheduler.set_present(node, present=False)
+            # With affinity or topology spread, placing one pod can make another one schedulable.
             while self._schedule_pending():
                 pass
         return departures
@@ -182,17 +220,21 @@ class _Simulation:
             any_scheduled = self._schedule_pending()
             changed = any_scheduled or len(still_waiting) < len(waiting)
             waiting = still_waiting
+        self._settle_scheduling_failures(departures, blocked=waiting)
+        return departures
+
+    def _settle_scheduling_failures(self, departures: Sequence[Departure], blocked: Sequence[Departure]) -> None:
+        """Keep only the failures that still matter at the end of a drain."""
         for departure in departures:
             if departure.eventually_scheduled:
                 departure.scheduling_failure = None
-        # A pod that its PDB keeps is waiting for another pod's replacement, so report why that one has no node.
+        # A pod whose PDB blocks its eviction waits for another pod's replacement, so report why that one is Pending.
         unfit_by_pdb = {
             each.budget.key: each.scheduling_failure for each in self._pending if each.budget and each.pod.ready
         }
-        for departure in waiting:
+        for departure in blocked:
             if departure.budget:
                 departure.scheduling_failure = unfit_by_pdb.get(departure.budget.key, departure.scheduling_failure)
-        return departures
 
     def _departures(self, nodes: Sequence[str]) -> list[Departure]:
         """Return the pods that have to leave these nodes, in the order of this simulation."""
@@ -201,15 +243,15 @@ class _Simulation:
         leaving = {pod.key: (pod, n) for n in nodes for pod in scheduler.pods_on(n) if pod.key in self._removals}
         ready_leaving = Counter(workload_key_of(pod) for pod, _ in leaving.values() if pod.ready)
 
-        def serves_elsewhere(pod: Pod) -> bool:
+        def is_ready_and_not_leaving(pod: Pod) -> bool:
             return pod.ready and pod.key not in leaving and bool(scheduler.node_of(pod))
 
-        all_ready_leave = {
-            workload for workload in ready_leaving if not any(map(serves_elsewhere, lookup.pods_of(workload)))
-        }
-        only_on_cordoned = {
-            workload for workload in ready_leaving if not any(map(self._stays_ready, lookup.pods_of(workload)))
-        }
+        def workloads_without(is_wanted: Callable[[Pod], bool]) -> set[ApplicationKey]:
+            return {workload for workload in ready_leaving if not any(map(is_wanted, lookup.pods_of(workload)))}
+
+        # An outage depends on this stage alone. Moves are more cautious: any cordoned node may be drained next.
+        all_ready_leave = workloads_without(is_ready_and_not_leaving)
+        only_on_cordoned = workloads_without(self._is_ready_on_schedulable_node)
         departures = []
         for pod, node in leaving.values():
             workload = workload_key_of(pod)
@@ -228,7 +270,9 @@ class _Simulation:
                 )
             )
         self._set_eviction_rounds(departures)
-        return sorted(departures, key=lambda each: self._eviction_order(each.pod))
+        for departure in departures:
+            departure.needs_move = departure.needs_move or _second_round_may_hang(departure)
+        return sorted(departures, key=lambda each: self._variant.eviction_order(each.pod))
 
     def _protecting_pdb(self, pod: Pod) -> Budget | None:
         # Source: `pkg/registry/core/pod/storage/eviction.go`: PDBs do not keep pods that are pending.
@@ -237,56 +281,50 @@ class _Simulation:
         return next(iter(self._lookup.budgets_of(pod)), None)
 
     def _set_eviction_rounds(self, departures: Sequence[Departure]) -> None:
-        """Set `rounds`, and also `needs_move` if a second round may never begin."""
         ready_by_pdb = Counter(each.budget.key for each in departures if each.budget and each.pod.ready)
         for each in departures:
             if each.budget:
                 each.rounds = math.ceil(ready_by_pdb[each.budget.key] / max(1, self._spare_pods(each.budget)))
-                # Hard spread counts the cordoned node, so a replacement may stay pending and block further evictions.
-                each.needs_move |= each.rounds > 1 and bool(each.pod.scheduling.spread)
 
-    def _stays_ready(self, pod: Pod) -> bool:
-        """Return whether the pod is ready on a node that is not cordoned. Cordoned nodes may be drained any moment."""
+    def _is_ready_on_schedulable_node(self, pod: Pod) -> bool:
         node = self._scheduler.node_of(pod)
         return pod.ready and bool(node) and not self._scheduler.is_cordoned(node)
 
     def _try_to_leave(self, departure: Departure) -> None:
         """Take the pod off its node, if its PDB allows that. Record the result in `departure`."""
-        pod = departure.pod
-        budget = departure.budget
-        removal = departure.removal
-        # A move adds a Ready pod first, so the PDB only has to be satisfied, and needs no pod to spare.
-        if departure.tries_move and (budget is None or self._spare_pods(budget) >= 0):
+        if departure.tries_move and self._pdb_allows_move(departure):
             moved = self._try_to_move_first(departure)
             departure.has_left_node = moved
             departure.moved_first = moved
             departure.extra_pod_fits = moved
-            if moved or removal is Removal.MUST_MOVE_FIRST:
+            if moved or departure.removal is Removal.MUST_MOVE_FIRST:
                 return
-        if (
-            budget
-            and removal not in (Removal.FINISHES, Removal.EVICTION_REQUESTED)
-            and not self._allows_eviction(budget, pod)
-        ):
-            return
+        if not self._pdb_blocks(departure):
+            self._evict(departure)
+
+    def _pdb_allows_move(self, departure: Departure) -> bool:
+        # A move adds a Ready pod first, so the PDB only has to be satisfied, and needs no pod to spare.
+        return departure.budget is None or self._spare_pods(departure.budget) >= 0
+
+    def _pdb_blocks(self, departure: Departure) -> bool:
+        if departure.budget is None or departure.removal in (Removal.FINISHES, Removal.EVICTION_REQUESTED):
+            return False
+        return not self._allows_eviction(departure.budget, departure.pod)
+
+    def _evict(self, departure: Departure) -> None:
         departure.has_left_node = True
-        if removal is Removal.RECREATED_ON_SAME_NODE:
+        if departure.removal is Removal.RECREATED_ON_SAME_NODE:
             return
-        self._scheduler.move(pod, to=_NO_NODE)
+        self._scheduler.move(departure.pod, to=_NO_NODE)
         self._add_unreplaced(departure, 1)
-        if removal in (Removal.NOT_RECREATED, Removal.FINISHES):  # it gets no new pod
+        if departure.removal in (Removal.NOT_RECREATED, Removal.FINISHES):
             return
-        # In half of the simulations, each new pod is placed before the next pod is evicted.
-        places_immediately = self._number % 2 == 0
-        if places_immediately and self._try_to_replace(departure):
-            return
-        self._pending.append(departure)
+        is_replaced = self._variant.schedules_between_evictions and self._try_to_replace(departure)
+        if not is_replaced:
+            self._pending.append(departure)
 
     def _try_to_move_first(self, departure: Departure) -> bool:
-        """Place a new pod while the old one runs. Return whether a node can run it.
-
-        Topology spread counts the old pods of all moves that are in progress: as many as `maxSurge` allows.
-        """
+        """Place a new pod while the old one runs. Return whether a node can run it."""
         if departure.pod.move:  # a run has begun the move, so the new pod exists already
             self._scheduler.move(departure.pod, to=_NO_NODE)
             departure.eventually_scheduled = True
@@ -294,13 +332,17 @@ class _Simulation:
         pod = departure.pod
         scheduled = self._try_to_schedule(departure)
         if scheduled and pod.scheduling.spread:
-            workload = workload_key_of(pod)
-            deployment = self._lookup.deployment(pod)
-            self._old_pods[workload].append(self._scheduler.keep_counting(pod, departure.node))
-            if len(self._old_pods[workload]) >= (deployment.max_surge if deployment else 1):
-                # In half of the simulations, the next move begins before the last old pod has ended.
-                self._terminate_old_pods(workload, keep=self._number % 2)
+            self._keep_old_pod_running(pod, departure.node)
         return scheduled
+
+    def _keep_old_pod_running(self, pod: Pod, node: str) -> None:
+        """Let topology spread count the old pods of all moves in progress: as many as `maxSurge` allows."""
+        workload = workload_key_of(pod)
+        deployment = self._lookup.deployment(pod)
+        max_surge = deployment.max_surge if deployment else 1
+        self._old_pods[workload].append(self._scheduler.keep_counting(pod, node))
+        if len(self._old_pods[workload]) >= max_surge:
+            self._terminate_old_pods(workload, keep=1 if self._variant.overlaps_moves else 0)
 
     def _terminate_old_pods(self, workload: ApplicationKey, keep: int = 0) -> None:
         while len(self._old_pods[workload]) > keep:
@@ -343,22 +385,13 @@ class _Simulation:
         departure.eventually_scheduled = True
         return True
 
-    def _eviction_order(self, pod: Pod) -> tuple[float, str]:
-        """Return a sort key: large pods first in simulation 0, small ones first in 1, and random in the others."""
-        size = pod.requests.get("cpu", 0.0) + pod.requests.get("memory", 0.0) / 2**32  # 4 GiB count as one CPU
-        if self._number == 0:
-            return -size, pod.key
-        if self._number == 1:
-            return size, pod.key
-        return self._pseudo_random(pod.key), pod.key
-
     def _node_order(self, pod: Pod, node: str) -> tuple[float, int]:
         """Return a sort key that prefers the emptiest node, as kube-scheduler does by default."""
-        # Every third simulation picks any node, because the preferences of pods can outweigh free capacity.
-        room = 0.0 if self._number % 3 == 2 else self._scheduler.free_fraction(node)
-        return -room, self._pseudo_random(pod.key + node)
+        room = 0.0 if self._variant.ignores_free_capacity else self._scheduler.free_fraction(node)
+        return -room, self._variant.pseudo_random(pod.key + node)
 
-    def _pseudo_random(self, text: str) -> int:
-        """Return a number that looks random, and is the same in each forecast."""
-        # CRCs of similar texts are correlated. Cubing modulo a prime scrambles them.
-        return pow(zlib.crc32(f"{self._number}{text}".encode()), 3, 2**31 - 1)
+
+def _second_round_may_hang(departure: Departure) -> bool:
+    # A DoNotSchedule spread constraint counts the cordoned node, so a replacement from the first round may stay
+    # Pending, and the PDB then allows no further eviction.
+    return departure.rounds > 1 and bool(departure.pod.scheduling.spread)

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Protocol, Self
+from typing import Any, NamedTuple, Protocol, Self
 
 import msgspec
 
@@ -54,7 +54,7 @@ from orchestrator.maintenance.forecast.replacements import ReplacementForecast
 #: At most this many workloads get dry runs, the smallest first. The others get theirs when their node is drained.
 MAX_CHECKED = 200
 _ALL_NAMESPACES = ""
-#: Each needs a connection of its own.
+#: Each concurrent read needs a connection of its own.
 _CONCURRENT_READS = 4
 
 
@@ -99,33 +99,33 @@ class DrainSurvey:
 
 
 def survey(source: FactSource, stages: Sequence[NodeStage], flags: DrainParams, now: float) -> DrainSurvey:
-    """Forecast a command that goes through the stages. The same question within a moment gets the same answer.
+    """Forecast a command that goes through the stages. The result is cached briefly.
 
     Raises:
         ApiForbidden: The user may not list pods or PDBs.
     """
-    recent = source.recent_reads()
+    cache = source.recent_reads()
     flags = msgspec.structs.replace(flags, cordon="")  # a step ID, which must not be part of the cache key
+    cache_key = tuple(stages), flags
+    return cache.get(cache_key, lambda: _compute_survey(source, cache, stages, flags, now))
 
-    def compute() -> DrainSurvey:
-        drained = {node for stage in stages for node in stage.drained}
-        removed = any(stage.removed for stage in stages)
-        current = source.as_of_now()
-        facts = _read(current, recent, now, drained=drained, removed=removed)
-        has_responders = any(pod.responders for pod in on_nodes(facts.pods, drained))
-        uses_eviction_requests = (
-            flags.eviction_requests
-            and not flags.disable_eviction
-            and has_responders
-            and _serves_eviction_requests(source)
-        )
-        effective_flags = msgspec.structs.replace(flags, eviction_requests=uses_eviction_requests)
-        facts = _with_move_checks(current, recent, facts, drained, effective_flags)
-        existing_nodes = {node.name for node in facts.nodes}
-        stages_without_new_nodes = [stage.among(existing_nodes) for stage in stages]
-        return DrainSurvey(facts, drains.forecast(facts, stages_without_new_nodes, effective_flags))
 
-    return recent.get((tuple(stages), flags), compute)
+def _compute_survey(
+    source: FactSource, cache: RecentReads, stages: Sequence[NodeStage], flags: DrainParams, now: float
+) -> DrainSurvey:
+    drained_nodes = {node for stage in stages for node in stage.drained}
+    snapshot = source.as_of_now()
+    facts = _read(snapshot, cache, now, drained_nodes, removes_nodes=any(stage.removed for stage in stages))
+
+    has_responders = any(pod.responders for pod in on_nodes(facts.pods, drained_nodes))
+    wants_eviction_requests = flags.eviction_requests and not flags.disable_eviction and has_responders
+    uses_eviction_requests = wants_eviction_requests and _serves_eviction_requests(source)
+    effective_flags = msgspec.structs.replace(flags, eviction_requests=uses_eviction_requests)
+    facts = _with_policies_and_dry_runs(snapshot, cache, facts, drained_nodes, effective_flags)
+
+    existing_nodes = {node.name for node in facts.nodes}
+    stages_without_new_nodes = [stage.among(existing_nodes) for stage in stages]
+    return DrainSurvey(facts, drains.forecast(facts, stages_without_new_nodes, effective_flags))
 
 
 def _serves_eviction_requests(source: FactSource) -> bool:
@@ -141,17 +141,23 @@ def survey_node(source: FactSource, node: str, flags: DrainParams, now: float) -
     return survey(source, stages_of_drain([[node]]), flags, now)
 
 
+class _CachedSurvey(NamedTuple):
+    plan: Plan  # keeps the plan alive, so that Python cannot reuse the `id()` in the cache key
+    survey: DrainSurvey
+
+
 def survey_plan(source: FactSource, plan: Plan, now: float) -> DrainSurvey:
-    """Forecast the drains of a plan."""
+    """Forecast the drains of a plan. The result is cached briefly, because a preview asks once for each node."""
 
     def compute() -> DrainSurvey:
-        if (first := next(plan.steps_of(DrainParams), None)) is None:
+        first_drain = next(plan.steps_of(DrainParams), None)
+        if first_drain is None:
             return DrainSurvey(read_facts(source, now, drained=()), NodeForecast(nodes=(), applications=()))
-        return survey(source, stages_of(plan), first.params, now)
+        return survey(source, stages_of(plan), first_drain.params, now)
 
-    # A preview asks once for each node. The cache keeps the plan alive, so that Python cannot reuse its `id()`.
-    _, result = source.recent_reads().get(("plan", id(plan)), lambda: (plan, compute()))
-    return result
+    cache_key = "plan", id(plan)
+    cached = source.recent_reads().get(cache_key, lambda: _CachedSurvey(plan, compute()))
+    return cached.survey
 
 
 def survey_replacements(
@@ -162,17 +168,17 @@ def survey_replacements(
     The command either restarts their workloads with a `rollout`, or deletes all of the pods together. Each workload
     costs one dry run of a new pod. Nothing is changed.
     """
-    recent = RecentReads()  # workloads that were read before the pods could lack a new controller
+    cache = RecentReads()  # start empty: cached workloads may be older than these pods, and lack their controllers
     facts = ClusterFacts(nodes=(), pods=tuple(pod for pod in pods if not pod.mirror), now=now)
     facts = _read_optional_fields(
         facts,
-        recent,
+        cache,
         nodes=source.nodes,
         workloads=source.workloads,
         deployments=lambda: source.deployments(_ALL_NAMESPACES),
     )
     if any(pod.claims for pod in facts.pods):
-        facts = _read_optional_fields(facts, recent, volumes=source.volumes)
+        facts = _read_optional_fields(facts, cache, volumes=source.volumes)
     checked = [pod for pod in Lookup(facts).pods if pod.node and (replicated_application(pod) or of_daemon_set(pod))]
     refused = _refusals(checked, partial(_check_new_pod, source), max_workloads=None)
     return replacements.forecast(replace(facts, refused_pods=refused), rollout=rollout)
@@ -188,25 +194,25 @@ def read_facts(source: FactSource, now: float, *, drained: Collection[str], remo
 
     Volumes are read only if pods of the `drained` nodes have PVCs, or if these nodes are `removed`.
     """
-    return _read(source.as_of_now(), source.recent_reads(), now, drained=drained, removed=removed)
+    return _read(source.as_of_now(), source.recent_reads(), now, drained, removes_nodes=removed)
 
 
 def _read(
-    source: FactSource, recent: RecentReads, now: float, *, drained: Collection[str], removed: bool
+    source: FactSource, cache: RecentReads, now: float, drained_nodes: Collection[str], *, removes_nodes: bool
 ) -> ClusterFacts:
-    pods = recent.get("pods", source.pods)
-    budgets = recent.get("budgets", source.budgets)
+    pods = cache.get("pods", source.pods)
+    budgets = cache.get("budgets", source.budgets)
     try:
-        facts = ClusterFacts(recent.get(NODES, source.nodes), pods, budgets, now=now)
+        facts = ClusterFacts(cache.get(NODES, source.nodes), pods, budgets, now=now)
     except ApiForbidden:  # `resume` does not need this permission
         # Use placeholders of which only the names are known.
-        names = sorted({*drained, *(pod.node for pod in pods if pod.node)})
-        nodes = tuple(Node(name, "", "", unschedulable=False, ready=True) for name in names)
+        names = sorted({*drained_nodes, *(pod.node for pod in pods if pod.node)})
+        nodes = tuple(Node(name, uid="", resource_version="", unschedulable=False, ready=True) for name in names)
         facts = ClusterFacts(nodes, pods, budgets, now=now, unread=frozenset({"nodes"}))
     # Read after the pods, or a new controller would seem to be missing.
     facts = _read_optional_fields(
         facts,
-        recent,
+        cache,
         workloads=source.workloads,
         deployments=lambda: source.deployments(_ALL_NAMESPACES),
         services=lambda: source.services(_ALL_NAMESPACES),
@@ -214,16 +220,17 @@ def _read(
         namespaces=source.namespaces,
         autoscaled=source.autoscaled,
     )
-    leaving = on_nodes(pods, drained)
-    if removed or any(pod.claims for pod in leaving):
-        facts = _read_optional_fields(facts, recent, volumes=source.volumes)
-    if any(map(serves_volumes, leaving)):
-        facts = _read_optional_fields(facts, recent, last_replicas=source.last_replicas)
+    leaving = on_nodes(pods, drained_nodes)
+    if removes_nodes or any(pod.claims for pod in leaving):
+        facts = _read_optional_fields(facts, cache, volumes=source.volumes)
+    drains_longhorn_node = any(map(serves_volumes, leaving))
+    if drains_longhorn_node:
+        facts = _read_optional_fields(facts, cache, last_replicas=source.last_replicas)
     return facts
 
 
-def _read_optional_fields(facts: ClusterFacts, recent: RecentReads, **readers: Callable[[], Any]) -> ClusterFacts:
-    """Add the fields that these functions read, or note that they are forbidden.
+def _read_optional_fields(facts: ClusterFacts, cache: RecentReads, **readers: Callable[[], Any]) -> ClusterFacts:
+    """Fill the field of `ClusterFacts` that each keyword names, or list it as unread if reading it is forbidden.
 
     `policy_engines` may fail in any way, because it needs API discovery, which can be unavailable.
     """
@@ -236,27 +243,34 @@ def _read_optional_fields(facts: ClusterFacts, recent: RecentReads, **readers: C
                 raise outcome.error
         return {outcome.item: outcome.value for outcome in outcomes if not outcome.error}
 
-    fields = recent.get(tuple(readers), read)
-    return replace(facts, **fields, unread=facts.unread | (readers.keys() - fields.keys()))
+    fields = cache.get(tuple(readers), read)
+    unread_fields = readers.keys() - fields.keys()
+    return replace(facts, **fields, unread=facts.unread | unread_fields)
 
 
-def _with_move_checks(
-    source: FactSource, recent: RecentReads, facts: ClusterFacts, drained: Collection[str], flags: DrainParams
+def _with_policies_and_dry_runs(
+    source: FactSource, cache: RecentReads, facts: ClusterFacts, drained_nodes: Collection[str], flags: DrainParams
 ) -> ClusterFacts:
     """Add the network policies and the results of dry runs, as far as the pods on the drained nodes need them."""
-    pods = [pod for pod in on_nodes(facts.pods, drained) if serves(pod) and (pod.move or replicated_application(pod))]
+    pods = [pod for pod in on_nodes(facts.pods, drained_nodes) if serves(pod) and _is_replaced_by_controller(pod)]
     rules = MoveRules(Lookup(facts), flags)
     movable = [pod for pod in pods if rules.mode(pod) is not MoveFirst.NEVER and not rules.obstacle(pod)]
     if movable:
-        facts = _read_optional_fields(facts, recent, policies=source.policies)
+        facts = _read_optional_fields(facts, cache, policies=source.policies)
     if any(not pod.pre_stop for pod in movable):  # only these have their Service labels changed
-        facts = _read_optional_fields(facts, recent, policy_engines=source.policy_engines)
+        facts = _read_optional_fields(facts, cache, policy_engines=source.policy_engines)
 
     def check_relabel(pod: Pod) -> Refusal | None:
-        return source.check_relabel(pod, {HASH_LABEL: None}, record_of_move(pod, serving=0, run="", now=facts.now))
+        placeholder = record_of_move(pod, serving=0, run="", now=facts.now)  # a dry run stores nothing
+        return source.check_relabel(pod, {HASH_LABEL: None}, placeholder)
 
     refused_pods = _refusals(pods, partial(_check_new_pod, source))
     return replace(facts, refused_moves=_refusals(movable, check_relabel), refused_pods=refused_pods)
+
+
+def _is_replaced_by_controller(pod: Pod) -> bool:
+    has_left_replica_set = pod.move is not None
+    return has_left_replica_set or replicated_application(pod) is not None
 
 
 def _check_new_pod(source: ReplacementSource, pod: Pod) -> Refusal | None:

@@ -28,7 +28,7 @@ MAX_EXPLAINED = 5
 class Baseline(StepFacts, frozen=True, kw_only=True):
     """How healthy the cluster was before a node was changed."""
 
-    #: Workload with pods on the node -> its Ready pods.
+    #: Owner of a pod on the node, such as a ReplicaSet -> how many Ready pods it has.
     ready_by_owner: dict[str, int] = msgspec.field(name="owners", default_factory=dict)
     #: The DaemonSets whose pods on the node were not Ready.
     ignored_daemon_sets: list[str] = msgspec.field(name="unready", default_factory=list)
@@ -39,31 +39,24 @@ class Baseline(StepFacts, frozen=True, kw_only=True):
     absent_etcd_members: list[str] = msgspec.field(name="members", default_factory=list)
     kubelet: KubeletReach | None = None
     pods: PodReach | None = None
-    reports_no_access: bool = False  # this is the first node whose kubelet could not be checked
-    #: Controller of a pod on the node -> the key of its workload.
+    reports_no_access: bool = False  # show the note about the missing `nodes/proxy` permission; set for one node only
+    #: Owner of a pod on the node -> its workload, such as `ReplicaSet shop/web-5d9f` -> `Deployment shop/web`.
     workload_by_owner: dict[str, str] = msgspec.field(name="workloads", default_factory=dict)
     #: PDB -> those of these workloads that it covers.
     workloads_by_pdb: dict[str, list[str]] = msgspec.field(name="covered", default_factory=dict)
 
     def without_excused(self, accepted: Collection[str], changed: Collection[str]) -> Baseline:
-        """Return the baseline without the workloads that were accepted, or that their owners have changed since."""
+        """Return the baseline without the workloads that were accepted, or redeployed since."""
         excused = {key for key in self.workload_by_owner.values() if subject_of(key) in accepted or key in changed}
         if not excused:
             return self
-        return replace(
-            self,
-            ready_by_owner={
-                owner: ready
-                for owner, ready in self.ready_by_owner.items()
-                if self.workload_by_owner[owner] not in excused
-            },
-            ignored_daemon_sets=[*self.ignored_daemon_sets, *excused],
-            ready_by_pdb={
-                key: ready
-                for key, ready in (self.ready_by_pdb or {}).items()
-                if excused.isdisjoint(self.workloads_by_pdb[key])
-            },
-        )
+        ready_by_owner = {
+            owner: ready for owner, ready in self.ready_by_owner.items() if self.workload_by_owner[owner] not in excused
+        }
+        all_pdbs = self.ready_by_pdb or {}
+        ready_by_pdb = {pdb: ready for pdb, ready in all_pdbs.items() if excused.isdisjoint(self.workloads_by_pdb[pdb])}
+        ignored = [*self.ignored_daemon_sets, *excused]  # keys include the kind, so other workloads match no DaemonSet
+        return replace(self, ready_by_owner=ready_by_owner, ready_by_pdb=ready_by_pdb, ignored_daemon_sets=ignored)
 
 
 def raise_unless_temporary(err: OrchestratorError) -> None:
@@ -85,17 +78,18 @@ def problems_if_temporary(err: OrchestratorError) -> list[str]:
 def count_watches(reader: ClusterReader, control_planes: Sequence[str]) -> int | None:
     """Count the watches on pods and Services at all API servers; None if one does not respond."""
     counts = [parse_watches(reader.ask(name, queries.WATCHES)) for name in control_planes]
-    return None if None in counts else sum(filter(None, counts))
+    answered = [count for count in counts if count is not None]
+    return sum(answered) if len(answered) == len(counts) else None
 
 
-def missing_watches(before: int | None, now: int | None, waited_s: float) -> list[str]:
+def missing_watches(before: int | None, current: int | None, waited_s: float) -> list[str]:
     """Return a problem if clients of a restarted API server have not resumed their watches yet."""
     # A kubelet that does not watch its pods neither starts nor stops any, so a drain would hang.
     # Source: client-go's reflectors retry after up to 30 s, doubled by jitter; seen: 55 s. Clients that are not back
     # after `WATCHES_RETURN_S` left for other reasons.
-    if before is None or now is None or now >= before or waited_s > WATCHES_RETURN_S:
+    if before is None or current is None or current >= before or waited_s > WATCHES_RETURN_S:
         return []
-    return [f"clients are still reconnecting to the API server ({now} of {before} watches)"]
+    return [f"clients are still reconnecting to the API server ({current} of {before} watches)"]
 
 
 def replicated_workloads(workloads: Iterable[Workload]) -> dict[str, Workload]:
@@ -113,23 +107,23 @@ class PodShortage(NamedTuple):
 
 def read_pod_shortages(reader: ClusterReader) -> dict[str, PodShortage]:
     """Return the workloads that lack Ready pods, by `KIND namespace/name`."""
-    owners = replicated_workloads(having(reader.workloads(), _lacks_pods))
-    # A Deployment lacks what its ReplicaSet does, and no pod has the Deployment as its owner.
-    short = [key for key, w in owners.items() if w.kind != "Deployment"]
-    whys = {key: why_short_of_pods(reader, owners[key]) for key in short[:MAX_EXPLAINED]}
-    return {key: PodShortage(w.ready, w.wanted or 0, whys.get(key, "")) for key, w in owners.items()}
+    lacking = replicated_workloads(having(reader.workloads(), _lacks_pods))
+    # A Deployment is listed without a reason: its ReplicaSet owns the pods, and is explained instead.
+    to_explain = [key for key, workload in lacking.items() if workload.kind != "Deployment"]
+    reasons = {key: why_short_of_pods(reader, lacking[key]) for key in to_explain[:MAX_EXPLAINED]}
+    return {key: PodShortage(each.ready, each.wanted or 0, reasons.get(key, "")) for key, each in lacking.items()}
 
 
 def _lacks_pods(workload: Workload) -> bool:
     return workload.ready < (workload.wanted or 0)
 
 
-def missing_pods(before: Mapping[str, int], now: Mapping[str, PodShortage]) -> Iterator[str]:
+def missing_pods(before: Mapping[str, int], current: Mapping[str, PodShortage]) -> Iterator[str]:
     """Yield the workloads with fewer Ready pods than before, except those that were deleted or scaled down."""
     for key, had in before.items():
-        if key not in now:
+        if key not in current:
             continue
-        ready, wanted, why = now[key]
+        ready, wanted, why = current[key]
         if ready < min(had, wanted):
             yield f"{key} has {ready} of {had} pods Ready" + (f" ({why})" if why else "")
 
@@ -145,22 +139,27 @@ def unready_daemons(reader: ClusterReader, node: str) -> list[tuple[str, str]]:
     return unready
 
 
-def read_unsatisfied_pdbs(reader: ClusterReader) -> dict[str, list[int]]:
-    """Return each unsatisfied PDB -> Ready and needed pods."""
-    return {
-        budget.key: [budget.healthy, budget.needed] for budget in having(reader.as_of_now().budgets(), _is_unsatisfied)
-    }
+class PdbCounts(NamedTuple):
+    """How many Ready pods a PDB has, and how many it needs."""
+
+    healthy: int
+    needed: int
+
+
+def read_unsatisfied_pdbs(reader: ClusterReader) -> dict[str, PdbCounts]:
+    """Return the PDBs that lack Ready pods, by `namespace/name`."""
+    unsatisfied = having(reader.as_of_now().budgets(), _is_unsatisfied)
+    return {budget.key: PdbCounts(budget.healthy, budget.needed) for budget in unsatisfied}
 
 
 def _is_unsatisfied(budget: Budget) -> bool:
     return budget.healthy < budget.needed
 
 
-def degraded_pdbs(before: Mapping[str, int] | None, now: Mapping[str, Sequence[int]]) -> Iterator[str]:
-    """Yield the PDBs with fewer Ready pods than they need and than they had: some are unsatisfied for weeks."""
-    # `now` has ready and needed pods. `before` is None in a journal of an older version: then every PDB must be
-    # satisfied.
-    for key, (healthy, needed) in now.items():
+def degraded_pdbs(before: Mapping[str, int] | None, current: Mapping[str, PdbCounts]) -> Iterator[str]:
+    """Yield the PDBs that lack Ready pods. One that was already unsatisfied only has to be no worse."""
+    # `before` is None in a journal of an older version: then every PDB must be satisfied.
+    for key, (healthy, needed) in current.items():
         had = needed if before is None else before.get(key, 0)
         if healthy < min(had, needed):
             wanted = f"needs {needed}" if had >= needed else f"had {had} of {needed} needed"

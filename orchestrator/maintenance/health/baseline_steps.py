@@ -10,9 +10,14 @@ from orchestrator.engine.actions import RunOnce, StepContext, Tools
 from orchestrator.engine.plan import Decision, History, Needed, Plan, Step, StepParams
 from orchestrator.errors import OrchestratorError
 from orchestrator.kube.indexes import by_namespace
-from orchestrator.kube.model import Budget, Workload
-from orchestrator.maintenance.health import baseline as compare
-from orchestrator.maintenance.health.baseline import Baseline, raise_unless_temporary
+from orchestrator.kube.model import Budget, Pod, Workload
+from orchestrator.maintenance.health.baseline import (
+    Baseline,
+    count_watches,
+    raise_unless_temporary,
+    replicated_workloads,
+    unready_daemons,
+)
 from orchestrator.maintenance.health.etcd import find_absent_members
 from orchestrator.maintenance.health.excuses import workload_key
 from orchestrator.maintenance.health.reachability import (
@@ -29,8 +34,8 @@ KUBELETS_UNASKED = "cannot check that the API server reaches kubelets without pe
 class NoteBaseline(RunOnce):
     """Record how healthy the cluster is before a change. Later health checks require no more than that.
 
-    Whether the node's kubelet and pods are reachable is read once, in the preview: updates may be installed before the
-    step.
+    Whether the node's kubelet and pods are reachable is read only once, in the preview. By the time the step runs,
+    updates may have been installed, and could already have broken the network.
     """
 
     name = "cluster.note"
@@ -50,7 +55,7 @@ class NoteBaseline(RunOnce):
         return self._probe(reader, step, by_namespace(current.workloads()), by_namespace(current.budgets()))
 
     def probe_in_plan(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Baseline:
-        """Probe with one list for all nodes. A preview only counts the workloads."""
+        """In a preview, list workloads and PDBs once for all nodes. Stale numbers of Ready pods do no harm there."""
         workloads = reader.recent_reads().get("workloads by namespace", lambda: by_namespace(reader.workloads()))
         budgets = reader.recent_reads().get("PDBs by namespace", lambda: by_namespace(reader.budgets()))
         return self._probe(reader, step, workloads, budgets)
@@ -59,30 +64,33 @@ class NoteBaseline(RunOnce):
         self,
         reader: ClusterReader,
         step: Step[Params],
-        workloads_in: Mapping[str, Collection[Workload]],
-        budgets_in: Mapping[str, Collection[Budget]],
+        workloads_by_namespace: Mapping[str, Collection[Workload]],
+        budgets_by_namespace: Mapping[str, Collection[Budget]],
     ) -> Baseline:
         pods = reader.pods_on(step.node).pods
-        owner_by_pod = {p.key: f"{p.controller.kind} {p.namespace}/{p.controller.name}" for p in pods if p.controller}
         namespaces = sorted({pod.namespace for pod in pods})
-        controllers = [each for namespace in namespaces for each in workloads_in.get(namespace, ())]
+        controllers = [each for namespace in namespaces for each in workloads_by_namespace.get(namespace, ())]
+        budgets = [
+            each for namespace in namespaces for each in _covering(budgets_by_namespace.get(namespace, ()), pods)
+        ]
+
+        # Pod -> its owner, such as a ReplicaSet -> its workload, such as a Deployment.
+        owner_by_pod = {p.key: f"{p.controller.kind} {p.namespace}/{p.controller.name}" for p in pods if p.controller}
         workload_by_owner = _workloads_by_owner(owner_by_pod.values(), controllers)
-        budgets_in_namespaces = (each for namespace in namespaces for each in budgets_in.get(namespace, ()))
-        budgets = [budget for budget in budgets_in_namespaces if any(budget.covers(pod) for pod in pods)]
 
         def covered_workloads(budget: Budget) -> list[str]:
             owners = (owner_by_pod[pod.key] for pod in pods if pod.controller and budget.covers(pod))
             return sorted({workload_by_owner[owner] for owner in owners})
 
-        replicated = compare.replicated_workloads(controllers)
+        replicated = replicated_workloads(controllers)
         kubelet, reachable_pods = self._check_reach_once(reader, step)
         return Baseline(
             ready_by_owner={owner: each.ready for owner, each in replicated.items() if owner in workload_by_owner},
             workload_by_owner=workload_by_owner,
-            ignored_daemon_sets=sorted({owner for owner, _ in compare.unready_daemons(reader, step.node)}),
+            ignored_daemon_sets=sorted({owner for owner, _ in unready_daemons(reader, step.node)}),
             ready_by_pdb={budget.key: budget.healthy for budget in budgets},
             workloads_by_pdb={budget.key: covered_workloads(budget) for budget in budgets},
-            watches=compare.count_watches(reader, step.params.control_planes),
+            watches=count_watches(reader, step.params.control_planes),
             absent_etcd_members=_absent_etcd_peers(reader, step),
             kubelet=kubelet,
             pods=reachable_pods,
@@ -90,18 +98,23 @@ class NoteBaseline(RunOnce):
         )
 
     def _check_reach_once(self, reader: ClusterReader, step: Step[Params]) -> tuple[KubeletReach, PodReach]:
-        """Check what is reachable, and remember it, as well as the first step that may not check its kubelet."""
+        """Check what is reachable, unless that is already known for this node."""
         with self._mutex:
             if step.node in self._initial_reach:
                 return self._initial_reach[step.node]
         pods = self.tools.shared(PodConnections).read(reader, step.node, step.params.control_planes)
         kubelet = read_kubelet(reader, step.node)
-        is_forbidden = kubelet.result is None
         with self._mutex:
             self._initial_reach[step.node] = kubelet, pods
-            if is_forbidden and not self._no_access_step_id:
-                self._no_access_step_id = step.id
+        if kubelet.result is None:
+            self._record_forbidden_check(step)
         return kubelet, pods
+
+    def _record_forbidden_check(self, step: Step[Params]) -> None:
+        """Let only the first step that lacks the permission report that."""
+        with self._mutex:
+            if not self._no_access_step_id:
+                self._no_access_step_id = step.id
 
     def decide(self, facts: Baseline, step: Step[Params], history: History) -> Decision:
         note = f"; {KUBELETS_UNASKED}" if facts.reports_no_access else ""
@@ -112,6 +125,10 @@ class NoteBaseline(RunOnce):
 
     def result(self, facts: Baseline, step: Step[Params]) -> str:
         return f"recorded the health of {count(len(facts.ready_by_owner), 'workload')}"
+
+
+def _covering(budgets: Iterable[Budget], pods: Collection[Pod]) -> list[Budget]:
+    return [budget for budget in budgets if any(budget.covers(pod) for pod in pods)]
 
 
 def _workloads_by_owner(owners: Iterable[str], controllers: Iterable[Workload]) -> dict[str, str]:

@@ -20,8 +20,18 @@ from orchestrator.kube.versions import Version
 from orchestrator.maintenance.components.static_pods import outdated_static_pods
 from orchestrator.maintenance.custom_checks.model import HealthCheck
 from orchestrator.maintenance.custom_checks.watch import CheckWatch
-from orchestrator.maintenance.health import baseline as compare
-from orchestrator.maintenance.health.baseline import Baseline
+from orchestrator.maintenance.health.baseline import (
+    Baseline,
+    PdbCounts,
+    PodShortage,
+    count_watches,
+    degraded_pdbs,
+    missing_pods,
+    missing_watches,
+    read_pod_shortages,
+    read_unsatisfied_pdbs,
+    unready_daemons,
+)
 from orchestrator.maintenance.health.etcd import etcd_problems, find_absent_members
 from orchestrator.maintenance.health.leases import LEADER_LEASE_S, LeaseAge, node_problem
 from orchestrator.maintenance.health.reachability import (
@@ -37,9 +47,9 @@ from orchestrator.text import elapsed
 
 T = TypeVar("T")
 
-#: A `lasts_s` that does not keep asking.
+#: Polling an API server for this long sends a single request.
 _ASK_ONCE_S = 0.0
-#: The condition that stands for the checks in `Scope.custom`.
+#: The condition that stands for the checks in `Scope.custom_checks`.
 CUSTOM = "custom"
 
 
@@ -50,9 +60,9 @@ class Scope:
     node: str
     control_planes: tuple[str, ...]
     version: Version | None = None  # the version that the node's components must run; None for any
-    serving: tuple[str, ...] = ()  # the nodes whose pods must be reachable; () for `node`
-    step: str = ""  # the ID of the step that waits
-    custom: tuple[HealthCheck, ...] = ()  # the user's checks, and the built-in ones for storage
+    reachability_nodes: tuple[str, ...] = ()  # the nodes whose pods must be reachable; () for `node`
+    step_id: str = ""  # the ID of the step that waits
+    custom_checks: tuple[HealthCheck, ...] = ()  # the user's checks, and the built-in ones for storage
     disrupted: bool = False  # the node was just out of service
     mirrors_may_lag: bool = False  # static pods have to be current, but not their mirror pods
 
@@ -78,57 +88,45 @@ def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
     """Return the conditions by name, in the order in which regressions are reported. Plans store these names."""
     leases = LeaseAge(tools.clock)
     connections = tools.shared(PodConnections)  # so that an unreachable host causes only one timeout
+    custom_checks = tools.shared(CheckWatch, tools.clock)
     return {
-        "node": HealthCondition(partial(_node_problems, leases)),
-        "components": HealthCondition(_component_problems),
-        "api": HealthCondition(_api_problems),
-        "leaders": HealthCondition(partial(_leader_problems, leases)),
-        "etcd": HealthCondition(
-            lambda reader, scope: etcd_problems(reader, scope.node, scope.control_planes, scope.version),
-            Comparison(lambda reader, scope: find_absent_members(reader, scope.control_planes), _lost_members),
-        ),
-        "owners": HealthCondition(
-            comparison=Comparison(
-                lambda reader, _: compare.read_pod_shortages(reader),
-                lambda shortages, baseline, *_: compare.missing_pods(baseline.ready_by_owner, shortages),
-            )
-        ),
-        "daemons": HealthCondition(
-            comparison=Comparison(
-                lambda reader, scope: compare.unready_daemons(reader, scope.node), _newly_unready_daemons
-            )
-        ),
-        "budgets": HealthCondition(
-            comparison=Comparison(
-                lambda reader, _: compare.read_unsatisfied_pdbs(reader),
-                lambda budgets, baseline, *_: compare.degraded_pdbs(baseline.ready_by_pdb, budgets),
-            )
-        ),
-        "watches": HealthCondition(
-            comparison=Comparison(
-                lambda reader, scope: compare.count_watches(reader, scope.control_planes), _missing_watches
-            )
-        ),
-        "kubelet": HealthCondition(
-            comparison=Comparison(lambda reader, scope: read_kubelet(reader, scope.node), _unreachable_kubelet)
-        ),
+        "node": HealthCondition(problems=partial(_node_problems, leases)),
+        "components": HealthCondition(problems=_component_problems),
+        "api": HealthCondition(problems=_api_problems),
+        "leaders": HealthCondition(problems=partial(_leader_problems, leases)),
+        "etcd": HealthCondition(problems=_etcd_problems, comparison=Comparison(_read_absent_members, _lost_members)),
+        "owners": HealthCondition(comparison=Comparison(_read_shortages, _missing_pods)),
+        "daemons": HealthCondition(comparison=Comparison(_read_daemons, _newly_unready_daemons)),
+        "budgets": HealthCondition(comparison=Comparison(_read_pdbs, _degraded_pdbs)),
+        "watches": HealthCondition(comparison=Comparison(_read_watches, _missing_watches)),
+        "kubelet": HealthCondition(comparison=Comparison(_read_kubelet, _unreachable_kubelet)),
         "pods": HealthCondition(comparison=Comparison(partial(_read_pods, connections), _unreachable_pods)),
-        CUSTOM: HealthCondition(partial(_custom_check_problems, tools.shared(CheckWatch, tools.clock))),
+        CUSTOM: HealthCondition(problems=partial(_custom_check_problems, custom_checks)),
     }
 
 
-def _custom_check_problems(watch: CheckWatch, reader: ClusterReader, scope: Scope) -> list[str]:
-    return watch.poll(reader, scope.step, scope.custom, disrupted=scope.disrupted)
+# ---- comparisons with the baseline: what each reads, and what it counts as a regression ------------------------------
 
 
-def _node_problems(leases: LeaseAge, reader: ClusterReader, scope: Scope) -> list[str]:
-    problem = node_problem(leases, reader, scope.node, str(scope.version or ""))
-    return [problem] if problem else []
+def _read_absent_members(reader: ClusterReader, scope: Scope) -> Mapping[str, str]:
+    return find_absent_members(reader, scope.control_planes)
 
 
 def _lost_members(absent: Mapping[str, str], baseline: Baseline, _node: str, _waited_s: float) -> list[str]:
     already_absent = baseline.absent_etcd_members
     return [problem for name, problem in absent.items() if name not in already_absent]
+
+
+def _read_shortages(reader: ClusterReader, _scope: Scope) -> dict[str, PodShortage]:
+    return read_pod_shortages(reader)
+
+
+def _missing_pods(shortages: dict[str, PodShortage], baseline: Baseline, _node: str, _waited_s: float) -> Iterator[str]:
+    return missing_pods(baseline.ready_by_owner, shortages)
+
+
+def _read_daemons(reader: ClusterReader, scope: Scope) -> list[tuple[str, str]]:
+    return unready_daemons(reader, scope.node)
 
 
 def _newly_unready_daemons(
@@ -137,8 +135,24 @@ def _newly_unready_daemons(
     return [problem for owner, problem in unready if owner not in baseline.ignored_daemon_sets]
 
 
+def _read_pdbs(reader: ClusterReader, _scope: Scope) -> dict[str, PdbCounts]:
+    return read_unsatisfied_pdbs(reader)
+
+
+def _degraded_pdbs(pdbs: dict[str, PdbCounts], baseline: Baseline, _node: str, _waited_s: float) -> Iterator[str]:
+    return degraded_pdbs(baseline.ready_by_pdb, pdbs)
+
+
+def _read_watches(reader: ClusterReader, scope: Scope) -> int | None:
+    return count_watches(reader, scope.control_planes)
+
+
 def _missing_watches(watches: int | None, baseline: Baseline, _node: str, waited_s: float) -> list[str]:
-    return compare.missing_watches(baseline.watches, watches, waited_s)
+    return missing_watches(baseline.watches, watches, waited_s)
+
+
+def _read_kubelet(reader: ClusterReader, scope: Scope) -> KubeletReach:
+    return read_kubelet(reader, scope.node)
 
 
 def _unreachable_kubelet(reach: KubeletReach, baseline: Baseline, node: str, _waited_s: float) -> Iterator[str]:
@@ -146,11 +160,29 @@ def _unreachable_kubelet(reach: KubeletReach, baseline: Baseline, node: str, _wa
 
 
 def _read_pods(connections: PodConnections, reader: ClusterReader, scope: Scope) -> dict[str, PodReach]:
-    return {name: connections.read(reader, name, scope.control_planes) for name in scope.serving or (scope.node,)}
+    return {
+        name: connections.read(reader, name, scope.control_planes) for name in scope.reachability_nodes or (scope.node,)
+    }
 
 
 def _unreachable_pods(by_node: Mapping[str, PodReach], baseline: Baseline, _node: str, _waited_s: float) -> list[str]:
     return [problem for name, reach in by_node.items() for problem in pod_problems(name, reach, baseline.pods)]
+
+
+# ---- problems that count whatever the baseline was -------------------------------------------------------------------
+
+
+def _custom_check_problems(watch: CheckWatch, reader: ClusterReader, scope: Scope) -> list[str]:
+    return watch.poll(reader, scope.step_id, scope.custom_checks, disrupted=scope.disrupted)
+
+
+def _node_problems(leases: LeaseAge, reader: ClusterReader, scope: Scope) -> list[str]:
+    problem = node_problem(leases, reader, scope.node, str(scope.version or ""))
+    return [problem] if problem else []
+
+
+def _etcd_problems(reader: ClusterReader, scope: Scope) -> list[str]:
+    return etcd_problems(reader, scope.node, scope.control_planes, scope.version)
 
 
 def _component_problems(reader: ClusterReader, scope: Scope) -> list[str]:
@@ -162,12 +194,14 @@ def _component_problems(reader: ClusterReader, scope: Scope) -> list[str]:
             return units.problems(scope.node, scope.version)
     for name in CONTROL_PLANE:
         manifest = host.manifests.get(name)
-        running = host.components.get(name)
-        wanted = scope.version or (manifest and manifest.version)
-        if name not in host.components or (wanted and running != wanted):
-            problems.append(
-                f"{name} on {scope.node} is {running or 'not running'}" + (f", not {wanted}" if wanted else "")
-            )
+        running_version = host.components.get(name)
+        wanted_version = scope.version
+        if wanted_version is None and manifest:
+            wanted_version = manifest.version
+        if wanted_version and running_version != wanted_version:
+            problems.append(f"{name} on {scope.node} is {running_version or 'not running'}, not {wanted_version}")
+        elif name not in host.components:
+            problems.append(f"{name} on {scope.node} is not running")
     if "etcd" in host.manifests and "etcd" not in host.components:
         problems.append(f"etcd on {scope.node} is not running")
     if problems:
@@ -181,21 +215,25 @@ def _api_problems(reader: ClusterReader, scope: Scope) -> list[str]:
     return [text for problems in answers.values() for text in problems]
 
 
-def api_server_problems(reader: ClusterReader, lasts_s: float, name: str) -> list[str]:
-    """Have a control plane node query its own API server for `lasts_s`. An etcd-only host has none."""
-    answer = reader.ask(name, queries.API, f"{lasts_s:g}")
-    if "none" in sections(answer):
+def api_server_problems(reader: ClusterReader, duration_s: float, node: str) -> list[str]:
+    """Have a control plane node poll its own API server, twice a second."""
+    answer = reader.ask(node, queries.API, f"{duration_s:g}")
+    has_no_api_server = "none" in sections(answer)  # an etcd-only host
+    if has_no_api_server:
         return []
     problem, _version = parse_api(answer)
-    return [f"API server on {name}: {problem}"] if problem else []
+    return [f"API server on {node}: {problem}"] if problem else []
 
 
 def _leader_problems(leases: LeaseAge, reader: ClusterReader, _: Scope) -> list[str]:
-    """Without a controller manager nothing recreates pods, or removes them from their Services."""
+    """Report stale leader Leases. Without leaders, nothing recreates pods or removes them from their Services."""
     # Seen: 55 requests of 3,026 went to deleted pods, in a drain that began before a controller manager was elected.
-    # Nobody deletes a lease, so a component without one holds no elections. Source: k3s, `pkg/cluster/cluster.go`:
+    # A missing Lease means that leader election is off. Source: k3s, `pkg/cluster/cluster.go`:
     # with SQLite, it has `--leader-elect=false`.
     renewals = {name: lease for name in LEADERS if (lease := reader.leader_lease(name))}
-    ages = {name: leases.observe_age_s(name, lease, LEADER_LEASE_S) for name, lease in renewals.items()}
-    stale = {name: age_s for name, age_s in ages.items() if age_s > LEADER_LEASE_S}
-    return [f"{name} has no leader: its lease is {elapsed(age_s)} old" for name, age_s in stale.items()]
+    problems = []
+    for name, lease in renewals.items():
+        age_s = leases.observe_age_s(name, lease, LEADER_LEASE_S)
+        if age_s > LEADER_LEASE_S:
+            problems.append(f"{name} has no leader: its lease is {elapsed(age_s)} old")
+    return problems

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from orchestrator.cluster.facts.emulation import running_trial
+from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
 from orchestrator.kube.versions import Version, parse
@@ -38,25 +39,40 @@ def _check_versions(
 ) -> Iterator[str]:
     """Check that members match their manifests, and have the same version once the control plane is upgraded."""
     names = {member.id: member.name for member in etcd.members}
-    running = {names.get(status.id, ""): status.version for status in etcd.statuses}
-    mixed = len(set(running.values())) > 1
+    version_by_member = {names.get(status.id, ""): status.version for status in etcd.statuses}
+    is_mixed = len(set(version_by_member.values())) > 1
     # With one version everywhere, the manifest of this node is enough.
-    nodes = control_planes if mixed else [node]
+    nodes = control_planes if is_mixed else [node]
     hosts = run_all(nodes, lambda name: host_facts(reader, name)).values()
-    for host in hosts:
-        manifest = host.manifests.get("etcd")
-        version = running.get(manifest.flag("name") or host.node, "") if manifest else ""
-        if manifest and version and not _versions_match(manifest.version, parse(version)):
-            yield f"etcd on {host.node} is running {version}, but its manifest has {manifest.version}"
-    servers = [server for host in hosts if (server := host.manifests.get("kube-apiserver"))]
-    # In a trial (the new binaries emulate the old version), a node has the new API server but still the old etcd.
-    if mixed and wanted and all(server.version == wanted for server in servers) and not running_trial(servers):
-        versions = ", ".join(sorted(running.values()))
+    yield from _manifest_mismatches(hosts, version_by_member)
+    if is_mixed and wanted and _are_all_upgraded(hosts, wanted):
+        versions = ", ".join(sorted(version_by_member.values()))
         yield f"all control plane nodes are at {wanted}, but the etcd members run {versions}"
 
 
+def _manifest_mismatches(hosts: Iterable[HostFacts], version_by_member: Mapping[str, str]) -> Iterator[str]:
+    for host in hosts:
+        manifest = host.manifests.get("etcd")
+        if manifest is None:
+            continue
+        member_name = manifest.flag("name") or host.node
+        version = version_by_member.get(member_name)
+        if version and not _versions_match(manifest.version, parse(version)):
+            yield f"etcd on {host.node} is running {version}, but its manifest has {manifest.version}"
+
+
+def _are_all_upgraded(hosts: Iterable[HostFacts], wanted: Version) -> bool:
+    api_server_manifests = [manifest for host in hosts if (manifest := host.manifests.get("kube-apiserver"))]
+    have_new_version = all(manifest.version == wanted for manifest in api_server_manifests)
+    # In a trial (the new binaries emulate the old version), a node has the new API server but still the old etcd.
+    return have_new_version and not running_trial(api_server_manifests)
+
+
 def _versions_match(manifest: Version | None, running: Version | None) -> bool:
-    """Compare the version in an image's tag with the running one. A custom tag may not be an etcd version."""
-    if manifest is None or running is None or manifest.major != running.major:
+    """Compare the version in an image's tag with the running one. Assume a match if they cannot be compared."""
+    if manifest is None or running is None:
+        return True
+    is_custom_tag = manifest.major != running.major  # it is probably not an etcd version at all
+    if is_custom_tag:
         return True
     return (manifest.minor, manifest.patch) == (running.minor, running.patch)

@@ -1,4 +1,4 @@
-"""What a health check does not hold against a run: accepted objects, and workloads that their owners changed. Pure."""
+"""What health checks ignore: objects that the user accepted, and workloads redeployed during the run. Pure."""
 
 from __future__ import annotations
 
@@ -22,17 +22,19 @@ class AcceptedSubjects(StepFacts, frozen=True, kw_only=True):
 
 
 class FirstRevisions(StepFacts, frozen=True, kw_only=True):
-    """The note with the result of `revisions` when the run began."""
+    """A journal note with each workload's fingerprint at the start of the run."""
 
     NAME: ClassVar[str] = "revisions"
 
     revisions: dict[str, str] = {}
 
 
-def changed_workloads(history: History, now: Mapping[str, str]) -> set[str]:
-    """Return the workloads that their owners have created or changed during the run."""
-    first = recorded(history, FirstRevisions.NAME, FirstRevisions)
-    return {key for key, revision in now.items() if first and first.revisions.get(key) != revision}
+def changed_workloads(history: History, current: Mapping[str, str]) -> set[str]:
+    """Return the workloads that were created or redeployed during the run, given their current fingerprints."""
+    initial = recorded(history, FirstRevisions.NAME, FirstRevisions)
+    if initial is None:
+        return set()
+    return {key for key, fingerprint in current.items() if fingerprint != initial.revisions.get(key)}
 
 
 def accepted_in(history: History) -> tuple[str, ...]:
@@ -52,14 +54,16 @@ def subject_of(key: str) -> str:
 
 
 def revisions(workloads: Iterable[Workload]) -> dict[str, str]:
-    """Return a text for each workload that changes when its owner deploys something, but not when it is scaled.
+    """Return a fingerprint of each workload. A rollout changes it, but scaling does not.
 
-    Pod templates cannot be compared, because a new API server adds defaults to them. System components have no such
-    text: upgrades change kube-proxy and CoreDNS themselves.
+    Pod templates cannot be compared, because a new API server adds defaults to them.
     """
-    active: dict[str, list[str]] = {}
+    parts_by_workload: dict[str, list[str]] = {}
     for workload in workloads:
-        has_pods = workload.kind == "DaemonSet" or (workload.kind != "Deployment" and workload.wanted != 0)
-        if has_pods and workload.namespace != SYSTEM_NAMESPACE:
-            active.setdefault(workload_key(workload), []).append(workload.uid + workload.revision)
-    return {key: " ".join(sorted(parts)) for key, parts in active.items()}
+        is_system = workload.namespace == SYSTEM_NAMESPACE  # an upgrade itself changes kube-proxy and CoreDNS
+        is_scaled_to_zero = workload.wanted == 0 and workload.kind != "DaemonSet"
+        # A Deployment's fingerprint comes from its active ReplicaSets, which have the same `workload_key`.
+        if is_system or is_scaled_to_zero or workload.kind == "Deployment":
+            continue
+        parts_by_workload.setdefault(workload_key(workload), []).append(workload.uid + workload.revision)
+    return {key: " ".join(sorted(parts)) for key, parts in parts_by_workload.items()}

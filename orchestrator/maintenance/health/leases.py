@@ -10,37 +10,41 @@ from orchestrator.engine.clock import Clock
 from orchestrator.kube.model import LeaseRenewal
 from orchestrator.text import elapsed
 
-#: Source: a kubelet renews its lease every 10 s; the node counts as lost after 40 s.
-NODE_LEASE_S = 20.0
+#: Two renewal intervals. Source: a kubelet renews its lease every 10 s; the node counts as lost after 40 s.
+MAX_NODE_LEASE_AGE_S = 20.0
 #: Source: leader election renews a lease every 2 s, and gives up after 10 s.
 LEADER_LEASE_S = 10.0
 
 
 class LeaseAge:
-    """How long ago leases were renewed, by the clock of the API server.
+    """Tracks how long ago leases were renewed.
 
-    The clock of a lease's holder may be wrong: then a lease that was seen to change is fresh. The clock of this machine
-    does not matter.
+    If the holder's clock is skewed, renewTime is misleading. So a lease also counts as fresh if it was recently seen to
+    change.
     """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._seen: dict[str, tuple[float, float]] = {}  # lease -> its renewal time, and when that was seen to change
+        self._last_renew_time: dict[str, float] = {}
+        self._changed_at: dict[str, float] = {}  # by this machine's clock
         self._mutex = threading.Lock()
 
     def observe_age_s(self, name: str, lease: LeaseRenewal | None, fresh_s: float) -> float:
-        """Return the age of a lease; infinite without one, 0 if its clock is wrong and it changed within `fresh_s`."""
+        """Return the age of a lease by the API server's clock; infinite if there is no lease."""
         if lease is None:
             return math.inf
-        if abs(lease.age_s) <= fresh_s:
+        distance_s = abs(lease.age_s)  # the age is negative if the holder's clock is ahead
+        if distance_s <= fresh_s:
             return max(0.0, lease.age_s)
+        return 0.0 if self._changed_within(name, lease, fresh_s) else distance_s
+
+    def _changed_within(self, name: str, lease: LeaseRenewal, duration_s: float) -> bool:
         now = self._clock.now()
         with self._mutex:
-            last_renewal, changed_at = self._seen.get(name, (lease.at, -math.inf))  # at first, no change was seen
-            if lease.at != last_renewal:
-                changed_at = now
-            self._seen[name] = (lease.at, changed_at)
-        return 0.0 if now - changed_at <= fresh_s else abs(lease.age_s)
+            if name in self._last_renew_time and lease.at != self._last_renew_time[name]:
+                self._changed_at[name] = now
+            self._last_renew_time[name] = lease.at
+            return name in self._changed_at and now - self._changed_at[name] <= duration_s
 
 
 def node_problem(leases: LeaseAge, reader: ClusterReader, name: str, version: str = "") -> str:
@@ -50,8 +54,8 @@ def node_problem(leases: LeaseAge, reader: ClusterReader, name: str, version: st
         return f"{name} is not Ready ({node.why_not_ready})"
     if version and node.kubelet_version != version:
         return f"{name} reports kubelet {node.kubelet_version}, not {version} yet"
-    age_s = leases.observe_age_s(name, reader.kubelet_lease(name), NODE_LEASE_S)
-    if age_s > NODE_LEASE_S:
+    age_s = leases.observe_age_s(name, reader.kubelet_lease(name), MAX_NODE_LEASE_AGE_S)
+    if age_s > MAX_NODE_LEASE_AGE_S:
         how_long = f"for {elapsed(age_s)}" if age_s < math.inf else "yet"
         return f"{name} has not renewed its lease {how_long}"
     return ""

@@ -41,6 +41,8 @@ MAX_PEER_NODES = 3
 MAX_CANDIDATE_NODES = 10
 #: Source: the default of the kubelet's `port`. It is only used if an error does not contain the port.
 KUBELET_PORT = "10250"
+#: The source of inbound connections if no other control plane node is reachable.
+_NO_HOST = ""
 
 
 # ---- the kubelet ----------------------------------------------------------------------------------------------------
@@ -58,16 +60,17 @@ class KubeletReach(msgspec.Struct, frozen=True):
 def read_kubelet(reader: ClusterReader, node: str) -> KubeletReach:
     """Read whether the API server reaches the node's kubelet; if not, whether it reaches another one."""
     try:
-        result = reader.kubelet_failure(node)
-        if result == CONNECTED:
+        error = reader.kubelet_failure(node)
+        if not error:
             return KubeletReach(CONNECTED)
         peers = _peer_nodes(reader, node)
-        reaches_peer = bool(peers) and reader.kubelet_failure(peers[0]) == CONNECTED
+        reaches_peer = bool(peers) and not reader.kubelet_failure(peers[0])
     except ApiError as err:
-        if err.retryable:  # count it as a failure, so that the check is repeated
+        if err.retryable:
+            # The check must be repeated. `reaches_peer` makes `kubelet_problems` report this even without a baseline.
             return KubeletReach(str(err), reaches_peer=True)
         return KubeletReach(result=None)  # no permission, or a proxy in front of the API server does not know the path
-    return KubeletReach(result, reaches_peer=reaches_peer)
+    return KubeletReach(error, reaches_peer=reaches_peer)
 
 
 def kubelet_problems(node: str, facts: KubeletReach, before: KubeletReach | None) -> Iterator[str]:
@@ -114,13 +117,20 @@ class PodConnections:
 
     def read(self, reader: ClusterReader, node: str, control_planes: Sequence[str]) -> PodReach:
         """Connect from a control plane node to pods on `node`, and from `node` to pods on other nodes."""
-        source_host = self._choose_source_host(node, control_planes)
+        while True:  # each failed attempt rules out one control plane node
+            source_host = self._choose_source_host(node, control_planes)
+            reach = self._read_from(reader, source_host, node)
+            if reach is not None:
+                return reach
+
+    def _read_from(self, reader: ClusterReader, source_host: str, node: str) -> PodReach | None:
+        """Return None if `source_host` turns out to be unreachable. With `_NO_HOST`, only `node` connects."""
         on_node = _endpoints(reader.pods_on(node).pods)
         by_peer = _endpoints_by_peer(reader, node, source_host)
         targets = {source_host: on_node, node: _merge(by_peer.values())}
         results = run_all(targets, lambda host: self._connect(reader, host, targets[host]))
-        if source_host in self._unreachable_hosts:  # `_connect` has just found that out
-            return self.read(reader, node, control_planes)  # with the next control plane node
+        if source_host in self._unreachable_hosts:
+            return None
 
         inbound = results[source_host]
         outbound = results[node]
@@ -136,11 +146,11 @@ class PodConnections:
             for name in control_planes:
                 if name != node and name not in self._unreachable_hosts:
                     return name
-        return ""
+        return _NO_HOST
 
     def _connect(self, reader: ClusterReader, host: str, targets: Endpoints) -> Results:
-        """Connect from `host` to each workload."""
-        if not host or not targets:
+        """Connect from `host` to each workload. If the host itself is unreachable, record that instead."""
+        if host == _NO_HOST or not targets:
             return {}
         args = []
         for endpoints in targets.values():

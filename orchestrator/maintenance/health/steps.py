@@ -6,7 +6,6 @@ A kubelet that starts for the first time with a new minor version restarts all s
 
 from __future__ import annotations
 
-import math
 import threading
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -46,7 +45,7 @@ from orchestrator.text import elapsed
 
 #: Between two checks.
 PAUSE_S = 1.0
-#: Even a workload that its owner has changed gets this long to become Ready before the next drain.
+#: Even a workload that was redeployed during the run gets this long to become Ready before the next drain.
 EXCUSE_AFTER_S = 120.0
 #: How many problems a message lists.
 MAX_PROBLEMS = 5
@@ -54,8 +53,37 @@ MAX_PROBLEMS = 5
 _NODE_CONDITIONS = ("daemons", "kubelet", "pods")
 
 
+class _Stopwatches:
+    """One stopwatch for each step ID. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._started_at: dict[str, float] = {}
+        self._mutex = threading.Lock()
+
+    def start(self, step_id: str, at: float) -> None:
+        with self._mutex:
+            self._started_at[step_id] = at
+
+    def clear(self, step_id: str) -> None:
+        with self._mutex:
+            self._started_at.pop(step_id, None)
+
+    def is_running(self, step_id: str) -> bool:
+        with self._mutex:
+            return step_id in self._started_at
+
+    def elapsed_s(self, step_id: str, now: float) -> float:
+        """Return 0 if the stopwatch is not running."""
+        with self._mutex:
+            return now - self._started_at.get(step_id, now)
+
+
 class HealthGate(Wait):
-    """Wait until all checks pass, and API servers have responded for `lasts_s` without interruption."""
+    """Wait until all checks pass, and API servers have responded for `lasts_s` without interruption.
+
+    If `lasts_s` is 0, the runner simply repeats `probe` and `decide` until nothing is wrong. Otherwise, `watch` also
+    polls the API for that long, and the next `probe` reports this time as `healthy_s`. A problem resets it to 0.
+    """
 
     name = "cluster.gate"
     label = "health check"
@@ -91,9 +119,8 @@ class HealthGate(Wait):
         super().__init__(tools)
         self._conditions = conditions(self.tools)
         self._custom_checks = self.tools.shared(CheckWatch, self.clock)
-        self._healthy_since: dict[str, float] = {}  # by step ID; `watch` sets it, and `probe` clears it on a problem
-        self._waiting_since: dict[str, float] = {}  # step ID -> the first call of `watch`
-        self._mutex = threading.Lock()
+        self._healthy_time = _Stopwatches()
+        self._waiting_time = _Stopwatches()  # since the first call of `watch`
 
     def describe(self, step: Step[Any]) -> str:
         lasting = f", for {elapsed(step.params.lasts_s)}" if step.params.lasts_s else ""
@@ -102,56 +129,40 @@ class HealthGate(Wait):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Read the problems, what `decide` compares with the baseline, and for how long the cluster was healthy."""
-        params = step.params
         chosen = self._choose_conditions(reader, step)
-        scope = Scope(
-            node=step.node,
-            control_planes=params.control_planes,
-            version=wanted_version(step),
-            serving=params.serving,
-            step=step.id,
-            custom=params.custom,
-            disrupted=params.disrupted,
-            mirrors_may_lag=params.mirrors_may_lag,
-        )
+        scope = _scope(step)
         problems = _find_problems(reader, step, scope, chosen)
         observed = {}
         current_revisions = {}
-        excuse_after_s = min(EXCUSE_AFTER_S, (step.timeout_s or math.inf) / 2)
         try:
-            if params.baseline_step_id and self._has_waited(step, excuse_after_s):
-                # With these, `decide` excuses the workloads that their owners have changed during the run.
+            if self._may_excuse_redeployed_workloads(step):
                 current_revisions = revisions(reader.workloads())
             for name, condition in chosen.items():
                 if condition.comparison:
                     observed[name] = condition.comparison.read(reader, scope)
         except OrchestratorError as err:
             problems += problems_if_temporary(err)
+        if problems:
+            self._healthy_time.clear(step.id)
         now = self.clock.now()
-        with self._mutex:
-            if problems:
-                self._healthy_since.pop(step.id, None)
-            healthy_s = now - self._healthy_since.get(step.id, now)
-            waited_s = now - self._waiting_since.get(step.id, now)
-        old = self._custom_checks.old_problems(step.id)
         return self.Facts(
             problems=problems,
             observed=observed,
             revisions=current_revisions,
-            healthy_s=healthy_s,
-            waited_s=waited_s,
-            old_problems=old,
+            healthy_s=self._healthy_time.elapsed_s(step.id, now),
+            waited_s=self._waiting_time.elapsed_s(step.id, now),
+            old_problems=self._custom_checks.old_problems(step.id),
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        """Done when nothing is wrong, nothing is worse than in the baseline, and it has lasted."""
+        """Done when nothing is wrong, nothing is worse than in the baseline, and the API was stable for `lasts_s`."""
         lasts_s = step.params.lasts_s
         if not history.has_started:  # no step has started, so the cluster is not yet in the state that this one checks
             return Needed(self.describe(step))
         baseline = recorded(history, step.params.baseline_step_id, Baseline) or Baseline()
         accepted = accepted_in(history)
         baseline = baseline.without_excused(accepted, changed_workloads(history, facts.revisions))
-        # A control plane node always has to work, because the next one could cost etcd its quorum.
+        # A control plane node always has to work, because taking down the next one could cost etcd its quorum.
         if step.node in accepted and step.node not in step.params.control_planes:
             facts = _without_problems_of(step.node, facts)
         problems = list(facts.problems)
@@ -160,27 +171,28 @@ class HealthGate(Wait):
                 problems += condition.comparison.regressions(facts.observed[name], baseline, step.node, facts.waited_s)
         problems += _recurring_problems(facts.old_problems, history)
         if problems:
-            return Needed("; ".join(problems[:MAX_PROBLEMS]), again=lasts_s > 0)
+            must_watch_again = lasts_s > 0
+            return Needed("; ".join(problems[:MAX_PROBLEMS]), again=must_watch_again)
         if facts.healthy_s < lasts_s:
             return Needed(f"healthy for {elapsed(facts.healthy_s)} of {elapsed(lasts_s)}", again=True)
         return Done(_describe_health(facts, step.params, baseline))
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Check until everything has been healthy for `lasts_s`."""
-        # Each host asks its own API server twice a second. The node asks the cluster's endpoint, and this machine asks
-        # the endpoint of the kubeconfig.
+        if not self._waiting_time.is_running(step.id):
+            self._waiting_time.start(step.id, at=self.clock.now())
         lasts_s = step.params.lasts_s
-        problems = ["nothing was checked yet"]
-        with self._mutex:
-            self._waiting_since.setdefault(step.id, self.clock.now())
         if not lasts_s:
-            return  # the runner repeats `probe` and `decide`
+            return
+        problems = ["nothing was checked yet"]
         while run.deadline is None or self.clock.now() < run.deadline:
             run.guard()
-            problems = facts.problems or self._monitor_api(reader, step)  # takes `lasts_s`
+            problems = facts.problems
             if not problems:
-                with self._mutex:
-                    self._healthy_since[step.id] = self.clock.now() - lasts_s  # when the monitoring began
+                problems = self._monitor_api(reader, step)  # blocks for `lasts_s`
+            if not problems:
+                monitoring_began = self.clock.now() - lasts_s
+                self._healthy_time.start(step.id, at=monitoring_began)
                 return
             run.emit("gate.waiting", why="; ".join(problems[:MAX_PROBLEMS]))
             self.clock.sleep(PAUSE_S)
@@ -198,10 +210,13 @@ class HealthGate(Wait):
             names = tuple(name for name in names if name == "api")
         return {name: self._conditions[name] for name in names}
 
-    def _has_waited(self, step: Step[Params], duration_s: float) -> bool:
-        now = self.clock.now()
-        since = self._waiting_since.get(step.id)
-        return since is not None and now - since >= duration_s
+    def _may_excuse_redeployed_workloads(self, step: Step[Params]) -> bool:
+        if not step.params.baseline_step_id:
+            return False
+        grace_s = EXCUSE_AFTER_S
+        if step.timeout_s:
+            grace_s = min(grace_s, step.timeout_s / 2)  # a short timeout must not expire first
+        return self._waiting_time.elapsed_s(step.id, self.clock.now()) >= grace_s
 
     def _would_evict_pods(self, reader: ClusterReader, step: Step[Params]) -> bool:
         """Return whether the drain would move a pod. While that is unknown, assume that it would."""
@@ -215,13 +230,17 @@ class HealthGate(Wait):
         return any(not verdict.pod.finished for verdict in pods.having(PodAction.EVICT))
 
     def _monitor_api(self, reader: ClusterReader, step: Step[Params]) -> list[str]:
-        """Ask every API server and both endpoints for `lasts_s`. Return the failures."""
+        """Poll the API for `lasts_s`, and return the failures.
+
+        Each control plane node polls its own API server, the step's node polls the cluster's endpoint, and this machine
+        polls the endpoint in the kubeconfig.
+        """
         lasts_s = step.params.lasts_s
 
         def ask_from_here() -> list[str]:
             end = self.clock.now() + lasts_s
             while self.clock.now() < end:
-                reader.ping_api()
+                reader.ping_api()  # raises on failure, which `_run_check` turns into a problem
                 self.clock.sleep(PAUSE_S)
             return []
 
@@ -230,18 +249,33 @@ class HealthGate(Wait):
             return [f"from {step.node}: {problem}"] if problem else []
 
         servers = (partial(api_server_problems, reader, lasts_s, name) for name in step.params.control_planes)
-        asked: list[Callable[[], list[str]]] = [*servers, ask_from_node, ask_from_here]
-        return [text for problems in run_all(asked, _run_check).values() for text in problems]
+        checks: list[Callable[[], list[str]]] = [*servers, ask_from_node, ask_from_here]
+        return [text for problems in run_all(checks, _run_check).values() for text in problems]
+
+
+def _scope(step: Step[HealthGate.Params]) -> Scope:
+    params = step.params
+    return Scope(
+        node=step.node,
+        control_planes=params.control_planes,
+        version=wanted_version(step),
+        reachability_nodes=params.serving,
+        step_id=step.id,
+        custom_checks=params.custom,
+        disrupted=params.disrupted,
+        mirrors_may_lag=params.mirrors_may_lag,
+    )
 
 
 def _without_problems_of(node: str, facts: HealthGate.Facts) -> HealthGate.Facts:
     observed = {name: seen for name, seen in facts.observed.items() if name not in _NODE_CONDITIONS}
+    # Every message of `leases.node_problem` starts with the node's name.
     problems = [text for text in facts.problems if not text.startswith(f"{node} ")]
     return msgspec.structs.replace(facts, observed=observed, problems=problems)
 
 
 def _recurring_problems(old_problems: OldProblems, history: History) -> list[str]:
-    """Return the problems from before the run that count again, because an earlier step has seen them resolved."""
+    """Return the pre-existing problems that cleared during the run, and have come back."""
     if not old_problems.remaining:
         return []
     resolved: set[str] = set()
@@ -291,6 +325,11 @@ def _crashes(
         hosts = (step.node,)
     else:
         hosts = ()
-    read = attempt_all(hosts, lambda host: pod_logs.crashes(sections(reader.ask(host, pod_logs.CRASHES))))
+    outcomes = attempt_all(hosts, lambda host: pod_logs.crashes(sections(reader.ask(host, pod_logs.CRASHES))))
     already_quoted = "\n".join(problems_by_check.get("api", ()))
-    return [f"{each.item}: {crash}" for each in read for crash in each.value or () if crash not in already_quoted]
+    quotes = []
+    for outcome in outcomes:
+        host = outcome.item
+        crashes = outcome.value or ()  # none if the host could not be read
+        quotes += [f"{host}: {crash}" for crash in crashes if crash not in already_quoted]
+    return quotes

@@ -1,6 +1,8 @@
 """Keep a run from starting further work while an operator holds it.
 
-Each kind of run has a `Holding`. `NEVER` ignores holds. `BY_NAME` pauses if it is the run that was held.
+The commands `hold`, `continue` and `abandon` each store a decision (`Hold`) about a run, a rollout or the cluster.
+
+Each kind of run has a policy, `Holding`. `NEVER` ignores holds. `BY_NAME` pauses if it is the run that was held.
 `WITH_CLUSTER` also pauses if it starts while the cluster is held.
 """
 
@@ -19,12 +21,20 @@ from orchestrator.errors import Abandoned, ApiError, ApiForbidden, BadUsage, Fac
 from orchestrator.features import Holding, run_kind
 from orchestrator.kube.records import Records
 from orchestrator.maintenance.holds.local import local_hold
-from orchestrator.maintenance.holds.model import CLUSTER, Hold, HoldState, blocking_decision, hold_of, latest, with_hold
+from orchestrator.maintenance.holds.model import CLUSTER, Hold, HoldState, hold_of, latest, with_hold
 
 #: The commands of a playbook that start a run with `Holding.WITH_CLUSTER`.
-_HELD_COMMANDS = ("drain", "reboot", "os-upgrade", "upgrade apply", "upgrade finish", "node run", "node remove")
+_NODE_MAINTENANCE_COMMANDS = (
+    "drain",
+    "reboot",
+    "os-upgrade",
+    "upgrade apply",
+    "upgrade finish",
+    "node run",
+    "node remove",
+)
 #: A playbook's `run` step, which executes a shell command.
-_RUN_STEP = "playbook.shell"
+_SHELL_STEP = "playbook.shell"
 
 
 class HoldGate:
@@ -36,97 +46,119 @@ class HoldGate:
         self._plan = plan
         self._run = run
         self._holding = run_kind(plan.kind).holding
-        self._playbook, self._rollout = _origin(run)
+        self._playbook_run_id = _playbook_of(run)
+        self._rollout_key = _rollout_of(self._playbook_run_id or run)
         self._has_warned = False
 
     def check(self) -> None:
-        """Raise Paused if the run is held, and Refused if it was abandoned."""
+        """Raise Paused if the run is held, and Abandoned if it was abandoned."""
         hold = self._active_hold()
         if hold is None:
             return
-        if hold.state is HoldState.HELD:
+        if hold.state is HoldState.HELD:  # a single run is held through the cluster's decision, in `Hold.run`
             what = "maintenance of this cluster" if hold.subject == CLUSTER else f"rollout {hold.subject}"
-            raise Paused(f"{what} was {hold}", remedy=f"to lift the hold: {hold.continue_command}")
+            raise Paused(f"{what} was {hold!s}", remedy=f"to lift the hold: {hold.continue_command}")
         undo = suggest.orchestrator("undo", self._run, "--abandon")
         remedy = f"to close the run and uncordon its nodes: {undo}" if self._run else "start a new run"
-        raise Abandoned(f"{hold.subject} was {hold}", remedy=remedy)
+        raise Abandoned(f"{hold.subject} was {hold!s}", remedy=remedy)
 
     def check_lane(self, run_journal: Journal, lane: Lane) -> None:
-        """Check before a step of a node that is in service.
+        """Check for a hold before a step of a node that is in service.
 
-        Kinds that take no node out of service finish what they have begun. So does a playbook: its command may have a
-        node to bring back, and then checks for itself. A `run` step cannot check, and would start from its beginning.
+        A run with `WITH_CLUSTER` pauses before any such step. Other runs pause only before a lane begins. That includes
+        playbooks: a command that has begun may have to put a node back into service, and has a gate of its own.
         """
-        has_begun = any(step.id in run_journal.history and step.action != _RUN_STEP for step in lane.steps)
+        # A shell step never counts as begun: it has no gate of its own, and restarts from the beginning anyway.
+        has_begun = any(step.id in run_journal.history and step.action != _SHELL_STEP for step in lane.steps)
         if self._holding is Holding.WITH_CLUSTER or not has_begun:
             self.check()
 
     def _active_hold(self) -> Hold | None:
         """Return the decision that stops the run, if there is one."""
-        holding = self._holding
-        rollout = self._rollout
-        if holding is Holding.NEVER:
+        if self._holding is Holding.NEVER:
             return None
-        run_ids = [run for run in (self._run, self._playbook) if run]
-        obeys_cluster_hold = holding is Holding.WITH_CLUSTER or bool(rollout) or _has_held_command(self._plan)
-        if not run_ids and not obeys_cluster_hold:
-            return None
+        run_ids = [run for run in (self._run, self._playbook_run_id) if run]
+        if not run_ids and not self._obeys_cluster_hold():
+            return None  # no decision can apply, so save the request
         records = self._read()
-        holds = [hold_of(records, run) for run in run_ids]
-        if rollout:
-            holds.append(latest([hold_of(records, rollout), local_hold(rollout)]))
-        cluster_hold = blocking_decision(records, CLUSTER)
-        if cluster_hold and (obeys_cluster_hold or cluster_hold.run in run_ids):
-            holds.append(cluster_hold)
-        return next((hold for hold in holds if hold and hold.blocks_work), None)
+        decisions = [hold_of(records, run) for run in run_ids]
+        decisions += [self._rollout_decision(records), self._cluster_decision(records, run_ids)]
+        return next((decision for decision in decisions if decision and decision.blocks_work), None)
+
+    def _rollout_decision(self, records: Records) -> Hold | None:
+        """Return the decision about the run's rollout, which may be stored in the cluster or on this machine."""
+        if not self._rollout_key:
+            return None
+        return latest([hold_of(records, self._rollout_key), local_hold(self._rollout_key)])
+
+    def _cluster_decision(self, records: Records, run_ids: list[str]) -> Hold | None:
+        """Return the decision about the cluster, if it applies to this run."""
+        decision = hold_of(records, CLUSTER)
+        if decision and (self._obeys_cluster_hold() or decision.run in run_ids):
+            return decision
+        return None
+
+    def _obeys_cluster_hold(self) -> bool:
+        return self._holding is Holding.WITH_CLUSTER or bool(self._rollout_key) or _starts_node_maintenance(self._plan)
 
     def _read(self) -> Records:
-        """Read the decisions. An outage must not stop the run that repairs it, and older roles must keep working."""
+        """Read the decisions. If that fails, assume that there are none."""
         try:
             return self._app.records.read()
-        except ApiForbidden:
-            if self._run and len(self._plan.nodes()) > 1 and not self._has_warned:
+        except ApiForbidden:  # RBAC roles from earlier releases lack the permission, and must keep working
+            could_pause_between_nodes = bool(self._run) and len(self._plan.nodes()) > 1
+            if could_pause_between_nodes and not self._has_warned:
                 self._has_warned = True
                 why = f"this run cannot see holds; update your role with `{suggest.orchestrator('doctor --roles')}`"
                 self._app.sink.emit(Event("holds.unavailable", {"why": why}, "warning"))
         except ApiError:
-            pass
+            pass  # an outage must not stop the run that repairs it
         return {}
 
 
-def _has_held_command(plan: Plan) -> bool:
-    return any(" ".join(getattr(step.params, "args", ())).startswith(_HELD_COMMANDS) for step in plan.steps())
+def _starts_node_maintenance(plan: Plan) -> bool:
+    """Return whether the plan is a playbook with a command that obeys a hold on the cluster."""
+    for step in plan.steps():
+        args = getattr(step.params, "args", ())  # set in the steps that run a playbook's commands
+        if " ".join(args).startswith(_NODE_MAINTENANCE_COMMANDS):
+            return True
+    return False
 
 
-def _origin(run: str) -> tuple[str, str]:
-    """Return the playbook and the rollout of a run; for "", those of the run that this process would start."""
+def _playbook_of(run: str) -> str:
+    """Return the ID of the playbook run that started this run, or "". Before a run exists, ask the environment."""
     if run:
-        playbook = _parent_id(run, runs.PLAYBOOK)
-    else:
-        playbook, _step = runs.playbook_step()
-    outermost = playbook or run
-    if outermost:
-        rollout = _parent_id(outermost, runs.ROLLOUT)
-    else:
-        rollout, _cluster = runs.rollout_member()
-    return playbook, rollout
+        return _parent_id(run, runs.PLAYBOOK)
+    playbook_run_id, _step = runs.playbook_step()
+    return playbook_run_id
+
+
+def _rollout_of(run: str) -> str:
+    """Return the key of the rollout that started this run, or "". Before a run exists, ask the environment."""
+    if run:
+        return _parent_id(run, runs.ROLLOUT)
+    rollout_key, _cluster = runs.rollout_member()
+    return rollout_key
 
 
 def _parent_id(run: str, key: str) -> str:
     """Return the ID of the playbook run or rollout that a run's journal has under `key`; "" if it has none."""
     with suppress(BadUsage, FactUnreadable):
-        parent, _ = journal.read(runs.directory(run)).meta.get(key) or ("", "")
-        return str(parent)
+        if parent := journal.read(runs.directory(run)).meta.get(key):
+            parent_id, _step_or_cluster = parent
+            return str(parent_id)
     return ""
 
 
 def announce_undo(app: Connection, run: str) -> None:
-    """Record in the cluster that a finished run is being undone, for other machines that call its rollout."""
-    playbook, rollout = _origin(run)
-    if not rollout or not journal.read(runs.directory(playbook or run)).ended:
+    """Record in the cluster that a finished run is being undone, for other machines that run the same rollout."""
+    top_run = _playbook_of(run) or run
+    rollout = _rollout_of(top_run)
+    if not rollout or not journal.read(runs.directory(top_run)).ended:
         return
     try:
-        app.records.update(partial(with_hold, Hold(playbook or run, HoldState.UNDONE, app.owner, app.clock.wall())))
+        decision = Hold(top_run, HoldState.UNDONE, by=app.owner, at=app.clock.wall())
+        app.records.update(partial(with_hold, decision))
     except ApiError as err:
         why = f"other machines that call rollout {rollout} will not know about this undo: {err}"
         app.sink.emit(Event("holds.unavailable", {"why": why}, "warning"))

@@ -24,7 +24,7 @@ class HoldState(StrEnum):
     HELD = "held"
     CONTINUED = "continued"
     ABANDONED = "abandoned"  # final
-    UNDONE = "undone"  # a finished run of a rollout
+    UNDONE = "undone"  # a rollout's finished run was undone later
 
 
 class Hold(msgspec.Struct, frozen=True):
@@ -35,7 +35,8 @@ class Hold(msgspec.Struct, frozen=True):
     by: str
     at: float
     reason: str = ""
-    run: str = ""  # for `CLUSTER`: the run that is held too, even if it takes no node out of service
+    #: A hold on the cluster normally pauses only runs that take nodes out of service. This run pauses in any case.
+    run: str = ""
 
     @property
     def blocks_work(self) -> bool:
@@ -55,7 +56,7 @@ class Hold(msgspec.Struct, frozen=True):
 
 
 def hold_of(records: Records, subject: str) -> Hold | None:
-    """Return the decision about a subject. One that cannot be read counts as a hold."""
+    """Return the decision about a subject. One that cannot be read counts as HELD."""
     if (text := records.get(f"hold.{subject}")) is None:
         return None
     try:
@@ -80,9 +81,11 @@ def dated_after(hold: Hold, earlier: Hold | None) -> Hold:
 
     Repeating a decision without a reason keeps the earlier reason.
     """
-    if earlier and earlier.state is hold.state and not hold.reason:
+    if earlier is None:
+        return hold
+    if earlier.state is hold.state and not hold.reason:
         hold = msgspec.structs.replace(hold, reason=earlier.reason)
-    return msgspec.structs.replace(hold, at=max(hold.at, earlier.at + 0.001)) if earlier else hold
+    return msgspec.structs.replace(hold, at=max(hold.at, earlier.at + 0.001))
 
 
 def with_hold(hold: Hold, records: Records) -> Records:

@@ -1,7 +1,4 @@
-"""Prepare `os-upgrade`, `reboot` and `node run`: read the hosts, run the safety checks, and build the plan.
-
-A target (`HostTask`) is the work on one host. Its `reboot` is None if the host is asked after the installation.
-"""
+"""Prepare `os-upgrade`, `reboot` and `node run`: read the hosts, run the safety checks, and build the plan."""
 
 from __future__ import annotations
 
@@ -46,7 +43,7 @@ from orchestrator.maintenance.host_updates.host_command import (
 )
 from orchestrator.maintenance.host_updates.options import HostOptions, RebootPolicy, SystemOptions
 from orchestrator.maintenance.host_updates.package_steps import InstallUpdates, read_updates
-from orchestrator.maintenance.host_updates.plan import HostTask, NewWorkers
+from orchestrator.maintenance.host_updates.plan import REBOOT_IF_REQUIRED, HostTask, NewWorkers
 from orchestrator.maintenance.host_updates.readiness import (
     BUSY_WAIT_S,
     READINESS,
@@ -88,7 +85,7 @@ class HostWork:
     @property
     def idle(self) -> bool:
         """Whether there is nothing to do on any host."""
-        return all(target.idle for target in self.targets)
+        return all(task.idle for task in self.targets)
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +100,16 @@ class PreparedMaintenance:
     api_address: ApiAddress | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class _Cluster:
+    """All nodes, selected or not, and their roles."""
+
+    nodes: Mapping[str, Node]
+    control_planes: tuple[str, ...]
+    etcd: EtcdFacts  # empty unless a control plane node is selected
+    etcd_leaders: Collection[str]
+
+
 def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None]) -> PreparedMaintenance:
     """Read the hosts and make the plan. Nothing is changed."""
     reader = app.reader
@@ -115,45 +122,59 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     _refuse_unreachable(reader, selected)
     refuse_unfinished(reader, "node run" if options.hosts.command else options.kind, options.nodes, nodes.values())
 
-    control_planes = find_control_planes(reader, nodes, options.nodes)
-    selected_control_planes = set(control_planes) & set(options.nodes)
-    etcd = read_members(reader, control_planes) if selected_control_planes else EtcdFacts()
-    etcd_leaders = leading_hosts(reader, control_planes, etcd)
-
-    worker_count = sum(1 for node in selected if node.name not in control_planes)
+    cluster = _read_cluster(reader, nodes, options.nodes)
+    worker_count = sum(1 for node in selected if node.name not in cluster.control_planes)
     options, strategy_reason = resolve_strategy(options, nodes.values(), worker_count)
-    replaces_workers = options.strategy == "replace"
-    work = read_work(reader, selected, options.hosts, control_planes, etcd_leaders, replaces_workers=replaces_workers)
-    if rancher.distribution(selected) and len(control_planes) > 1:
-        work = _with_rancher_outages(work, nodes, etcd)
+    work = _read_selected_work(reader, selected, cluster, options)
     new_workers = None
-    if replaces_workers:
+    if options.strategy == "replace":
         new_workers = _new_workers(app, options, work, nodes, ReleaseFiles(options.files, say))
         work = replace(work, replaced={each.old: each.new.name for each in new_workers.replacements})
+    plan_options = _with_safeguards(app, options, cluster, work, worker_count)
 
+    plan = planner.system(work.targets, cluster.control_planes, plan_options, new_workers)
+    findings = _run_checks(app, plan_options, work, cluster, plan=plan, say=say)
+    return PreparedMaintenance(plan, work, options.strategy, strategy_reason, findings, plan_options.api_address)
+
+
+def _read_cluster(reader: ClusterReader, nodes: Mapping[str, Node], selected: Sequence[str]) -> _Cluster:
+    control_planes = find_control_planes(reader, nodes, selected)
+    touches_control_plane = any(name in control_planes for name in selected)
+    etcd = read_members(reader, control_planes) if touches_control_plane else EtcdFacts()
+    return _Cluster(nodes, control_planes, etcd, etcd_leaders=leading_hosts(reader, control_planes, etcd))
+
+
+def _read_selected_work(
+    reader: ClusterReader, selected: Sequence[Node], cluster: _Cluster, options: SystemOptions
+) -> HostWork:
+    replaces_workers = options.strategy == "replace"
+    work = read_work(
+        reader, selected, options.hosts, cluster.control_planes, cluster.etcd_leaders, replaces_workers=replaces_workers
+    )
+    if rancher.distribution(selected) and len(cluster.control_planes) > 1:
+        return _with_rancher_outages(work, cluster.nodes, cluster.etcd)
+    return work
+
+
+def _with_safeguards(
+    app: Connection, options: SystemOptions, cluster: _Cluster, work: HostWork, worker_count: int
+) -> SystemOptions:
+    """Add the cluster's safeguards and, if the run stops one of several API servers, how clients reach the API."""
     at_once = min(worker_count, options.max_unavailable)
     unfinished = unfinished_run(options.kind, app.session.server)
     safeguards = read_safeguards(
-        reader, options.settings, nodes.values(), max_unavailable=at_once, unfinished=unfinished
+        app.reader, options.settings, cluster.nodes.values(), max_unavailable=at_once, unfinished=unfinished
     )
     address = None
-    if len(control_planes) > 1 and any(target.control_plane and not target.idle for target in work.targets):
-        address = find_address(reader, control_planes, app.session.server)
-    options = replace(options, safeguards=safeguards, api_address=address)
-
-    plan = planner.system(work.targets, control_planes, options, new_workers)
-    findings = _run_checks(
-        app, options, work, nodes=nodes, control_planes=control_planes, etcd=etcd, plan=plan, say=say
-    )
-    return PreparedMaintenance(
-        plan=plan, work=work, strategy=options.strategy, why=strategy_reason, findings=findings, api_address=address
-    )
+    if len(cluster.control_planes) > 1 and any(task.control_plane and not task.idle for task in work.targets):
+        address = find_address(app.reader, cluster.control_planes, app.session.server)
+    return replace(options, safeguards=safeguards, api_address=address)
 
 
 def _with_rancher_outages(work: HostWork, nodes: Mapping[str, Node], etcd: EtcdFacts) -> HostWork:
     """Recompute the API downtime for k3s or RKE2, whose servers may run only etcd or only the API server."""
     needed = indispensable_servers(nodes.values(), etcd)
-    outages = tuple(target.name for target in work.targets if target.name in needed and target.may_reboot)
+    outages = tuple(task.name for task in work.targets if task.name in needed and task.may_reboot)
     return replace(work, outages=outages, outage_reason="no other server can take over")
 
 
@@ -161,29 +182,28 @@ def _run_checks(
     app: Connection,
     options: SystemOptions,
     work: HostWork,
+    cluster: _Cluster,
     *,
-    nodes: Mapping[str, Node],
-    control_planes: Sequence[str],
-    etcd: EtcdFacts,
     plan: Plan,
     say: Callable[[str], None],
 ) -> tuple[Finding, ...]:
     """Run the safety checks for the hosts that are changed in place."""
-    targets = [target for target in work.targets if not target.idle and target.name not in work.replaced]
-    rebooting = [target.name for target in targets if target.may_reboot]
-    stopping = [nodes[target.name] for target in targets if target.restarts_node_services or target.may_reboot]
+    nodes = cluster.nodes
+    tasks = [task for task in work.targets if not task.idle and task.name not in work.replaced]
+    rebooting = [task.name for task in tasks if task.may_reboot]
+    stopping = [nodes[task.name] for task in tasks if task.restarts_node_services or task.may_reboot]
 
-    findings = list(check_hosts(app, [target.name for target in targets], options.accept, say, rebooting=rebooting))
-    findings += quorum_findings(stopping, etcd)
+    findings = list(check_hosts(app, [task.name for task in tasks], options.accept, say, rebooting=rebooting))
+    findings += quorum_findings(stopping, cluster.etcd)
     findings += options.safeguards.findings_for(plan)
     command = options.hosts.command
     if command and command.kubelet_version:
-        changed = [nodes[target.name] for target in targets]
-        control_plane_nodes = [nodes[name] for name in control_planes]
-        findings += _upgrade_findings(app.reader, command.kubelet_version, changed, control_plane_nodes, etcd)
+        changed = [nodes[task.name] for task in tasks]
+        control_plane_nodes = [nodes[name] for name in cluster.control_planes]
+        findings += _upgrade_findings(app.reader, command.kubelet_version, changed, control_plane_nodes, cluster.etcd)
 
     # Installing updates also completes an interrupted installation.
-    repaired = {target.name for target in targets if target.updates}
+    repaired = {task.name for task in tasks if task.updates}
     return tuple(
         finding for finding in findings if not (finding.check == "UnfinishedPackages" and finding.where in repaired)
     )
@@ -207,19 +227,21 @@ def work_of(plan: Plan) -> HostWork:
         step.node: HostCommand(step.params.argv, step.params.run_timeout_s)
         for step in plan.steps_of(RunHostCommand.Params)
     }
+    # Every node that is maintained has exactly one baseline step.
+    nodes = [step.node for step in plan.steps_of(NoteBaseline.Params)]
+    tasks = tuple(
+        HostTask(node, REBOOT_IF_REQUIRED, updates=updates.get(node, ()), command=commands.get(node)) for node in nodes
+    )
+    # Old nodes are deleted in the order in which their replacements are prepared.
     old = [step.node for step in plan.steps_of(DeleteNode.Params)]
     new = [step.node for step in plan.steps_of(PrepareMachine.Params)]
-    targets = tuple(
-        HostTask(step.node, reboot=None, updates=updates.get(step.node, ()), command=commands.get(step.node))
-        for step in plan.steps_of(NoteBaseline.Params)
-    )
-    return HostWork(targets=targets, replaced=dict(zip(old, new, strict=True)))
+    return HostWork(targets=tasks, replaced=dict(zip(old, new, strict=True)))
 
 
 def _refuse_unreachable(reader: ClusterReader, selected: Sequence[Node]) -> None:
-    """Raise for hosts that are off, before one query after another waits for them."""
+    """Fail early if hosts are off, so that the later queries do not each time out."""
 
-    def reach(node: Node) -> None:
+    def raise_if_unreachable(node: Node) -> None:
         answer = reader.ask_whether_up(node.name)
         if answer.alive:
             return
@@ -228,7 +250,9 @@ def _refuse_unreachable(reader: ClusterReader, selected: Sequence[Node]) -> None
             raise HostUnreachable(answer.text, remedy=remedy)
         reader.ask(node.name, CLOCK)  # the node is Ready, so try again: any query gets the usual retries
 
-    failed = {outcome.item.name: outcome.error for outcome in attempt_all(selected, reach) if outcome.error}
+    failed = {
+        outcome.item.name: outcome.error for outcome in attempt_all(selected, raise_if_unreachable) if outcome.error
+    }
     if not failed:
         return
     error = merge_errors(list(failed.values()))
@@ -241,7 +265,8 @@ def _refuse_unreachable(reader: ClusterReader, selected: Sequence[Node]) -> None
 def find_control_planes(reader: ClusterReader, nodes: Mapping[str, Node], selected: Sequence[str]) -> tuple[str, ...]:
     """Return the nodes that run etcd or an API server, and so must be taken out of service one at a time.
 
-    Unlabeled nodes are recognized by their services. Unselected hosts are only checked if a selected one is unlabeled.
+    A selected host may turn out to run these services without having the role label. Only then are the unselected
+    hosts checked for them, too.
     """
     control_planes = {name for name, node in nodes.items() if node.control_plane or rancher.ETCD_ROLE in node.roles}
 
@@ -269,7 +294,7 @@ def resolve_strategy(options: Options, nodes: Iterable[Node], workers: int) -> t
 
 def check_hosts(
     app: Connection,
-    names: Sequence[str],
+    hosts: Sequence[str],
     accept: Collection[str],
     say: Callable[[str], None],
     *,
@@ -280,12 +305,12 @@ def check_hosts(
 
     Without `require_reachable`, unreachable hosts are skipped.
     """
-    if not names:
+    if not hosts:
         return ()
     deadline = app.clock.now() + BUSY_WAIT_S
     reported = ""
     while True:
-        findings = _read_findings(app, names, rebooting, skip_unreachable=not require_reachable)
+        findings = _read_findings(app, hosts, rebooting, require_reachable=require_reachable)
         busy = [f"{f.where}: {f.text}" for f in findings if f.check in TRANSIENT and f.check not in accept]
         if not busy or app.settings.dry_run is not DryRun.NONE or app.clock.now() >= deadline:
             return tuple(findings)
@@ -296,11 +321,11 @@ def check_hosts(
 
 
 def _read_findings(
-    app: Connection, hosts: Sequence[str], rebooting: Collection[str], *, skip_unreachable: bool
+    app: Connection, hosts: Sequence[str], rebooting: Collection[str], *, require_reachable: bool
 ) -> list[Finding]:
     outcomes = attempt_all(hosts, lambda name: app.reader.ask(name, READINESS))
     errors = [outcome.error for outcome in outcomes if outcome.error]
-    if errors and not skip_unreachable:
+    if errors and require_reachable:
         raise merge_errors(errors)
     outputs = {outcome.item: outcome.value or "" for outcome in outcomes}
     nodes = {node.name: node for node in app.reader.nodes()}
@@ -314,7 +339,7 @@ def _read_findings(
 def _new_workers(
     app: Connection, options: SystemOptions, work: HostWork, nodes: Mapping[str, Node], files: ReleaseFiles
 ) -> NewWorkers:
-    old = [nodes[target.name] for target in work.targets if not target.control_plane and not target.idle]
+    old = [nodes[task.name] for task in work.targets if not task.control_plane and not task.idle]
     suffix = f"{datetime.fromtimestamp(app.clock.wall(), UTC):%Y%m%d-%H%M}"
     control_planes = tuple(node.name for node in nodes.values() if node.control_plane and node.ready)
     version = read_version(app.reader, control_planes) if old else ""
@@ -322,13 +347,16 @@ def _new_workers(
     replacements = find_machines(
         app, old, options.machines, suffix, request, plan=options.name, nodes=tuple(nodes.values()), files=files
     )
+    may_reboot = False
+    if options.hosts.policy is not RebootPolicy.NEVER:
+        # The new machines may not exist yet, so ask the old ones, and assume that they are alike.
+        may_reboot = not _reboot_refusals(app.reader, old, options.hosts)
     return NewWorkers(
         replacements=replacements,
         machines=options.machines,
         request=request,
         selection=options.hosts.selection or UpdateSelection(),
-        # Assume that the new machines are like the old ones.
-        reboots=options.hosts.policy is not RebootPolicy.NEVER and not _reboot_refusals(app.reader, old, options.hosts),
+        reboots=may_reboot,
     )
 
 
@@ -345,26 +373,35 @@ def read_work(
     staying = [node for node in nodes if node.name in control_planes or not replaces_workers]
     reboot_refusals = _reboot_refusals(reader, staying, options) if options.policy is not RebootPolicy.NEVER else {}
     hosts = run_all([node.name for node in nodes], partial(_read_host, reader, options, reboot_refusals))
-    targets = []
+    tasks = []
     versions = {node.name: node.kubelet_version for node in nodes}
     for name, host in hosts.items():
-        reboot = planner.needs_reboot(host, options.policy)
-        if reboot and name in reboot_refusals:
-            raise reboot_refusals[name]
-        target = HostTask(
+        task = HostTask(
             name,
-            reboot=False if name in reboot_refusals else reboot,
+            reboot=_decide_reboot(host, options.policy, reboot_refusals.get(name)),
             updates=tuple(f"{update.name}={update.new}" for update in host.updates),
             restarts_node_services=bool(host.disruptive_packages),
             control_plane=name in control_planes,
             etcd_leader=name in etcd_leaders,
         )
         if options.command:
-            target = _with_command(target, options, versions[name], can_reboot=name not in reboot_refusals)
-        targets.append(target)
+            task = _with_command(task, options, versions[name], can_reboot=name not in reboot_refusals)
+        tasks.append(task)
     reason = _why_reboot_stops_api(control_planes, etcd_leaders)
-    outages = tuple(target.name for target in targets if reason and target.control_plane and target.may_reboot)
-    return HostWork(hosts, tuple(targets), outages, reason)
+    if not reason:
+        return HostWork(hosts, tuple(tasks))
+    outages = tuple(task.name for task in tasks if task.control_plane and task.may_reboot)
+    return HostWork(hosts, tuple(tasks), outages, reason)
+
+
+def _decide_reboot(host: HostUpdates, policy: RebootPolicy, refusal: Refused | None) -> bool | None:
+    """Return `HostTask.reboot`. If the host cannot reboot, refuse a certain reboot, and skip a merely possible one."""
+    reboot = planner.needs_reboot(host, policy)
+    if refusal is None:
+        return reboot
+    if reboot is True:
+        raise refusal
+    return False
 
 
 def _why_reboot_stops_api(control_planes: Sequence[str], etcd_leaders: Collection[str]) -> str:
@@ -376,15 +413,15 @@ def _why_reboot_stops_api(control_planes: Sequence[str], etcd_leaders: Collectio
     return ""
 
 
-def _with_command(target: HostTask, options: HostOptions, kubelet: str, *, can_reboot: bool) -> HostTask:
+def _with_command(task: HostTask, options: HostOptions, kubelet: str, *, can_reboot: bool) -> HostTask:
     """Add the user's command, unless the node already has the version that it installs."""
     wanted = options.command.kubelet_version if options.command else None
     if wanted and has_version(kubelet, wanted):
-        return replace(target, reboot=False)
-    asks_afterwards = options.policy is RebootPolicy.IF_REQUIRED and can_reboot
-    return replace(
-        target, command=options.command, restarts_node_services=True, reboot=None if asks_afterwards else target.reboot
-    )
+        return replace(task, reboot=False)
+    reboot = task.reboot
+    if options.policy is RebootPolicy.IF_REQUIRED and can_reboot:
+        reboot = REBOOT_IF_REQUIRED
+    return replace(task, command=options.command, restarts_node_services=True, reboot=reboot)
 
 
 def _read_host(
@@ -394,7 +431,7 @@ def _read_host(
     if options.selection:
         return read_updates(reader, name, options.selection)
     if options.policy is not RebootPolicy.IF_REQUIRED or options.command:
-        return HostUpdates(system="")  # nothing to ask: the policy decides, or the host is asked after the command
+        return HostUpdates(system="")  # the policy decides about the reboot, or a check after the command does
     answer = parse_reboot(reader.ask(name, REBOOT))
     if answer.required is None:
         raise reboot_refusals.get(name) or Refused(

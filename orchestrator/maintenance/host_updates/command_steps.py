@@ -54,7 +54,7 @@ def _create_directory(writer: ClusterWriter, step: Step[Any]) -> None:
     run_command(writer, step.node, argv, timeout_s=_QUICK_S)
 
 
-class SendCommand(Converge):
+class CopyCommandFiles(Converge):
     """Copy the files, and check that the host has the program, while all nodes are still in service."""
 
     name = "command.send"
@@ -68,20 +68,18 @@ class SendCommand(Converge):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         missing: list[str] = []  # the names of the files that the host lacks
-        changed: list[str] = []  # the paths of those that are no longer as they were planned
+        changed: list[str] = []  # the local paths of missing files that were modified since the plan was made
         has_program: bool = False
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         parts = sections(reader.ask(step.node, WORKING_DIRECTORY, _directory(step), step.params.program))
         checksum_lines = parts.text("files").splitlines()
-        missing = [
-            file for file in step.params.files if f"{file.sha256}  {_directory(step)}/{file.name}" not in checksum_lines
-        ]
-        is_sent = any(step.params.program == f"./{file.name}" for file in step.params.files)
+        missing = [file for file in step.params.files if _sha256sum_line(file, step) not in checksum_lines]
+        program_is_copied_file = any(step.params.program == f"./{file.name}" for file in step.params.files)
         return self.Facts(
             missing=[file.name for file in missing],
             changed=[file.path for file in missing if not _is_unchanged(file)],
-            has_program=is_sent or bool(parts.text("program")),
+            has_program=program_is_copied_file or bool(parts.text("program")),
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -104,6 +102,10 @@ class SendCommand(Converge):
                 run.guard()
                 host = writer.host(step.node)
                 host.send(Path(file.path), f"{directory}/{file.name}", mode=0o755, owner="root:root", timeout_s=SEND_S)
+
+
+def _sha256sum_line(file: LocalFile, step: Step[Any]) -> str:
+    return f"{file.sha256}  {_directory(step)}/{file.name}"
 
 
 def _is_unchanged(file: LocalFile) -> bool:
@@ -144,7 +146,7 @@ class RunPreparation(Converge):
 class RunHostCommand(Converge):
     """Run the command, and follow it across lost connections and resumes.
 
-    It only runs again if it failed, that was reported, and the user then resumed the run.
+    It runs again only when the user resumes after a reported failure.
     """
 
     name = "command.run"
@@ -181,8 +183,10 @@ class RunHostCommand(Converge):
         has_started = step.id in history  # from then on, the command itself may have cut the connection
         if facts.connection_error and not has_started:
             return Blocked(facts.connection_error, str(suggest.orchestrator("hosts check", step.node)))
-        if facts.connection_error or facts.going_down:
-            return Needed(facts.connection_error or "the command succeeded, and the host is about to reboot")
+        if facts.connection_error:
+            return Needed(facts.connection_error)
+        if facts.going_down:
+            return Needed("the command succeeded, and the host is about to reboot")
         if facts.succeeded:
             return Done("exited with code 0")
         if blocked := uncordoned_meanwhile(step, history, schedulable=facts.schedulable):
@@ -234,6 +238,7 @@ def _run_once(writer: ClusterWriter, step: Step[Any], run: StepContext, what: st
 
 
 def _unknown_result_hint(node: str, directory: str) -> str:
+    """Return the hint for an error whose message has already named the job's directory."""
     return (
         f"it is not run again automatically; read stdout and stderr in that directory on {node}\n"
         f"if it did its work: cd {directory} && rm -f timed_out && echo 0 > rc\n"

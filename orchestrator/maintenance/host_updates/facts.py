@@ -58,6 +58,7 @@ _PACKAGE_NAME = re.compile(r"[A-Za-z0-9*?][A-Za-z0-9+._*?-]*")
 #: Source: Debian and RHEL: the packages that contain a kernel and generate its initrd.
 _KERNEL = re.compile(r"linux-image-.*|kernel(-rt)?(-core)?")
 
+_KIB = 1024
 _BYTES_PER_UNIT = {"": 1.0, "k": 1e3, "M": 1e6, "G": 1e9, "Ki": 2.0**10, "Mi": 2.0**20, "Gi": 2.0**30}
 #: Source: apt 2.6, `private-install.cc`.
 _APT_DISK_GROWTH = re.compile(
@@ -146,9 +147,10 @@ def _names(flag: str, text: str) -> tuple[str, ...]:
 
 def query_arguments(selection: UpdateSelection) -> tuple[str, ...]:
     """Return the arguments of `UPDATES` for a selection."""
-    named = () if selection.packages in {(ALL,), (SECURITY,)} else selection.packages
-    mode = "names" if named else selection.packages[0]
-    return (mode, " ".join(selection.exclude), " ".join(KEPT_BACK), *named)
+    exclusions = " ".join(selection.exclude), " ".join(KEPT_BACK)
+    if selection.packages in {(ALL,), (SECURITY,)}:
+        return selection.packages[0], *exclusions
+    return "names", *exclusions, *selection.packages
 
 
 def needs_reboot(names: Iterable[str]) -> tuple[str, ...]:
@@ -202,21 +204,32 @@ def _refuse_unknown_packages(node: str, absent: list[str]) -> None:
         )
 
 
-def _check_space(node: str, parts: Sections, updates: Iterable[Update]) -> None:
-    """Refuse updates that do not fit. `df` prints one line each for the package cache, /usr and /boot."""
-    download = sum(update.size for update in updates)
-    # A new kernel and its initrd are installed next to the old ones.
+def _apt_growth_bytes(parts: Sections) -> int:
+    """Return how much more space the packages take once they are installed; 0 if apt reports none."""
+    match = _APT_DISK_GROWTH.search(parts.text("download"))
+    return int(float(match["number"].replace(",", "")) * _BYTES_PER_UNIT[match["unit"]]) if match else 0
+
+
+def _new_kernel_bytes(parts: Sections, updates: Iterable[Update]) -> int:
+    """Estimate the space for a new kernel and its initrd, which are installed next to the old ones."""
     has_kernel = any(_KERNEL.fullmatch(update.name) for update in updates)
-    kernel = int(parts.text("kernel") or 0) * 1024 if has_kernel else 0
-    grows = _APT_DISK_GROWTH.search(parts.text("download"))
-    growth = int(float(grows["number"].replace(",", "")) * _BYTES_PER_UNIT[grows["unit"]]) if grows else 0
-    needed: Counter[str] = Counter()  # by mount point: the three directories may share a file system
+    return int(parts.text("kernel") or 0) * _KIB if has_kernel else 0
+
+
+def _check_space(node: str, parts: Sections, updates: Sequence[Update]) -> None:
+    """Refuse updates that do not fit."""
+    _header, cache_row, usr_row, boot_row = parts.text("free").splitlines()  # from `df`
+    demands = (
+        (cache_row, sum(update.size for update in updates)),
+        (usr_row, _apt_growth_bytes(parts)),
+        (boot_row, _new_kernel_bytes(parts, updates)),
+    )
+    needed: Counter[str] = Counter()  # bytes by mount point: the three directories may share a file system
     free: dict[str, int] = {}
-    df_rows = parts.text("free").splitlines()[1:]
-    for row, size_bytes in zip(df_rows, (download, growth, kernel), strict=True):
+    for row, size_bytes in demands:
         *_, available_kib, _, mount = row.split()
         needed[mount] += size_bytes
-        free[mount] = int(available_kib) * 1024
+        free[mount] = int(available_kib) * _KIB
     for mount, free_bytes in free.items():
         if needed[mount] > free_bytes:
             if mount == "/boot":
@@ -230,7 +243,7 @@ def _check_space(node: str, parts: Sections, updates: Iterable[Update]) -> None:
 
 
 class UpdateFacts(StepFacts, frozen=True, kw_only=True):
-    """How far some updates are installed on a host."""
+    """The installation progress of a step's updates on a host."""
 
     missing: list[str] = []  # the packages that do not have their version yet, or are half installed
     held: list[str] = []
@@ -239,7 +252,7 @@ class UpdateFacts(StepFacts, frozen=True, kw_only=True):
     outdated_services: list[str] = msgspec.field(name="services", default_factory=list)
     versions: list[str] = []  # `NAME=VERSION` of the installed packages
     job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the step's command
-    fetched: bool = False  # that command succeeded
+    fetched: bool = False  # that command succeeded, which is how `FetchUpdates` knows that it is done
 
 
 def parse_installed_updates(output: str, updates: Sequence[str]) -> UpdateFacts:
@@ -251,8 +264,10 @@ def parse_installed_updates(output: str, updates: Sequence[str]) -> UpdateFacts:
     names = [update.partition("=")[0] for update in updates]
     packages = parse_installed(parts.text("packages"))
     reached = parts.text("reached").split()  # the packages that have reached the wanted version
-    new_packages = set(names) - set(packages)
-    automatic = new_packages.union(parts.text("auto").split()) if "auto" in parts else set()  # only with apt
+    not_installed = set(names) - set(packages)
+    marked_automatic = set(parts.text("auto").split())
+    uses_apt = "auto" in parts
+    automatic = marked_automatic | not_installed if uses_apt else set()
     return UpdateFacts(
         missing=[name for name in names if name not in reached or not packages[name].fully_installed],
         held=[name for name in names if name in packages and packages[name].held],
@@ -274,7 +289,7 @@ def no_longer_offered(output: str) -> list[str]:
 
 
 def explain(output: str) -> str:
-    """Return the errors in the output of apt, dpkg or dnf as one line, after the output of a failed package.
+    """Summarize a failure of apt, dpkg or dnf in one line: a failed maintainer script's last lines, then the errors.
 
     Without errors, return the last line.
     """

@@ -1,8 +1,4 @@
-"""The screens and the JSON output of `os-upgrade`, `reboot` and `node run`.
-
-A `target` is the planned work on one node. Its `reboot` is None if the host is only asked once that work is done. A
-`host` is what the node's package manager reported.
-"""
+"""The screens and the JSON output of `os-upgrade`, `reboot` and `node run`."""
 
 from __future__ import annotations
 
@@ -16,7 +12,7 @@ from orchestrator.maintenance.api_address import output as api_address
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.findings import Severity
 from orchestrator.maintenance.host_updates.host_command import HostCommand
-from orchestrator.maintenance.host_updates.plan import in_order
+from orchestrator.maintenance.host_updates.plan import REBOOT_IF_REQUIRED, in_order
 from orchestrator.maintenance.rolling import safeguards
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import HostUpdatesShape, UpdateShape
@@ -38,21 +34,21 @@ _MAX_NAMES = 3
 
 def document(work: HostWork) -> list[HostUpdatesShape]:
     """Return the hosts for the JSON document."""
-    return [_host_document(work, target) for target in work.targets]
+    return [_host_document(work, task) for task in work.targets]
 
 
-def _host_document(work: HostWork, target: HostTask) -> HostUpdatesShape:
-    host = work.hosts[target.name]
-    is_replaced = target.name in work.replaced
+def _host_document(work: HostWork, task: HostTask) -> HostUpdatesShape:
+    host = work.hosts[task.name]
+    is_replaced = task.name in work.replaced
     return build(
         HostUpdatesShape,
         host,
-        node=target.name,
+        node=task.name,
         updates=[build(UpdateShape, update, old=update.old or None, size_bytes=update.size) for update in host.updates],
         download_bytes=sum(update.size for update in host.updates),
-        drain=target.needs_drain or is_replaced,
-        reboot=False if is_replaced else target.reboot,
-        replaced_by=work.replaced.get(target.name),
+        drain=task.needs_drain or is_replaced,
+        reboot=False if is_replaced else task.reboot,
+        replaced_by=work.replaced.get(task.name),
     )
 
 
@@ -62,17 +58,17 @@ def text(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> s
     `last_durations_s` has the last duration of each step, by step and node.
     """
     groups: dict[tuple[object, ...], list[HostTask]] = {}
-    for target in work.targets:
-        if target.name in work.replaced:
+    for task in work.targets:
+        if task.name in work.replaced:
             continue
-        host_without_os_name = replace(work.hosts[target.name], system="")
-        key = (host_without_os_name, target.needs_drain, target.reboot)
-        groups.setdefault(key, []).append(target)
+        host_without_os_name = replace(work.hosts[task.name], system="")
+        key = (host_without_os_name, task.needs_drain, task.reboot)
+        groups.setdefault(key, []).append(task)
     lines = []
-    for targets in groups.values():
-        lines += _host_details(work.hosts[targets[0].name], targets)
+    for tasks in groups.values():
+        lines += _host_details(work.hosts[tasks[0].name], tasks)
     lines += [f"{old}: replace with {new}" for old, new in work.replaced.items()]
-    return "\n".join([*lines, *_downtime(work, last_durations_s)])
+    return "\n".join([*lines, *_reboot_downtime_lines(work, last_durations_s)])
 
 
 def release_warnings(work: HostWork) -> list[str]:
@@ -93,19 +89,22 @@ def confirmation(
 ) -> str:
     """Return the screen before the question: which nodes, in which order, the downtime, and what was accepted."""
     work = prepared.work
-    todo = in_order(target for target in work.targets if not target.idle)
+    todo = in_order(task for task in work.targets if not task.idle)
     verb = {"reboot": "Reboot", "os-upgrade": "Update the OS on"}.get(options.kind, "Run a command on")
     lines = [f"{verb} {count(len(todo), 'node')} of {cluster} ({estimate})"]
     lines += _numbered_groups(work, todo)
-    if idle := [target.name for target in work.targets if target.idle]:
+    if idle := [task.name for task in work.targets if task.idle]:
         lines.append(f"Nothing to do on {names(idle, _MAX_NAMES)}.")
     lines += _pace(todo, options, prepared.strategy)
-    for label, text in safeguards.describe(prepared.plan).items():
-        lines += wrapped(f"{label}: {text}", indent=2)
+    for label, description in safeguards.describe(prepared.plan).items():
+        lines += wrapped(f"{label}: {description}", indent=2)
     if options.hosts.command:
         lines += _command_lines(options.hosts.command)
-    lines += _downtime(work, last_durations_s) or _other_downtime(prepared)
-    if any(target.updates for target in todo):
+    if work.outages:
+        lines += _reboot_downtime_lines(work, last_durations_s)
+    else:
+        lines += _api_impact_lines(prepared)
+    if any(task.updates for task in todo):
         lines.append("Package updates cannot be undone. To list them, add -v.")
     # A run only starts if the user has accepted all errors.
     accepted = _finding_names(prepared, Severity.ERROR)
@@ -121,35 +120,35 @@ def confirmation(
 
 def _numbered_groups(work: HostWork, todo: Sequence[HostTask]) -> list[str]:
     """List the nodes in order. Consecutive nodes with the same role and the same work share a line."""
-    consecutive = groupby(todo, key=lambda target: (target.control_plane, _summary(work, target)))
-    groups = [list(targets) for _, targets in consecutive]
+    consecutive = groupby(todo, key=lambda task: (task.control_plane, _summary(work, task)))
+    groups = [list(tasks) for _, tasks in consecutive]
     lines = []
-    for number, targets in enumerate(groups[:_MAX_GROUPS], start=1):
-        nodes = names([target.name for target in targets], _MAX_NAMES)
-        lines.append(f"  {number}. {nodes}: {_summary(work, targets[0])}")
-    if omitted := sum(len(targets) for targets in groups[_MAX_GROUPS:]):
+    for number, tasks in enumerate(groups[:_MAX_GROUPS], start=1):
+        nodes = names([task.name for task in tasks], _MAX_NAMES)
+        lines.append(f"  {number}. {nodes}: {_summary(work, tasks[0])}")
+    if omitted := sum(len(tasks) for tasks in groups[_MAX_GROUPS:]):
         lines.append(f"  ... and {count(omitted, 'more node')} (-v shows them)")
     return lines
 
 
 def result(work: HostWork, rebooted: Collection[str], took_s: float | None) -> str:
     """Return the last lines of a finished run: a line for each node, then the total. `took_s` is None if unknown."""
-    todo = in_order(target for target in work.targets if not target.idle)
+    todo = in_order(task for task in work.targets if not task.idle)
     lines = []
-    for target in todo:
+    for task in todo:
         done = []
-        if target.name in work.replaced:
-            done.append(f"replaced by {work.replaced[target.name]}")
-        elif target.updates:
-            done.append(f"updated ({count(len(target.updates), 'package')})")
-        elif target.command:
+        if task.name in work.replaced:
+            done.append(f"replaced by {work.replaced[task.name]}")
+        elif task.updates:
+            done.append(f"updated ({count(len(task.updates), 'package')})")
+        elif task.command:
             done.append("ran the command")
-        if target.name in rebooted:
+        if task.name in rebooted:
             done.append("rebooted")
-        lines.append(f"node/{target.name} {', '.join(done) or 'unchanged'}")
-    if any(target.command for target in todo):
+        lines.append(f"node/{task.name} {', '.join(done) or 'unchanged'}")
+    if any(task.command for task in todo):
         verb = "Ran the command on"
-    elif work.replaced or any(target.updates for target in todo):
+    elif work.replaced or any(task.updates for task in todo):
         verb = "Updated"
     else:
         verb = "Rebooted"
@@ -168,16 +167,19 @@ def _command_lines(command: HostCommand) -> list[str]:
     return [*lines, "What the command does cannot be undone."]
 
 
-def _other_downtime(prepared: PreparedMaintenance) -> list[str]:
+def _api_impact_lines(prepared: PreparedMaintenance) -> list[str]:
     """Say what clients of the API may notice in a run whose reboots cause no API downtime."""
     control_planes = prepared.plan.control_planes
     quorum_needs_all = len(control_planes) < 3
-    if quorum_needs_all and any(target.command and target.control_plane for target in prepared.work.targets):
+    if quorum_needs_all and any(task.command and task.control_plane for task in prepared.work.targets):
         return [f"The API may be down if the command restarts Kubernetes on {names(control_planes)}."]
-    stopping = [target for target in prepared.work.targets if target.command or target.may_reboot]
-    reboots = any(target.control_plane and target.may_reboot for target in stopping)
-    notes = api_address.describe(prepared.api_address, [target.name for target in stopping], reboots=reboots)
-    return [line for note in notes for line in wrapped(note, indent=2)] or ["No API downtime is expected."]
+    stopping = [task for task in prepared.work.targets if task.command or task.may_reboot]
+    reboots = any(task.control_plane and task.may_reboot for task in stopping)
+    notes = api_address.describe(prepared.api_address, [task.name for task in stopping], reboots=reboots)
+    lines = [line for note in notes for line in wrapped(note, indent=2)]
+    if not lines:
+        return ["No API downtime is expected."]
+    return lines
 
 
 def _finding_names(prepared: PreparedMaintenance, severity: Severity) -> list[str]:
@@ -186,7 +188,7 @@ def _finding_names(prepared: PreparedMaintenance, severity: Severity) -> list[st
 
 def _pace(todo: Sequence[HostTask], options: SystemOptions, strategy: str) -> list[str]:
     """Say how many nodes are out of service at once."""
-    workers = sum(not target.control_plane for target in todo)
+    workers = sum(not task.control_plane for task in todo)
     lines = []
     if workers and strategy == "all-at-once":
         lines.append("All workers are drained at once, ignoring PDBs: their workloads will be down.")
@@ -200,23 +202,23 @@ def _pace(todo: Sequence[HostTask], options: SystemOptions, strategy: str) -> li
     return lines
 
 
-def _downtime(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> list[str]:
+def _reboot_downtime_lines(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> list[str]:
     lines = []
     for name in work.outages:
         last_s = last_durations_s.get(("system.reboot", name))
         duration = f"about {elapsed(last_s)}" if last_s else USUAL_DOWNTIME
-        is_certain = any(target.name == name and target.reboot for target in work.targets)
+        is_certain = any(task.name == name and task.reboot for task in work.targets)
         when = "while" if is_certain else "if"
         lines.append(f"API downtime: {duration} {when} {name} reboots ({work.outage_reason}).")
     return lines
 
 
-def _host_details(host: HostUpdates, targets: list[HostTask]) -> list[str]:
-    what = _effect(host, targets[0])
+def _host_details(host: HostUpdates, tasks: list[HostTask]) -> list[str]:
+    what = _effect(host, tasks[0])
     if host.updates:
         download = size(sum(update.size for update in host.updates))
         what = f"{count(len(host.updates), 'package')}, {download} to download; {what}"
-    lines = [f"{names([t.name for t in targets])}: {what}"]
+    lines = [f"{names([t.name for t in tasks])}: {what}"]
     rows = [(u.name, u.old or "none", u.new, "security" if u.security else "") for u in host.updates]
     if rows:
         lines += [f"  {line}" for line in columns(("PACKAGE", "INSTALLED", "NEW", ""), rows, optional=("INSTALLED",))]
@@ -233,25 +235,31 @@ def _newer_release(release: str) -> str:
     )
 
 
-def _summary(work: HostWork, target: HostTask) -> str:
+def _summary(work: HostWork, task: HostTask) -> str:
     """Describe the work on one node in a few words."""
-    if target.name in work.replaced:
+    if task.name in work.replaced:
         return "replace with a new machine"
-    effect = _effect(work.hosts[target.name], target, max_causes=1)
-    return f"{count(len(target.updates), 'package')}; {effect}" if target.updates else effect
+    effect = _effect(work.hosts[task.name], task, max_causes=1)
+    return f"{count(len(task.updates), 'package')}; {effect}" if task.updates else effect
 
 
-def _effect(host: HostUpdates, target: HostTask, max_causes: int = _MAX_NAMES) -> str:
+def _effect(host: HostUpdates, task: HostTask, max_causes: int = _MAX_NAMES) -> str:
     """Say whether the node is drained and rebooted, with up to `max_causes` packages that require it."""
-    if target.idle:
+    if task.idle:
         return "nothing to do"
-    if target.command:
-        return "drain, run" + {True: ", reboot", None: ", reboot if required", False: ""}[target.reboot]
-    if target.reboot:
+    if task.command:
+        return _command_effect(task)
+    if task.reboot:
         if causing_packages := host.packages_requiring_reboot:
             return f"drain, reboot (for {names(causing_packages, max_causes)})"
         return "drain, reboot (already pending)" if host.reboot_pending else "drain, reboot"
     if disruptive_packages := host.disruptive_packages:
-        reboot = "no reboot" if target.reboot is False else "reboot if required"
+        reboot = "reboot if required" if task.reboot is REBOOT_IF_REQUIRED else "no reboot"
         return f"drain (for {names(disruptive_packages, max_causes)}), {reboot}"
-    return "no drain, no reboot" if target.reboot is False else "drain and reboot only if required"
+    return "drain and reboot only if required" if task.reboot is REBOOT_IF_REQUIRED else "no drain, no reboot"
+
+
+def _command_effect(task: HostTask) -> str:
+    if task.reboot is REBOOT_IF_REQUIRED:
+        return "drain, run, reboot if required"
+    return "drain, run, reboot" if task.reboot else "drain, run"

@@ -92,22 +92,25 @@ class InstallUpdates(Converge):
     label = "install updates"
 
     class Params(UpdatesParams, frozen=True):
-        """The packages to install. `control_planes` is set if they restart the runtime, the kubelet or the network."""
+        """The packages to install. Set `control_planes` for disruptive ones: the step then waits for etcd quorum."""
 
-    def __init__(self, tools: Tools | None = None, shell: str = INSTALL) -> None:
+    def __init__(self, tools: Tools | None = None, install_script: str = INSTALL) -> None:
         super().__init__(tools)
-        self._install_script = shell
+        self._install_script = install_script
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> UpdateFacts:
         return _read_facts(reader, step)
 
     def decide(self, facts: UpdateFacts, step: Step[Params], history: History) -> Decision:
+        before = recorded(history, step.id, UpdateFacts) or facts
+        return self._decide(facts, before, step)
+
+    def _decide(self, facts: UpdateFacts, before: UpdateFacts, step: Step[Params]) -> Decision:
         """Done when the packages have these versions or newer ones, and are held and marked as before."""
         if facts.job_state == "running":
             return Needed(STILL_INSTALLING)
         if facts.missing:
             return Needed(f"to install: {names(facts.missing, _MAX_NAMES)}")
-        before = recorded(history, step.id, UpdateFacts) or facts
         if lost := sorted(set(before.held) - set(facts.held)):
             return Needed(f"no longer held: {names(lost, _MAX_NAMES)}")
         if lost := sorted(set(before.auto) - set(facts.auto)):
@@ -126,8 +129,7 @@ class InstallUpdates(Converge):
         before = run.first_facts(facts)
         if _wait_for_earlier_job(writer, step, facts, run, STILL_INSTALLING):
             facts = self.probe(writer, step)
-            history = History({step.id: msgspec.to_builtins(before)})
-            if isinstance(self.decide(facts, step, history), Done):
+            if isinstance(self._decide(facts, before, step), Done):
                 return
         packages_requiring_reboot = needs_reboot(facts.missing)
         argv = invocation(
@@ -160,14 +162,14 @@ class UpdateMachine(Converge):
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
-        self._install = InstallUpdates(tools, FETCH_AND_INSTALL)
+        self._installer = InstallUpdates(tools, FETCH_AND_INSTALL)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         pending = read_updates(reader, step.node, UpdateSelection(step.params.packages, step.params.exclude))
         updates = [f"{update.name}={update.new}" for update in pending.updates]
         if not updates:
             return self.Facts(job_state=job_status(reader, step).state)
-        installed = _read_facts(reader, _installation(step, updates))
+        installed = _read_facts(reader, _as_install_step(step, updates))
         return self.Facts(**msgspec.structs.asdict(installed), updates=updates)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -179,11 +181,12 @@ class UpdateMachine(Converge):
         if _wait_for_earlier_job(writer, step, facts, run, STILL_INSTALLING):
             facts = self.probe(writer, step)
         if facts.updates:
-            install = _installation(step, facts.updates)
-            self._install.apply(writer, install, self._install.probe(writer, install), run)
+            install_step = _as_install_step(step, facts.updates)
+            install_facts = self._installer.probe(writer, install_step)
+            self._installer.apply(writer, install_step, install_facts, run)
 
 
-def _installation(step: Step[Any], updates: Iterable[str]) -> Step[InstallUpdates.Params]:
+def _as_install_step(step: Step[Any], updates: Iterable[str]) -> Step[InstallUpdates.Params]:
     return replace(step, params=InstallUpdates.Params(plan=step.params.plan, updates=tuple(updates)))
 
 
@@ -196,7 +199,7 @@ def _read_facts(reader: ClusterReader, step: Step[Any]) -> UpdateFacts:
 def _wait_for_earlier_job(
     writer: ClusterWriter, step: Step[Any], facts: UpdateFacts, run: StepContext, why: str
 ) -> bool:
-    """Wait for the step's command if it outlived its run. Return whether it did.
+    """Wait for a job that an interrupted run left behind. Return whether there was one.
 
     The command cannot be reattached: its arguments are the packages that were missing then, and fewer may be now.
     """
@@ -206,6 +209,7 @@ def _wait_for_earlier_job(
     def why_waiting() -> str:
         return why if job_status(writer, step).state == "running" else ""
 
+    # A timeout is not an error here: every caller probes the job again.
     problem_after_polling(run, why_waiting, step.timeout_s or math.inf)
     return True
 

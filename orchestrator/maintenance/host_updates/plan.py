@@ -2,8 +2,8 @@
 
 Workers come first, so that a bad update or a node that does not come back never affects the control plane.
 
-`steps.gate(node, NAME, *checks)` waits for health checks; NAME only tells a node's gates apart. `build.latest(node,
-KIND)` is the ID of the node's latest planned step of that kind, or "" if there is none.
+Updates are installed as early as is safe, so several waves offer to install them, and the first one to be built wins.
+Lanes are generators that `PlanBuilder.wave` consumes, which is why waves must be built in the order in which they run.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -20,10 +20,10 @@ from orchestrator.maintenance.drain import plan as cordons
 from orchestrator.maintenance.host_updates.command_steps import (
     SEND_S,
     AwaitKubeletVersion,
+    CopyCommandFiles,
     RemoveCommandFiles,
     RunHostCommand,
     RunPreparation,
-    SendCommand,
 )
 from orchestrator.maintenance.host_updates.host_command import HostCommand
 from orchestrator.maintenance.host_updates.options import RebootPolicy
@@ -48,6 +48,8 @@ if TYPE_CHECKING:
 #: Timeouts in seconds.
 FETCH_S = 1800.0
 INSTALL_S = 3600.0
+#: The third value of `HostTask.reboot`: after the updates or the command, ask the host whether it needs a reboot.
+REBOOT_IF_REQUIRED: Final = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +57,7 @@ class HostTask:
     """What is to be done on the host of a node."""
 
     name: str
-    reboot: bool | None  # None: the host is asked after the installation
+    reboot: bool | None  # True, False or `REBOOT_IF_REQUIRED`
     updates: tuple[str, ...] = ()  # `NAME=VERSION`
     restarts_node_services: bool = False  # an update restarts the container runtime, the kubelet or the network
     control_plane: bool = False
@@ -65,7 +67,7 @@ class HostTask:
     @property
     def idle(self) -> bool:
         """Whether there is nothing to do."""
-        return not self.updates and self.command is None and self.reboot is False
+        return not self.updates and self.command is None and not self.may_reboot
 
     @property
     def may_reboot(self) -> bool:
@@ -90,39 +92,51 @@ class NewWorkers:
 
 
 def needs_reboot(host: HostUpdates, policy: RebootPolicy) -> bool | None:
-    """Return whether a host reboots after its updates; None if that is only known once they are installed."""
+    """Return whether a host reboots after its updates, as a value of `HostTask.reboot`."""
     if policy is not RebootPolicy.IF_REQUIRED:
         return policy is RebootPolicy.ALWAYS
     is_already_pending = host.reboot_pending
     updates_requiring_reboot = host.packages_requiring_reboot
     if is_already_pending or updates_requiring_reboot:
         return True
-    return None if host.updates else False
+    return REBOOT_IF_REQUIRED if host.updates else False
 
 
 def system(
     hosts: Sequence[HostTask],
     control_planes: Sequence[str],
     options: SystemOptions,
-    new: NewWorkers | None = None,
+    new_workers: NewWorkers | None = None,
 ) -> Plan:
-    """Plan the maintenance of `hosts`; `control_planes` has all of the cluster's. `new` replaces workers."""
+    """Plan the maintenance of `hosts`; `control_planes` has all of the cluster's."""
     steps = MaintenanceSteps(PlanBuilder(plan=options.name), tuple(control_planes), options, options.reason)
     todo = [host for host in hosts if not host.idle]
     order = in_order(todo)
     canaries = order[: options.canary]
     others = order[options.canary :]
     last_node = order[-1].name if order else ""
-    download(steps, [host for host in todo if not _is_replaced(host, new)], order=canaries or others)
-    maintain(steps, canaries, last_node, new)
+    updated_in_place = [host for host in todo if not _is_replaced(host, new_workers)]
+    first_phase = canaries or others
+    download(steps, updated_in_place, order=first_phase)
+    maintain(steps, canaries, last_node, new_workers)
     if canaries and others and options.soak_s:
-        replaced = {replacement.old: replacement.new.name for replacement in new.replacements} if new else {}
-        soaks = ([steps.soak(replaced.get(host.name, host.name), replaces=host.name)] for host in canaries)
-        steps.build.wave(*soaks)
-    maintain(steps, others, last_node, new)
-    subject = order[0].name if len(order) == 1 else f"{len(order)} nodes"
+        _add_soak_wave(steps, canaries, new_workers)
+    maintain(steps, others, last_node, new_workers)
+    return steps.build.plan(options.kind, _title(order, options))
+
+
+def _add_soak_wave(steps: MaintenanceSteps, canaries: Sequence[HostTask], new_workers: NewWorkers | None) -> None:
+    """Watch each canary, or the node that has replaced it."""
+    replacements = new_workers.replacements if new_workers else ()
+    new_name_by_old = {replacement.old: replacement.new.name for replacement in replacements}
+    lanes = [[steps.soak(new_name_by_old.get(host.name, host.name), replaces=host.name)] for host in canaries]
+    steps.build.wave(*lanes)
+
+
+def _title(hosts: Sequence[HostTask], options: SystemOptions) -> str:
+    subject = hosts[0].name if len(hosts) == 1 else f"{len(hosts)} nodes"
     verb = "run a command on" if options.hosts.command else options.kind
-    return steps.build.plan(options.kind, f"{verb} {subject}" if order else options.kind)
+    return f"{verb} {subject}" if hosts else options.kind
 
 
 def in_order(hosts: Iterable[HostTask]) -> list[HostTask]:
@@ -132,8 +146,9 @@ def in_order(hosts: Iterable[HostTask]) -> list[HostTask]:
     """
 
     def sort_key(host: HostTask) -> tuple[bool, bool]:
-        upgrades = host.command is not None and host.command.kubelet_version is not None
-        goes_late = not host.control_plane if upgrades else host.control_plane
+        upgrades_kubernetes = host.command is not None and host.command.kubelet_version is not None
+        is_worker = not host.control_plane
+        goes_late = is_worker if upgrades_kubernetes else host.control_plane
         return goes_late, host.etcd_leader
 
     return sorted(hosts, key=sort_key)
@@ -155,37 +170,44 @@ def download(steps: MaintenanceSteps, hosts: Sequence[HostTask], order: Sequence
 
 
 def maintain(
-    steps: MaintenanceSteps, hosts: Sequence[HostTask], last_node: str = "", new: NewWorkers | None = None
+    steps: MaintenanceSteps, hosts: Sequence[HostTask], last_node: str = "", new_workers: NewWorkers | None = None
 ) -> None:
     """Add workers in batches, and control plane nodes one by one. `last_node` is the last one that is drained.
 
-    While workers are out of service, the next nodes install their updates. While a control plane node is out of
-    service they wait, because etcd may need all of the other members. They also wait for their hook, and for the
-    first batch, so that a bad update reaches no other node.
+    To save time, the next batch installs its updates while the current one is out of service, except:
+
+    - during the first batch, so that a bad update reaches no other node
+    - while a control plane node is down, because etcd may need all other members
+    - with a `--before-node` hook, which must precede the installation
     """
     remaining = hosts
     is_first = True
     while batch := _next_batch(steps, remaining):
         remaining = remaining[len(batch) :]
-        if new and not batch[0].control_plane:
-            by_old_name = {replacement.old: replacement for replacement in new.replacements}
-            replacements = [by_old_name[host.name] for host in batch]
-            replace_batch(steps, replacements, new.machines, new.request, partial(_update_machine, steps, new))
+        if new_workers and not batch[0].control_plane:
+            _add_replacement_waves(steps, batch, new_workers)
         else:
             lanes = [_node_steps(steps, host, last_node) for host in batch]
-            next_batch_waits = is_first or batch[0].control_plane or steps.options.hooks.before
-            if not next_batch_waits:
+            may_install_ahead = not is_first and not batch[0].control_plane and not steps.options.hooks.before
+            if may_install_ahead:
                 lanes += [install_in_service(steps, host) for host in _next_batch(steps, remaining)]
             steps.build.wave(*lanes)
         is_first = False
 
-    to_tidy = [host for host in hosts if host.command or (host.updates and not _is_replaced(host, new))]
+    to_tidy = [host for host in hosts if host.command or (host.updates and not _is_replaced(host, new_workers))]
     if to_tidy:
         steps.build.wave(*([steps.build.step(host.name, TidyHost.Params(), PATCH_S)] for host in to_tidy))
 
 
-def _is_replaced(host: HostTask, new: NewWorkers | None) -> bool:
-    return new is not None and not host.control_plane
+def _add_replacement_waves(steps: MaintenanceSteps, batch: Sequence[HostTask], new_workers: NewWorkers) -> None:
+    by_old_name = {replacement.old: replacement for replacement in new_workers.replacements}
+    replacements = [by_old_name[host.name] for host in batch]
+    update_steps = partial(_update_machine, steps, new_workers)
+    replace_batch(steps, replacements, new_workers.machines, new_workers.request, update_steps)
+
+
+def _is_replaced(host: HostTask, new_workers: NewWorkers | None) -> bool:
+    return new_workers is not None and not host.control_plane
 
 
 def _next_batch(steps: MaintenanceSteps, hosts: Sequence[HostTask]) -> Sequence[HostTask]:
@@ -199,27 +221,44 @@ def _node_steps(steps: MaintenanceSteps, host: HostTask, last_node: str) -> Iter
     node = host.name
     yield steps.baseline(node)
     if node in steps.control_planes:
-        yield steps.gate(node, "before", "api", "etcd")
+        control_plane_checks = ("api", "etcd")
+        yield steps.gate(node, "before", *control_plane_checks)
     yield from steps.begin_node(node)
     yield from install_in_service(steps, host)
-    settled = steps.gate(node, "settled", *steps.pod_checks(node, last=(node == last_node)))
     if host.needs_drain:
-        yield from _out_of_service(steps, host, last_node)
-        yield from steps.end_node(node, settled)
-        return
-    # No drain is planned. If the host is asked whether it needs a reboot, it is drained only if it says so.
-    reboot_check = steps.build.latest(node, CheckReboot.Params)
-    # A node that rebooted has already passed its health checks.
-    updated = steps.gate(node, "updated", *steps.node_checks(node), unless=reboot_check)
-    if reboot_check:
-        yield from (_only_if(reboot_check, step) for step in _out_of_service(steps, host, last_node))
-        yield from steps.end_node(node, _only_if(reboot_check, settled), updated)
+        yield from _finish_with_drain(steps, host, last_node)
+    elif reboot_check_id := steps.build.latest(node, CheckReboot.Params):
+        yield from _finish_with_drain_if_required(steps, host, last_node, reboot_check_id)
     else:
+        updated = steps.gate(node, "updated", *steps.node_checks(node))
         yield from steps.end_node(node, updated, disrupted=False)
 
 
-def _only_if(reboot_check: str, step: Step[Any]) -> Step[Any]:
-    return replace(step, params=msgspec.structs.replace(step.params, only_if=reboot_check))
+def _finish_with_drain(steps: MaintenanceSteps, host: HostTask, last_node: str) -> Iterator[Step[Any]]:
+    settled = _pods_settled_gate(steps, host.name, last_node)
+    yield from _out_of_service(steps, host, last_node)
+    yield from steps.end_node(host.name, settled)
+
+
+def _finish_with_drain_if_required(
+    steps: MaintenanceSteps, host: HostTask, last_node: str, reboot_check_id: str
+) -> Iterator[Step[Any]]:
+    """Plan both outcomes of the reboot check: a drain and a reboot, or only a health check."""
+    node = host.name
+    gate_after_reboot = _only_if(reboot_check_id, _pods_settled_gate(steps, node, last_node))
+    gate_without_reboot = steps.gate(node, "updated", *steps.node_checks(node), unless=reboot_check_id)
+    for step in _out_of_service(steps, host, last_node):
+        yield _only_if(reboot_check_id, step)
+    yield from steps.end_node(node, gate_after_reboot, gate_without_reboot)
+
+
+def _pods_settled_gate(steps: MaintenanceSteps, node: str, last_node: str) -> Step[Any]:
+    return steps.gate(node, "settled", *steps.pod_checks(node, last=(node == last_node)))
+
+
+def _only_if(reboot_check_id: str, step: Step[Any]) -> Step[Any]:
+    """Make the runner skip the step unless that check has found that the host needs a reboot."""
+    return replace(step, params=msgspec.structs.replace(step.params, only_if=reboot_check_id))
 
 
 def _out_of_service(steps: MaintenanceSteps, host: HostTask, last_node: str) -> list[Step[Any]]:
@@ -253,7 +292,7 @@ def fetch(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     if host.command:
         yield steps.build.step(
             host.name,
-            SendCommand.Params(program=host.command.program or host.command.argv[0], files=host.command.files),
+            CopyCommandFiles.Params(program=host.command.program or host.command.argv[0], files=host.command.files),
             SEND_S,
         )
     if host.command and host.command.prepare:
@@ -275,10 +314,12 @@ def install(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Install the updates of a host, unless an earlier step does. Then check whether it needs a reboot."""
     node = host.name
     build = steps.build
-    if host.updates and not build.latest(node, InstallUpdates.Params):
+    is_installation_planned = bool(build.latest(node, InstallUpdates.Params))
+    if host.updates and not is_installation_planned:
         control_planes = steps.control_planes if host.restarts_node_services else ()
         yield build.step(node, InstallUpdates.Params(updates=host.updates, control_planes=control_planes), INSTALL_S)
-    if host.reboot is None and not build.latest(node, CheckReboot.Params):
+    is_check_planned = bool(build.latest(node, CheckReboot.Params))
+    if host.reboot is REBOOT_IF_REQUIRED and not is_check_planned:
         yield build.step(node, CheckReboot.Params(), PATCH_S)
 
 
@@ -294,14 +335,14 @@ def reboot(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
         yield steps.build.step(host.name, params, steps.options.reboot_timeout_s)
 
 
-def _update_machine(steps: MaintenanceSteps, new: NewWorkers, machine: NewMachine) -> Iterator[Step[Any]]:
+def _update_machine(steps: MaintenanceSteps, new_workers: NewWorkers, machine: NewMachine) -> Iterator[Step[Any]]:
     """Update a machine before it joins, and reboot it if it then needs that."""
     build = steps.build
     connection = connection_params(machine)
-    selection = new.selection
+    selection = new_workers.selection
     params = UpdateMachine.Params(packages=selection.packages, exclude=selection.exclude, **connection)
     yield build.step(machine.name, params, FETCH_S + INSTALL_S)
-    if new.reboots:
+    if new_workers.reboots:
         reboot_check = build.step(machine.name, CheckReboot.Params(**connection), PATCH_S)
         yield reboot_check
         yield build.step(
@@ -318,11 +359,12 @@ def undo_command(run: str, plan: Plan, history: History) -> Plan:
     build.waves += uncordon_plan.waves
     begun = {step.node for step in plan.steps() if step.id in history}
     preparations: dict[str, Step[Any]] = {step.node: step for step in plan.steps_of(RunPreparation.Params)}
-    # Until a node's command starts, it is the preparation that may still be running.
     lanes = []
     for command in plan.steps_of(RunHostCommand.Params):
         if command.node in begun:
-            job = command if command.id in history else preparations.get(command.node, command)
+            # Until a node's command starts, it is the preparation, if any, that may still be running.
+            first_job = preparations.get(command.node, command)
+            job = command if command.id in history else first_job
             removal = RemoveCommandFiles.Params(plan=job.params.plan, step=job.id)
             lanes.append([build.step(job.node, removal, PATCH_S)])
     if lanes:

@@ -35,10 +35,11 @@ _RUNTIMES: Mapping[str, frozenset[str]] = {
     "cri-o": frozenset({"crio"}),
     "docker": frozenset({"containerd", "docker", "cri-docker"}),
 }
-#: State of a unit that does not start at boot -> the systemctl verb that fixes it. Source: systemctl(1), `is-enabled`:
-#: static units have no `[Install]` section and are started by others. Generators enable units at runtime, on each boot.
+#: State of a unit that does not start at boot -> the systemctl verb that fixes it.
+#: Not listed: `static` units, which others start, and units that a generator enables on each boot.
+#: Source: systemctl(1), `is-enabled`.
 _ENABLE_VERBS = {"disabled": "enable", "masked": "unmask"}
-#: D-Bus starts a service with a bus name on demand.
+#: Unit properties that show that something starts a service. With a `BusName`, D-Bus does so on demand.
 _STARTED_BY = ("WantedBy", "RequiredBy", "TriggeredBy", "BusName")
 #: How many packages a finding lists.
 _MAX_NAMES = 5
@@ -95,8 +96,11 @@ def _changing_hostname(node: Node, parts: Sections) -> Iterator[Finding]:
     kubelet_args = parts.text("kubelet").splitlines()
     next_hostname = parts.text("hostname").lower()
     overridden = any(argument.startswith("--hostname-override") for argument in kubelet_args)
-    # The section `named` has the current hostname if k3s or RKE2 uses it as the node name.
-    is_named_after_host = (kubelet_args and not overridden) or parts.text("named").lower() == node.name
+    kubelet_runs = bool(kubelet_args)
+    kubelet_uses_hostname = kubelet_runs and not overridden
+    # The section `named` has the current hostname if k3s or RKE2 has no configured node name.
+    rancher_uses_hostname = parts.text("named").lower() == node.name
+    is_named_after_host = kubelet_uses_hostname or rancher_uses_hostname
     # A host without a static hostname gets one from the network.
     is_static = bool(next_hostname) and not next_hostname.startswith("localhost")
     if is_static and is_named_after_host and next_hostname != node.name:
@@ -107,23 +111,30 @@ def _changing_hostname(node: Node, parts: Sections) -> Iterator[Finding]:
 def _mount_problems(node: Node, parts: Sections) -> Iterator[Finding]:
     for mount in parts.text("mounts").splitlines():
         text = f"{mount} was mounted manually, so its data would be missing after a reboot"
-        remedy = f"findmnt -n -o UUID,TARGET,FSTYPE {mount} | sed 's/^/UUID=/; s/$/ defaults 0 2/' >> /etc/fstab"
-        yield Finding("MountedByHand", Severity.ERROR, node.name, text, remedy)
-    for line in parts.text("absent").splitlines():
+        print_entry = f"findmnt -n -o UUID,TARGET,FSTYPE {mount} | sed 's/^/UUID=/; s/$/ defaults 0 2/'"
+        yield Finding("MountedByHand", Severity.ERROR, node.name, text, remedy=f"{print_entry} >> /etc/fstab")
+    entries_without_device = parts.text("absent").splitlines()
+    for line in entries_without_device:
         device, _, mount = line.partition(" ")
         text = f"/etc/fstab mounts {device} at {mount}, but that device does not exist, so the host would not boot"
-        yield Finding(
-            "FstabDevice", Severity.ERROR, node.name, text, f"sed -i '\\|^{device}[[:space:]]|s/^/#/' /etc/fstab"
-        )
+        comment_out_entry = f"sed -i '\\|^{device}[[:space:]]|s/^/#/' /etc/fstab"
+        yield Finding("FstabDevice", Severity.ERROR, node.name, text, remedy=comment_out_entry)
 
 
 def _configuration_problems(node: Node, parts: Sections) -> Iterator[Finding]:
-    for line in parts.text("broken").splitlines():
-        text, _, remedy = line.partition("\t")
+    invalid_configurations = parts.text("broken")
+    for text, remedy in _problems_with_remedies(invalid_configurations):
         yield Finding("WouldNotStart", Severity.ERROR, node.name, text, remedy)
-    for line in parts.text("temporary").splitlines():
-        text, _, remedy = line.partition("\t")
+    settings_lost_on_reboot = parts.text("temporary")
+    for text, remedy in _problems_with_remedies(settings_lost_on_reboot):
         yield Finding("UntilBoot", Severity.WARNING, node.name, f"{text} after a reboot", remedy)
+
+
+def _problems_with_remedies(section: str) -> Iterator[tuple[str, str]]:
+    """Split lines such as `firewalld is stopped, but would start<TAB>systemctl disable firewalld`."""
+    for line in section.splitlines():
+        text, _, remedy = line.partition("\t")
+        yield text, remedy
 
 
 def _unfinished_packages(node: Node, parts: Sections) -> Iterator[Finding]:
@@ -143,7 +154,7 @@ def _not_enabled(node: Node, parts: Sections) -> Iterator[Finding]:
     needed = {"kubelet", *parts.text("needed").split()}
     if "-k3s" not in node.container_runtime:  # k3s and RKE2 start their own build of containerd
         needed |= _RUNTIMES.get(node.container_runtime.partition("://")[0], frozenset())
-    for name, state in _not_started(parts.text("services")):
+    for name, state in _not_started_at_boot(parts.text("services")):
         # Other services are only reported if someone has disabled or masked them.
         if name in needed or state in _ENABLE_VERBS:
             text = f"{name} is running, but would not start after a reboot: its unit is {state}"
@@ -152,7 +163,7 @@ def _not_enabled(node: Node, parts: Sections) -> Iterator[Finding]:
             yield Finding("NotEnabled", severity, node.name, text, remedy)
 
 
-def _not_started(text: str) -> Iterator[tuple[str, str]]:
+def _not_started_at_boot(text: str) -> Iterator[tuple[str, str]]:
     """Return the running services that nothing starts at boot, and the states of their units."""
     for unit in re.split(r"\n\s*\n", text):
         values = dict(line.split("=", 1) for line in unit.splitlines() if "=" in line)
@@ -167,29 +178,50 @@ def _not_started(text: str) -> Iterator[tuple[str, str]]:
 
 
 def other_activity(node: str, parts: Sections) -> Iterator[Finding]:
-    """Find processes that are changing packages or blocking a shutdown."""
-    lock_holders = set()
+    """Find whatever else may change packages, restart the host, or block its shutdown."""
+    locks_by_pid = _package_locks(node, parts)
+    if locks_by_pid:
+        yield from locks_by_pid.values()
+    else:
+        yield from _running_package_job(node, parts)
+    yield from _automatic_reboots(node, parts)
+    yield from _scheduled_shutdown(node, parts)
+    yield from _shutdown_inhibitors(node, parts, reported_pids=locks_by_pid.keys())
+
+
+def _package_locks(node: str, parts: Sections) -> dict[str, Finding]:
+    """Return one finding for each process that holds a package manager's lock, by its PID."""
+    findings: dict[str, Finding] = {}
     for section in parts.get("lock", ()):
-        file, process = section.fields
-        if process not in lock_holders:
-            text = f"process {process} ({section.text.strip()}) holds the lock on {file}"
-            yield Finding("PackageLock", Severity.ERROR, node, text, _package_job_hint(file))
-        lock_holders.add(process)
-    if not lock_holders and (jobs := parts.text("jobs")):
+        file, pid = section.fields
+        if pid not in findings:
+            text = f"process {pid} ({section.text.strip()}) holds the lock on {file}"
+            findings[pid] = Finding("PackageLock", Severity.ERROR, node, text, _package_job_hint(file))
+    return findings
+
+
+def _running_package_job(node: str, parts: Sections) -> Iterator[Finding]:
+    if jobs := parts.text("jobs"):
         yield Finding("PackageLock", Severity.ERROR, node, f"{jobs.split()[0]} is running", _package_job_hint(jobs))
-    for line in parts.text("reboots").splitlines():
-        text, _, remedy = line.partition("\t")
+
+
+def _automatic_reboots(node: str, parts: Sections) -> Iterator[Finding]:
+    for text, remedy in _problems_with_remedies(parts.text("reboots")):
         yield Finding("RebootDaemon", Severity.WARNING, node, f"{text} by itself, without a drain", remedy)
+
+
+def _scheduled_shutdown(node: str, parts: Sections) -> Iterator[Finding]:
     if planned := parts.text("planned"):
         # A host comes back after a reboot, but not after a poweroff or halt.
         severity = Severity.WARNING if planned.startswith("reboot") else Severity.ERROR
         yield Finding("ShutdownPlanned", severity, node, f"the host has a scheduled {planned}", "shutdown -c")
-    for what, who, why, process in _INHIBITOR.findall(parts.text("inhibitors")):
-        if "shutdown" in what.split(":") and process not in lock_holders:
-            text = f"{who} (process {process}) is blocking shutdown: {why}"
-            yield Finding(
-                "ShutdownBlocked", Severity.ERROR, node, text, f"wait for it to finish, or run: kill {process}"
-            )
+
+
+def _shutdown_inhibitors(node: str, parts: Sections, reported_pids: Collection[str]) -> Iterator[Finding]:
+    for what, who, why, pid in _INHIBITOR.findall(parts.text("inhibitors")):
+        if "shutdown" in what.split(":") and pid not in reported_pids:
+            text = f"{who} (process {pid}) is blocking shutdown: {why}"
+            yield Finding("ShutdownBlocked", Severity.ERROR, node, text, f"wait for it to finish, or run: kill {pid}")
 
 
 def _package_job_hint(what: str) -> str:
@@ -209,7 +241,7 @@ def automatic_updates(outputs: Mapping[str, str]) -> Iterator[Finding]:
         yield Finding("AutomaticUpdates", Severity.WARNING, CLUSTER, text, remedy)
 
 
-def cluster_findings(nodes: Iterable[Node], workloads: Iterable[Workload], now: float) -> Iterator[Finding]:
+def cluster_findings(nodes: Collection[Node], workloads: Iterable[Workload], now: float) -> Iterator[Finding]:
     """Find reboot daemons and people that may also take nodes out of service."""
     node_names = {node.name for node in nodes}
     for daemon in workloads:
@@ -226,19 +258,21 @@ def cluster_findings(nodes: Iterable[Node], workloads: Iterable[Workload], now: 
 
 
 def _reboot_daemon(daemon: Workload, nodes: Collection[str]) -> Iterator[Finding]:
-    """Report a reboot daemon, unless it has been paused."""
+    """Report a reboot daemon, unless it has been paused or scaled down."""
     target = (daemon.kind.lower(), daemon.name, "-n", daemon.namespace)
     # Source: kured, `pkg/daemonsetlock`: who holds the lock; its documentation, "Disabling Reboots", for the remedy.
     holders = re.findall(r'"nodeID": *"([^"]+)"', daemon.kured_lock)
+    is_scaled_down = daemon.wanted == 0
     if busy := [holder for holder in holders if holder in nodes]:
         text = f"{daemon.name} is draining or rebooting {', '.join(busy)}"
         show_lock = suggest.kubectl("get", *target, "-o", "jsonpath={.metadata.annotations}")
         remedy = f"wait until it releases its lock. To check: {show_lock}"
         yield Finding("RebootDaemonAtWork", Severity.ERROR, CLUSTER, text, remedy)
-    elif not holders:  # a holder that is not a node, such as "manual", pauses kured
+    elif not holders and not is_scaled_down:  # a holder that is not a node, such as "manual", pauses kured
         text = f"{daemon.name} may drain and reboot other nodes during the run"
         remedy = f"remove it during the run, or scale it down: {suggest.kubectl('scale', *target, '--replicas=0')}"
         if "kured" in daemon.name:
             pause = suggest.kubectl("annotate", *target, f'{KURED_LOCK}={{"nodeID":"manual"}}')
-            remedy = f"to pause it: {pause}\nafterwards: {suggest.kubectl('annotate', *target, f'{KURED_LOCK}-')}"
+            unpause = suggest.kubectl("annotate", *target, f"{KURED_LOCK}-")
+            remedy = f"to pause it: {pause}\nafterwards: {unpause}"
         yield Finding("RebootDaemon", Severity.WARNING, CLUSTER, text, remedy)

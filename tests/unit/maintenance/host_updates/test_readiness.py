@@ -187,3 +187,9 @@ def test_hosts_that_update_themselves_get_one_warning():
     assert "on a, b," in finding.text
     assert finding.remedy.endswith("disable --now apt-daily-upgrade.timer")
     assert not list(automatic_updates({"c": ""}))
+
+
+def test_reboot_daemon_that_is_scaled_to_zero_is_not_reported():
+    stopped = Workload("Deployment", "kube-system", "system-upgrade-controller", "uid", None, wanted=0, ready=0)
+
+    assert list(cluster_findings([node("w1")], [stopped], 0.0)) == []
