@@ -40,23 +40,23 @@ def gauge(name: str, text: str, samples: Iterable[tuple[Mapping[str, str], float
 
 
 @dataclass(frozen=True, slots=True)
-class _Line:
+class _MetricLine:
     metric: str
     key: str  # unique within the metric: `HELP`, `TYPE`, or a sample's name with its labels
     text: str
 
 
-def _valid_lines(text: str) -> Iterator[_Line]:
+def _valid_lines(text: str) -> Iterator[_MetricLine]:
     *complete_lines, _cut_off = text.split("\n")
     for line in complete_lines:
         parts = _LINE.fullmatch(line)
         if parts is None:
             continue
         if parts["comment"]:
-            yield _Line(metric=parts["described"], key=parts["comment"], text=line)
+            yield _MetricLine(metric=parts["described"], key=parts["comment"], text=line)
         else:
             series, _, _value = line.rpartition(" ")
-            yield _Line(metric=parts["name"], key=series, text=line)
+            yield _MetricLine(metric=parts["name"], key=series, text=line)
 
 
 def merge(previous: str, new: str, *, without: Collection[str] = ()) -> str:

@@ -89,30 +89,30 @@ def show(file: File = None, config: Config = None) -> None:
     write(f"{without_passwords(table)}\n")
 
 
-class _Row(NamedTuple):
+class _SettingRow(NamedTuple):
     setting: str
     source: str
     value: str
 
 
-def _variable_rows(file_values: Mapping[str, Any], path: Path) -> Iterator[_Row]:
+def _variable_rows(file_values: Mapping[str, Any], path: Path) -> Iterator[_SettingRow]:
     """Yield the settings that have an environment variable, which is also their key in `file_values`."""
     for setting, variable in settings_file.VARIABLES.items():
         if variable in os.environ:
-            yield _Row(setting, f"${variable}", os.environ[variable])
+            yield _SettingRow(setting, f"${variable}", os.environ[variable])
         elif variable in file_values:
-            yield _Row(setting, str(path), _on_one_line(file_values[variable]))
+            yield _SettingRow(setting, str(path), _on_one_line(file_values[variable]))
         else:
-            yield _Row(setting, "default", "")
+            yield _SettingRow(setting, "default", "")
 
 
-def _rolling_rows(file_values: Mapping[str, Any], path: Path) -> Iterator[_Row]:
+def _rolling_rows(file_values: Mapping[str, Any], path: Path) -> Iterator[_SettingRow]:
     """Yield the settings for rolling maintenance. They have no variables, and share one entry of `file_values`."""
     from_file: RollSettings = file_values.get(rolling_settings.CHECKS, RollSettings())
     effective = rolling_settings.defaults().overridden_by(from_file)
 
-    def row(setting: str, value: str, *, in_file: object | None) -> _Row:
-        return _Row(setting, "default" if in_file is None else str(path), value)
+    def row(setting: str, value: str, *, in_file: object | None) -> _SettingRow:
+        return _SettingRow(setting, "default" if in_file is None else str(path), value)
 
     yield row(rolling_settings.CHECKS, check_names(effective.enabled_checks), in_file=from_file.checks or None)
     yield row("health-timeout", elapsed(effective.timeout_s or 0), in_file=from_file.timeout_s)

@@ -305,7 +305,7 @@ def _workloads(findings: Iterable[Finding], *checks: str) -> list[str]:
 
 
 @dataclass(slots=True)
-class _Row:
+class _NodeGroup:
     """Nodes that go through the same activities."""
 
     activities: str
@@ -340,7 +340,7 @@ def outline(plan: Plan) -> list[str]:
     return lines
 
 
-def _row_text(row: _Row, *, column_width: int | None, with_version: bool) -> str:
+def _row_text(row: _NodeGroup, *, column_width: int | None, with_version: bool) -> str:
     """Return a row's nodes and activities in two columns, or on two lines if `column_width` is None."""
     nodes = names(row.nodes, _MAX_NAMES)
     if not nodes:
@@ -354,7 +354,7 @@ def _row_text(row: _Row, *, column_width: int | None, with_version: bool) -> str
     return f"{nodes:<{column_width}}  {row.activities}{remark}"
 
 
-def _pace(row: _Row) -> str:
+def _pace(row: _NodeGroup) -> str:
     if row.parallel == len(row.nodes):
         return "all at once"
     return "one at a time" if row.parallel == 1 else f"{row.parallel} at a time"
@@ -368,10 +368,10 @@ class _RowKey(NamedTuple):
     is_control_plane: bool
 
 
-def _rows(plan: Plan) -> list[_Row]:
+def _rows(plan: Plan) -> list[_NodeGroup]:
     """Group nodes with the same activities, version and role. A cluster-wide activity ends all groups."""
-    rows: list[_Row] = []
-    open_rows: dict[_RowKey, _Row] = {}  # the rows that further nodes can join
+    rows: list[_NodeGroup] = []
+    open_rows: dict[_RowKey, _NodeGroup] = {}  # the rows that further nodes can join
     control_planes = plan.control_planes
     for wave_index, wave in enumerate(plan.waves):
         for lane in wave.lanes:
@@ -384,15 +384,15 @@ def _rows(plan: Plan) -> list[_Row]:
             key = _RowKey(activities, _target_version(lane), is_control_plane=lane.node in control_planes)
             row = open_rows.get(key)
             if row is None or lane.node in row.nodes:  # a node's second turn gets a new row
-                row = _Row(activities, key.version)
+                row = _NodeGroup(activities, key.version)
                 rows.append(row)
                 open_rows[key] = row
             row.add(lane.node, wave_index)
     return rows
 
 
-def _cluster_rows(lane: Lane) -> list[_Row]:
-    return [_Row(_CLUSTER_ACTIVITIES[step.action]) for step in lane.steps if step.action in _CLUSTER_ACTIVITIES]
+def _cluster_rows(lane: Lane) -> list[_NodeGroup]:
+    return [_NodeGroup(_CLUSTER_ACTIVITIES[step.action]) for step in lane.steps if step.action in _CLUSTER_ACTIVITIES]
 
 
 def _target_version(lane: Lane) -> str:

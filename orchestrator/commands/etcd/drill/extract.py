@@ -223,7 +223,7 @@ class NameSearch:
 
 
 @dataclass(slots=True)
-class _Candidates:
+class _Suggestions:
     """Objects that the user may have meant, as `Selection.text`."""
 
     wanted: Selection
@@ -255,8 +255,8 @@ def _describe(key: Key) -> str:
 
 def find_similar(keys: Iterable[Key], wanted: Selection) -> NameSearch:
     """Find the objects that the user may have meant, preferably of the wanted kind."""
-    same_kind = _Candidates(wanted)
-    other_kinds = _Candidates(wanted)
+    same_kind = _Suggestions(wanted)
+    other_kinds = _Suggestions(wanted)
     for key in keys:
         candidates = same_kind if has_kind(key, wanted.kind) else other_kinds
         candidates.consider(key)

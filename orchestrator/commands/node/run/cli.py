@@ -15,7 +15,7 @@ from orchestrator.cli.host_maintenance import MaintenanceFlags, WorkerStrategy, 
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Common
 from orchestrator.cluster.user_commands import Variables, used_variables
-from orchestrator.commands.node.run.files import ParsedCommand, files_of, on_host, read_command
+from orchestrator.commands.node.run.files import CommandArguments, files_of, on_host, read_command
 from orchestrator.errors import BadUsage
 from orchestrator.kube import versions
 from orchestrator.kube.durations import duration
@@ -80,7 +80,7 @@ def run(
     """
     playbook_variables = used_variables(f"{text} {prepare or ''}")
     main = _read(text, playbook_variables, if_empty="put it at the end, after --, as in: -- ./install.sh")
-    preparation = ParsedCommand()
+    preparation = CommandArguments()
     if prepare is not None:
         preparation = _read(prepare, playbook_variables, if_empty="pass one to --prepare, or omit that flag")
     local_files = files_of([main.local_argv, preparation.local_argv], files or ())
@@ -100,7 +100,7 @@ def run(
     maintain_hosts(selection, hosts, WorkerStrategy("rolling"), flags=flags, drains=drains, hooks=hooks, common=common)
 
 
-def _read(text: str, variables: Variables, *, if_empty: str) -> ParsedCommand:
+def _read(text: str, variables: Variables, *, if_empty: str) -> CommandArguments:
     """Parse a command. Raise BadUsage if it is invalid or empty."""
     try:
         parsed = read_command(text, variables)

@@ -22,23 +22,23 @@ _MASK = "\0"
 _RELATIVE = re.compile(r"(?<![\w./])\./([\w.-]+)")
 
 
-class ParsedCommand(NamedTuple):
+class CommandArguments(NamedTuple):
     """The arguments of a command, on this machine and on the host."""
 
     local_argv: tuple[str, ...] = ()  # with this machine's paths; never run, only searched for files to copy
     host_argv: tuple[str, ...] = ()  # what the host runs; may start with a shell
 
 
-def read_command(text: str, variables: Variables) -> ParsedCommand:
+def read_command(text: str, variables: Variables) -> CommandArguments:
     """Parse a command. If it is a step of a playbook, it may use the playbook's `variables`.
 
     Raise ValueError if a quote is not closed.
     """
     argv = command_argv(text)
-    return _parse_program_with_variables(text, variables) or ParsedCommand(argv, on_host(argv))
+    return _parse_program_with_variables(text, variables) or CommandArguments(argv, on_host(argv))
 
 
-def _parse_program_with_variables(text: str, variables: Variables) -> ParsedCommand | None:
+def _parse_program_with_variables(text: str, variables: Variables) -> CommandArguments | None:
     """Parse a command that needs a shell only for the variables in its arguments. Return None for any other.
 
     As `sh -ec TEXT`, `bin/install.sh $version` would hide the script that has to be copied. With its variables masked,
@@ -54,7 +54,7 @@ def _parse_program_with_variables(text: str, variables: Variables) -> ParsedComm
         return None
     host_program = shlex.quote(on_host(masked_argv)[0])
     arguments = FIRST_WORD.sub("", text, count=1)
-    return ParsedCommand(local_argv=masked_argv, host_argv=command_argv(host_program + arguments))
+    return CommandArguments(local_argv=masked_argv, host_argv=command_argv(host_program + arguments))
 
 
 def _mask_variables(text: str, variables: Variables) -> str:

@@ -45,7 +45,7 @@ def describe_samples(record: ClusterRecord) -> str:
     return ", ".join(parts)
 
 
-class _Failures(NamedTuple):
+class _SampleFailures(NamedTuple):
     """What is wrong in a sample. Each message is "" if nothing is."""
 
     nodes_and_checks: str
@@ -109,7 +109,7 @@ class SoakWatch:
     def _all_finished(self) -> bool:
         return all(self.rollout_record.clusters[name].finished for name in self.rollout.clusters)
 
-    def _failures(self, record: ClusterRecord, sample: HealthSample) -> _Failures:
+    def _failures(self, record: ClusterRecord, sample: HealthSample) -> _SampleFailures:
         accepted = accepted_subjects(record.accepted, UNHEALTHY)
         # A check that was already failing proves nothing to later clusters. That no longer matters if none is left.
         ignores_preexisting = record.ignores_preexisting or self._all_finished()
@@ -121,7 +121,7 @@ class SoakWatch:
         can_compare = bool(record.baseline and sample.health)
         if record.has_baseline and not can_compare:
             workloads = [f"its workloads cannot be compared here; call the rollout as {record.started_by}"]
-        return _Failures(nodes_and_checks, names(workloads, MAX_PROBLEMS))
+        return _SampleFailures(nodes_and_checks, names(workloads, MAX_PROBLEMS))
 
     def _confirmed_sample(self, name: str) -> HealthSample:
         """Look twice before a workload restarts a soak that has begun: its pod may only be restarting."""

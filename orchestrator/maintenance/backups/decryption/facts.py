@@ -55,7 +55,7 @@ class StoredObjects:
 
 
 @dataclass(slots=True)
-class _Group:
+class _CipherGroup:
     """The first object with some resource and cipher, and how many such objects have been seen."""
 
     sample: Key
@@ -74,7 +74,7 @@ def group_stored(entries: Iterable[tuple[bytes, bytes]], prefix: str = DEFAULT_P
     What the API server does not read is left out, such as the objects of an aggregated API server that shares its etcd.
     """
     root = f"{prefix}/".encode()
-    groups: dict[tuple[str, Cipher | None], _Group] = {}
+    groups: dict[tuple[str, Cipher | None], _CipherGroup] = {}
     crds = set()
     for etcd_key, value in entries:
         object_key = parse_key(ROOT.encode() + etcd_key.removeprefix(root))  # as if it were below `/registry/`
@@ -86,7 +86,7 @@ def group_stored(entries: Iterable[tuple[bytes, bytes]], prefix: str = DEFAULT_P
         cipher = parse_cipher(value)
         resource_and_cipher = (_resource_of(object_key), cipher)
         if resource_and_cipher not in groups:
-            groups[resource_and_cipher] = _Group(object_key, etcd_key, value if cipher else b"")
+            groups[resource_and_cipher] = _CipherGroup(object_key, etcd_key, value if cipher else b"")
         groups[resource_and_cipher].count += 1
     stored = []
     for (resource, cipher), group in groups.items():

@@ -39,14 +39,14 @@ def try_keys(
     host: Host, snapshot: VerifiedSnapshot, location: ServerLocation, stored: Sequence[StoredObjects], path: str
 ) -> KeyTestResult:
     """Read one object for each resource and key. `path` is the EncryptionConfiguration on the host."""
-    for batch in _batches(stored):
+    for batch in sample_batches(stored):
         result = _read_samples(host, snapshot, location, batch, path)
         if result.problem or result.not_tried:
             return result
     return KeyTestResult()
 
 
-def _batches(stored: Sequence[StoredObjects]) -> list[dict[_SampleName, StoredObjects]]:
+def sample_batches(stored: Sequence[StoredObjects]) -> list[dict[_SampleName, StoredObjects]]:
     """Group the encrypted samples by run of the script. Usually, one run is enough.
 
     The script reports a failure without the namespace, so samples with the same name need separate runs.

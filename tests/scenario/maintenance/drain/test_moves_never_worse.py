@@ -6,7 +6,6 @@ import pytest
 
 from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.protocols import Denied
-from orchestrator.maintenance.drain.moves import connections
 from orchestrator.maintenance.drain.moves.mover import MOVES
 from tests.fakes.crash import Crash, Death, Life
 from tests.scenario.maintenance.drain.test_moves import (
@@ -266,25 +265,28 @@ def test_a_pod_serves_again_if_its_pdb_loses_another_pod_during_the_pause(world,
 
 
 @pytest.mark.parametrize("fails_again", [False, True])
-def test_reconnected_pod_leaves_its_services_once_more(world, cluster, monkeypatch, fails_again):
+def test_reconnected_pod_leaves_its_services_once_more(world, cluster, fails_again):
     web(cluster, 3, on=("node-1", "node-2", "node-3"), ready_after_s=600.0)
     cluster.add_budget("shop", "web", min_available=2, app="web")
     disconnects = []
-    leave = connections.leave
 
-    def leave_and_lose_a_pod(writer, pod, *args):
-        if fails_again or not disconnects:
-            cluster.after(1, lambda: cluster.change_pod("shop/web-5d9c-2", ready=False))
-            cluster.after(20, lambda: cluster.change_pod("shop/web-5d9c-2", ready=True))
-        disconnects.append(pod.key)
-        return leave(writer, pod, *args)
+    def lose_a_pod_after_a_disconnect(*, was_serving):
+        if OLD not in cluster.pods or cluster.pods[OLD].deleting_since is not None:
+            return
+        is_serving = "web-5d9c-1" in cluster.serving("shop", app="web")
+        if was_serving and not is_serving:
+            if fails_again or not disconnects:
+                cluster.change_pod("shop/web-5d9c-2", ready=False)
+                cluster.after(20, lambda: cluster.change_pod("shop/web-5d9c-2", ready=True))
+            disconnects.append(cluster.wall())
+        cluster.after(0.5, lambda: lose_a_pod_after_a_disconnect(was_serving=is_serving))
 
-    monkeypatch.setattr(connections, "leave", leave_and_lose_a_pod)
+    lose_a_pod_after_a_disconnect(was_serving=True)
 
     world.start(drain("node-1"))
 
     assert on(cluster, "node-1") == []
-    assert disconnects == [OLD, OLD]
+    assert len(disconnects) == 2
     assert any(OLD in what for what, _ in warnings(world)) is fails_again
 
 

@@ -1,7 +1,7 @@
 """Read the files of an export."""
 
-import errno
 import os
+from pathlib import Path
 
 import pytest
 
@@ -10,16 +10,13 @@ from orchestrator.maintenance.exports.read_export import read_export
 
 
 def test_directory_that_cannot_be_listed_is_an_error(tmp_path, monkeypatch):
-    private = tmp_path / "shop"
-    private.mkdir()
-    scandir = os.scandir
+    """Permissions would not stop root, but a path that is too long stops everybody."""
+    name = "d" * 250
+    monkeypatch.chdir(tmp_path)
+    for _ in range(os.pathconf(tmp_path, "PC_PATH_MAX") // len(name) + 1):
+        Path(name).mkdir()
+        monkeypatch.chdir(name)
+    monkeypatch.chdir(tmp_path)
 
-    def deny_private(path):  # chmod would not stop root
-        if path == str(private):
-            raise PermissionError(errno.EACCES, "Permission denied", path)
-        return scandir(path)
-
-    monkeypatch.setattr(os, "scandir", deny_private)
-
-    with pytest.raises(BadUsage, match="shop: Permission denied"):
+    with pytest.raises(BadUsage, match="File name too long"):
         list(read_export(tmp_path).objects())

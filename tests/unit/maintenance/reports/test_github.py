@@ -71,11 +71,11 @@ def test_nothing_is_reported_outside_of_github_actions(run, summary, monkeypatch
     assert not summary.exists()
 
 
-def test_report_that_cannot_be_saved_is_not_called_too_large(run, summary, monkeypatch):
-    monkeypatch.setattr(saved, "save", lambda _run: "")
+def test_report_that_cannot_be_saved_is_not_called_too_large(begin, summary, capsys):
+    run = begin().journal.run
+    (runs.directory(run) / saved.FILE).mkdir()
 
-    done = run("cordon", "n1")
+    github.report_exit(run, 0, "")
 
-    assert done.code == 0
-    assert "cannot save the report" in done.err
-    assert "does not fit" not in done.err
+    assert "cannot save the report" in capsys.readouterr().err
+    assert not summary.exists()
