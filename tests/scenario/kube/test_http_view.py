@@ -86,6 +86,13 @@ def test_changes_arrive_although_the_background_watch_is_silent(watched):
     assert watched.lists == 1
 
 
+def test_lists_are_never_served_from_a_stale_cache(watched):
+    """Source: kubernetes/kubernetes#59848. With resourceVersion=0, a list can return pods that were deleted."""
+    watched.read()
+
+    assert {request.query.get("resourceVersion") for request in watched.server.asked("GET", PODS)} == {None}
+
+
 def test_old_bookmark_does_not_end_the_wait(watched):
     watched.version = "110"
     watched.barrier = lambda: Stream(bookmark("105"), ("ADDED", wire.pod("new", version="110")))
@@ -98,6 +105,9 @@ def test_old_bookmark_does_not_end_the_wait(watched):
     [
         pytest.param(lambda: said(410), id="expired"),
         pytest.param(lambda: Stream(("ERROR", {"kind": "Status", "code": 410})), id="expired in the stream"),
+        # Source: kubernetes/kubernetes#91073, "Too large resource version" from an API server that lags behind.
+        pytest.param(lambda: said(504), id="version too large"),
+        pytest.param(lambda: Stream(("ERROR", {"kind": "Status", "code": 504})), id="version too large in the stream"),
         pytest.param(lambda: said(403), id="forbidden"),
         pytest.param(HangUp, id="no response"),
         pytest.param(lambda: Stream().cut(), id="broken"),
