@@ -53,7 +53,7 @@ def _bench(args: argparse.Namespace) -> int:
                     _deploy(load, pods, hook=hook)
                     runs.append(bench.with_default_flags(tool, pods))
                 rows.append(_row(pods, runs[0], runs[1:], hook=hook))
-    text = table(("pods on the node", "preStop", "wall s", "ratio", "to reach", "requests", "CPU s"), rows)
+    text = table(("pods on the node", "preStop", "wall s", "ratio", "goal", "requests", "CPU s"), rows)
     print(text)
     if args.write:
         PAGE.write_text(put(PAGE.read_text(), "defaults", text, page=PAGE))

@@ -72,7 +72,7 @@ def _bench(args: argparse.Namespace) -> int:
             older = _OLDER + kernel.older() * with_kernel
             measured = (measure(access, *tool, env, replicas, older) for tool in ((SCRIPT, script), (OURS, ours)))
             rows += compared(f"{pods}, {'with' if with_kernel else 'no'} kernel", *measured)
-        found = table(("pods, updates", "what", "script", "orchestrator", "ratio", "to reach"), rows)
+        found = table(("pods, updates", "what", "script", "orchestrator", "ratio", "goal"), rows)
     print(found)
     if args.write:
         PAGE.write_text(put(PAGE.read_text(), "os-upgrades", found, page=PAGE))
@@ -119,7 +119,7 @@ def _insist(access: Access, node: str) -> None:
 def compared(case: str, script: Updated, ours: Updated) -> list[list[str]]:
     """Return the rows of both tools' figures, with the ratios."""
     rows = [
-        _ratio("whole time, s", script.took_s, ours.took_s, WHOLE),
+        _ratio("total time, s", script.took_s, ours.took_s, WHOLE),
         _ratio("worker out of service, s, median", median(script.out_s), median(ours.out_s), OUT),
         [
             "each worker out of service, s",

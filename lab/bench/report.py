@@ -129,8 +129,8 @@ def without_goals(text: str) -> str:
                 lines.append(line)
             continue
         cells = line.split("|")
-        if " to reach " in cells:
-            has_goal_column, goal_column = True, cells.index(" to reach ")
+        if " goal " in cells:
+            has_goal_column, goal_column = True, cells.index(" goal ")
         if has_goal_column:
             del cells[goal_column]
         lines.append(re.sub(rf", wanted [\d.]+{_VERDICT.pattern}", "", "|".join(cells)))
@@ -193,7 +193,7 @@ def targets(figures: Figures) -> str:
             body.append(_target(f"{what}, the highest of all rows", most, max(ratios)))
     ours = {what: s for what, s in figures.startup.items() if what.startswith("`--help` of `orchestrator")}
     body += [_target(f"start, {what}", STARTUP, s / figures.startup[TYPER]) for what, s in ours.items()]
-    return table(("ratio of", "to reach", "measured", ""), body)
+    return table(("ratio of", "goal", "measured", ""), body)
 
 
 def _target(what: str, most: float, measured: float) -> list[str]:

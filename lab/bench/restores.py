@@ -17,7 +17,7 @@ from lab import host, progress
 from lab.bench.report import PAGE, put, table
 from lab.bench.restore_observer import EDITED, INTERVAL_S, first_stop, observed_services
 from lab.bench.restore_textbook import Textbook
-from lab.bench.upgrades import OURS, TEXTBOOK, TOOLS, environ, heard, new_cluster
+from lab.bench.upgrades import MANUAL, OURS, TOOLS, environ, heard, new_cluster
 from lab.errors import LabError
 from lab.processes import TIED_TO_US
 from lab.state import Shape
@@ -48,7 +48,7 @@ class Restored:
         took_s: The total time, from the first command to the end of the last. It excludes taking the snapshot.
         services_s: From the stop of the first API server until both Services work on every node.
         proxy_s: The same for the Service that only needs kube-proxy.
-        away_s: The longest time in which the API did not answer, asked every 0.2 s.
+        downtime_s: The total time in which the API did not respond, sampled every 0.2 s.
         failed: Requests that were not answered.
     """
 
@@ -57,7 +57,7 @@ class Restored:
     took_s: float
     services_s: float
     proxy_s: float
-    away_s: float
+    downtime_s: float
     failed: int
 
 
@@ -92,7 +92,7 @@ def measure(tool: str, shape: Shape, *, name: str) -> Restored:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-")))
         services = stack.enter_context(observed_services(access))
         access.kubectl("create", "configmap", "before")
-        restore = _textbook(access) if tool == TEXTBOOK else _ours(access, home)
+        restore = _textbook(access) if tool == MANUAL else _ours(access, home)
         access.kubectl("create", "configmap", "after")
         endpoint = stack.enter_context(ApiClient(access))
         api_servers = [
@@ -121,7 +121,7 @@ def measure(tool: str, shape: Shape, *, name: str) -> Restored:
             took_s=took_s,
             services_s=max(delays.values()),
             proxy_s=max(delay_s for (service, _), delay_s in delays.items() if service == EDITED),
-            away_s=answers.longest_outage_s,
+            downtime_s=sum(outage_s for _, outage_s in answers.outages),
             failed=len(answers.failures),
         )
 
@@ -166,7 +166,7 @@ def text(runs: Sequence[Restored]) -> str:
     rows = []
     for shape in dict.fromkeys(each.shape for each in runs):
         pair = {each.tool: each for each in runs if each.shape == shape}
-        theirs, ours = pair.get(TEXTBOOK), pair.get(OURS)
+        theirs, ours = pair.get(MANUAL), pair.get(OURS)
         if not (theirs and ours):
             continue
         is_reached = ours.services_s <= TARGET * theirs.services_s
@@ -174,9 +174,9 @@ def text(runs: Sequence[Restored]) -> str:
         for what, theirs_s, ours_s, goal in (
             ("first stop until Services work, s", theirs.services_s, ours.services_s, verdict),
             ("the same, if the pods kept running, s", theirs.proxy_s, ours.proxy_s, ""),
-            ("API downtime, s", theirs.away_s, ours.away_s, ""),
-            ("whole time, s", theirs.took_s, ours.took_s, ""),
+            ("API downtime, s", theirs.downtime_s, ours.downtime_s, ""),
+            ("total time, s", theirs.took_s, ours.took_s, ""),
         ):
             rows.append([shape, what, f"{theirs_s:.1f}", f"{ours_s:.1f}", f"**{ours_s / theirs_s:.2f}**", goal])
         rows.append([shape, "requests that failed", str(theirs.failed), str(ours.failed), "", ""])
-    return table(("nodes", "what", "textbook", "orchestrator", "ratio", "to reach"), rows)
+    return table(("nodes", "what", "manual", "orchestrator", "ratio", "goal"), rows)

@@ -65,7 +65,7 @@ def _options(strategy: str, access: Access) -> Sequence[str]:
 
 def text(runs: Mapping[str, Upgraded]) -> str:
     """Return the table."""
-    head = ("strategy", "whole time", "failed requests", "longest time without an answer")
+    head = ("strategy", "total time", "failed requests", "longest time without an answer")
     body = [
         [f"`{name}`", f"{run.took_s:.0f} s", f"{run.failed} of {run.asked}", f"{run.gap_s:.1f} s"]
         for name, run in runs.items()

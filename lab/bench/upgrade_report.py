@@ -52,9 +52,9 @@ def compared(runs: Sequence[Upgraded]) -> str:
     """Both tools' figures of each shape, and the ratios; one tool's alone where there is no run of the other."""
     body: list[list[str]] = []
     for ours in (run for run in runs if run.tool == "orchestrator"):
-        body += _rows(_of(runs, "textbook", ours.shape), ours)
+        body += _rows(_of(runs, "manual", ours.shape), ours)
     there = {run.shape for run in runs if run.tool == "orchestrator"}
-    for theirs in (run for run in runs if run.tool == "textbook" and run.shape not in there):
+    for theirs in (run for run in runs if run.tool == "manual" and run.shape not in there):
         body += _rows(theirs, None)
     return table(("nodes", "what", "manual", "orchestrator", "ratio", "goal"), body)
 

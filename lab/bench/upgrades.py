@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from lab.upgrades.application import Application
 
 NAME = "bench"
-TEXTBOOK, OURS = "textbook", "orchestrator"
-TOOLS = (TEXTBOOK, OURS)
+MANUAL, OURS = "manual", "orchestrator"
+TOOLS = (MANUAL, OURS)
 FROM = "1.33.4"
 _PODS_PER_WORKER = 2
 _KNOWN_S = 60
@@ -149,7 +149,7 @@ def measure(
         etcd = watching.enter_context(EtcdWatch(access))
         began = time.monotonic()
         with progress.step(f"{tool} upgrades {shape} nodes"):
-            steps = Textbook(access).run() if tool == TEXTBOOK else _ours(access, more, at_once=at_once, by_ssh=by_ssh)
+            steps = Textbook(access).run() if tool == MANUAL else _ours(access, more, at_once=at_once, by_ssh=by_ssh)
         took_s = time.monotonic() - began
         _insist(access)
         seen, answers, answered = budgets.stop(), client.stop(), api.stop()

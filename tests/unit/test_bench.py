@@ -204,21 +204,21 @@ def test_connections_are_compared_with_ansible_s_by_their_medians():
 
 
 def restored(tool, services_s, took_s=90.0):
-    return restores.Restored(tool, "3+1", took_s=took_s, services_s=services_s, proxy_s=20.0, away_s=9.0, failed=7)
+    return restores.Restored(tool, "3+1", took_s=took_s, services_s=services_s, proxy_s=20.0, downtime_s=9.0, failed=7)
 
 
 @pytest.mark.parametrize(("ours_s", "verdict"), [(35.0, "<= 0.5: reached"), (36.0, "<= 0.5: **missed**")])
 def test_a_restore_is_judged_by_the_time_until_services_work(ours_s, verdict):
-    reported = restores.text([restored("textbook", 70.0), restored("orchestrator", ours_s, took_s=45.0)])
+    reported = restores.text([restored("manual", 70.0), restored("orchestrator", ours_s, took_s=45.0)])
 
     assert (
         f"| 3+1 | first stop until Services work, s | 70.0 | {ours_s} | **{ours_s / 70:.2f}** | {verdict} |" in reported
     )
-    assert "| 3+1 | whole time, s | 90.0 | 45.0 | **0.50** |  |" in reported
+    assert "| 3+1 | total time, s | 90.0 | 45.0 | **0.50** |  |" in reported
 
 
 def test_one_tool_alone_is_not_a_comparison():
-    assert "3+1" not in restores.text([restored("textbook", 70.0)])
+    assert "3+1" not in restores.text([restored("manual", 70.0)])
 
 
 def test_an_update_of_nodes_is_judged_by_its_whole_time_and_by_how_long_workers_were_out():
@@ -226,7 +226,7 @@ def test_an_update_of_nodes_is_judged_by_its_whole_time_and_by_how_long_workers_
 
     rows = os_upgrades.compared("30, with kernel", script, ours)
 
-    assert rows[0] == ["30, with kernel", "whole time, s", "100.0", "81.0", "**0.81**", "<= 0.8: **missed**"]
+    assert rows[0] == ["30, with kernel", "total time, s", "100.0", "81.0", "**0.81**", "<= 0.8: **missed**"]
     assert rows[1] == [
         "30, with kernel",
         "worker out of service, s, median",

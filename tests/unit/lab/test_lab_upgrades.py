@@ -6,7 +6,7 @@ from dataclasses import asdict, replace
 import pytest
 
 from lab.bench import upgrade_report, upgrades
-from lab.bench.upgrades import OURS, TEXTBOOK, Upgraded
+from lab.bench.upgrades import MANUAL, OURS, Upgraded
 from lab.upgrades import asking
 from lab.upgrades.answers import Answer, Answers, parse
 from lab.upgrades.askers import health
@@ -141,7 +141,7 @@ def run(tool, took_s, out_s):
 
 
 def test_both_tools_are_compared_and_the_targets_are_evaluated():
-    table = upgrade_report.compared([run(TEXTBOOK, 200.0, 40.0), run(OURS, 180.0, 30.0)])
+    table = upgrade_report.compared([run(MANUAL, 200.0, 40.0), run(OURS, 180.0, 30.0)])
 
     assert "| 1+2 | total time, s | 200.0 | 180.0 | **0.90** | <= 0.7: **missed** |" in table
     assert "| 1+2 | control plane, s | 100.0 | 100.0 | **1.00** |  |" in table
@@ -150,15 +150,15 @@ def test_both_tools_are_compared_and_the_targets_are_evaluated():
 
 
 def test_one_tool_is_shown_alone_and_its_steps_by_kind_of_node():
-    alone = run(TEXTBOOK, 200.0, 40.0)
+    alone = run(MANUAL, 200.0, 40.0)
 
     assert "| 1+2 | total time, s | 200.0 |  |  | <= 0.7 |" in upgrade_report.compared([alone])
-    assert "| 1+2 | textbook | kubeadm: etcd | 60.0 |  |  |" in upgrade_report.steps([alone])
-    assert "| 1+2 | textbook | drain |  | 4.0 |  |" in upgrade_report.steps([alone])
+    assert "| 1+2 | manual | kubeadm: etcd | 60.0 |  |  |" in upgrade_report.steps([alone])
+    assert "| 1+2 | manual | drain |  | 4.0 |  |" in upgrade_report.steps([alone])
 
 
 def test_runs_are_kept_in_a_file():
-    before = run(TEXTBOOK, 200.0, 40.0)
+    before = run(MANUAL, 200.0, 40.0)
 
     after = Upgraded.from_json(json.loads(json.dumps(asdict(before))))
 
