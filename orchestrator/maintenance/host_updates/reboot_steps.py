@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Any
 
@@ -37,19 +38,26 @@ from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.shell import command_line, script
 
 #: The boot ID, and the units of the container runtime and of Kubernetes that are not stopped, with their states.
-#: kube-proxy is active once it has written its rules: until then, the node cannot reach any Service.
-#: Source: kube-proxy serves metrics on port 10249 of the host, and sets the one that boot.sh reads after it has
-#: written all rules.
+#: kube-proxy is reported like a unit, and is active once it has written its rules: until then, no Service is reachable.
+#: Source: kube-proxy then sets `kubeproxy_sync_proxy_rules_last_timestamp_seconds`, on port 10249 of the host.
 BOOT = define("boot", script(__file__, "boot.sh"), 30.0)
-#: On a control plane node, the leaders release their leases first.
-#: Source: kube-scheduler does so on exit (`ReleaseOnCancel`). kube-controller-manager does not, unless the feature
-#: ControllerManagerReleaseLeaderElectionLockOnExit is on: 1.36 to 1.38 have it off. Its identity is the host's name,
-#: `_`, and a UUID. client-go's leader election takes a lease without a holder at once.
-_SCRIPT = script(__file__, "reboot.sh")
-#: Starts after a delay, so that the SSH command can return cleanly. The argument `-i` ignores inhibitors.
-#: Source: systemd.service(5), "Command lines": `$$` is a dollar sign.
-_DELAYED = command_line('sleep 0.5; exec "$@"', command_line(_SCRIPT))
-REBOOT_COMMAND = ("systemd-run", "--collect", *(arg.replace("$", "$$") for arg in _DELAYED))
+#: Releases this host's leader Leases, so that other nodes take over at once. Then runs `systemctl reboot ARGUMENTS`.
+#: Source: kube-scheduler releases its Lease on exit (`ReleaseOnCancel`). kube-controller-manager does so only with
+#: ControllerManagerReleaseLeaderElectionLockOnExit, which is off in 1.36 to 1.38, so the script clears the holder,
+#: `HOSTNAME_UUID`. client-go's leader election takes a Lease without a holder at once.
+_REBOOT_SCRIPT = script(__file__, "reboot.sh")
+_IGNORE_INHIBITORS = "-i"
+
+
+def _in_background(command: Sequence[str]) -> tuple[str, ...]:
+    """Wrap a command so that systemd starts it after a delay, which lets the SSH command return cleanly."""
+    delayed = command_line('sleep 0.5; exec "$@"', command)
+    # Source: systemd.service(5), "Command lines": `$$` is a dollar sign.
+    escaped = [arg.replace("$", "$$") for arg in delayed]
+    return "systemd-run", "--collect", *escaped
+
+
+REBOOT_COMMAND = _in_background(command_line(_REBOOT_SCRIPT))
 
 
 class CheckReboot(RunOnce):
@@ -89,7 +97,7 @@ class Reboot(Converge):
     class Params(StepParams, frozen=True):
         """How to reboot a host."""
 
-        before_join: bool = msgspec.field(name="bare", default=False)
+        before_join: bool = msgspec.field(name="bare", default=False)  # a new machine without a Node object
         accept: tuple[str, ...] = ()  # accepted findings about other activity on the host
 
     class Facts(StepFacts, frozen=True, kw_only=True):
@@ -144,6 +152,10 @@ class Reboot(Converge):
         is_reboot_pending = before is None or facts.boot == before.boot
         if is_reboot_pending and (blocked := uncordoned_meanwhile(step, history, schedulable=facts.schedulable)):
             return blocked
+        return self._compare(before, facts, step)
+
+    def _compare(self, before: Facts | None, facts: Facts, step: Step[Params]) -> Decision:
+        """Judge the progress of the reboot. `before` is None until the step has started."""
         if facts.connection_error:
             message = f"{step.node} {facts.connection_error}"
             # Once the step has started, the host is expected to be down for a while.
@@ -176,16 +188,17 @@ class Reboot(Converge):
         """Reboot, unless an earlier attempt did, and wait for the node."""
         if step.node in step.params.control_planes:
             run.emit("step.progress", api_down=True)
-        is_reboot_pending = facts.boot == run.first_facts(facts).boot
+        before = run.first_facts(facts)
+        is_reboot_pending = facts.boot == before.boot
         if is_reboot_pending:
             self._reboot(writer, step, run)
 
         def why_not_back() -> str:
             drop_cached_facts(writer, step.node)
-            history = History({step.id: run.before})  # the facts from before the reboot
-            decision = self.decide(self.probe(writer, step), step, history)
+            decision = self._compare(before, self.probe(writer, step), step)
             return "" if isinstance(decision, Done) else decision.why
 
+        # After a timeout, the runner's own `probe` and `decide` report why the node is not back.
         problem_after_polling(run, why_not_back, step.timeout_s or math.inf)
 
     def _reboot(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
@@ -197,6 +210,6 @@ class Reboot(Converge):
             raise Refused(f"{step.node} was not rebooted: {why}", remedy="resume the run once that has finished")
         wait_for_quorum_without(writer, step, job_state="", run=run)  # this step has no job on the host
         run.guard()
-        command = (*REBOOT_COMMAND, "-i") if "ShutdownBlocked" in step.params.accept else REBOOT_COMMAND
+        command = (*REBOOT_COMMAND, _IGNORE_INHIBITORS) if "ShutdownBlocked" in step.params.accept else REBOOT_COMMAND
         with contextlib.suppress(HostConnectionLost):  # the host may be going down; if it is not, the wait reports that
             run_command(writer, step.node, command, timeout_s=30.0, repeatable=False)

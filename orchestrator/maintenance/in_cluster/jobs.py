@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -24,9 +24,9 @@ GAVE_UP = 1
 _BACKOFF_LIMIT = 6
 #: Source: Kubernetes, `pkg/controller/job/pod_failure_policy.go`: the message of the Job's condition.
 _EXIT_CODE = re.compile(r"failed with exit code (\d+)")
-#: How a line begins that says why a pod does not start.
+#: The prefix of lines that explain why a pod has not started.
 POD_NOTE = "waiting for the pod: "
-#: On a Job: the flags that lead the operator's commands to its cluster.
+#: On a Job: the connection flags to put into suggested commands.
 CONNECTION_ANNOTATION = "kube-orchestrator.io/connection"
 POLL_S = 2.0
 #: How long the API may be down before the watching stops. The Job continues anyway.
@@ -95,6 +95,7 @@ class Jobs:
         clock = self._cluster.clock
         logs = _PodLogs(self, show)
         answered_at = clock.now()
+        in_outage = False
         while not stopped():
             try:
                 job = self.read(name)
@@ -102,19 +103,27 @@ class Jobs:
                     raise BadUsage(
                         f"Job {self.namespace}/{name} does not exist", remedy="check the context and the namespace"
                     )
-                logs.show_new(job)
+                pods = self._pods_of(job)
+                in_outage = False
+                logs.show_new(job, pods)
             except ApiError as err:
-                # A server that is starting may deny a request, until it has loaded its roles.
-                may_recover = err.retryable or logs.is_outage
+                # During an outage, retry even a 403: a restarting API server has not loaded RBAC yet.
+                may_recover = err.retryable or in_outage
                 if clock.now() - answered_at > OUTAGE_S or not may_recover:
                     raise
-                logs.report_outage(err)
+                if not in_outage:
+                    show(f"the Job continues, but its output is delayed: {err}")
+                in_outage = True
             else:
                 answered_at = clock.now()
                 if result := job_result(job):
                     return result
             clock.sleep(POLL_S)
         return None
+
+    def _pods_of(self, job: Mapping[str, Any]) -> Sequence[Mapping[str, Any]]:
+        selector = f"batch.kubernetes.io/controller-uid={job['metadata']['uid']}"
+        return self.objects.list_objects(f"{self.core}/pods", selector)
 
 
 class _PodLogs:
@@ -125,17 +134,8 @@ class _PodLogs:
         self._show = show
         self._shown_until: dict[str, str] = {}  # pod -> the timestamp of its last line
         self._last_note = ""
-        self.is_outage = False
 
-    def report_outage(self, err: ApiError) -> None:
-        if not self.is_outage:
-            self._show(f"the Job continues, but its output is delayed: {err}")
-        self.is_outage = True
-
-    def show_new(self, job: Mapping[str, Any]) -> None:
-        selector = f"batch.kubernetes.io/controller-uid={job['metadata']['uid']}"
-        pods = self._jobs.objects.list_objects(f"{self._jobs.core}/pods", selector)
-        self.is_outage = False
+    def show_new(self, job: Mapping[str, Any], pods: Sequence[Mapping[str, Any]]) -> None:
         connection = (job["metadata"].get("annotations") or {}).get(CONNECTION_ANNOTATION, "")
         if not pods:
             warning_event = self._jobs.objects.warning(self._jobs.namespace, job["metadata"]["uid"])
@@ -153,11 +153,11 @@ class _PodLogs:
             self._last_note = why
 
     def _show_lines(self, pod: str, connection: str) -> None:
-        # Source: the kubelet writes timestamps with all nine digits, so they sort as text. `sinceTime` has seconds.
+        # Source: the kubelet writes timestamps with all nine digits, so they sort as text.
         last_shown = self._shown_until.get(pod, "")
         query = {"container": CONTAINER, "timestamps": "true"}
         if last_shown:
-            query["sinceTime"] = last_shown
+            query["sinceTime"] = last_shown  # truncated to seconds, so some lines repeat and are filtered below
         for line in self._jobs.objects.text(f"{self._jobs.core}/pods/{pod}/log", query).splitlines():
             timestamp, _, text = line.partition(" ")
             has_timestamp = timestamp[:1].isdigit()

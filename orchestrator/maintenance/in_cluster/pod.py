@@ -10,10 +10,11 @@ from typing import Any
 CONTAINER = "orchestrator"
 #: The user of the image; see the Dockerfile in this directory.
 USER = 10001
-#: Where the ConfigMap and the Secret are mounted.
+#: Where `PlaybookPod.config_map` and `PodSettings.secret` are mounted.
 FILES = "/etc/orchestrator"
+#: Where `PlaybookPod.ssh_secret` is mounted.
 SSH_DIRECTORY = "/home/orchestrator/.ssh"
-#: The key `kubeconfig` of that Secret, for the Jobs of a rollout.
+#: The key `kubeconfig` of the SSH Secret, for the Jobs of a rollout.
 KUBECONFIG = f"{SSH_DIRECTORY}/kubeconfig"
 SETTINGS_FILE = "settings"
 _STATE = "/var/lib"
@@ -73,7 +74,8 @@ def pod_spec(pod: PlaybookPod) -> dict[str, Any]:
             "runAsUser": USER,
             "runAsGroup": USER,
             "fsGroup": USER,
-            # Source: Kubernetes, `pkg/volume/volume_linux.go`: otherwise each pod opens all private files to the group.
+            # Source: Kubernetes, `pkg/volume/volume_linux.go`: otherwise, the kubelet would make all files on the PVC
+            # group-readable at each start.
             "fsGroupChangePolicy": "OnRootMismatch",
             "seccompProfile": {"type": "RuntimeDefault"},
         },

@@ -12,6 +12,8 @@ from orchestrator.maintenance.findings import Finding, Severity
 
 REPOSITORY = "https://pkgs.k8s.io/core:/stable:/v"
 KEYRING = "/etc/apt/keyrings/kubernetes-apt-keyring.gpg"
+#: Such as https://mirror.example/core:/stable:/v1.36/deb/. Hosts mask credentials as `…`, which makes a URL unusable.
+_MIRROR_URL = re.compile(r"(?P<prefix>https?://[^\s…]+/v)\d+\.\d+/deb/?(?:\s|$)")
 
 
 def unusable_repository(
@@ -35,18 +37,23 @@ def unusable_repository(
 
 
 def key_renewal(host: HostFacts, minor_version: str, path: str) -> str:
-    """Return the command that fetches the repository's current key."""
-    # The key's expiry date is extended while its ID stays, and only newer minors may publish the extension. Source:
-    # kubernetes/release#3818.
-    entries = " ".join(entry for source in host.repository_files for entry in source.entries)
-    # The parts of a URL such as https://mirror.example/core:/stable:/v1.36/deb/ before and after the minor version.
-    mirror = re.search(r"(https?://[^\s…]+/v)\d+\.\d+(/deb)/?(?:\s|$)", entries)
-    url = f"{mirror[1]}{minor_version}{mirror[2]}" if mirror else f"{REPOSITORY}{minor_version}/deb"
+    """Return a hint on how to replace the key in `path`: a command, if the file contains nothing else."""
+    # Fetch the key from the target minor's repository: its expiry date is extended while its ID stays, and older
+    # minors may not publish the extension. Source: kubernetes/release#3818.
+    url = _repository_url(host, minor_version)
     if path.endswith(".sources") or path == TRUSTED:  # these files contain more than this key
         return f"replace the key in {path} with {url}/Release.key"
     download = f"curl -fsSL {url}/Release.key"
     # Source: apt-secure(8), sources.list(5): the name of a file with ASCII armor ends with `.asc`.
     return f"`{download} -o {path}`" if path.endswith(".asc") else f"`{download} | gpg --dearmor --yes -o {path}`"
+
+
+def _repository_url(host: HostFacts, minor_version: str) -> str:
+    """Return the repository of a minor version on the host's mirror, or else the official one."""
+    entries = " ".join(entry for source in host.repository_files for entry in source.entries)
+    mirror = _MIRROR_URL.search(entries)
+    prefix = mirror["prefix"] if mirror else REPOSITORY
+    return f"{prefix}{minor_version}/deb"
 
 
 def expiring_keys(host: HostFacts, expires: Mapping[str, float], minor_version: str, now: float) -> Iterator[Finding]:

@@ -98,44 +98,82 @@ class PreparedAddition:
     warnings: tuple[str, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class _ExistingControlPlane:
+    """What new control plane nodes join. Workers do not need this."""
+
+    names: tuple[str, ...]
+    source_node: str  # the node whose settings are copied
+    edits: ManualEdits
+    warnings: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class _CheckedHosts:
+    machines: list[planner.NewMachine]
+    warnings: tuple[str, ...]
+
+
 def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) -> PreparedAddition:
     """Run all safety checks, and build the plan."""
     _check_options(options)
     reader = app.reader
     plan_name = runs.plan_name(planner.KIND, app.clock.wall())
     nodes = reader.nodes()
-    control_planes = [node for node in nodes if node.control_plane and node.ready]
-    source = find_source_node(reader, nodes)
+    control_planes = tuple(node.name for node in nodes if node.control_plane and node.ready)
+    source_node = find_source_node(reader, nodes).name
     say(f"Checking {count(len(control_planes), 'control plane node')} and {count(len(options.hosts), 'host')}")
-    version = read_version(reader, [node.name for node in control_planes])
-    cluster = _read_cluster(reader, source.name, options.role)
-    warnings: tuple[str, ...] = ()
-    edits = None
+    version = read_version(reader, control_planes)
+    cluster = _read_cluster(reader, source_node, options.role)
+    existing_control_plane = None
     if options.role == planner.CONTROL_PLANE:
-        warnings = _misplaced_data_warnings(reader, control_planes)
-        edits = read_manual_edits(reader, source.name, version)
-        warnings += edits.warnings
+        existing_control_plane = _check_control_plane(reader, control_planes, source_node, version)
+
     files = ReleaseFiles(options.files, say)
-    machines, host_warnings = _check_and_register_hosts(
-        app, options, plan_name, nodes, cluster, _parse_version(version)
+    checked = _check_and_register_hosts(app, options, plan_name, nodes, cluster, _parse_version(version))
+    machines = [with_files(machine, files, version) for machine in checked.machines]
+    request = planner.AddRequest(version, control_planes, options.labels, options.taints, options.accept)
+    plan = planner.add_nodes(plan_name, machines, request)
+    addition = PreparedAddition(plan, _summary(machines, request), checked.warnings)
+    if existing_control_plane is None:
+        return addition
+    return _with_control_plane_notes(reader, addition, existing_control_plane, machines, nodes=nodes, cluster=cluster)
+
+
+def _check_control_plane(
+    reader: ClusterReader, control_planes: tuple[str, ...], source_node: str, version: str
+) -> _ExistingControlPlane:
+    data_warnings = _misplaced_data_warnings(reader, control_planes)
+    edits = read_manual_edits(reader, source_node, version)
+    return _ExistingControlPlane(control_planes, source_node, edits, warnings=data_warnings + edits.warnings)
+
+
+def _with_control_plane_notes(
+    reader: ClusterReader,
+    addition: PreparedAddition,
+    existing: _ExistingControlPlane,
+    machines: Sequence[planner.NewMachine],
+    *,
+    nodes: Sequence[Node],
+    cluster: ClusterToJoin,
+) -> PreparedAddition:
+    """Add what new control plane nodes inherit, what they do not, and what the operator has to do afterwards."""
+    inheritances = [read_inheritance(reader, existing.names, machine.host, machine.address) for machine in machines]
+    address = find_address(reader, existing.names, f"https://{cluster.endpoint}")
+    api_port = read_api_port(reader, existing.source_node)
+    # All machines copy from the same node, so the summary only shows the first one's.
+    text = addition.text + _describe_inheritance(inheritances[0], existing.edits)
+    warnings = (
+        *existing.warnings,
+        *addition.warnings,
+        *_skipped_pod_warnings(inheritances),
+        *_follow_up_warnings(nodes, machines, cluster, address, api_port),
     )
-    machines = [with_files(machine, files, version) for machine in machines]
-    peers = tuple(node.name for node in control_planes)
-    request = planner.AddRequest(version, peers, options.labels, options.taints, options.accept)
-    summary = _summary(machines, request)
-    warnings += host_warnings
-    if edits:  # only read for new control plane nodes
-        inheritances = [read_inheritance(reader, peers, machine.host, machine.address) for machine in machines]
-        address = find_address(reader, peers, f"https://{cluster.endpoint}")
-        # All machines copy from the same node, so the summary only shows the first one's.
-        summary += _describe_inheritance(inheritances[0], edits)
-        warnings += _skipped_pod_warnings(inheritances)
-        warnings += _follow_up_warnings(nodes, machines, cluster, address, read_api_port(reader, source.name))
-    return PreparedAddition(planner.add_nodes(plan_name, machines, request), summary, warnings)
+    return replace(addition, text=text, warnings=warnings)
 
 
-def _misplaced_data_warnings(reader: ClusterReader, control_planes: Sequence[Node]) -> tuple[str, ...]:
-    hosts = {node.name: host_facts(reader, node.name) for node in control_planes}
+def _misplaced_data_warnings(reader: ClusterReader, control_planes: Sequence[str]) -> tuple[str, ...]:
+    hosts = {name: host_facts(reader, name) for name in control_planes}
     misplaced = find_misplaced_data(reader, hosts, reader.kubeadm_configuration())
     return tuple(
         f"{name}: {problem}. Fix that before adding a member:\n{remedy}"
@@ -152,13 +190,16 @@ def _skipped_pod_warnings(inheritances: Sequence[Inheritance]) -> tuple[str, ...
 
 
 def _describe_inheritance(inheritance: Inheritance, edits: ManualEdits) -> str:
-    lists = {
+    items_by_label = {
         "Manual edits": list_edits(edits.kept),
         "Static pods": ", ".join(inheritance.pods),
         "Files": ", ".join(inheritance.files),
     }
-    lines = (f"{label} from {edits.node}: {listed}" for label, listed in lists.items() if listed)
-    return "".join(f"{part}\n" for line in lines for part in wrapped(line, 2))
+    lines = []
+    for label, items in items_by_label.items():
+        if items:
+            lines += wrapped(f"{label} from {edits.node}: {items}", indent=2)
+    return "".join(f"{line}\n" for line in lines)
 
 
 def _summary(machines: Sequence[planner.NewMachine], request: planner.AddRequest) -> str:
@@ -173,24 +214,22 @@ def _summary(machines: Sequence[planner.NewMachine], request: planner.AddRequest
 
 
 def read_workers(
-    app: Connection, options: AddOptions, plan: str, nodes: Sequence[Node], version: str
+    app: Connection, options: AddOptions, plan_name: str, nodes: Sequence[Node], version: str
 ) -> list[planner.NewMachine]:
     """Check the hosts that will become workers of the cluster with these nodes. Raise the same errors as `prepare`."""
     _check_options(options)
     cluster = _read_cluster(app.reader, find_source_node(app.reader, nodes).name, options.role)
-    machines, _ = _check_and_register_hosts(app, options, plan, nodes, cluster, _parse_version(version))
-    return machines
+    return _check_and_register_hosts(app, options, plan_name, nodes, cluster, _parse_version(version)).machines
 
 
 def with_files(machine: planner.NewMachine, files: ReleaseFiles, version: str) -> planner.NewMachine:
     """Return the machine with its verified binaries and images, if --files was given."""
-    file_locations = files.shown
-    if not file_locations:
+    if not files.locations:
         return machine
     wanted = _parse_version(version)
-    control_plane = machine.role == planner.CONTROL_PLANE
+    is_control_plane = machine.role == planner.CONTROL_PLANE
     binaries = tuple(files.binary(name, wanted, machine.architecture) for name in KUBERNETES_BINARIES)
-    images = files.images_of_node(wanted, machine.architecture, control_plane=control_plane)
+    images = files.images_of_node(wanted, machine.architecture, control_plane=is_control_plane)
     return replace(machine, files=StageFiles.Params(programs=binaries, images=images))
 
 
@@ -220,7 +259,7 @@ def _check_form(flag: str, values: Sequence[str], form: re.Pattern[str], example
 
 
 def read_version(reader: ClusterReader, control_planes: Sequence[str]) -> str:
-    """Return the version of all API servers."""
+    """Return the version for new nodes. Refuse k3s and RKE2, unfinished runs, and API servers of mixed versions."""
     nodes = reader.nodes()
     refuse_rancher(nodes)
     refuse_unfinished(reader, "node add", control_planes, nodes)
@@ -239,13 +278,13 @@ def _parse_version(version: str) -> Version:
     raise FactUnreadable(f'invalid Kubernetes version "{version}"', remedy=suggest.orchestrator("status"))
 
 
-def _read_cluster(reader: ClusterReader, control_plane: str, role: str) -> ClusterToJoin:
+def _read_cluster(reader: ClusterReader, source_node: str, role: str) -> ClusterToJoin:
     # The query also looks up a token and a node, which do not matter here.
-    cluster = parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, _PLACEHOLDER_TOKEN_ID, control_plane))
+    cluster = parse_cluster(source_node, reader.ask(source_node, CLUSTER, _PLACEHOLDER_TOKEN_ID, source_node))
     if not cluster.endpoint:
         raise Refused(
             "new nodes cannot discover the cluster: the ConfigMap kube-public/cluster-info is missing",
-            remedy=f"on {control_plane}: kubeadm init phase bootstrap-token",
+            remedy=f"on {source_node}: kubeadm init phase bootstrap-token",
         )
     # Source: kubeadm 1.36, `checkIfReadyForAdditionalControlPlane`.
     if role == planner.CONTROL_PLANE and not _configuration(reader).get("controlPlaneEndpoint"):
@@ -262,8 +301,13 @@ def _configuration(reader: ClusterReader) -> dict[str, object]:
 
 
 def _check_and_register_hosts(
-    app: Connection, options: AddOptions, plan: str, nodes: Sequence[Node], cluster: ClusterToJoin, version: Version
-) -> tuple[list[planner.NewMachine], tuple[str, ...]]:
+    app: Connection,
+    options: AddOptions,
+    plan_name: str,
+    nodes: Sequence[Node],
+    cluster: ClusterToJoin,
+    version: Version,
+) -> _CheckedHosts:
     """Check the hosts, register them under their node names, and return them with warnings."""
     reader = app.reader
     hosts = tuple(dict.fromkeys(options.hosts))
@@ -272,18 +316,18 @@ def _check_and_register_hosts(
         raise Refused(f"{', '.join(already_nodes)}: already a node of the cluster", remedy=suggest.kubectl("get nodes"))
     # Queries address hosts by node name. Until its hostname is known, a host is registered under its SSH destination.
     app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
-    control_plane = next(node.name for node in nodes if node.control_plane and node.ready)
-    api_port = read_api_port(reader, control_plane)
+    source_node = next(node.name for node in nodes if node.control_plane and node.ready)
+    api_port = read_api_port(reader, source_node)
     needs = RoleNeeds(
         version,
         control_plane=options.role == planner.CONTROL_PLANE,
         accept=options.accept,
-        files=bool(options.files),
+        installs_binaries=bool(options.files),
         api_port=api_port,
     )
-    states = run_all(hosts, lambda host: read_machine(reader, host, plan, needs))
+    states = run_all(hosts, lambda host: read_machine(reader, host, plan_name, needs))
     routes = run_all(hosts, lambda host: _read_route(reader, host, cluster.endpoint))
-    _refuse_unsuitable_hosts(app, states, routes, needs, cluster, control_plane=control_plane, names_taken=names_taken)
+    _refuse_unsuitable_hosts(app, states, routes, needs, cluster, source_node=source_node, names_taken=names_taken)
     machines = [
         planner.NewMachine(
             name=state.name,
@@ -295,14 +339,23 @@ def _check_and_register_hosts(
         for host, state in states.items()
     ]
     app.machines.add_nodes([node_at_destination(machine.name, machine.host, machine.address) for machine in machines])
-    # With --files, Kubernetes does not come from a repository, so there is none to check.
-    warnings = () if options.files else _check_package_source(reader, control_plane, version, states, app.clock.wall())
+    return _CheckedHosts(machines, _host_warnings(app, states, needs, cluster, source_node))
+
+
+def _host_warnings(
+    app: Connection, states: Mapping[str, HostState], needs: RoleNeeds, cluster: ClusterToJoin, source_node: str
+) -> tuple[str, ...]:
+    """Warn about repository keys, SELinux and IP families. Refuse if a host could not get the packages at all."""
+    warnings: list[str] = []
+    if not needs.installs_binaries:
+        warnings += _check_package_source(app.reader, source_node, needs.version, states, app.clock.wall())
     enforcing = [host for host, state in states.items() if state.enforcing]
     if enforcing and not cluster.enforcing:
-        warnings += (
-            f"SELinux becomes permissive on {', '.join(enforcing)}, because {control_plane} does not enforce it",
+        warnings.append(
+            f"SELinux becomes permissive on {', '.join(enforcing)}, because {source_node} does not enforce it"
         )
-    return machines, (*warnings, *_single_stack_warnings(reader, hosts, control_plane, cluster))
+    warnings += _single_stack_warnings(app.reader, list(states), source_node, cluster)
+    return tuple(warnings)
 
 
 def _refuse_unsuitable_hosts(
@@ -312,40 +365,40 @@ def _refuse_unsuitable_hosts(
     needs: RoleNeeds,
     cluster: ClusterToJoin,
     *,
-    control_plane: str,
+    source_node: str,
     names_taken: Sequence[str],
 ) -> None:
-    """Raise one error with the first problem of each host. Clocks are compared with that of `control_plane`."""
-    offsets_s = run_all((control_plane, *states), lambda host: _read_clock_offset_s(app, host))
+    """Raise one error with the first problem of each host. Clocks are compared with that of `source_node`."""
+    offsets_s = run_all((source_node, *states), lambda host: _read_clock_offset_s(app, host))
+    host_by_name: dict[str, str] = {}  # of the hosts that were checked so far
+
+    def first_problem(host: str, state: HostState) -> HostProblem | None:
+        if problem := machine_problem(state, names_taken, cluster, needs):
+            return problem
+        if namesake := host_by_name.get(state.name):
+            return HostProblem(f"it has the same hostname as {namesake}: {state.name}", "give each host a unique name")
+        if not routes[host].is_reachable:
+            text = f"it cannot reach the API server at {cluster.endpoint}"
+            return HostProblem(text, "check its DNS, routes and firewalls")
+        if problem := _role_problem(app.reader, host, cluster, needs):
+            return problem
+        return _clock_problem(source_node, behind_s=offsets_s[source_node] - offsets_s[host])
+
     remedy_by_problem: dict[str, str] = {}
-    host_by_name: dict[str, str] = {}
     for host, state in states.items():
-        problem = machine_problem(state, names_taken, cluster, needs)
-        if not problem and state.name in host_by_name:
-            problem = HostProblem(
-                f"it has the same hostname as {host_by_name[state.name]}: {state.name}", "give each host a unique name"
-            )
-        if not problem and not routes[host].is_reachable:
-            problem = HostProblem(
-                f"it cannot reach the API server at {cluster.endpoint}", "check its DNS, routes and firewalls"
-            )
-        if not problem:
-            problem = _role_problem(app.reader, host, cluster, needs)
-        if not problem:
-            problem = _clock_problem(control_plane, behind_s=offsets_s[control_plane] - offsets_s[host])
-        if problem:
+        if problem := first_problem(host, state):
             remedy_by_problem[f"{host}: {problem.text}"] = problem.remedy
         host_by_name.setdefault(state.name, host)
     if remedy_by_problem:
         raise Refused("\n".join(remedy_by_problem), remedy="\n".join(dict.fromkeys(remedy_by_problem.values())))
 
 
-def _clock_problem(control_plane: str, *, behind_s: float) -> HostProblem | None:
+def _clock_problem(source_node: str, *, behind_s: float) -> HostProblem | None:
     if abs(behind_s) <= CLOCK_ERROR_S:
         return None
     direction = "behind" if behind_s > 0 else "ahead of"
     return HostProblem(
-        f"its clock is {elapsed(abs(behind_s))} {direction} {control_plane}'s", "on that host: timedatectl set-ntp true"
+        f"its clock is {elapsed(abs(behind_s))} {direction} {source_node}'s", "on that host: timedatectl set-ntp true"
     )
 
 
@@ -373,13 +426,13 @@ def _local_proxy_problem(reader: ClusterReader, host: str, cluster: ClusterToJoi
 
 
 def _single_stack_warnings(
-    reader: ClusterReader, hosts: Sequence[str], control_plane: str, cluster: ClusterToJoin
+    reader: ClusterReader, hosts: Sequence[str], source_node: str, cluster: ClusterToJoin
 ) -> tuple[str, ...]:
     """Warn about hosts that would get only one IP family in a dual-stack cluster."""
-    addresses = dual_stack_addresses(reader.node(control_plane))
+    addresses = dual_stack_addresses(reader.node(source_node))
     if not addresses:
         return ()
-    flags = run_all(hosts, lambda host: read_kubelet_flags(reader, host, control_plane, cluster))
+    flags = run_all(hosts, lambda host: read_kubelet_flags(reader, host, source_node, cluster))
     return tuple(
         f"{host} gets one IP address in a dual-stack cluster: it has no route to one of {', '.join(addresses)}"
         for host, host_flags in flags.items()
@@ -394,11 +447,11 @@ def _read_clock_offset_s(app: Connection, host: str) -> float:
 
 
 def _check_package_source(
-    reader: ClusterReader, control_plane: str, version: Version, states: Mapping[str, HostState], now: float
+    reader: ClusterReader, source_node: str, version: Version, states: Mapping[str, HostState], now: float
 ) -> tuple[str, ...]:
-    """Warn if the key of the package repository that new hosts copy from a control plane node expires soon.
+    """Hosts whose own repositories lack the version get a copy of the source node's repository. Check that one.
 
-    Refuse if they cannot install this version from that repository.
+    Refuse if they cannot install the version from it. Return a warning if its signing key expires soon.
     """
     minor_version = minor(version)
 
@@ -411,29 +464,29 @@ def _check_package_source(
     without_repository = [name for name, is_offered in run_all(list(states), offers_version).items() if not is_offered]
     if not without_repository:
         return ()
-    host = host_facts(reader, control_plane)
-    package_manager = host.install_method
+    source_facts = host_facts(reader, source_node)
+    package_manager = source_facts.install_method
     if incompatible := [name for name in without_repository if states[name].family != package_manager]:
         installation = "was installed without packages" if package_manager == FILES.name else f"uses {package_manager}"
         raise Refused(
-            f"no repository on {', '.join(incompatible)} has Kubernetes {version}, and {control_plane} {installation}",
+            f"no repository on {', '.join(incompatible)} has Kubernetes {version}, and {source_node} {installation}",
             remedy=f"add such a repository there: {INSTALLING}\nor pass the binaries with --files: {FORMS}",
         )
-    available = parse_available(reader.ask(control_plane, SOURCES[package_manager].offers, minor_version))
+    available = parse_available(reader.ask(source_node, SOURCES[package_manager].offers, minor_version))
     if available.error:
-        finding = unusable_repository(host, minor_version, available, Severity.ERROR)
+        finding = unusable_repository(source_facts, minor_version, available, Severity.ERROR)
         raise Refused(
-            f"{', '.join(without_repository)} would get the packages of {control_plane}: {finding.text}",
+            f"{', '.join(without_repository)} would get the packages of {source_node}: {finding.text}",
             remedy=finding.remedy,
         )
     if version not in available.versions:
         raise Refused(
-            f"{version} is not in the package repository of {control_plane} or of {', '.join(without_repository)}",
+            f"{version} is not in the package repository of {source_node} or of {', '.join(without_repository)}",
             remedy=f"add a repository with {version} to these hosts, or upgrade first: "
             f"{suggest.orchestrator('upgrade plan')}",
         )
-    expiring = expiring_keys(host, available.key_expiry_by_file, minor_version, now)
-    return tuple(f"{control_plane}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in expiring)
+    expiring = expiring_keys(source_facts, available.key_expiry_by_file, minor_version, now)
+    return tuple(f"{source_node}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in expiring)
 
 
 def _is_address_of(node: Node, host: str | None) -> bool:
@@ -442,23 +495,24 @@ def _is_address_of(node: Node, host: str | None) -> bool:
 
 def _follow_up_warnings(
     nodes: Sequence[Node],
-    control_planes: Sequence[planner.NewMachine],
+    new_control_planes: Sequence[planner.NewMachine],
     cluster: ClusterToJoin,
     address: ApiAddress | None,
     api_port: int,
 ) -> tuple[str, ...]:
     """Return what the operator has to do about new control plane nodes."""
     warnings = []
-    host = urlsplit(f"//{cluster.endpoint}").hostname
+    endpoint_host = urlsplit(f"//{cluster.endpoint}").hostname
+    endpoint_is_load_balancer = not any(_is_address_of(node, endpoint_host) for node in nodes)
     if address and address.managers:  # a virtual IP, which kube-vip or keepalived moves between the nodes
         # kube-vip needs no warning, because new nodes inherit it.
         if KUBE_VIP not in address.managers.values():
-            new = ", ".join(machine.name for machine in control_planes)
+            new = ", ".join(machine.name for machine in new_control_planes)
             warnings.append(f"set up keepalived on {new} afterwards, or it cannot hold the API's {address.address}")
-    elif not any(_is_address_of(node, host) for node in nodes):
-        new = ", ".join(join_host_port(machine.address, api_port) for machine in control_planes)
+    elif endpoint_is_load_balancer:
+        new = ", ".join(join_host_port(machine.address, api_port) for machine in new_control_planes)
         warnings.append(f"add {new} to the load balancer at {cluster.endpoint} afterwards")
-    total = len(control_planes) + sum(node.control_plane for node in nodes)
+    total = len(new_control_planes) + sum(node.control_plane for node in nodes)
     if total % 2 == 0:
         warnings.append(f"{total} etcd members tolerate no more failures than {total - 1}: add another one soon")
     return tuple(warnings)

@@ -42,6 +42,7 @@ _RENAME_HINT = "give it a unique name: hostnamectl set-hostname NAME"
 #: Source: Kubernetes, "Object Names and IDs", DNS subdomain names.
 _NODE_NAME = re.compile(r"(?=.{1,253}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 
+_CONTAINERD_BEFORE_1_6 = re.compile(r"v?1\.[0-5]\D")
 
 #: Source: Kubernetes, "Ports and Protocols".
 _KUBELET_PORT = 10250
@@ -74,7 +75,7 @@ class HostState:
     architecture: str  # as Go names it
     systemd: bool
     enforcing: bool  # SELinux
-    firewalld: str | None  # the zones that are in use; None if firewalld does not run
+    firewalld_zones: str | None  # those in use; None if firewalld does not run
     cpus: int
     memory_bytes: int
     free_bytes: int  # on the disk of /var
@@ -101,7 +102,7 @@ class RoleNeeds:
     version: Version  # of Kubernetes
     control_plane: bool  # a control plane node
     accept: tuple[str, ...] = ()  # kubeadm's preflight checks that may fail
-    files: bool = False  # it gets binaries instead of Kubernetes packages
+    installs_binaries: bool = False  # from --files, instead of Kubernetes packages
     api_port: int = DEFAULT_API_PORT  # where the API server of a control plane node will listen
 
 
@@ -111,15 +112,15 @@ class ClusterToJoin:
 
     endpoint: str  # the host and port of the API server for all nodes; "" if the cluster does not publish it
     ca_pem: str  # the cluster's CA certificates, in PEM
-    token: bool  # the token exists
-    node: bool  # the Node object exists
-    runtime: str = ""  # the package of the control plane's containerd; "" if it came without one
+    token_exists: bool  # the joining node's bootstrap token
+    node_exists: bool  # its Node object
+    containerd_package: str = ""  # on the control plane; "" if it came without one
     allows_cgroup_v1: bool = False
     resolver: str = ""  # `resolvConf` in the kubelet configuration
     cgroupfs: bool = False  # the control plane's kubelet does not use systemd's cgroup driver
-    swap: bool = False  # the control plane's kubelet allows swap
+    allows_swap: bool = False  # the control plane's kubelet allows swap
     enforcing: bool = False  # the control plane enforces SELinux
-    firewalld: bool = False  # the control plane runs firewalld
+    runs_firewalld: bool = False  # on the control plane
     local_proxy: str = ""  # the host and port at which kube-proxy reaches the API server, if that is on loopback
 
 
@@ -135,7 +136,7 @@ def parse_machine(host: str, output: str) -> HostState:
         system_name=text("system") or "an unknown system",
         architecture=go_architecture(text("architecture")),
         enforcing=text("selinux") == "Enforcing",
-        firewalld=text("firewalld") if "firewalld" in parts else None,
+        firewalld_zones=text("firewalld") if "firewalld" in parts else None,
         systemd=text("init") == "systemd",
         cpus=int(text("cpus") or 0),
         memory_bytes=int(text("memory") or 0) * 1024,
@@ -168,7 +169,8 @@ def machine_problem(
     problems = (
         *_signs_of_use(machine, nodes, cluster.ca_pem),
         *_unmet_requirements(machine, control_plane=role.control_plane),
-        *_outdated_software(machine, cluster, role),
+        *_cgroup_problems(machine, cluster, role),
+        *_containerd_problems(machine, cluster),
         *_without_package_manager(machine, role),
         *_behind_firewall(machine, cluster, role),
     )
@@ -223,29 +225,31 @@ def _unmet_requirements(machine: HostState, *, control_plane: bool) -> Iterator[
         )
 
 
-def _outdated_software(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterator[HostProblem]:
-    """Yield what is too old on the host for the new kubelet."""
-    # Source: system-validators 1.12, `cgroup_validator_linux.go`: kubeadm rejects cgroup v1 regardless of the kubelet's
-    # settings, and those have to allow it as well.
-    if machine.cgroup == "v1" and role.version.major_minor >= CGROUP_V1_FAILS:
-        kubelets_allow_v1 = cluster.allows_cgroup_v1
-        if not kubelets_allow_v1:
-            if machine.family == "dnf":
-                remedy = "on that host: grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1 && reboot"
-            else:
-                remedy = "boot the host with systemd.unified_cgroup_hierarchy=1, on a system that has cgroup v2"
-            yield HostProblem("it uses cgroup v1, and kubelets of 1.35 and later do not start with it", remedy)
-        elif "systemverification" not in {name.lower() for name in role.accept}:
-            yield HostProblem(
-                "it uses cgroup v1: the cluster's kubelets start with it, but kubeadm refuses it",
-                "add --accept SystemVerification",
-            )
+def _cgroup_problems(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterator[HostProblem]:
+    """With newer kubelets, cgroup v1 needs both `failCgroupV1: false` and `--accept SystemVerification`."""
+    if machine.cgroup != "v1" or role.version.major_minor < CGROUP_V1_FAILS:
+        return
+    if not cluster.allows_cgroup_v1:
+        if machine.family == "dnf":
+            remedy = "on that host: grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1 && reboot"
+        else:
+            remedy = "boot the host with systemd.unified_cgroup_hierarchy=1, on a system that has cgroup v2"
+        yield HostProblem("it uses cgroup v1, and kubelets of 1.35 and later do not start with it", remedy)
+    elif "systemverification" not in {name.lower() for name in role.accept}:
+        # Source: system-validators 1.12, `cgroup_validator_linux.go`: kubeadm ignores the kubelet's settings.
+        yield HostProblem(
+            "it uses cgroup v1: the cluster's kubelets start with it, but kubeadm refuses it",
+            "add --accept SystemVerification",
+        )
+
+
+def _containerd_problems(machine: HostState, cluster: ClusterToJoin) -> Iterator[HostProblem]:
     # Source: the kubelet 1.26 needs CRI v1, which containerd has since 1.6. What the host's own sources offer does
     # not matter if the cluster uses another package, such as containerd.io: the host then gets that repository too.
-    uses_distribution_package = cluster.runtime in ("", "containerd")
+    uses_distribution_package = cluster.containerd_package in ("", "containerd")
     offered = machine.offered_containerd if uses_distribution_package else ""
     version = machine.containerd or offered
-    if re.match(r"v?1\.[0-5]\D", version):
+    if _CONTAINERD_BEFORE_1_6.match(version):
         yield HostProblem(
             f"containerd {version} is too old: a node needs 1.6 or later",
             "upgrade the system, or add a repository with a newer containerd, such as Docker's",
@@ -254,7 +258,7 @@ def _outdated_software(machine: HostState, cluster: ClusterToJoin, role: RoleNee
 
 def _without_package_manager(machine: HostState, role: RoleNeeds) -> Iterator[HostProblem]:
     """Yield what cannot be installed on a host without apt or dnf."""
-    if not machine.family and not role.files:
+    if not machine.family and not role.installs_binaries:
         yield HostProblem(
             f"it runs {machine.system_name}, without apt or dnf",
             "pass the binaries with --files, or use a host of the Debian or RHEL family",
@@ -266,19 +270,19 @@ def _without_package_manager(machine: HostState, role: RoleNeeds) -> Iterator[Ho
 def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterator[HostProblem]:
     """Yield the ports that firewalld blocks. Rules that are not understood are left to the later health check."""
     # Source: Kubernetes, "Ports and Protocols". firewalld 1.1 has services such as kube-worker and etcd-server.
-    zones = machine.firewalld
+    zones = machine.firewalld_zones
     if not zones or _MAY_ALLOW_KUBERNETES.search(zones):
         return
-    ranges = [(int(low), int(high or low)) for low, high in re.findall(r"(\d+)(?:-(\d+))?/tcp", zones)]
+    open_ranges = _open_tcp_ranges(zones)
     needed = [role.api_port, _KUBELET_PORT] if role.control_plane else [_KUBELET_PORT]
     allows_etcd_service = "etcd-" in zones
     if role.control_plane and not allows_etcd_service:
         needed += _ETCD_PORTS
-    closed = [f"{port}/tcp" for port in needed if not any(low <= port <= high for low, high in ranges)]
+    closed = [f"{port}/tcp" for port in needed if not any(port in ports for ports in open_ranges)]
     if not closed:
         return
     text = f"firewalld blocks {', '.join(closed)}"
-    if cluster.firewalld:
+    if cluster.runs_firewalld:
         flags = " ".join(f"--add-port={port}" for port in closed)
         yield HostProblem(
             text,
@@ -289,26 +293,32 @@ def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds
         yield HostProblem(f"{text}; it is off on the control plane", "on that host: systemctl disable --now firewalld")
 
 
+def _open_tcp_ranges(zones: str) -> list[range]:
+    """Parse lines such as `ports: 10250/tcp 2379-2380/tcp`."""
+    bounds = re.findall(r"(\d+)(?:-(\d+))?/tcp", zones)
+    return [range(int(first), int(last or first) + 1) for first, last in bounds]
+
+
 def parse_cluster(node: str, output: str) -> ClusterToJoin:
     """Parse the answer to `CLUSTER`."""
     parts = sections(output)
     if "end" not in parts:
         raise FactUnreadable(f"{node}: its API server does not respond", remedy=suggest.orchestrator("status"))
-    settings = load_configuration(parts.text("kubelets")) or {}
-    node_settings = load_configuration(parts.text("own-kubelet")) or {}
+    cluster_kubelet_config = load_configuration(parts.text("kubelets")) or {}
+    source_kubelet_config = load_configuration(parts.text("own-kubelet")) or {}
     proxy = _server_in(parts.text("proxy"))
     return ClusterToJoin(
         endpoint=_server_in(parts.text("endpoint")).removeprefix("https://").rstrip("/"),
         ca_pem=parts.text("authority"),
-        token=bool(parts.text("token")),
-        node=bool(parts.text("node")),
-        runtime=parts.text("runtime"),
-        allows_cgroup_v1=settings.get("failCgroupV1") is False,
-        resolver=str(settings.get("resolvConf") or ""),
-        cgroupfs=node_settings.get("cgroupDriver") == "cgroupfs",
-        swap=node_settings.get("failSwapOn") is False,
+        token_exists=bool(parts.text("token")),
+        node_exists=bool(parts.text("node")),
+        containerd_package=parts.text("runtime"),
+        allows_cgroup_v1=cluster_kubelet_config.get("failCgroupV1") is False,
+        resolver=str(cluster_kubelet_config.get("resolvConf") or ""),
+        cgroupfs=source_kubelet_config.get("cgroupDriver") == "cgroupfs",
+        allows_swap=source_kubelet_config.get("failSwapOn") is False,
         enforcing=parts.text("selinux") == "Enforcing",
-        firewalld="firewalld" in parts,
+        runs_firewalld="firewalld" in parts,
         local_proxy=proxy.removeprefix("https://").rstrip("/") if is_loopback_url(proxy) else "",
     )
 

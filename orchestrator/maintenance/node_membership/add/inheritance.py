@@ -37,13 +37,13 @@ def read_inheritance(reader: ClusterReader, peers: Sequence[str], host: str, add
     pods_by_peer = {node: {pod.pod_name: pod for pod in inventory.pods} for node, inventory in inventories.items()}
     pods, skipped_pods = _adapt_static_pods(reader, peers, pods_by_peer, host, address)
 
-    first_peer = inventories[peers[0]]
-    copied = [pod for pod in first_peer.pods if posixpath.basename(pod.path) in pods]
-    # Outside of /etc/kubernetes, a pod may mount what belongs to each host. So nothing is overwritten there.
-    pod_mounts = take_inventory(copied, reader.layout(peers[0]).pki).pod_settings
-    present = list_paths(reader, host, pod_mounts).existing
-    files = (*first_peer.settings, *(path for path in pod_mounts if path not in present))
-    return Inheritance(pods, files, first_peer.directories, skipped_pods)
+    source_inventory = inventories[peers[0]]
+    copied = [pod for pod in source_inventory.pods if posixpath.basename(pod.path) in pods]
+    # Mounts outside /etc/kubernetes may be host-specific, so copy only those that the new host lacks.
+    mounted_paths = take_inventory(copied, reader.layout(peers[0]).pki).pod_settings
+    present = list_paths(reader, host, mounted_paths).existing
+    files = (*source_inventory.settings, *(path for path in mounted_paths if path not in present))
+    return Inheritance(pods, files, source_inventory.directories, skipped_pods)
 
 
 def _adapt_static_pods(
@@ -84,9 +84,11 @@ def _interface_problem(reader: ClusterReader, host: str, pod: Manifest) -> str:
 
 
 def read_etcd_directory(reader: ClusterReader, host: str) -> tuple[str, tuple[str, ...]]:
-    """Return etcd's data directory, or "" for an external etcd, and the first names in it on a new host."""
+    """Return etcd's data directory, or "" for an external etcd, and a few of its entries on a new host."""
     directory = data_dir(reader.kubeadm_configuration())
-    return directory, list_paths(reader, host, [directory] if directory else []).entries.get(directory, ())
+    if not directory:
+        return "", ()
+    return directory, list_paths(reader, host, [directory]).entries.get(directory, ())
 
 
 def etcd_directory_problem(directory: str, entries: Sequence[str]) -> HostProblem | None:

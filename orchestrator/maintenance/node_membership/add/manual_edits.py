@@ -34,7 +34,8 @@ class ManualEdits:
 
     @property
     def kept(self) -> tuple[Edit, ...]:
-        """The edits that a new node gets. `kubeadm join` sets etcd's cluster state with a flag."""
+        """The edits that a new node gets."""
+        # Omit ETCD_INITIAL_CLUSTER_STATE: `kubeadm join` sets the flag, and etcd refuses to have both.
         conflicting = etcd_variable("--initial-cluster-state")
         return tuple(edit for edit in self.comparison.keepable if edit.path != conflicting)
 
@@ -51,6 +52,7 @@ class ManualEdits:
         """Return the patches for the node with the new address, by file name. They may contain secrets."""
 
         def readdressed(value: Any) -> Any:
+            """Return a copy with the address replaced in every nested string."""
             return json.loads(replace_address(json.dumps(value, default=str), old_address, new_address))
 
         planned = {target: readdressed(pod) for target, pod in self.comparison.planned.items()}
@@ -90,7 +92,9 @@ def _will_encrypt(reader: ClusterReader, comparison: FoundEdits) -> bool:
     # Source: kubeadm.k8s.io: `extraArgs` is a mapping in v1beta3, and a list in v1beta4.
     server = (load_configuration(reader.kubeadm_configuration()) or {}).get("apiServer") or {}
     extra_args = server.get("extraArgs") or ()
-    return any((arg.get("name") if isinstance(arg, Mapping) else arg) == ENCRYPTION_FLAG for arg in extra_args)
+    if isinstance(extra_args, Mapping):
+        return ENCRYPTION_FLAG in extra_args
+    return any(isinstance(arg, Mapping) and arg.get("name") == ENCRYPTION_FLAG for arg in extra_args)
 
 
 def _add_cluster_state(pod: Document) -> None:

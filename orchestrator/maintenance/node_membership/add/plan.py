@@ -30,7 +30,7 @@ PREPARE_S = 1800.0
 JOIN_S = 1200.0
 GATE_S = 600.0
 UNDO_S = 600.0
-FILE_S = 120.0
+SHORT_STEP_S = 120.0
 #: How long all API servers must respond without interruption before the next control plane node joins.
 LASTS_S = 5.0
 
@@ -61,7 +61,11 @@ class AddRequest:
 
 def kubeadm_checks(accept: Sequence[str]) -> tuple[str, ...]:
     """Return the values of --accept that are meant for kubeadm, and not for a drain."""
-    return tuple(value for value in accept if not accepted_subjects([value], AT_RISK))
+    return tuple(value for value in accept if not _is_drain_risk(value))
+
+
+def _is_drain_risk(value: str) -> bool:
+    return bool(accepted_subjects([value], AT_RISK))
 
 
 def add_nodes(name: str, machines: Sequence[NewMachine], request: AddRequest) -> Plan:
@@ -71,7 +75,7 @@ def add_nodes(name: str, machines: Sequence[NewMachine], request: AddRequest) ->
     workers = [machine for machine in machines if machine.role == WORKER]
     build.wave(
         *(prepare_steps(build, machine, request) for machine in control_planes),
-        *(add_steps(build, machine, request) for machine in workers),
+        *(prepare_and_join_steps(build, machine, request) for machine in workers),
     )
     for machine in control_planes:
         build.wave(join_steps(build, machine, request))
@@ -79,7 +83,7 @@ def add_nodes(name: str, machines: Sequence[NewMachine], request: AddRequest) ->
     return build.plan(KIND, f"add {', '.join(machine.name for machine in machines)}")
 
 
-def add_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
+def prepare_and_join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
     """Yield all steps that turn a fresh host into a Ready node. `build` needs the name of the plan.
 
     Control plane nodes must not join at the same time: give each its own wave.
@@ -94,7 +98,8 @@ def prepare_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) 
         machine.name, PrepareMachine.Params(**_common_params(machine, request), files=bool(machine.files)), PREPARE_S
     )
     if machine.files:
-        yield build.step(machine.name, structs.replace(machine.files, **connection_params(machine)), STAGE_FILES_S)
+        stage_files: StageFiles.Params = structs.replace(machine.files, **connection_params(machine))
+        yield build.step(machine.name, stage_files, STAGE_FILES_S)
 
 
 def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
@@ -104,7 +109,7 @@ def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> 
     join = JoinCluster.Params(**common, taints=request.taints, accept=kubeadm_checks(request.accept))
     yield build.step(machine.name, join, JOIN_S)
     if request.labels:
-        yield build.step(machine.name, LabelNode.Params(**common, labels=request.labels), FILE_S)
+        yield build.step(machine.name, LabelNode.Params(**common, labels=request.labels), SHORT_STEP_S)
     control_plane_checks = ("components", "api", "etcd") if control_plane else ()
     gate = HealthGate.Params(
         checks=("node", *control_plane_checks, "daemons", "kubelet", "pods"),
@@ -115,11 +120,12 @@ def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> 
         **connection_params(machine),
     )
     yield build.step(machine.name, gate, GATE_S)
-    yield build.step(machine.name, TidyHost.Params(**connection_params(machine)), FILE_S)
+    yield build.step(machine.name, TidyHost.Params(**connection_params(machine)), SHORT_STEP_S)
 
 
 def connection_params(machine: NewMachine) -> dict[str, Any]:
     """Return how the host is reached while there is no Node object."""
+    # Steps have no field for an SSH destination, so it is encoded as a provider ID.
     return {"address": machine.address, "provider": node_at_destination(machine.name, machine.host).provider_id}
 
 
@@ -149,9 +155,11 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         )
     for step in reversed(begun):
         if step.node not in joined:
-            # The undo step takes the same parameters as the step that prepared the host.
-            params = {
-                name: getattr(step.params, name) for name in UndoMachine.Params.__struct_fields__ if name != "of_run"
-            }
-            build.add(step.node, UndoMachine.Params(**params), UNDO_S)
+            build.add(step.node, _undo_params(step.params), UNDO_S)
     return build.plan("release", f"release {run}")  # journals call an undo "release"
+
+
+def _undo_params(prepared: PrepareMachine.Params) -> UndoMachine.Params:
+    """Copy the parameters of the step that prepared the host, except `of_run`, which the builder sets."""
+    fields = [name for name in UndoMachine.Params.__struct_fields__ if name != "of_run"]
+    return UndoMachine.Params(**{name: getattr(prepared, name) for name in fields})

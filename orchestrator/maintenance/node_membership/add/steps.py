@@ -1,8 +1,7 @@
 """Steps that turn a fresh host into a node: install, join, label; and the step that undoes them.
 
 A plan claims a host by writing a marker file there, so that a resume or an undo recognizes its own work. The
-installation and `kubeadm join` run as jobs: commands on the host that continue if the run is interrupted. Settings,
-tokens and certificates come from the first of `control_planes`.
+installation and `kubeadm join` run as jobs: commands on the host that continue if the run is interrupted.
 """
 
 from __future__ import annotations
@@ -93,9 +92,14 @@ class AddParams(StepParams, frozen=True, kw_only=True):
     version: str  # of Kubernetes
     control_plane: bool = False  # the host becomes a control plane node
 
+    @property
+    def source_node(self) -> str:
+        """The control plane node that provides settings, tokens and certificates."""
+        return self.control_planes[0]
+
 
 def token_id(step: Step[Any]) -> str:
-    """Return the id of the token for a step's node. It is known before the token exists, so none is forgotten."""
+    """Return the ID of the node's bootstrap token. It is deterministic, so resume and undo can delete the token."""
     return hashlib.sha256(f"{step.params.plan}/{step.node}".encode()).hexdigest()[:6]
 
 
@@ -108,7 +112,7 @@ class PrepareMachine(Converge):
     class Params(AddParams, frozen=True, kw_only=True):
         """The host."""
 
-        files: bool = False  # binaries follow, so no Kubernetes package is installed
+        files: bool = False  # a later step copies binaries, so no Kubernetes package is installed
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         claimed: bool = msgspec.field(name="own")  # this plan has claimed the host
@@ -140,37 +144,49 @@ class PrepareMachine(Converge):
         return Needed(f"install containerd and {software}{selinux}", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        params = step.params
-        version = target_version(step)
+        command = _installation_command(step)
         if facts.job_state != "running":  # a running job already has its files
             if not facts.claimed:
                 _check_machine(writer, step)
             run.guard()
             _claim(writer, step)
-            control_plane = params.control_planes[0]
-            cluster = _read_cluster(writer, step)
-            traits = {"files": params.files, "cgroupfs": cluster.cgroupfs, "swap": cluster.swap}
-            collect = invocation(SETTINGS, minor=minor(version), traits=[name for name, has in traits.items() if has])
-            done = run_command(writer, control_plane, collect, timeout_s=SHORT_S, private=True)
-            _write(writer, step, f"/var/lib/orchestrator/{params.plan}/added/cluster.tar", done.stdout)
-        if params.files:
-            # Without a package version, the script installs no Kubernetes packages.
-            argv = invocation(PREPARE, plan=params.plan, version="", release=str(version))
-        else:
-            argv = invocation(PREPARE, plan=params.plan, version=pattern(version))
-        done = _run_to_end(writer, step, argv, run)
+            _copy_cluster_settings(writer, step)
+        done = _run_to_end(writer, step, command, run)
         _check_passwords(step, done)
-        remedy = f"check {SOURCES.get(facts.family, FILES).checks} on {step.node}, then resume or undo the run"
-        # Source: docker/docker-install#230: Docker's package has a runc of its own, and podman needs the system's.
-        if re.search(rb"containerd\.io\S* .*(conflicts with|obsoletes) runc", done.stdout + done.stderr):
-            remedy = f"on {step.node}, run `dnf remove runc`, which also removes podman and buildah; then resume"
-        check_result(writer.host(step.node), done, remedy=remedy)
+        check_result(writer.host(step.node), done, remedy=_installation_hint(step.node, facts.family, done))
+
+
+def _installation_command(step: Step[PrepareMachine.Params]) -> Sequence[str]:
+    version = target_version(step)
+    if step.params.files:
+        # The script's `version` selects the packages. Without one, it installs none, and only needs the `release`.
+        return invocation(PREPARE, plan=step.params.plan, version="", release=str(version))
+    return invocation(PREPARE, plan=step.params.plan, version=pattern(version))
+
+
+def _copy_cluster_settings(writer: ClusterWriter, step: Step[PrepareMachine.Params]) -> None:
+    """Pack the source node's settings, and put the archive where the installation script expects it."""
+    params = step.params
+    cluster = _read_cluster(writer, step)
+    has_trait = {"files": params.files, "cgroupfs": cluster.cgroupfs, "swap": cluster.allows_swap}
+    traits = [name for name in has_trait if has_trait[name]]
+    collect = invocation(SETTINGS, minor=minor(target_version(step)), traits=traits)
+    archive = run_command(writer, params.source_node, collect, timeout_s=SHORT_S, private=True).stdout
+    _write(writer, step, f"/var/lib/orchestrator/{params.plan}/added/cluster.tar", archive)
+
+
+def _installation_hint(node: str, package_manager: str, done: Completed) -> str:
+    # Source: docker/docker-install#230: Docker's package has a runc of its own, and podman needs the system's.
+    if re.search(rb"containerd\.io\S* .*(conflicts with|obsoletes) runc", done.stdout + done.stderr):
+        return f"on {node}, run `dnf remove runc`, which also removes podman and buildah; then resume"
+    diagnostic_commands = SOURCES.get(package_manager, FILES).checks
+    return f"check {diagnostic_commands} on {node}, then resume or undo the run"
 
 
 def _read_cluster(reader: ClusterReader, step: Step[Any]) -> ClusterToJoin:
-    """Read the cluster's settings, and whether the step's token and node exist, on the first control plane node."""
-    control_plane = step.params.control_planes[0]
-    return parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, token_id(step), step.node))
+    """Read the cluster's settings, and whether the step's token and node exist, on the source node."""
+    source_node = step.params.source_node
+    return parse_cluster(source_node, reader.ask(source_node, CLUSTER, token_id(step), step.node))
 
 
 def read_machine(reader: ClusterReader, host: str, plan: str, needs: RoleNeeds) -> HostState:
@@ -186,16 +202,16 @@ def read_machine(reader: ClusterReader, host: str, plan: str, needs: RoleNeeds) 
 
 
 def _check_machine(reader: ClusterReader, step: Step[PrepareMachine.Params]) -> None:
-    """Refuse a machine that could not become a node. One that the run created is seen here for the first time."""
+    """Refuse an unsuitable machine. Those from --create-machine could not be checked at planning time."""
     params = step.params
     cluster = _read_cluster(reader, step)
-    port = read_api_port(reader, params.control_planes[0])
+    port = read_api_port(reader, params.source_node)
     # Only the join step knows which checks the user accepted. So let these two pass here: kubeadm runs them then.
     needs = RoleNeeds(
         target_version(step),
         params.control_plane,
         accept=("SystemVerification", f"Port-{port}"),
-        files=params.files,
+        installs_binaries=params.files,
         api_port=port,
     )
     nodes = [node.name for node in reader.nodes()]
@@ -212,10 +228,10 @@ def _check_passwords(step: Step[PrepareMachine.Params], done: Completed) -> None
     refused = re.search(r"Failed to fetch (\S+)\s+401\s", last_attempt) if done.rc else None
     if refused:
         source = urlsplit(refused[1]).hostname
-        control_plane = step.params.control_planes[0]
+        source_node = step.params.source_node
         raise CommandFailed(
             f"{step.node}: the apt source {source} requires a password (401 Unauthorized)",
-            remedy=f"on {control_plane}, run `grep -r {source} /etc/apt/auth.conf*`; copy that line to "
+            remedy=f"on {source_node}, run `grep -r {source} /etc/apt/auth.conf*`; copy that line to "
             f"/etc/apt/auth.conf.d/kubernetes.conf on {step.node}, then resume",
             rc=done.rc,
         )
@@ -242,8 +258,8 @@ class JoinCluster(Converge):
     class Facts(StepFacts, frozen=True, kw_only=True):
         joining: bool  # kubeadm has been started on the host
         joined: bool
-        token: bool  # the step's bootstrap token exists
-        node: bool  # the cluster has a node with this name
+        token_exists: bool = msgspec.field(name="token")
+        node_exists: bool = msgspec.field(name="node")
         etcd_problems: list[str] = msgspec.field(name="lacking")  # the etcd members that are not healthy
         job_state: str = msgspec.field(name="trace")  # the `JobStatus.state` of `kubeadm join`
 
@@ -255,19 +271,19 @@ class JoinCluster(Converge):
         return self.Facts(
             joining=machine.joining,
             joined=machine.joined,
-            token=cluster.token,
-            node=cluster.node,
+            token_exists=cluster.token_exists,
+            node_exists=cluster.node_exists,
             etcd_problems=list(etcd_problems),
             job_state=job_status(reader, step).state,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while etcd would reject a new member. Done when the node is registered and the token is gone."""
-        if facts.joined and facts.node:
-            return Needed("delete its token", again=True) if facts.token else Done("joined")
+        if facts.joined and facts.node_exists:
+            return Needed("delete its token", again=True) if facts.token_exists else Done("joined")
         if facts.joined:
             return Needed("its kubelet has not registered yet")
-        if facts.node and not facts.joining:
+        if facts.node_exists and not facts.joining:
             return Blocked(f"a node named {step.node} already exists", _FRESH_HOST_HINT)
         if facts.etcd_problems and facts.job_state != "running":
             why = f"etcd cannot accept a new member: {'; '.join(facts.etcd_problems)}"
@@ -291,66 +307,91 @@ class JoinCluster(Converge):
     def _prepare_join(self, writer: ClusterWriter, step: Step[Params], facts: Facts) -> None:
         """Create the token, and write kubeadm's configuration to the host's tmpfs."""
         params = step.params
-        public_id = token_id(step)
+        is_retry = facts.joining
         _claim(writer, step)
-        if facts.joining:  # kubeadm starts over, and the member's data is gone
+        if is_retry:  # kubeadm starts over, and the member's data is gone
             _remove_members(writer, step)
-        control_plane = params.control_planes[0]
-        drop_cached_facts(writer, control_plane)
+        drop_cached_facts(writer, params.source_node)
         cluster = _read_cluster(writer, step)
-        secret = "".join(secrets.choice(string.ascii_lowercase + string.digits) for _ in range(16))
-        leftover_node = step.node if facts.joining else ""
-        argv = invocation(CREATE_TOKEN, token_id=public_id, delete_node=leftover_node)
-        run_command(writer, control_plane, argv, stdin=f"{secret}\n".encode(), timeout_s=SHORT_S)
-        flags = read_kubelet_flags(writer, step.node, control_plane, cluster)
+        token = _create_token(writer, step, delete_leftover_node=is_retry)
+
+        flags = read_kubelet_flags(writer, step.node, params.source_node, cluster)
         ca_cert_hashes = _ca_cert_hashes(cluster.ca_pem)
-        port = read_api_port(writer, control_plane)
-        settings = join_configuration(
-            step, f"{public_id}.{secret}", cluster.endpoint, ca_cert_hashes, flags, bind_port=port
-        )
-        files = _control_plane_files(writer, step, settings) if params.control_plane else {}
-        # The keys of the cluster come last, so that they do not stay on a host because something else has failed.
-        for name, content in {"join.yaml": json.dumps(settings).encode(), **files}.items():
-            _write(writer, step, f"/run/orchestrator-{params.plan}/{name}", content)
+        port = read_api_port(writer, params.source_node)
+        join_config = join_configuration(step, token, cluster.endpoint, ca_cert_hashes, flags, bind_port=port)
+        if params.control_plane:
+            _write_control_plane_files(writer, step, join_config)
+        else:
+            _write(writer, step, f"{_join_directory(step)}/join.yaml", json.dumps(join_config).encode())
 
 
-def _control_plane_files(
-    writer: ClusterWriter, step: Step[JoinCluster.Params], settings: dict[str, Any]
-) -> dict[str, bytes]:
-    """Return the other files that join.sh needs for a control plane node, and add what that takes to `settings`."""
+def _join_directory(step: Step[JoinCluster.Params]) -> str:
+    return f"/run/orchestrator-{step.params.plan}"
+
+
+def _create_token(writer: ClusterWriter, step: Step[JoinCluster.Params], *, delete_leftover_node: bool) -> str:
+    """Create and return the bootstrap token. The same script can delete the Node object of a failed attempt."""
+    secret = "".join(secrets.choice(string.ascii_lowercase + string.digits) for _ in range(16))
+    argv = invocation(CREATE_TOKEN, token_id=token_id(step), delete_node=step.node if delete_leftover_node else "")
+    run_command(writer, step.params.source_node, argv, stdin=f"{secret}\n".encode(), timeout_s=SHORT_S)
+    return f"{token_id(step)}.{secret}"
+
+
+def _write_control_plane_files(
+    writer: ClusterWriter, step: Step[JoinCluster.Params], join_config: dict[str, Any]
+) -> None:
+    """Complete `join_config` for a control plane node, and write it with static pods, patches and certificates."""
     params = step.params
-    directory, entries = inheritance.read_etcd_directory(writer, step.node)
-    # kubeadm requires an empty directory, but a mount point with only lost+found is fine.
-    if entries and not inheritance.etcd_directory_problem(directory, entries):
-        settings["nodeRegistration"]["ignorePreflightErrors"].append(inheritance.directory_check(directory))
+    ignored_checks = _etcd_directory_checks_to_ignore(writer, step.node)
     inherited = inheritance.read_inheritance(writer, params.control_planes, step.node, params.address)
-    files = {f"pods/{name}": text.encode() for name, text in inherited.pods.items()}
-    source = params.control_planes[0]
-    edits = read_manual_edits(writer, source, params.version)
-    if patches := edits.patches(network_address(writer.node(source)), params.address):
-        files |= {f"patches/{name}": text.encode() for name, text in patches.items()}
-        settings["patches"] = {"directory": f"/run/orchestrator-{params.plan}/patches"}
+    edits = read_manual_edits(writer, params.source_node, params.version)
+    patches = edits.patches(network_address(writer.node(params.source_node)), params.address)
+    certificates = _pack_certificates(writer, params.source_node, inherited)
+
+    directory = _join_directory(step)
+    join_config["nodeRegistration"]["ignorePreflightErrors"] += ignored_checks
+    if patches:
+        join_config["patches"] = {"directory": f"{directory}/patches"}
+
+    _write(writer, step, f"{directory}/join.yaml", json.dumps(join_config).encode())
+    for name, manifest in inherited.pods.items():
+        _write(writer, step, f"{directory}/pods/{name}", manifest.encode())
+    for name, patch in patches.items():
+        _write(writer, step, f"{directory}/patches/{name}", patch.encode())
+    # The cluster's keys come last, so that they do not stay on a host because something else has failed.
+    _write(writer, step, f"{directory}/certificates.tar", certificates)
+
+
+def _etcd_directory_checks_to_ignore(reader: ClusterReader, node: str) -> list[str]:
+    # kubeadm requires an empty directory, but a mount point with only lost+found is fine.
+    directory, entries = inheritance.read_etcd_directory(reader, node)
+    if entries and not inheritance.etcd_directory_problem(directory, entries):
+        return [inheritance.directory_check(directory)]
+    return []
+
+
+def _pack_certificates(writer: ClusterWriter, source_node: str, inherited: inheritance.Inheritance) -> bytes:
+    """Return a tar archive with the shared certificates and keys, and the inherited files."""
     lines = [f"copy {path}\n" for path in inherited.files]
     lines += [f"create {path}\n" for path in inherited.directories]
-    argv = invocation(CERTIFICATES)
     stdin = "".join(lines).encode()
-    shared = run_command(writer, source, argv, stdin=stdin, timeout_s=SHORT_S, private=True)
-    return {**files, "certificates.tar": shared.stdout}
+    done = run_command(writer, source_node, invocation(CERTIFICATES), stdin=stdin, timeout_s=SHORT_S, private=True)
+    return done.stdout
 
 
-def read_api_port(reader: ClusterReader, control_plane: str) -> int:
+def read_api_port(reader: ClusterReader, source_node: str) -> int:
     """Return the port of a node's API server, which may differ from that of the cluster's load balancer."""
-    manifest = host_facts(reader, control_plane).manifests.get("kube-apiserver")
+    manifest = host_facts(reader, source_node).manifests.get("kube-apiserver")
     return api_port(manifest.flags if manifest else ())
 
 
-def read_kubelet_flags(reader: ClusterReader, host: str, control_plane: str, cluster: ClusterToJoin) -> dict[str, str]:
-    """Return the flags, without dashes, that a new host's kubelet needs to match the one on `control_plane`."""
+def read_kubelet_flags(reader: ClusterReader, host: str, source_node: str, cluster: ClusterToJoin) -> dict[str, str]:
+    """Return the flags, without dashes, that a new host's kubelet needs to match the one on `source_node`."""
     server = urlsplit(f"//{cluster.endpoint}").hostname or ""
-    addresses = dual_stack_addresses(reader.node(control_plane))
+    addresses = dual_stack_addresses(reader.node(source_node))
     flags = parse_flags(reader.ask(host, KUBELET_FLAGS, server, cluster.resolver, *addresses))
     # Source: "Cloud Controller Manager Administration": each kubelet needs it, and the provider gives addresses.
-    if "--cloud-provider=external" in host_facts(reader, control_plane).arguments:
+    if "--cloud-provider=external" in host_facts(reader, source_node).arguments:
         return {name: value for name, value in flags.items() if name != "node-ip"} | {"cloud-provider": "external"}
     return flags
 
@@ -448,7 +489,7 @@ class LabelNode(Converge):
         run.guard()
         args = ["label", "--overwrite", "node", step.node, *step.params.labels]
         argv = invocation(script(__file__, "run_kubectl.sh"), arguments=args)
-        run_command(writer, step.params.control_planes[0], argv, timeout_s=SHORT_S)
+        run_command(writer, step.params.source_node, argv, timeout_s=SHORT_S)
 
 
 class UndoMachine(Converge):
@@ -463,10 +504,10 @@ class UndoMachine(Converge):
     class Facts(StepFacts, frozen=True, kw_only=True):
         claimed: bool = msgspec.field(name="own", default=False)  # the plan has claimed the host
         joining: bool = False  # kubeadm has been started there
-        node: bool = False
+        node_exists: bool = msgspec.field(name="node", default=False)
         node_uid: str = ""
         pods: list[str] = msgspec.field(default_factory=list)  # the workloads' pods on the node
-        token: bool = False  # the bootstrap token exists
+        token_exists: bool = msgspec.field(name="token", default=False)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         params = step.params
@@ -476,16 +517,17 @@ class UndoMachine(Converge):
         return self.Facts(
             claimed=machine.claimed,
             joining=machine.joining,
-            node=node is not None,
+            node_exists=node is not None,
             node_uid=node.uid if node else "",
             pods=[pod.key for pod in pods if _needs_eviction(pod)],
-            token=_read_cluster(reader, step).token,
+            token_exists=_read_cluster(reader, step).token_exists,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the node runs workloads."""
         owns_node = _owns_node(facts, recorded(history, step.id, self.Facts) or facts)
-        if not facts.claimed and not facts.token and not (owns_node and facts.node):
+        has_leftovers = facts.claimed or facts.token_exists or (owns_node and facts.node_exists)
+        if not has_leftovers:
             return Done("the host is clean")
         if owns_node and facts.pods:
             return Blocked(
@@ -499,17 +541,21 @@ class UndoMachine(Converge):
         run.guard()
         _delete_token(writer, step)
         _remove_members(writer, step)
+        timeout_s = step.timeout_s or 0.0  # never None in practice: the undo plan sets one
         argv = invocation(UNDO, plan=step.params.plan)
         remedy = f"fix that on {step.node}, then try again"
-        run_command(writer, step.node, argv, timeout_s=step.timeout_s or 0.0, remedy=remedy)
+        run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy)
         if _owns_node(facts, run.first_facts(facts)):
             # The Node object goes last, when no kubelet is left that could register it again.
-            _delete_token(writer, step, delete_node=step.node)
+            _delete_node(writer, step)
 
 
 def _owns_node(facts: UndoMachine.Facts, first: UndoMachine.Facts) -> bool:
-    """Return whether the Node object is from this join. Once the host is clean, only the first facts show that."""
-    is_same_node = facts.node and facts.node_uid == first.node_uid
+    """Return whether the Node object is from this join.
+
+    Cleaning the host removes its `joining` marker, so the facts from before the `first` attempt count too.
+    """
+    is_same_node = facts.node_exists and facts.node_uid == first.node_uid
     return facts.joining or (first.joining and is_same_node)
 
 
@@ -543,7 +589,7 @@ def _remove_members(writer: ClusterWriter, step: Step[Any]) -> None:
     for member in _read_membership(writer, step).member_ids:
         argv = invocation(ETCDCTL, timeout="20s", arguments=["member", "remove", f"{member:x}"])
         remedy = f"check `{suggest.orchestrator('etcd status')}`, then try again"
-        run_command(writer, step.params.control_planes[0], argv, timeout_s=SHORT_S, remedy=remedy, repeatable=False)
+        run_command(writer, step.params.source_node, argv, timeout_s=SHORT_S, remedy=remedy, repeatable=False)
 
 
 def _claim(writer: ClusterWriter, step: Step[Any]) -> None:
@@ -564,7 +610,12 @@ def _write(writer: ClusterWriter, step: Step[Any], path: str, content: bytes) ->
     writer.host(step.node).write(path, content, mode=0o600, owner="root:root", timeout_s=SHORT_S)
 
 
-def _delete_token(writer: ClusterWriter, step: Step[Any], *, delete_node: str = "") -> None:
-    """Delete the token, and the Node object if it is named."""
-    argv = invocation(DELETE_TOKEN, token_id=token_id(step), delete_node=delete_node)
-    run_command(writer, step.params.control_planes[0], argv, timeout_s=SHORT_S)
+def _delete_token(writer: ClusterWriter, step: Step[Any]) -> None:
+    argv = invocation(DELETE_TOKEN, token_id=token_id(step), delete_node="")
+    run_command(writer, step.params.source_node, argv, timeout_s=SHORT_S)
+
+
+def _delete_node(writer: ClusterWriter, step: Step[Any]) -> None:
+    """Delete the Node object, and the token if it still exists."""
+    argv = invocation(DELETE_TOKEN, token_id=token_id(step), delete_node=step.node)
+    run_command(writer, step.params.source_node, argv, timeout_s=SHORT_S)

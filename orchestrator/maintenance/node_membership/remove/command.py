@@ -6,7 +6,7 @@ it to the program that would move it there, such as keepalived.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from urllib.parse import urlsplit
 
@@ -20,7 +20,7 @@ from orchestrator.engine import runs
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import HostUnreachable, Refused
-from orchestrator.kube.model import Node
+from orchestrator.kube.model import Node, Pod
 from orchestrator.maintenance.api_address import output as api_address
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.api_address.steps import DisableKeepalived
@@ -79,56 +79,62 @@ def prepare(
     app.machines.add_nodes(nodes)
     removed = [node for node in nodes if node.name in names]
     staying = [node for node in nodes if node.name not in names]
-    control_plane_targets, warnings = _check_control_planes(app, removed, staying, say)
+    removed_control_planes = [node for node in removed if node.control_plane]
+    remaining_control_planes = [node.name for node in staying if node.control_plane]
+    warnings: list[str] = []
+
+    members_by_node: dict[str, list[Member]] = {}
+    if removed_control_planes:
+        _refuse_api_loss(app, removed_control_planes, staying, say)
+        etcd = _read_remaining_members(reader, remaining_control_planes)
+        members_by_node = _members_to_remove(etcd, removed_control_planes)
+        warnings += _fault_tolerance_warnings(etcd, members_by_node)
+
     say(f"Checking {', '.join(names)}")
     for node in removed:
-        _check_host(reader, node, unreachable=unreachable)
         if unreachable:
+            _require_host_down(reader, node)
             _refuse_unfenced(reader, node)
         else:
+            _require_resettable_host(reader, node.name)
             _refuse_unschedulable_pods(reader, node, staying, request, app.clock.wall())
-    if control_plane_targets and not unreachable:
+
+    files_by_node: dict[str, tuple[str, ...]] = {}
+    if removed_control_planes and not unreachable:
         address = find_address(reader, [node.name for node in nodes if node.control_plane], app.session.server)
         _refuse_last_holder(address, names)
         warnings += api_address.describe(address, names)
         request = replace(request, api_address=address)
-        for control_plane in control_plane_targets:
-            files, notes = find_site_files(reader, control_plane, [node.name for node in staying if node.control_plane])
-            control_plane_targets[control_plane] = replace(control_plane_targets[control_plane], files=files)
-            warnings += notes
-    ordered = [
-        replace(control_plane_targets.get(name, RemoveTarget(name)), reachable=not unreachable) for name in names
-    ]
+        for node in removed_control_planes:
+            files_by_node[node.name], file_warnings = find_site_files(reader, node.name, remaining_control_planes)
+            warnings += file_warnings
+
     replicas = forecast_replicas(reader, request.safeguards.checks, names)
     warnings += replicas.warnings
-    if replicas.failing_checks:
-        # Storage stays degraded after the last removal, so the run must not wait for these checks then.
-        ordered[-1] = replace(ordered[-1], failing_checks=replicas.failing_checks)
-    plan_name = runs.plan_name(planner.KIND, app.clock.wall())
-    return PreparedRemoval(planner.remove(plan_name, ordered, request), tuple(warnings), replicas.findings)
+
+    def target(name: str) -> RemoveTarget:
+        members = members_by_node.get(name, [])
+        return RemoveTarget(
+            name,
+            member=name if name in members_by_node else "",
+            peers=tuple(url for member in members for url in member.peer_urls),
+            member_ids=tuple(member.hex_id for member in members),
+            reachable=not unreachable,
+            files=files_by_node.get(name, ()),
+            # Storage may stay degraded after the last removal, so the run must not wait for these checks then.
+            failing_checks=replicas.failing_checks if name == names[-1] else (),
+        )
+
+    plan = planner.remove(runs.plan_name(planner.KIND, app.clock.wall()), [target(name) for name in names], request)
+    return PreparedRemoval(plan, tuple(warnings), replicas.findings)
 
 
 def summary(plan: Plan, cluster: str) -> str:
     """Return the text above the confirmation. It lists every node, because a selector may have chosen them."""
     nodes = plan.nodes()
-    is_reachable = any(plan.steps_of(ResetHost.Params))
-    members = [step.node for step in plan.steps_of(LeaveEtcd.Params)]
-    steps = ["Drain the node"] if is_reachable else []
-    if members:
-        steps.append(f"Remove its etcd member ({', '.join(members)})")
-    if disabled := [step.node for step in plan.steps_of(DisableKeepalived.Params)]:
-        steps.append(f"Disable keepalived ({', '.join(disabled)})")
-    if is_reachable:
-        steps.append("Clean the host with kubeadm reset")
-        files: list[str] = []
-        for deletion in plan.steps_of(DeleteSiteFiles.Params):
-            files += [path for path in deletion.params.files if path not in files]
-        if files:
-            steps.append("\n     ".join(["Delete these files, which a remaining node also has:", *files]))
-        steps.append("Delete the Node object")
-    else:
-        steps.append("Delete the Node object and its pods; the host is not reset")
-    accepted = [] if is_reachable else [UNREACHABLE]
+    resets_hosts = any(plan.steps_of(ResetHost.Params))  # false only if the hosts were accepted as unreachable
+    steps = _step_descriptions(plan, resets_hosts=resets_hosts)
+    accepted = [] if resets_hosts else [UNREACHABLE]
     if drain := next(plan.steps_of(DrainParams), None):  # all drains have the same flags
         accepted += [f"{AT_RISK}={subject}" for subject in drain.params.accepted_risks]
     lines = [f"Cluster {cluster}: permanently remove {', '.join(nodes)}"]
@@ -141,49 +147,63 @@ def summary(plan: Plan, cluster: str) -> str:
     return "\n".join([*lines, "This cannot be undone.", ""])
 
 
+def _step_descriptions(plan: Plan, *, resets_hosts: bool) -> list[str]:
+    control_plane_steps = []
+    if members := [step.node for step in plan.steps_of(LeaveEtcd.Params)]:
+        control_plane_steps.append(f"Remove its etcd member ({', '.join(members)})")
+    if disabled := [step.node for step in plan.steps_of(DisableKeepalived.Params)]:
+        control_plane_steps.append(f"Disable keepalived ({', '.join(disabled)})")
+    if not resets_hosts:
+        return [*control_plane_steps, "Delete the Node object and its pods; the host is not reset"]
+
+    steps = ["Drain the node", *control_plane_steps, "Clean the host with kubeadm reset"]
+    files = dict.fromkeys(path for step in plan.steps_of(DeleteSiteFiles.Params) for path in step.params.files)
+    if files:
+        indent = " " * len("  1. ")
+        file_lines = "\n".join(indent + path for path in files)
+        steps.append(f"Delete these files, which a remaining node also has:\n{file_lines}")
+    return [*steps, "Delete the Node object"]
+
+
 # ---- control plane nodes --------------------------------------------------------------------------------------------
 
 
-def _check_control_planes(
-    app: Connection, removed: Sequence[Node], staying: Sequence[Node], say: Callable[[str], None]
-) -> tuple[dict[str, RemoveTarget], list[str]]:
-    """Return the control plane nodes to remove, with their etcd members, and warnings."""
-    control_planes = [node for node in removed if node.control_plane]
-    others = [node.name for node in staying if node.control_plane]
-    if not control_planes:
-        return {}, []
-    named = ", ".join(node.name for node in control_planes)
-    if not others:
+def _refuse_api_loss(
+    app: Connection, removed_control_planes: Sequence[Node], staying: Sequence[Node], say: Callable[[str], None]
+) -> None:
+    """Refuse if the cluster, this command or a kubelet depends on an API server that would be removed."""
+    remaining_control_planes = [node.name for node in staying if node.control_plane]
+    if not remaining_control_planes:
+        named = ", ".join(node.name for node in removed_control_planes)
         raise Refused(
             f"{named}: no control plane node would be left",
             remedy=f"add another one first: {suggest.orchestrator('node add HOST --role control-plane')}",
         )
     endpoint = control_plane_endpoint(app.reader.kubeadm_configuration())
-    for node in control_planes:
+    for node in removed_control_planes:
         refuse_own_api_server(app, node, "which would be removed")
         if endpoint in (node.name, *(a.address for a in node.addresses)):
             raise Refused(
                 f"all nodes reach the API at {endpoint}, which is {node.name} (controlPlaneEndpoint)",
                 remedy="move that address to another control plane node or a load balancer first",
             )
-    say(f"Checking {', '.join(others)}, and which API server each kubelet uses")
-    _refuse_api_servers_in_use(app.reader, control_planes, [node.name for node in staying])
-    facts = _read_remaining_members(app.reader, others)
-    control_plane_targets = {}
+    say(f"Checking {', '.join(remaining_control_planes)}, and which API server each kubelet uses")
+    _refuse_api_servers_in_use(app.reader, removed_control_planes, [node.name for node in staying])
+
+
+def _members_to_remove(etcd: EtcdFacts, nodes: Sequence[Node]) -> dict[str, list[Member]]:
+    """Return the etcd members of each node. Refuse if removing them in turn would cost etcd its quorum."""
+    members_by_node = {}
     removed_ids = []
-    for node in control_planes:
-        members = [member for member in facts.members if _is_member_of(member, node)]
-        removed_ids += [f"{member.id:x}" for member in members]
-        if members and (why := quorum_problem_after(facts, removed_ids)):
+    for node in nodes:
+        members = [member for member in etcd.members if _is_member_of(member, node)]
+        removed_ids += [member.hex_id for member in members]
+        if members and (why := quorum_problem_after(etcd, removed_ids)):
             raise Refused(
                 f"{node.name} cannot leave etcd: {why}", remedy=f"fix etcd first: {suggest.orchestrator('etcd status')}"
             )
-        peers = tuple(url for member in members for url in member.peer_urls)
-        control_plane_targets[node.name] = RemoveTarget(
-            node.name, member=node.name, peers=peers, member_ids=tuple(f"{member.id:x}" for member in members)
-        )
-    warnings = _fault_tolerance_warnings(facts, removed_ids) if removed_ids else []
-    return control_plane_targets, warnings
+        members_by_node[node.name] = members
+    return members_by_node
 
 
 def _refuse_last_holder(address: ApiAddress | None, removed: Sequence[str]) -> None:
@@ -242,9 +262,12 @@ def _is_member_of(member: Member, node: Node) -> bool:
     return member.name == node.name or any(urlsplit(url).hostname in addresses for url in member.peer_urls)
 
 
-def _fault_tolerance_warnings(facts: EtcdFacts, removed_ids: Sequence[str]) -> list[str]:
+def _fault_tolerance_warnings(etcd: EtcdFacts, removed_by_node: Mapping[str, Sequence[Member]]) -> list[str]:
     """Warn if etcd will not survive the loss of a member."""
-    voters = [member.label for member in facts.members if not member.learner and f"{member.id:x}" not in removed_ids]
+    removed_ids = {member.id for members in removed_by_node.values() for member in members}
+    if not removed_ids:
+        return []
+    voters = [member.label for member in etcd.members if not member.learner and member.id not in removed_ids]
     if len(voters) - 1 >= quorum(len(voters)):
         return []
     return [f"etcd will have {count(len(voters), 'member')} ({', '.join(voters)}): if one fails, the API goes down"]
@@ -253,43 +276,44 @@ def _fault_tolerance_warnings(facts: EtcdFacts, removed_ids: Sequence[str]) -> l
 # ---- hosts and pods -------------------------------------------------------------------------------------------------
 
 
-def _check_host(reader: ClusterReader, node: Node, *, unreachable: bool) -> None:
-    """Refuse an unreachable host, or, with `unreachable`, a reachable one."""
-    name = node.name
+def _require_resettable_host(reader: ClusterReader, name: str) -> None:
     try:
-        answer = sections(reader.ask(name, LEFT))  # what the host has of Kubernetes
+        answer = sections(reader.ask(name, LEFT))
     except HostUnreachable as err:
-        if not unreachable:
-            raise Refused(
-                f"{name} is unreachable: {err}",
-                remedy="if it is permanently gone, turn its power off, and move its pods: "
-                f"{suggest.orchestrator('node lost', name, '--fenced')}\nthen run:",
-                with_flags=[accept_flag(UNREACHABLE)],
-            ) from err
-        kubelet_reports = not node.lost
-        if kubelet_reports:
-            raise Refused(
-                f"{name} is unreachable, but still up, because its kubelet reports to the API: {err}",
-                remedy=f"fix the connection: {suggest.orchestrator('hosts check', name)}",
-            ) from err
-        return
-    if unreachable:
         raise Refused(
-            f"{name} is reachable",
-            remedy=f"remove it without {accept_flag(UNREACHABLE)} (or --unreachable), so that its host is reset",
-        )
+            f"{name} is unreachable: {err}",
+            remedy="if it is permanently gone, turn its power off, and move its pods: "
+            f"{suggest.orchestrator('node lost', name, '--fenced')}\nthen run:",
+            with_flags=[accept_flag(UNREACHABLE)],
+        ) from err
     lacks_kubeadm = "lacks" in answer
     if lacks_kubeadm:
         raise Refused(f"{name} has no kubeadm", remedy="remove the node with the tool that installed it")
+
+
+def _require_host_down(reader: ClusterReader, node: Node) -> None:
+    """Verify the user's claim that the host is down: it must not answer, and its kubelet must not report."""
+    try:
+        reader.ask(node.name, LEFT)
+    except HostUnreachable as err:
+        if node.lost:
+            return
+        raise Refused(
+            f"{node.name} is unreachable, but still up, because its kubelet reports to the API: {err}",
+            remedy=f"fix the connection: {suggest.orchestrator('hosts check', node.name)}",
+        ) from err
+    raise Refused(
+        f"{node.name} is reachable",
+        remedy=f"remove it without {accept_flag(UNREACHABLE)} (or --unreachable), so that its host is reset",
+    )
 
 
 def _refuse_unfenced(reader: ClusterReader, node: Node) -> None:
     """Refuse an unreachable host that was not marked as lost: without its Node object, its pods start elsewhere."""
     if out_of_service(node):  # the taint that `node lost` sets
         return
-    evicted_by_taint = leaving(reader.pods_on(node.name).pods)
-    running = [pod for pod in evicted_by_taint if not pod.finished]
-    if pods := [pod for pod in running if pod.controller and pod.controller.kind != "DaemonSet"]:
+    would_be_evicted = leaving(reader.pods_on(node.name).pods)
+    if pods := [pod for pod in would_be_evicted if _restarts_elsewhere(pod)]:
         raise Refused(
             f"{node.name} may still be running, and its {count(len(pods), 'pod')} would start a second time elsewhere",
             remedy=f"turn its power off, run `{suggest.orchestrator('node lost', node.name, '--fenced')}`, and try "
@@ -297,18 +321,22 @@ def _refuse_unfenced(reader: ClusterReader, node: Node) -> None:
         )
 
 
+def _restarts_elsewhere(pod: Pod) -> bool:
+    return not pod.finished and pod.controller is not None and pod.controller.kind != "DaemonSet"
+
+
 def _refuse_unschedulable_pods(
     reader: ClusterReader, node: Node, staying: Sequence[Node], request: RemoveRequest, now: float
 ) -> None:
     """Refuse if evicted pods fit on no remaining node, unless `--accept ApplicationsAtRisk` allows that.
 
-    The forecast alone lets such pods pass if there is an autoscaler or another scheduler.
+    This is stricter than the forecast, which does not block if there is an autoscaler or another scheduler.
     """
-    others = [other.name for other in staying]
-    stages = drained([[node.name]], removed=True)
-    also_removed = tuple(other.name for other in read_nodes(reader) if other.name not in (*others, node.name))
-    # Simulate this node's drain, with the other nodes that are being removed already cordoned.
-    forecast = survey(reader, (NodeStage(cordoned=also_removed), *stages), request.flags, now).forecast
+    staying_names = {other.name for other in staying}
+    removed_names = [other.name for other in read_nodes(reader) if other.name not in staying_names]
+    cordon_the_others = NodeStage(cordoned=tuple(name for name in removed_names if name != node.name))
+    drain_this_node = drained([[node.name]], removed=True)
+    forecast = survey(reader, (cordon_the_others, *drain_this_node), request.flags, now).forecast
     accepted = {*request.flags.accepted_risks}
     accepts_all_blocked = Verdict.NEVER in accepted  # `--accept ApplicationsAtRisk=blocked`
     unschedulable = []

@@ -46,7 +46,7 @@ class RemoveTarget:
     name: str
     member: str = ""  # the name of its etcd member; "" without one
     peers: tuple[str, ...] = ()  # the member's peer URLs
-    member_ids: tuple[str, ...] = ()  # the member's id in hex, as the others list it
+    member_ids: tuple[str, ...] = ()  # the hex IDs of all members with its name or address; normally one
     reachable: bool = True  # its host is reachable; otherwise only the member and the Node object are removed
     files: tuple[str, ...] = ()  # files of administrators, such as encryption keys, that are deleted from the host
     failing_checks: tuple[str, ...] = ()  # the health checks that cannot pass once it is gone
@@ -70,10 +70,10 @@ def remove_steps(
     target: RemoveTarget,
     request: RemoveRequest,
     *,
-    cordoned: bool = False,
+    already_cordoned: bool = False,
     leaving: Sequence[str] = (),
 ) -> Iterator[Step[Any]]:
-    """Return the steps that take a node out of the cluster. `build` needs `plan`, the plan's name.
+    """Return the steps that take a node out of the cluster. Create `build` with `PlanBuilder(plan=NAME)`.
 
     `leaving` are all the nodes that the plan removes.
     """
@@ -84,7 +84,7 @@ def remove_steps(
     yield from steps.begin_node(name)
     drain_id = ""
     if target.reachable:
-        if not cordoned:
+        if not already_cordoned:
             yield _cordon(build, name, request)
         yield from steps.drain_steps(name)
         drain_id = build.latest(name, DrainParams)
@@ -93,9 +93,14 @@ def remove_steps(
         yield from handover.hand_over(build, name, request.api_address, leaving=(name, *leaving))
     yield from _leave_etcd_and_reset(build, target, request, drain_id)
     yield from _delete_node_with_hook(build, name, request.hooks)
+    yield from _checks_after_removal(build, target, request)
+
+
+def _checks_after_removal(build: PlanBuilder, target: RemoveTarget, request: RemoveRequest) -> Iterator[Step[Any]]:
+    """Wait for the custom checks, except those that cannot pass without the node."""
     checks = tuple(check for check in request.safeguards.checks if check.name not in target.failing_checks)
-    steps_after_removal = _maintenance_steps(build, request, replace(request.safeguards, checks=checks))
-    yield from steps_after_removal.custom_checks(name, "checks-after", disrupted=True)
+    steps = _maintenance_steps(build, request, replace(request.safeguards, checks=checks))
+    yield from steps.custom_checks(target.name, "checks-after", disrupted=True)
 
 
 def _maintenance_steps(build: PlanBuilder, request: RemoveRequest, safeguards: Safeguards) -> MaintenanceSteps:
@@ -116,7 +121,8 @@ def _leave_etcd_and_reset(
 ) -> Iterator[Step[Any]]:
     name = target.name
     has_etcd_member = bool(target.member_ids)
-    # keepalived is disabled right after the first step that cannot be undone: leaving etcd, or else the reset.
+    # keepalived must never take the API's address back, but a node that an undo returns to service still needs it.
+    # So it is disabled right after the first step that cannot be undone: leaving etcd, or else the reset.
     has_keepalived = request.api_address is not None and name in request.api_address.configured
     if has_etcd_member:
         leave = LeaveEtcd.Params(
@@ -158,7 +164,7 @@ def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -
         build.wave(*([_cordon(build, node, request)] for node in reachable))
     names = [target.name for target in targets]
     for target in targets:
-        build.wave(remove_steps(build, target, request, cordoned=request.cordon_first, leaving=names))
+        build.wave(remove_steps(build, target, request, already_cordoned=request.cordon_first, leaving=names))
     return build.plan(KIND, f"remove {names[0]}" if len(names) == 1 else f"remove {len(names)} nodes")
 
 

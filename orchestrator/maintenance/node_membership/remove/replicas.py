@@ -1,4 +1,4 @@
-"""Check whether Longhorn and Ceph can rebuild all replicas on the nodes that a removal leaves."""
+"""Check whether Longhorn and Ceph can rebuild all replicas on the remaining nodes."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from orchestrator.text import names
 
 T = TypeVar("T")
 TOO_FEW_NODES = "TooFewStorageNodes"
-#: Describes the volumes or pools that would stay degraded without some nodes.
-_Shortfalls = Callable[[Collection[str]], Iterable[str]]
+#: Given the removed nodes, returns the volumes or pools that would stay degraded.
+_ShortfallFinder = Callable[[Collection[str]], Iterable[str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +38,7 @@ class ReplicaForecast:
 
 def forecast_replicas(reader: ClusterReader, checks: Iterable[HealthCheck], removed: Sequence[str]) -> ReplicaForecast:
     """Examine the storage systems that the run waits for. Raise Refused if it would get stuck between two nodes."""
-    systems = {LONGHORN: ("Longhorn", _read_longhorn), CEPH: ("Ceph", _read_ceph)}
+    systems = {LONGHORN: ("Longhorn", _longhorn_shortfall_finder), CEPH: ("Ceph", _ceph_shortfall_finder)}
     warnings = []
     findings = []
     failing = []
@@ -46,34 +46,34 @@ def forecast_replicas(reader: ClusterReader, checks: Iterable[HealthCheck], remo
         kind, _ = kind_and_name(check)
         if kind not in systems:
             continue
-        system, read = systems[kind]
+        system, make_finder = systems[kind]
         try:
-            shortfalls = read(reader)
+            find_shortfalls = make_finder(reader)
         except (ApiForbidden, ApiNotFound, msgspec.ValidationError) as err:
             warnings.append(f"cannot tell whether {system} can rebuild its replicas on the remaining nodes: {err}")
             continue
         # The run waits for healthy storage between nodes, so only the last removal may leave it degraded.
-        if problem := _describe(system, shortfalls, removed[:-1]):
+        if problem := _describe(system, find_shortfalls, removed[:-1]):
             raise Refused(
                 f"{problem}, so the run could not continue with {removed[-1]}",
                 remedy="lower the replica count, remove fewer nodes, or first add a node with storage: "
                 f"{suggest.orchestrator('node add HOST --role worker')}",
             )
-        if problem := _describe(system, shortfalls, removed):
+        if problem := _describe(system, find_shortfalls, removed):
             remedy = "add a node with storage, or lower the replica count; if you accept this, it stays degraded"
             findings.append(Finding(TOO_FEW_NODES, Severity.ERROR, CLUSTER, problem, remedy))
             failing.append(check.name)
     return ReplicaForecast(tuple(warnings), tuple(findings), tuple(failing))
 
 
-def _describe(system: str, shortfalls: _Shortfalls, removed: Sequence[str]) -> str:
-    degraded = sorted(set(shortfalls(removed)))
+def _describe(system: str, find_shortfalls: _ShortfallFinder, removed: Sequence[str]) -> str:
+    degraded = sorted(set(find_shortfalls(removed)))
     if not degraded:
         return ""
     return f"without {names(removed)}, {system} cannot get back to full replicas of {names(degraded, MAX_PROBLEMS)}"
 
 
-def _read_longhorn(reader: ClusterReader) -> _Shortfalls:
+def _longhorn_shortfall_finder(reader: ClusterReader) -> _ShortfallFinder:
     # Longhorn keeps its own object for a node that has left the cluster.
     existing = {node.name for node in reader.nodes()}
     nodes = _list(reader, f"{longhorn.API}/nodes", longhorn.LonghornNode)
@@ -86,7 +86,7 @@ def _read_longhorn(reader: ClusterReader) -> _Shortfalls:
     )
 
 
-def _read_ceph(reader: ClusterReader) -> _Shortfalls:
+def _ceph_shortfall_finder(reader: ClusterReader) -> _ShortfallFinder:
     owners = [owner for kind in ceph.POOL_OWNERS for owner in _list(reader, f"{ceph.API}/{kind}", ceph.PoolOwner)]
     return partial(ceph.shortfalls, owners, reader.pods())
 

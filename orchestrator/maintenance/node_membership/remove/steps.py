@@ -1,8 +1,4 @@
-"""Steps that permanently remove a node: its etcd member, Kubernetes on its host, and its Node object.
-
-Fields named `old_ids` or `old` hold the hex IDs of the node's etcd members: in `Params` as planned, and in `Facts`
-those that are still listed. The site's files are those that administrators added to kubeadm's.
-"""
+"""Steps that permanently remove a node: its etcd member, Kubernetes on its host, and its Node object."""
 
 from __future__ import annotations
 
@@ -38,6 +34,7 @@ from orchestrator.maintenance.etcd.member_changes import (
     read_member_list,
     without_quorum,
 )
+from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.membership import quorum_problem_after
 from orchestrator.maintenance.etcd.quorum import ask_members
 from orchestrator.maintenance.packages.steps import job_status, run_job
@@ -49,7 +46,7 @@ from orchestrator.shell import invocation, script
 LEFT = define("left", script(__file__, "list_left.sh"), 30.0)
 #: Where the host's kubelet reaches the API. No arguments.
 SERVER = define("kubelet-server", script(__file__, "kubelet_server.sh"), 30.0)
-#: The file that makes a kubelet a node's. Source: kubeadm's documentation, "Implementation details".
+#: Exists as long as the host is joined. Source: kubeadm's documentation, "Implementation details".
 KUBELET_KUBECONFIG = "/etc/kubernetes/kubelet.conf"
 #: Stops the API server before its etcd member is removed, so that it does not keep clients waiting. A kubelet would
 #: start it again. Source: kube-apiserver, on SIGTERM, leaves the endpoints of the Service `kubernetes`.
@@ -82,7 +79,7 @@ def check_api_servers(reader: ClusterReader, names: Sequence[str]) -> ApiServers
     outcomes = attempt_all(names, read_problem)
     reachable = [outcome.item for outcome in outcomes if not outcome.error]
     problems = {outcome.item: outcome.error or outcome.value for outcome in outcomes}
-    one_works = not all(problems.values())
+    one_works = any(not problem for problem in problems.values())
     if one_works:
         return ApiServers(problem="", reachable_hosts=reachable)
     details = "; ".join(f"{name}: {problem}" for name, problem in problems.items())
@@ -107,7 +104,7 @@ class WaitForVolumes(AwaitDetach):
 
 
 class LeaveEtcd(MemberListStep):
-    """Remove the node's member from the etcd cluster, while it still runs: two members need each other to agree."""
+    """Remove the node's member while it still runs: in a two-member cluster, the removal needs both votes."""
 
     name = "remove.member"
     label = "remove the etcd member"
@@ -124,29 +121,23 @@ class LeaveEtcd(MemberListStep):
         next_leader: str = msgspec.field(default="", name="heir")  # the ID of the member that should lead next
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        current_step = _with_current_peers(reader, step)
-        _, facts = ask_members(reader, current_step.params.others)
-        leaders = {f"{status.leader:x}" for status in facts.statuses}
-        remaining_voters = {
-            member.id for member in facts.members if not member.learner and f"{member.id:x}" not in step.params.old_ids
-        }
-        most_current_first = sorted(
-            (status for status in facts.statuses if status.id in remaining_voters),
-            key=lambda status: -status.raft_applied,
-        )
+        step = _with_current_peers(reader, step)
+        planned_ids = step.params.old_ids
+        _, etcd = ask_members(reader, step.params.others)
         return self.Facts(
-            **msgspec.structs.asdict(read_member_list(reader, current_step)),
-            quorum_problem=quorum_problem_after(facts, step.params.old_ids) if facts.members else "",
-            api_problem=check_api_servers(reader, current_step.params.others).problem,
-            is_leader=bool(leaders & set(step.params.old_ids)),
-            next_leader=f"{most_current_first[0].id:x}" if most_current_first else "",
+            **msgspec.structs.asdict(read_member_list(reader, step)),
+            quorum_problem=quorum_problem_after(etcd, planned_ids) if etcd.members else "",
+            api_problem=check_api_servers(reader, step.params.others).problem,
+            is_leader=any(f"{status.leader:x}" in planned_ids for status in etcd.statuses),
+            next_leader=_next_leader(etcd, planned_ids),
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked if the remaining members would have no healthy majority, or no API server would work."""
         if blocked := without_quorum(facts):
             return blocked
-        if not facts.old_ids:
+        still_listed_ids = facts.old_ids
+        if not still_listed_ids:
             return Done("the node has no etcd member")
         if facts.quorum_problem:
             return Blocked(
@@ -156,25 +147,39 @@ class LeaveEtcd(MemberListStep):
         if facts.api_problem:
             return Blocked(facts.api_problem, repair_api_hint())
         lead = "transfer leadership, then " if facts.is_leader else ""
-        return Needed(f"{lead}remove member {', '.join(facts.old_ids)}", again=True)
+        return Needed(f"{lead}remove member {', '.join(still_listed_ids)}", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        current_step = _with_current_peers(writer, step)
+        step = _with_current_peers(writer, step)
         if facts.is_leader:
             run.guard()
             # Only the leader can transfer leadership.
             argv = invocation(ETCDCTL, timeout="20s", arguments=["move-leader", facts.next_leader])
             remedy = f"check `{suggest.orchestrator('etcd status')}`, then resume"
             run_command(writer, step.node, argv, timeout_s=60.0, remedy=remedy, repeatable=False)
-        drop_cached_facts(writer, *current_step.params.others)
+        drop_cached_facts(writer, *step.params.others)
         facts = self.probe(writer, step)
-        # If the member still leads, the runner applies the step again.
-        if isinstance(self.decide(facts, step, History()), Needed) and not facts.is_leader:
-            if not step.params.unreachable:
-                run.guard()
-                writer.host(step.node).run(invocation(STOP_API_SERVER), timeout_s=60.0, repeatable=True)
-            for member in facts.old_ids:
-                change_members(writer, current_step, facts, run, "remove", member)
+        if facts.is_leader:
+            return  # the transfer has not taken effect yet; the runner applies the step again
+        is_still_safe = isinstance(self.decide(facts, step, History()), Needed)
+        if not is_still_safe:
+            return
+        if not step.params.unreachable:
+            run.guard()
+            # The result is ignored: this only spares clients a wait, and the removal does not depend on it.
+            writer.host(step.node).run(invocation(STOP_API_SERVER), timeout_s=60.0, repeatable=True)
+        for member_id in facts.old_ids:
+            change_members(writer, step, facts, run, "remove", member_id)
+
+
+def _next_leader(etcd: EtcdFacts, removed_ids: Sequence[str]) -> str:
+    """Return the hex ID of the remaining voter that is most up to date; "" if none responds."""
+    voters = {member.id: member for member in etcd.members if not member.learner and member.hex_id not in removed_ids}
+    statuses = [status for status in etcd.statuses if status.id in voters]
+    if not statuses:
+        return ""
+    most_current = max(statuses, key=lambda status: status.raft_applied)
+    return voters[most_current.id].hex_id
 
 
 def _with_current_peers(reader: ClusterReader, step: Step[LeaveEtcd.Params]) -> Step[LeaveEtcd.Params]:
@@ -209,13 +214,13 @@ class ResetHost(Converge):
         job = job_status(reader, step)
         if "end" not in output:
             raise FactUnreadable(f"{step.node}: the output is incomplete", remedy=f"check {step.node}, then resume")
-        left = [section.fields[0] for section in output.get("left", ())]
-        runs_api_server = "kube-apiserver" in left  # with etcd on other machines, no earlier step has stopped it
+        leftovers = _leftovers_in(output)
+        api_problem = ""
+        if "kube-apiserver" in leftovers:  # with an external etcd, no earlier step has stopped it
+            api_problem = check_api_servers(reader, _other_control_planes(reader, step.node)).problem
         return self.Facts(
-            left=left,
-            api_problem=check_api_servers(reader, _other_control_planes(reader, step.node)).problem
-            if runs_api_server
-            else "",
+            left=leftovers,
+            api_problem=api_problem,
             job_state=job.state,
             rc=job.rc,
             unschedulable=reader.node(step.node).unschedulable,
@@ -228,29 +233,36 @@ class ResetHost(Converge):
         job_succeeded = facts.job_state == "ended" and facts.rc == 0
         if (has_no_job or job_succeeded) and not facts.left:
             return Done("the host is clean")
-        why = "also removes network rules, CNI configuration and kubeconfigs"
+        description = "also removes network rules, CNI configuration and kubeconfigs"  # follows the label
         if not facts.unschedulable:
             # A preview shows the step as needed, with the text `preview_reason`, if the drain is still to come.
             return Blocked(
                 f"{step.node} is not cordoned",
                 "resume the run, which drains it",
                 unblocked_by=step.params.drain_step_id,
-                preview_reason=why,
+                preview_reason=description,
             )
         if facts.api_problem:
             return Blocked(facts.api_problem, repair_api_hint())
-        return Needed(f"{why}; left: {', '.join(facts.left[:5])}" if history.has_started and facts.left else why)
+        if history.has_started and facts.left:
+            return Needed(f"{description}; left: {', '.join(facts.left[:5])}")
+        return Needed(description)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        # A resumed run finds the command by its arguments, and the reset deletes the files that have the socket.
-        # So the socket comes from `run.before`, the facts from before the first attempt.
-        socket = run.before.get("socket") if run.before else facts.socket
+        # A resume must use the same arguments to find the job, but by then the reset may have deleted the kubelet's
+        # configuration. So use the socket from before the first attempt.
+        socket = run.first_facts(facts).socket
         argv = invocation(RESET, socket=socket) if socket else invocation(RESET)
         # A successful reset is repeated if Kubernetes files or processes came back.
         done = run_job(writer, step, argv, run, restart=facts.job_state == "ended")
         remedy = f"find out why `kubeadm reset` fails on {step.node}, then resume"
         check_result(writer.host(step.node), done, remedy=remedy)
+
+
+def _leftovers_in(output: Sections) -> list[str]:
+    """Return the files and processes in the answer to `LEFT`."""
+    return [section.fields[0] for section in output.get("left", ())]
 
 
 def cri_socket(output: Sections) -> str:
@@ -264,7 +276,7 @@ def cri_socket(output: Sections) -> str:
 
 
 class DeleteSiteFiles(Converge):
-    """Delete the site's settings that `kubeadm reset` leaves, such as the keys for encryption at rest."""
+    """Delete the files that administrators added and `kubeadm reset` leaves, such as keys for encryption at rest."""
 
     name = "remove.files"
     label = "delete the site's files"
@@ -347,8 +359,8 @@ class ReturnNode(Converge):
         self._cordon = RestoreScheduling(tools)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        if removed_part := _removed_part(reader, step):
-            return self.Facts(removed_part=removed_part)
+        if why := _why_irreversible(reader, step):
+            return self.Facts(removed_part=why)
         halted = step.params.may_have_stopped_kubelet and "halted" in sections(reader.ask(step.node, LEFT))
         paused = step.params.may_have_stopped_keepalived and read_addresses(reader, step.node).paused
         return self.Facts(
@@ -377,11 +389,12 @@ class ReturnNode(Converge):
             run.guard()
             start_keepalived(writer, step.node)
             facts = self.probe(writer, step)
-        if isinstance(self.decide(facts, step, History()), Needed):
+        needs_uncordon = isinstance(self.decide(facts, step, History()), Needed)
+        if needs_uncordon:
             self._cordon.apply(writer, step, facts, run)
 
 
-def _removed_part(reader: ClusterReader, step: Step[ReturnNode.Params]) -> str:
+def _why_irreversible(reader: ClusterReader, step: Step[ReturnNode.Params]) -> str:
     """Return which part of the node was removed, and what to do next; "" if it is intact."""
     node = step.node
     params = step.params
@@ -389,12 +402,18 @@ def _removed_part(reader: ClusterReader, step: Step[ReturnNode.Params]) -> str:
         return f"it has left the cluster; to join it again: {suggest.orchestrator('node add HOST --role ROLE')}"
     remedy = f"; to complete the removal: {suggest.orchestrator('node remove', node)}"
     if params.reset_step_id:
-        left = sections(reader.ask(node, LEFT)).get("left", ())
+        leftovers = _leftovers_in(sections(reader.ask(node, LEFT)))
         started = reader.job_status(node, JobId(params.plan, params.reset_step_id)).state != "absent"
-        if started or KUBELET_KUBECONFIG not in {section.fields[0] for section in left}:
+        if started or KUBELET_KUBECONFIG not in leftovers:
             return f"its host was reset{remedy}"
     if params.member_ids:
-        _, facts = ask_members(reader, _other_control_planes(reader, node))
-        if not set(params.member_ids) <= {f"{member.id:x}" for member in facts.members}:
+        _, etcd = ask_members(reader, _other_control_planes(reader, node))
+        if not etcd.members:
+            raise FactUnreadable(
+                f"cannot tell whether {node} is still an etcd member: no other member responds",
+                remedy=f"fix etcd first: {suggest.orchestrator('etcd status')}",
+            )
+        missing_ids = set(params.member_ids) - {member.hex_id for member in etcd.members}
+        if missing_ids:
             return f"its etcd member was removed{remedy}"
     return ""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
@@ -36,22 +36,14 @@ def find_machines(
     binaries instead of packages; a created machine gets those for the old machine's architecture.
     """
     names = new_names([node.name for node in old], machines, suffix)
-    # `shown` is the value of --files, or empty. The checks below only need to know whether there is one.
-    file_locations = (files.shown,) if files and files.shown else ()
+    file_locations = files.locations if files else ()
     if machines.create:  # the user's command that creates a machine; without one, the hosts already exist
-        if taken := sorted(set(names) & {node.name for node in nodes}):
-            replaced = old[names.index(taken[0])].name
-            raise Refused(
-                f"{taken[0]} is already a node: an earlier run created it to replace {replaced}",
-                remedy=suggest.orchestrator("node remove", replaced),
-            )
-        if old:  # refuse now, before any machine is created
-            find_source_node(app.reader, nodes)
-        new = []
-        for node, name in zip(old, names, strict=True):
-            architecture = host_facts(app.reader, node.name).architecture if file_locations else ""
-            # The address is unknown until the machine is created.
-            new.append(NewMachine(name=name, address="", role=WORKER, host=name, architecture=architecture))
+        old_by_new_name = dict(zip(names, old, strict=True))
+        _refuse_before_creating(app, old_by_new_name, nodes)
+        new = [
+            _machine_to_create(app, name, node, needs_architecture=bool(file_locations))
+            for name, node in zip(names, old, strict=True)
+        ]
     else:
         options = AddOptions(names, WORKER, accept=request.accept, files=file_locations)
         new = read_workers(app, options, plan, nodes, request.version) if names else []
@@ -66,3 +58,23 @@ def find_machines(
         )
         for node, machine in zip(old, new, strict=True)
     )
+
+
+def _refuse_before_creating(app: Connection, old_by_new_name: Mapping[str, Node], nodes: Sequence[Node]) -> None:
+    """Refuse now what would otherwise fail only after a machine has been created."""
+    existing_names = {node.name for node in nodes}
+    for name in sorted(old_by_new_name):
+        if name in existing_names:
+            replaced = old_by_new_name[name].name
+            raise Refused(
+                f"{name} is already a node: an earlier run created it to replace {replaced}",
+                remedy=suggest.orchestrator("node remove", replaced),
+            )
+    if old_by_new_name:
+        find_source_node(app.reader, nodes)  # raises if no node could join this cluster
+
+
+def _machine_to_create(app: Connection, name: str, old: Node, *, needs_architecture: bool) -> NewMachine:
+    architecture = host_facts(app.reader, old.name).architecture if needs_architecture else ""
+    # The address is unknown until the machine is created.
+    return NewMachine(name=name, address="", role=WORKER, host=name, architecture=architecture)

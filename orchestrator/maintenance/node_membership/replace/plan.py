@@ -51,9 +51,8 @@ def replace_batch(
     """
     # A wave starts when the one before has succeeded: no old worker is touched before all new ones are Ready.
     steps.build.wave(*(_join(steps, replacement, machines, request, update) for replacement in batch))
-    # Nor is one reset before the pods that moved to new workers respond.
-    new = tuple(replacement.new.name for replacement in batch)
-    steps.build.wave(*(_leave(steps, replacement, machines, request, new) for replacement in batch))
+    new_node_names = tuple(replacement.new.name for replacement in batch)
+    steps.build.wave(*(_leave(steps, replacement, machines, request, new_node_names) for replacement in batch))
 
 
 def _join(
@@ -74,13 +73,17 @@ def _join(
         )
         yield steps.build.step(replacement.new.name, create, machines.timeout_s + COMMAND_EXTRA_S)
     yield from update(replacement.new)
-    yield from add.add_steps(
+    yield from add.prepare_and_join_steps(
         steps.build, replacement.new, replace(request, labels=replacement.labels, taints=replacement.taints)
     )
 
 
 def _leave(
-    steps: MaintenanceSteps, replacement: Replacement, machines: Machines, request: add.AddRequest, new: tuple[str, ...]
+    steps: MaintenanceSteps,
+    replacement: Replacement,
+    machines: Machines,
+    request: add.AddRequest,
+    new_node_names: tuple[str, ...],
 ) -> Iterator[Step[Any]]:
     """Drain the old worker, wait until its workloads are ready elsewhere, and only then remove it."""
     options = steps.options
@@ -88,11 +91,11 @@ def _leave(
         options.owner, options.flags, options.drain_timeout_s, options.hooks, options.safeguards
     )
     yield steps.baseline(replacement.old)
-    for step in remove.remove_steps(steps.build, remove.RemoveTarget(replacement.old), removal):
-        yield step
-        if step.action == DrainParams.ACTION:
-            # The gate "settled" waits for the workloads and their PDBs, and until the pods on the `new` nodes respond.
-            yield steps.gate(replacement.old, "settled", "owners", "budgets", version=request.version, serving=new)
+    # The old worker is reset only after its workloads and PDBs have recovered, and the pods on the new ones respond.
+    checks = ("owners", "budgets")
+    settled = steps.gate(replacement.old, "settled", *checks, version=request.version, serving=new_node_names)
+    removal_steps = remove.remove_steps(steps.build, remove.RemoveTarget(replacement.old), removal)
+    yield from _insert_after_drain(removal_steps, settled)
     if machines.destroy:
         destroy = DestroyMachine.Params(
             argv=machines.destroy,
@@ -105,13 +108,21 @@ def _leave(
         yield steps.build.step(replacement.old, destroy, machines.timeout_s + COMMAND_EXTRA_S)
 
 
+def _insert_after_drain(steps: Iterable[Step[Any]], inserted: Step[Any]) -> Iterator[Step[Any]]:
+    for step in steps:
+        yield step
+        if step.action == DrainParams.ACTION:
+            yield inserted
+
+
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Uncordon what `run` cordoned and did not remove, and clean new machines that have not finished joining."""
     old = {step.node for step in plan.steps_of(DeleteNode.Params)}
     new = {step.node for step in plan.steps_of(PrepareMachine.Params)}
     joined = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in history}  # the last step of a lane
+    updated_in_place = set(plan.nodes()) - old - new
     parts = (
-        cordons.undo(run, _lanes_of(plan, set(plan.nodes()) - old - new), history),
+        cordons.undo(run, _lanes_of(plan, updated_in_place), history),
         remove.undo(run, _lanes_of(plan, old), history),
         add.undo(run, _lanes_of(plan, new - joined), history),
     )

@@ -26,6 +26,7 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import CommandFailed
+from orchestrator.text import without_passwords
 
 
 class MachineAnswer(msgspec.Struct, frozen=True):
@@ -104,7 +105,7 @@ class DestroyMachine(RunOnce):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the node is in the cluster."""
-        command_text = " ".join(step.params.argv)[:120]
+        command_text = without_passwords(" ".join(step.params.argv))[:120]
         if facts.node:
             text = f"{step.node} is still a node, so its machine is not destroyed"
             return Blocked(

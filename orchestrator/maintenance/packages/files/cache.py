@@ -41,8 +41,11 @@ def cached(key: str, fill: Callable[[Path], None]) -> Path:
             files = Path(part, "files")
             files.mkdir()
             fill(files)
-            if not entry.is_dir():  # another process may have filled it meanwhile
+            try:
                 files.rename(entry)
+            except OSError:
+                if not entry.is_dir():  # otherwise, another process has filled it meanwhile
+                    raise
     except OSError as err:
         text = f"cannot write to {root}: {err.strerror or err}"
         raise BadUsage(text, remedy="free up space there, or set XDG_CACHE_HOME to another directory") from err

@@ -24,25 +24,28 @@ def digest(path: Path, algorithm: str = "sha256") -> str:
 def expected_checksum(path: str, read: Callable[[str], bytes | None], shown_as: str) -> str:
     """Find the checksum of a file: next to it, or in a list in its directory or above.
 
-    `read` returns a file by a path like `path`, or None. `shown_as` is the file's name in messages.
+    `read(relative_path)` returns a file's contents, or None. `shown_as` is the file's name in messages.
     """
-    for name, listed_as in _checksum_files(path):
+    for checksum_file, listed_as in _checksum_files(path):
         try:
-            text = decode_text(read(name) or b"")
+            text = decode_text(read(checksum_file) or b"")
         except UnicodeDecodeError:
             continue
         is_for_this_file_only = not listed_as
-        if checksum := listed_checksum(text, listed_as, alone=is_for_this_file_only):
+        if checksum := listed_checksum(text, listed_as, ignore_names=is_for_this_file_only):
             return checksum
-    name = path.rpartition("/")[2]
+    file_name = path.rpartition("/")[2]
     raise Refused(
         f"{shown_as} has no checksum; nothing was changed",
-        remedy=f"put the publisher's {name}.sha256 next to it, or a SHA256SUMS that lists it",
+        remedy=f"put the publisher's {file_name}.sha256 next to it, or a SHA256SUMS that lists it",
     )
 
 
 def _checksum_files(path: str) -> Iterator[tuple[str, str]]:
-    """Yield the files that may have the checksum, each with the name that a list would have for `path`."""
+    """Yield the files that may have the checksum, each with the name under which it would list `path`.
+
+    For `bin/kubelet`, these include (`bin/SHA256SUMS`, `kubelet`), and then (`SHA256SUMS`, `bin/kubelet`).
+    """
     for extension in ("sha256", "sha512", "sha256sum"):
         yield f"{path}.{extension}", ""  # only for this file, so it needs no name
     parts = path.split("/")

@@ -11,7 +11,13 @@ from pathlib import Path
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.packages.files import cache, checksums
-from orchestrator.maintenance.packages.files.facts import BINARIES, ETCD, architecture_in, architecture_of, version_in
+from orchestrator.maintenance.packages.files.facts import (
+    BINARIES,
+    ETCD_BINARIES,
+    architecture_in,
+    architecture_of,
+    version_in,
+)
 
 _ELF_HEADER_BYTES = 20  # up to and including the architecture
 ARCHIVES = (".tar.gz", ".tgz", ".tar.xz", ".tar.bz2")
@@ -43,7 +49,8 @@ class FoundFile:
 def read_directory(root: Path, *, trusted: bool = False, label: str = "") -> Iterator[FoundFile]:
     """Find binaries and image archives, including those in release archives.
 
-    `trusted` files need no checksums. Versions are read from paths, in which `label` replaces the name of `root`.
+    `trusted` files need no checksums. Versions and architectures are read from paths. An unpacked archive is in a
+    directory that is named by its hash, so pass the archive's original path as `label`, to be read instead of `root`.
     """
     seen = 0
     for directory, directories, names in os.walk(root):
@@ -74,27 +81,40 @@ def read_archive(path: Path, root: Path) -> Iterator[FoundFile]:
 
 def _identify(path: Path, root: Path, labeled_path: str, *, trusted: bool) -> FoundFile | None:
     """Read a file's version and architecture. Return None if it is neither an image archive nor a Linux binary."""
-    is_image = path.suffix == ".tar"
-    name = "" if is_image else path.name
+    header = _read_header(path)
+    checksum_root = None if trusted else root
+    # A file's name may have an image's own version, as in `coredns-v1.12.1.tar`, so only the directories are searched.
+    directories = labeled_path.rpartition("/")[0]
+    if path.name in ETCD_BINARIES:
+        version = version_in(directories, path.name)
+    else:
+        version = _read_version_file(path, root) or _kubernetes_version_in(directories)
+
+    if path.suffix == ".tar":
+        return FoundFile("", version, architecture_in(labeled_path), path, checksum_root)
+    if architecture := architecture_of(header):
+        return FoundFile(path.name, version, architecture, path, checksum_root)
+    return None
+
+
+def _read_header(path: Path) -> bytes:
     try:
         with path.open("rb") as file:
-            architecture = architecture_in(labeled_path) if is_image else architecture_of(file.read(_ELF_HEADER_BYTES))
+            return file.read(_ELF_HEADER_BYTES)
     except OSError as err:
         raise _unreadable(path, err) from err
-    # The name of an image archive may have the image's own version, as `coredns-v1.12.1.tar`.
-    version = version_in(labeled_path.rpartition("/")[0], name)
-    if name not in ETCD:  # a `version` file has the version of Kubernetes, and not of etcd
-        version = _read_version_file(path, root) or version
-    if not is_image and not architecture:
-        return None
-    return FoundFile(name, version, architecture, path, checksum_root=None if trusted else root)
+
+
+def _kubernetes_version_in(text: str) -> Version | None:
+    return version_in(text, binary="kubelet")  # all Kubernetes binaries share one version
 
 
 def _read_version_file(path: Path, root: Path) -> Version | None:
     # Source: Kubernetes, `build/lib/release.sh`: the archives of a release have the file `kubernetes/version`.
     for directory in path.relative_to(root).parents:
         if content := _read(root, f"{directory}/version"):
-            return version_in(content.decode(errors="replace").replace("\0", ""), binary="kubelet")
+            text = content.decode(errors="replace").replace("\0", "")  # without the NULs, UTF-16 reads as ASCII
+            return _kubernetes_version_in(text)
     return None
 
 

@@ -9,8 +9,8 @@ import msgspec
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
 from orchestrator.kube.versions import Version, parse
 
-ETCD = ("etcd", "etcdctl", "etcdutl")
-BINARIES = ("kubeadm", "kubelet", "kubectl", "kube-proxy", *CONTROL_PLANE, *ETCD)
+ETCD_BINARIES = ("etcd", "etcdctl", "etcdutl")
+BINARIES = ("kubeadm", "kubelet", "kubectl", "kube-proxy", *CONTROL_PLANE, *ETCD_BINARIES)
 #: Source: elf(5), `e_machine`; the names are Go's.
 _MACHINES = {62: "amd64", 183: "arm64", 21: "ppc64le", 22: "s390x"}
 #: A version such as `v1.37.2` or `1.38.0-rc.1`, but not a part of an IP address.
@@ -51,15 +51,21 @@ class ImageArchive(msgspec.Struct, frozen=True):
     @property
     def for_workers(self) -> bool:
         """Whether the archive contains an image other than those of the control plane's static pods."""
-        return any(name.rpartition("/")[2].partition(":")[0] not in ("etcd", *CONTROL_PLANE) for name in self.names)
+        return any(_image_basename(name) not in ("etcd", *CONTROL_PLANE) for name in self.names)
+
+
+def _image_basename(image: str) -> str:
+    """Return `etcd` for `registry.k8s.io/etcd:3.6.4-0`."""
+    return image.rpartition("/")[2].partition(":")[0]
 
 
 def version_in(path: str, binary: str) -> Version | None:
     """Return the last version in a path that the binary can have: 1.x for Kubernetes, others for etcd."""
     versions = [parse(text) for text in _VERSION.findall(path)]
+    wants_etcd_version = binary in ETCD_BINARIES
     for version in filter(None, reversed(versions)):
         is_etcd_version = version.major != 1
-        if is_etcd_version == (binary in ETCD):
+        if is_etcd_version == wants_etcd_version:
             return version
     return None
 
@@ -88,13 +94,21 @@ def architecture_of(header: bytes) -> str:
     return _MACHINES.get(e_machine, "another")
 
 
-def listed_checksum(text: str, path: str, *, alone: bool) -> str:
-    """Return the SHA-256 or SHA-512 of `path` in a file of checksums, or "". `alone`: it is only for `path`."""
+def listed_checksum(text: str, path: str, *, ignore_names: bool) -> str:
+    """Return the SHA-256 or SHA-512 of `path` in a file of checksums, or "".
+
+    `ignore_names` is for files with a single checksum, such as kubelet.sha256.
+    """
     # Source: sha256sum(1): `SUM  PATH`, `SUM *PATH`, and with --tag `SHA256 (PATH) = SUM`. dl.k8s.io has only the sum.
     for line in text.splitlines():
         if match := _CHECKSUM.search(line):
             rest = line.replace(match[0], "", 1).strip()
-            listed_path = _TAGGED_PATH.sub(r"\1", rest).removeprefix("*").replace("\\", "/").removeprefix("./")
-            if alone or listed_path == path:
+            if ignore_names or _listed_path(rest) == path:
                 return match[0].lower()
     return ""
+
+
+def _listed_path(line_without_checksum: str) -> str:
+    path = _TAGGED_PATH.sub(r"\1", line_without_checksum)
+    path = path.removeprefix("*")  # marks binary mode
+    return path.replace("\\", "/").removeprefix("./")

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import tarfile
 import threading
 from collections.abc import Callable, Iterable, Sequence
-from functools import cache
 from pathlib import Path
 
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.packages.files import mirror
 from orchestrator.maintenance.packages.files.directory import ARCHIVES, FoundFile, read_archive, read_directory
-from orchestrator.maintenance.packages.files.facts import ETCD, BinaryFile, ImageArchive, qualified_image
+from orchestrator.maintenance.packages.files.facts import ETCD_BINARIES, BinaryFile, ImageArchive, qualified_image
 from orchestrator.maintenance.packages.files.node_image import read_node_image
 
 FORMS = "a directory, an archive, a URL, or image:NODE-IMAGE"
@@ -22,18 +22,23 @@ _MANIFEST_BYTES = 1 << 20
 
 
 class ReleaseFiles:
-    """The files in these locations. The first location with a file wins. Files are verified when they are used."""
+    """The files in these locations. They are verified when they are used.
+
+    A binary comes from the first location that has it, with mirrors last. Image archives come from all locations.
+    """
 
     def __init__(self, locations: Sequence[str], say: Callable[[str], None]) -> None:
+        self.locations = tuple(locations)
         self.shown = ", ".join(locations)
         self._files: list[FoundFile] = []
         self._mirrors: list[mirror.Mirror] = []
         self._node_images: dict[str, set[str]] = {}  # image -> the architectures that were read, or tried
         self._say = say
         self._mutex = threading.Lock()
-        self._verified_sha256 = cache(FoundFile.verify)
-        self._download = cache(mirror.Mirror.file)
-        self._image_names = cache(_image_names)
+        # Many hosts need the same files, so verify, download and inspect each one only once.
+        self._verified_sha256 = functools.cache(FoundFile.verify)
+        self._download = functools.cache(mirror.Mirror.file)
+        self._image_names = functools.cache(_image_names)
         for location in locations:
             self._add(location, say)
 
@@ -60,15 +65,15 @@ class ReleaseFiles:
     def versions(self, name: str, wanted: Iterable[str] = ()) -> frozenset[Version]:
         """Return the versions of a binary. `wanted` lists the minor or exact versions of interest.
 
-        A mirror can only be queried for these. A file without a version in its path is assumed to have an exact one
-        among them; the host verifies that before it uses the binary.
+        A mirror can only be queried for these. An unversioned file counts as any requested exact version; the host
+        verifies that before it uses the binary.
         """
         asked = list(wanted)
-        exact = [parse(text) for text in asked if text.count(".") > 1]
         versions = [file.version for file in self._files if file.binary_name == name]
-        if None in versions:
-            versions += exact
-        if name not in ETCD:  # a mirror only lists Kubernetes versions
+        has_unversioned_file = None in versions
+        if has_unversioned_file:
+            versions += [parse(text) for text in asked if _has_patch_number(text)]
+        if name not in ETCD_BINARIES:  # a mirror only lists Kubernetes versions
             for server in self._mirrors:
                 versions += [server.version(text) for text in asked]
         return frozenset(filter(None, versions))
@@ -105,7 +110,10 @@ class ReleaseFiles:
         return tuple(each for each in self.images(version, architecture) if control_plane or each.for_workers)
 
     def _add_node_image_files(self, architecture: str) -> None:
-        """Read the node images again for a host's architecture, unless some location has its binaries already."""
+        """Add the files of node images, such as `kindest/node`, for an architecture that no location has yet.
+
+        At first, each image was read only for its default architecture.
+        """
         with self._mutex:
             if any(file.binary_name == "kubelet" and file.architecture == architecture for file in self._files):
                 return
@@ -119,6 +127,10 @@ class ReleaseFiles:
             if file := self._download(server, name, version, architecture):
                 return file
         return None
+
+
+def _has_patch_number(version: str) -> bool:
+    return version.count(".") > 1
 
 
 def _image_names(path: Path) -> tuple[str, ...]:

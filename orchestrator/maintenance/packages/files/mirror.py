@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 from urllib.parse import unquote, urljoin, urlsplit
 
@@ -45,9 +45,13 @@ class Mirror:
         """
         # Source: kubernetes.io, "Download Kubernetes": `stable-1.37.txt` has the newest release of a minor version.
         version = parse(wanted)
-        if version and wanted.removeprefix("v") == minor(version):
-            version = parse((self._read(f"stable-{minor(version)}.txt") or b"").decode(errors="replace").strip())
-        return version
+        if version is None:
+            return None
+        is_minor_only = wanted.removeprefix("v") == minor(version)
+        if not is_minor_only:
+            return version
+        newest = self._read(f"stable-{minor(version)}.txt") or b""
+        return parse(newest.decode(errors="replace").strip())
 
     def file(self, name: str, version: Version, architecture: str) -> FoundFile | None:
         """Download a binary, or the image archive `NAME.tar`; None if the server does not have it."""
@@ -73,7 +77,7 @@ class Mirror:
 
         def fill(into: Path) -> None:
             self._say(f"Downloading {file_url}")
-            file = into.with_name("download")
+            file = into.parent / "download"  # `cached` puts `into` in a temporary directory, and cleans that up
             with file.open("wb") as output:
                 self._request("GET", path, MAX_BYTES, output.write)
             checksums.verify(file, expected, file_url)
@@ -86,30 +90,45 @@ class Mirror:
 
     def _read_uncached(self, path: str) -> bytes | None:
         content = bytearray()
-        return bytes(content) if self._request("GET", path, checksums.MAX_BYTES, content.extend) else None
+        found = self._request("GET", path, checksums.MAX_BYTES, write=content.extend)
+        return bytes(content) if found else None
 
     def _request(self, method: str, path: str, max_bytes: int, write: Callable[[bytes], object]) -> bool:
-        """Send a request. Return False if the file does not exist."""
-        url = file_url = f"{self.url}/{path}"
+        """Send a request, and pass each chunk of the body to `write`. Return False if the file does not exist."""
+        file_url = f"{self.url}/{path}"
+        current_url = file_url
         try:
             for _ in range(_REDIRECTS):
-                with web.connections(url) as pool:
-                    request = partial(pool.request, timeout=_TIMEOUT, retries=_RETRIES, redirect=False)
-                    response = request(method, url, headers=web.login(url), preload_content=False, decode_content=False)
+                with web.connections(current_url) as pool:
+                    response = pool.request(
+                        method,
+                        current_url,
+                        headers=web.login(current_url),
+                        timeout=_TIMEOUT,
+                        retries=_RETRIES,
+                        redirect=False,
+                        preload_content=False,
+                        decode_content=False,
+                    )
                     if location := response.get_redirect_location():
-                        url = urljoin(url, location)
+                        current_url = urljoin(current_url, location)
                         continue
                     # Source: Amazon S3, GetObject: without the right to list, a missing file is 403.
                     if response.status in (403, 404):
                         return False
                     if response.status != 200:
                         raise Refused(f"{file_url}: {response.status} {response.reason}", remedy=web.REMEDY)
-                    for chunk in response.stream(1 << 20, decode_content=False):
-                        max_bytes -= len(chunk)
-                        if max_bytes < 0:
-                            raise Refused(f"{file_url} is too large", remedy="check the URL")
-                        write(chunk)
+                    _copy_body(response, write, max_bytes, file_url)
                     return True
         except urllib3.exceptions.HTTPError as err:
             raise Refused(f"cannot download {file_url}: {getattr(err, 'reason', err)}", remedy=web.REMEDY) from err
         raise Refused(f"{file_url} redirects more than {_REDIRECTS} times", remedy="check the URL")
+
+
+def _copy_body(response: urllib3.BaseHTTPResponse, write: Callable[[bytes], object], max_bytes: int, url: str) -> None:
+    received_bytes = 0
+    for chunk in response.stream(1 << 20, decode_content=False):
+        received_bytes += len(chunk)
+        if received_bytes > max_bytes:
+            raise Refused(f"{url} is too large", remedy="check the URL")
+        write(chunk)

@@ -8,9 +8,11 @@ import pytest
 
 from orchestrator.cluster.facts.kubeadm import control_plane_endpoint
 from orchestrator.engine.plan import Done
-from orchestrator.errors import CommandFailed, Refused
+from orchestrator.errors import CommandFailed, FactUnreadable, Refused
 from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE
+from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.node_membership.remove import command as removals
+from orchestrator.maintenance.node_membership.remove import steps as removal_steps
 from orchestrator.maintenance.node_membership.remove.plan import RemoveRequest
 from orchestrator.maintenance.undo import undo as plan_undo
 from tests.fakes.application import SiteApps
@@ -139,6 +141,18 @@ def test_undo_restarts_the_api_server_of_a_node_that_has_not_left_etcd(world):
     assert world.machine("cp-1").up("kube-apiserver")
     assert world.site.cordons()["cp-1"] is None
     assert "cp-1" in world.site.members.names()
+
+
+def test_undo_does_not_mistake_an_unresponsive_etcd_for_a_removed_member(world, monkeypatch):
+    with pytest.raises(Crash):
+        world.start(prepare(world, "cp-1").plan, life=At(("stop_api_server", "cp-1")))
+    known = world.read()
+    world.clock.sleep(60)
+    [step] = plan_undo("run-1", known.plan, known.history).steps_of(removal_steps.ReturnNode.Params)
+    monkeypatch.setattr(removal_steps, "ask_members", lambda *_: ("", EtcdFacts()))
+
+    with pytest.raises(FactUnreadable, match="no other member responds"):
+        removal_steps.ReturnNode().probe(world.site.reader(), step)
 
 
 def test_a_reset_that_fails_leaves_the_node_object_and_can_be_repeated(world):

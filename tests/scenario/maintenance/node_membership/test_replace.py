@@ -109,6 +109,15 @@ def test_failing_create_command_or_invalid_output_stops_the_run(tmp_path, script
     assert "resume" in caught.value.remedy
 
 
+def test_password_in_the_destroy_command_is_not_shown():
+    argv = ("curl", "https://ann:hunter2@cloud.example/a")
+    step = steps.step("replace.destroy", "a", argv=argv, run_timeout_s=10.0, removed="3/a/remove.node")
+
+    decision = DestroyMachine().decide(DestroyMachine.Facts(node=False), step, History())
+
+    assert "hunter2" not in decision.why
+
+
 def test_a_machine_is_destroyed_only_after_its_node_is_gone(tmp_path):
     writer, seen, action = Operator(tmp_path, "a"), tmp_path / "seen", DestroyMachine()
     step = steps.step(

@@ -26,7 +26,9 @@ BARE = {
     "cgroup": "cgroup2fs", "containerd": "", "offered": "1.7.24-1", "kubeadm": "",
 }  # fmt: skip
 
-CLUSTER = ClusterToJoin("api.example:6443", "OURS", token=False, node=False, runtime="containerd.io")
+CLUSTER = ClusterToJoin(
+    "api.example:6443", "OURS", token_exists=False, node_exists=False, containerd_package="containerd.io"
+)
 V1 = {"cgroup": "tmpfs"}
 
 
@@ -89,7 +91,7 @@ def test_hostname_from_the_network_needs_no_hostname_file(name):
 
 def test_old_containerd_on_offer_matters_only_if_the_cluster_has_no_other_source():
     assert problem(offered="1.4.13~ds1") == ""
-    assert "containerd 1.4.13~ds1" in problem(offered="1.4.13~ds1", cluster=replace(CLUSTER, runtime=""))
+    assert "containerd 1.4.13~ds1" in problem(offered="1.4.13~ds1", cluster=replace(CLUSTER, containerd_package=""))
 
 
 def test_cgroup_v1_needs_kubelet_support_and_an_accept():
@@ -133,7 +135,7 @@ ZONE = "public (active)\n  target: default\n  services: dhcpv6-client ssh\n  por
     ],
 )
 def test_firewalld_has_to_let_the_cluster_in(old, new, worker, control_plane):
-    zones, cluster = ZONE.replace(old, new), replace(CLUSTER, firewalld=True)
+    zones, cluster = ZONE.replace(old, new), replace(CLUSTER, runs_firewalld=True)
 
     found = [problem(firewalld=zones, cluster=cluster, control_plane=role) for role in (False, True)]
 
@@ -142,7 +144,7 @@ def test_firewalld_has_to_let_the_cluster_in(old, new, worker, control_plane):
 
 def test_firewalld_hint_follows_the_control_planes_setting():
     assert "systemctl disable --now firewalld" in refusal(firewalld=ZONE)[1]
-    assert "--add-port=10250/tcp" in refusal(firewalld=ZONE, cluster=replace(CLUSTER, firewalld=True))[1]
+    assert "--add-port=10250/tcp" in refusal(firewalld=ZONE, cluster=replace(CLUSTER, runs_firewalld=True))[1]
 
 
 def test_truncated_output_is_an_error():
@@ -158,9 +160,14 @@ def test_cluster_endpoint_and_settings_are_parsed():
     endpoint = kubeconfig_of("https://api.example:6443")
     known = parse_cluster("cp-1", f"{settings}@@endpoint\n {endpoint}\n@@authority\n PEM\n@@token\n secret/x\n@@end\n")
 
-    assert (known.endpoint, known.ca_pem, known.token, known.node) == ("api.example:6443", "PEM", True, False)
-    assert (known.runtime, known.allows_cgroup_v1, known.resolver) == ("containerd", True, "/run/x.conf")
-    assert (known.cgroupfs, known.swap) == (True, True)
+    assert (known.endpoint, known.ca_pem, known.token_exists, known.node_exists) == (
+        "api.example:6443",
+        "PEM",
+        True,
+        False,
+    )
+    assert (known.containerd_package, known.allows_cgroup_v1, known.resolver) == ("containerd", True, "/run/x.conf")
+    assert (known.cgroupfs, known.allows_swap) == (True, True)
 
 
 def test_api_server_reachability_is_parsed():

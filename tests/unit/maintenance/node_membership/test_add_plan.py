@@ -6,7 +6,13 @@ import pytest
 
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import Refused
-from orchestrator.maintenance.node_membership.add.plan import AddRequest, NewMachine, add_nodes, add_steps, undo
+from orchestrator.maintenance.node_membership.add.plan import (
+    AddRequest,
+    NewMachine,
+    add_nodes,
+    prepare_and_join_steps,
+    undo,
+)
 from orchestrator.maintenance.packages.files.facts import BinaryFile
 from orchestrator.maintenance.packages.staging_steps import StageFiles
 from tests.fakes.steps import KINDS
@@ -36,7 +42,7 @@ def test_workers_join_together_and_control_plane_nodes_one_after_another():
 def test_a_machine_is_prepared_joined_labelled_and_checked():
     build = PlanBuilder(plan="p")
 
-    steps = list(add_steps(build, machine("w-1"), REQUEST))
+    steps = list(prepare_and_join_steps(build, machine("w-1"), REQUEST))
 
     assert [step.action for step in steps] == [
         "machine.prepare", "machine.join", "machine.label", "cluster.gate", "host.tidy",
@@ -49,7 +55,7 @@ def test_a_machine_is_prepared_joined_labelled_and_checked():
 def test_a_machine_without_packages_gets_its_files_before_it_joins():
     files = StageFiles.Params(programs=(BinaryFile("kubelet", "v1.36.3", "/kubelet", "ab"),))
 
-    steps = list(add_steps(PlanBuilder(plan="p"), replace(machine("w-1"), files=files), REQUEST))
+    steps = list(prepare_and_join_steps(PlanBuilder(plan="p"), replace(machine("w-1"), files=files), REQUEST))
 
     assert [step.action for step in steps[:3]] == ["machine.prepare", "files.stage", "machine.join"]
     assert (steps[1].params.programs, steps[1].params.provider) == (files.programs, "ssh://root@w-1")

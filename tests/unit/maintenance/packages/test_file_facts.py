@@ -56,13 +56,13 @@ def test_the_last_architecture_of_a_path_counts():
 def test_a_checksum_is_found_as_tools_write_it(line):
     text = f"# release\n\n{'cd' * 32}  bin/kubelet.old\n{line}\n"
 
-    assert facts.listed_checksum(text, "bin/kubelet", alone=False) == SUM
-    assert facts.listed_checksum(text, "kubelet", alone=False) == ""
+    assert facts.listed_checksum(text, "bin/kubelet", ignore_names=False) == SUM
+    assert facts.listed_checksum(text, "kubelet", ignore_names=False) == ""
 
 
 def test_the_checksum_next_to_a_file_needs_no_name():
-    assert facts.listed_checksum(SUM, "", alone=True) == SUM
-    assert facts.listed_checksum(SUM[1:], "", alone=True) == ""
+    assert facts.listed_checksum(SUM, "", ignore_names=True) == SUM
+    assert facts.listed_checksum(SUM[1:], "", ignore_names=True) == ""
 
 
 def test_images_lose_their_architecture_and_workers_get_those_of_addons():
