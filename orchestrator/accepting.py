@@ -25,14 +25,14 @@ def accept_flag(name: str, subject: str = "") -> str:
 
 
 def accepted_names(
-    values: Iterable[str] | None, known: Iterable[str], *, limited: Iterable[str] = ()
+    values: Iterable[str] | None, known: Iterable[str], *, with_subject: Iterable[str] = ()
 ) -> tuple[str, ...]:
     """Return the accepted names, spelled as in `known`. Raise BadUsage for a name that the command does not have.
 
-    `limited` lists the names that take a subject. `accepted_subjects` reads those, and they are not returned.
+    `with_subject` lists the names that take a subject. `accepted_subjects` reads those, and they are not returned.
     """
     known_by_key = {_normalize(name): name for name in known}
-    limited_by_key = {_normalize(name): name for name in limited}
+    limited_by_key = {_normalize(name): name for name in with_subject}
     names = []
     for name, subject in _parse(values):
         key = _normalize(name)

@@ -19,10 +19,10 @@ from typing import Any, AnyStr
 from orchestrator.shell import script
 
 #: How long the programs of a killed process may take to exit: twice the wait in `watch_child.sh`, plus a margin.
-ENDING_S = 15.0
+CHILD_EXIT_TIMEOUT_S = 15.0
 SHELL = "/bin/sh"
 #: Runs shell lines that the user wrote. The first command that fails stops them, as in CI systems.
-SHELL_LINES = (SHELL, "-ec")
+USER_SCRIPT_ARGV = (SHELL, "-ec")
 #: Blocks until a line arrives on the pipe `$0`, then executes the program. If this process has exited, the read fails
 #: and the program never starts. Source: fd(4), `/dev/fd`.
 _START_GATE_SCRIPT = 'read -r _ < "$0" && exec "$@"'
@@ -116,7 +116,7 @@ def run(
     input: Any = None,  # noqa: A002  the names are those of `subprocess.run`
     capture_output: bool = False,
     timeout: float | None = None,
-    start: Callable[..., ChildProcess[Any]] = ChildProcess,
+    process_factory: Callable[..., ChildProcess[Any]] = ChildProcess,
     **popen_options: Any,
 ) -> subprocess.CompletedProcess[Any]:
     """Do the same as `subprocess.run`, with a `ChildProcess`."""
@@ -124,7 +124,7 @@ def run(
         popen_options["stdin"] = subprocess.PIPE
     if capture_output:
         popen_options["stdout"] = popen_options["stderr"] = subprocess.PIPE
-    with start(argv, **popen_options) as process:
+    with process_factory(argv, **popen_options) as process:
         try:
             out, err = process.communicate(input, timeout)
         except BaseException:

@@ -26,7 +26,7 @@ class Command(NamedTuple):
     name: str  # as it is typed, such as `etcd backup`
     summary: str
     function: FunctionName = ""  # "" for a group that only has subcommands
-    group: bool = False
+    has_subcommands: bool = False
     hidden: bool = False  # an old name, which still works
 
 
@@ -41,7 +41,7 @@ class Rule:
     name: str = ""  # the name of the only object; "" for all objects
     #: The word of the command line, or the environment variable, that needs the permission, such as
     #: `--disable-eviction` or `restore`; "" if the command always does.
-    flag: str = ""
+    needed_for: str = ""
     optional: bool = field(default=False, compare=False)  # the command also works without it, with less information
 
     def __str__(self) -> str:
@@ -69,18 +69,18 @@ class Holding(Enum):
     WITH_CLUSTER = auto()  # also if it starts while the cluster is on hold
 
 
-class Run(NamedTuple):
+class RunKind(NamedTuple):
     """How one kind of run, such as `drain` or `upgrade`, is confirmed, verified, resumed and undone."""
 
     verification: Verification | None = None  # None unless the run changes hosts
     holding: Holding = Holding.NEVER
-    maintenance: bool = False  # takes nodes out of service one after another, so workloads are watched
+    takes_nodes_out_of_service: bool = False  # one after another, so workloads are watched
     undoes_hosts: bool = False  # an undo also reverts what the run installed on hosts
-    knows_all_nodes: bool = False  # records the hosts of all nodes, so later commands can look them up
+    records_all_hosts: bool = False  # records the hosts of all nodes, so later commands can look them up
     changes_ca: bool = False  # replaces the CA in the kubeconfig
     shows_progress: bool = True  # False if its steps are commands, which show their own
     #: Appended to the plan's title in the one-line confirmation prompt, such as " permanently" for `node remove`.
-    question: str = ""
+    prompt_suffix: str = ""
 
     # ---- hooks, in the order of a run's life ----
 
@@ -88,11 +88,11 @@ class Run(NamedTuple):
     precheck: FunctionName = ""
     #: `(plan, server)`: return the journal of the run that this one reverses, or None. For example, `cluster start`
     #: finds the last `cluster stop`, and has to restore the health from before it.
-    reverses: FunctionName = ""
+    find_baseline_run: FunctionName = ""
     #: `(plan, previous, error)`: return a hint on how to roll back a failed run, or "".
     rollback_hint: FunctionName = ""
     #: `(app, run, default_resume)`: wrap `default_resume(run)`, and return its outcome.
-    resume: FunctionName = ""
+    resume_wrapper: FunctionName = ""
     #: `(app, outcome, is_printed)`: return the JSON fields, the text and the exit code for the result of a resumed run.
     result: FunctionName = ""
     #: `(run, plan, previous)`: return the plan that undoes the run. Without this hook, it cannot be undone.
@@ -103,7 +103,7 @@ class Run(NamedTuple):
     @property
     def keeps_versions(self) -> bool:
         """Whether an undo only returns nodes to service, and keeps what the run installed."""
-        return self.maintenance and not self.undoes_hosts
+        return self.takes_nodes_out_of_service and not self.undoes_hosts
 
 
 @dataclass(kw_only=True)
@@ -112,7 +112,7 @@ class Feature:
 
     commands: tuple[Command, ...] = ()
     permissions: Mapping[str, tuple[Rule, ...]] = field(default_factory=dict)  # first word of a command -> its needs
-    runs: Mapping[str, Run] = field(default_factory=dict)  # by `Plan.kind`
+    runs: Mapping[str, RunKind] = field(default_factory=dict)  # by `Plan.kind`
 
 
 def features() -> Iterator[Feature]:
@@ -127,9 +127,9 @@ def load(name: FunctionName) -> Any:
     return getattr(import_module(f"orchestrator.{module}"), function)
 
 
-def run_kind(kind: str) -> Run:
+def run_kind(kind: str) -> RunKind:
     """Return the declaration for a `Plan.kind`, or the defaults if it has none."""
-    return next((feature.runs[kind] for feature in features() if kind in feature.runs), Run())
+    return next((feature.runs[kind] for feature in features() if kind in feature.runs), RunKind())
 
 
 @cache

@@ -29,9 +29,8 @@ from orchestrator.features import load, run_kind
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
 from orchestrator.maintenance.holds.gate import HoldGate, announce_undo
-from orchestrator.maintenance.playbooks.lock import PlaybookLease, PlaybookLock
-from orchestrator.maintenance.undo import has_begun_work, plan_abandon, undoes_everything, would_undo
-from orchestrator.maintenance.undo import undo as plan_undo
+from orchestrator.maintenance.playbooks.lock import ChildCommandLeaseStore, PlaybookLease
+from orchestrator.maintenance.undo import has_begun_work, plan_abandon, plan_undo, undoes_everything, would_undo
 from orchestrator.output.console import stopping_text
 
 DONE = 0
@@ -102,7 +101,7 @@ class App(Connection):
         HoldGate(self, plan).check()  # an operator may have paused maintenance with `hold`
         on_ready()
         self._ask(plan)
-        if undone_run := plan.of_run:
+        if undone_run := plan.undone_run:
             announce_undo(self, undone_run)
         began = self.clock.now()
         run = self._start(plan, metadata)
@@ -163,7 +162,7 @@ class App(Connection):
             self.use_cluster_of_run(stored)
             with runs.open_journal(stored.run, self.clock.wall) as journal:
                 self._execute(journal, resumed=True)
-            if undone := stored.plan.of_run:
+            if undone := stored.plan.undone_run:
                 with Journal.open(runs.directory(undone), self.clock.wall) as journal:
                     journal.mark(_UNDONE)
         return RunOutcome(DONE, stored.plan, stored.run, previews=(), took_s=self.clock.now() - began)
@@ -261,7 +260,7 @@ class App(Connection):
 
         A plain drain skips this, so it stays fast and needs no permission to read workloads.
         """
-        if not run_kind(plan.kind).maintenance or any(step.params.without_api for step in plan.steps()):
+        if not run_kind(plan.kind).takes_nodes_out_of_service or any(step.params.without_api for step in plan.steps()):
             return contextlib.nullcontext()
         from orchestrator.maintenance.reports.recorder import AvailabilityRecorder  # noqa: PLC0415
 
@@ -279,7 +278,7 @@ class App(Connection):
         """Return the cluster's Lease; in a playbook, the one that the playbook's run holds."""
         run, _ = runs.playbook_step()
         if run:
-            return PlaybookLock(KubeLeases(self.session, self.clock), run)
+            return ChildCommandLeaseStore(KubeLeases(self.session, self.clock), run)
         if plan.kind == "play":  # the playbook's own run
             return PlaybookLease(self.session, self.clock)
         return KubeLeases(self.session, self.clock)
@@ -292,7 +291,7 @@ class App(Connection):
         from orchestrator.maintenance.rolling.durations import durations, last_duration  # noqa: PLC0415
 
         hours = window.parse(self.settings.window)
-        past_durations = durations(runs.durations(plan.kind))
+        past_durations = durations(runs.plans_with_durations(plan.kind))
 
         def why_closed(lane: Lane) -> str:
             remaining = (step for step in lane.steps if step.id not in journal.done)
@@ -303,7 +302,7 @@ class App(Connection):
 
     def _obsolete_check(self, plan: Plan, journal: Journal) -> Callable[[Lane], str]:
         """Return a function that says why a lane has nothing left to do: its node has been deleted."""
-        if not run_kind(plan.kind).maintenance:
+        if not run_kind(plan.kind).takes_nodes_out_of_service:
             return lambda _: ""
         from orchestrator.maintenance.verification.deleted_nodes import why_obsolete  # noqa: PLC0415  slow to import
 
@@ -329,8 +328,8 @@ class App(Connection):
             has_process_exited=runs.owner_process_dead,
             title=display_title(plan.title),
         )
-        is_undo = bool(plan.of_run)  # an undo continues even if another run holds the Lease
-        return hold_api_lock_too(store, lease, run, self.sink, binding=not is_undo)
+        is_undo = bool(plan.undone_run)  # an undo continues even if another run holds the Lease
+        return hold_api_lock_too(store, lease, run, self.sink, fail_if_held=not is_undo)
 
     def needs_confirmation(self, plan: Plan) -> bool:
         """Return whether the user must confirm the plan: it changes several nodes, or can lose data."""
@@ -371,7 +370,7 @@ def _lock_location(plan: Plan) -> str:
 
 def _ignores_budgets(plan: Plan) -> bool:
     """Return whether the plan is maintenance that ignores PDBs, and can therefore cause downtime."""
-    return run_kind(plan.kind).maintenance and any(
+    return run_kind(plan.kind).takes_nodes_out_of_service and any(
         getattr(step.params, "disable_eviction", False) for step in plan.steps()
     )
 

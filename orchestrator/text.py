@@ -16,7 +16,7 @@ _MARKS = (
 )
 
 #: How many names a line lists before it counts the rest.
-NAMES = 5
+MAX_NAMES = 5
 
 #: Source: ECMA-48, 5.4, control sequences, such as colors.
 COLORS = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
@@ -51,7 +51,7 @@ def wrap(text: str, width: int, indent: int = 0) -> list[str]:
     return [line.replace(_NO_BREAK, " ") for line in lines]
 
 
-def names(items: Sequence[str], max_names: int = NAMES, count: int | None = None) -> str:
+def names(items: Sequence[str], max_names: int = MAX_NAMES, count: int | None = None) -> str:
     """Join the first `max_names` items, and add how many more there are.
 
     `count` is how many there are, if `items` has only the first ones.

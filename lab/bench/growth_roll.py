@@ -19,7 +19,7 @@ from orchestrator.cluster.client import WriteClient
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.engine.plan import Plan, PlanBuilder, Step
 from orchestrator.features import Verification
-from orchestrator.kube.view import ViewLimits
+from orchestrator.kube.view import WatchThresholds
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions, MaintenanceSteps
 from orchestrator.maintenance.verification.plan import VerificationRequest, with_verification
@@ -32,7 +32,10 @@ if TYPE_CHECKING:
     from orchestrator.engine.events import Event
 
 #: With `view`, the smaller cluster reads the same way as the larger one. Its lists would flatter the ratio.
-LIMITS = {"view": ViewLimits(cluster=0, namespace=500), "lists": ViewLimits(cluster=sys.maxsize)}
+LIMITS = {
+    "view": WatchThresholds(min_largest_list=0, min_namespace_pods=500),
+    "lists": WatchThresholds(min_largest_list=sys.maxsize),
+}
 _TIMEOUT_S = 600.0
 
 
@@ -98,7 +101,7 @@ def _plan(nodes: Sequence[str]) -> Plan:
         return [
             steps.baseline(node),
             *steps.out_of_service(node, lambda _: [steps.gate(node, "back", *steps.node_checks(node))]),
-            *steps.end_node(node, steps.gate(node, "settled", *steps.pod_checks(node))),
+            *steps.end_node(node, steps.gate(node, "settled", *steps.recovery_checks(node))),
         ]
 
     for node in nodes:

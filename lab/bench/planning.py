@@ -51,7 +51,7 @@ def drain_pool(facts: ClusterFacts) -> Plan:
 def reboot_all(facts: ClusterFacts) -> Plan:
     """Plan a reboot of all nodes, one by one."""
     hosts = [reboots.HostTask(node.name, reboot=True) for node in facts.nodes]
-    return reboots.system(hosts, (), SystemOptions("reboot", "", _FLAGS, None))
+    return reboots.build_plan(hosts, (), SystemOptions("reboot", "", _FLAGS, None))
 
 
 CASES: Mapping[str, Callable[[ClusterFacts], Plan]] = {"drain": drain_pool, "reboot": reboot_all}

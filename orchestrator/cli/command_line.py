@@ -26,18 +26,18 @@ if TYPE_CHECKING:
     from orchestrator.operations import App
 
 #: Options that lead to the cluster, its hosts and backups. They are added to each command that has them.
-CONNECTION = ("--kubeconfig", "--context", "--ssh", "--config", "--inventory", "--owner", "--from")
+CONNECTION_OPTIONS = ("--kubeconfig", "--context", "--ssh", "--config", "--inventory", "--owner", "--from")
 #: Options that only affect what a command prints.
-DISPLAY = frozenset({"--output", "--verbose", "--log-format"})
+DISPLAY_OPTIONS = frozenset({"--output", "--verbose", "--log-format"})
 #: Options that select nodes. They are dropped if a suggestion lists its own nodes.
 _SELECTION_OPTIONS = frozenset({"--selector", "--allow-empty", "--all", "--skip-node"})
 
 #: Errors of an unreadable kubeconfig or home directory. They must not hide the error that is being reported.
 _UNREADABLE = (OrchestratorError, OSError, RuntimeError)
 #: For the dry run of a playbook step: which step it is, such as `step2`.
-STEP_POSITION = "ORCHESTRATOR_STEP_PLACE"
+STEP_POSITION_VARIABLE = "ORCHESTRATOR_STEP_PLACE"
 #: A command with this option takes its value also as the words after `--`.
-TRAILING_COMMAND = "--command"
+COMMAND_OPTION = "--command"
 
 
 def find_command(root: Any, args: Sequence[str]) -> tuple[Any, tuple[str, ...]]:
@@ -69,10 +69,10 @@ def with_trailing_command(root: Any, args: Sequence[str]) -> list[str]:
         return list(args)
     end = args.index("--")
     command, _ = find_command(root, args)
-    is_given = any(arg.partition("=")[0] == TRAILING_COMMAND for arg in args[:end])
-    if is_given or TRAILING_COMMAND not in option_names(command):
+    is_given = any(arg.partition("=")[0] == COMMAND_OPTION for arg in args[:end])
+    if is_given or COMMAND_OPTION not in option_names(command):
         return list(args)
-    return [*args[:end], f"{TRAILING_COMMAND}={shlex.join(args[end + 1 :])}"]
+    return [*args[:end], f"{COMMAND_OPTION}={shlex.join(args[end + 1 :])}"]
 
 
 def parse(root: Any, args: Sequence[str]) -> ParsedCommand | None:
@@ -209,7 +209,7 @@ class CommandLine:
     def _connection_options(self, command: ParsedCommand) -> list[Argument]:
         """Return the options that lead `command` to the cluster, the hosts and the backups of this command line."""
         typed = self.typed.arguments if self.typed else ()
-        arguments = [a for a in typed if a.option in CONNECTION]
+        arguments = [a for a in typed if a.option in CONNECTION_OPTIONS]
         # A repeatable --to is a backup destination, which other commands read with --from.
         arguments += [
             Argument("--from", a.value, repeatable=True) for a in typed if a.option == "--to" and a.repeatable
@@ -219,7 +219,7 @@ class CommandLine:
             arguments.append(Argument("--ssh", value=True))
         if choice := self._kubeconfig_in_use():
             arguments += self._implicit_cluster_options(choice)
-        ordered = sorted(dict.fromkeys(arguments), key=lambda a: CONNECTION.index(a.option))
+        ordered = sorted(dict.fromkeys(arguments), key=lambda a: CONNECTION_OPTIONS.index(a.option))
         return [a for a in ordered if a.option in command.options]
 
     def _implicit_cluster_options(self, choice: Choice) -> list[Argument]:
@@ -322,7 +322,7 @@ def retry_command(err: OrchestratorError) -> str:
     line = process.line
     if not line or not err.with_flags:
         return ""
-    if step := os.environ.get(STEP_POSITION):
+    if step := os.environ.get(STEP_POSITION_VARIABLE):
         from orchestrator.cli.step_hints import as_play_flags  # noqa: PLC0415  only in playbooks
 
         command, _ = find_command(line.root, line.args)

@@ -12,7 +12,7 @@ from typing import Any
 from typer.core import TyperCommand, TyperGroup
 from typer.main import get_command
 
-from orchestrator.cli.help_layout import HelpExtras, rows_of, write_description, write_parameters
+from orchestrator.cli.help_layout import HelpExtras, format_two_columns, write_description, write_parameters
 from orchestrator.errors import BadUsage
 from orchestrator.features import Command, features, load
 
@@ -76,7 +76,7 @@ class Group(TyperGroup):
         longest = max(map(len, summaries))
         headings = {"Commands": tuple(summaries)} if self._group else _HEADINGS
         for heading, names in headings.items():
-            rows = rows_of([(name.ljust(longest), summaries[name]) for name in names], formatter.width - 2)
+            rows = format_two_columns([(name.ljust(longest), summaries[name]) for name in names], formatter.width - 2)
             formatter.write(f"\n{heading}:\n" + "".join(f"  {row}\n" for row in rows))
         write_parameters(self, self.extras, ctx, formatter)
 
@@ -115,7 +115,7 @@ class _Commands(Mapping[str, Any]):
             click_command = _import_command(declaration.function)
         else:
             click_command = TyperCommand(name, help=f"{declaration.summary}.")
-        has_subcommands = declaration.group
+        has_subcommands = declaration.has_subcommands
         if not has_subcommands:
             return click_command
         return Group(

@@ -20,7 +20,7 @@ from orchestrator.operations import App
 from orchestrator.output.console import Lines, notice
 
 
-def application(common: Common, *, quiet: bool = False, live: bool = True, **settings: Any) -> App:
+def create_app(common: Common, *, quiet: bool = False, live: bool = True, **settings: Any) -> App:
     """Return the application for these options and additional connection `settings`.
 
     `quiet` hides the progress, and the result on success. `live` allows a table that is redrawn in place: turn it off
@@ -42,9 +42,13 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
     connection_settings = ConnectionSettings(kubeconfig, common.context, **(values | settings))
     is_interactive = has_terminal()
     confirm_plan = confirm if is_interactive else None
-    prompt_for_secret = secret if is_interactive else None
+    prompt_for_secret = ask_secret if is_interactive else None
 
-    progress = NullSink() if quiet else sink(common.log_format, live=live and not common.detach, verbose=common.verbose)
+    progress = (
+        NullSink()
+        if quiet
+        else progress_sink(common.log_format, live=live and not common.detach, verbose=common.verbose)
+    )
     if common.detach:
         from orchestrator.cli.detach import DetachingSink  # noqa: PLC0415  only for this flag
 
@@ -74,12 +78,12 @@ def has_terminal() -> bool:
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
-def secret(prompt: str) -> str:
+def ask_secret(prompt: str) -> str:
     """Ask for a password or a passphrase on the terminal, without echo."""
     return getpass(f"{prompt}: ")
 
 
-def sink(log_format: LogFormat, *, live: bool = True, verbose: bool = False) -> Sink:
+def progress_sink(log_format: LogFormat, *, live: bool = True, verbose: bool = False) -> Sink:
     """Return the sink for progress: JSON lines, a live table on a terminal, or plain lines."""
     if log_format is LogFormat.JSON:
         return JsonLines(sys.stderr)
@@ -119,6 +123,6 @@ def ask(question: str, expected: str = "") -> bool:
     return agreed
 
 
-def split(values: list[str] | None) -> tuple[str, ...]:
+def split_commas(values: list[str] | None) -> tuple[str, ...]:
     """Return the values of an option that can be repeated or given as a comma-separated list, as in kubectl."""
     return tuple(dict.fromkeys(value for text in values or () for value in text.split(",") if value))

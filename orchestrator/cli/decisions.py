@@ -18,7 +18,7 @@ from msgspec import structs
 
 from orchestrator import suggest
 from orchestrator.cli import command_line
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.fleet import FleetFlags, read_fleet_with_defaults
 from orchestrator.cli.options import Common, complete_runs
 from orchestrator.cli.output import show, warn
@@ -34,12 +34,12 @@ from orchestrator.maintenance.fleet.model import FleetCluster
 from orchestrator.maintenance.holds.local import local_hold, save_local_hold
 from orchestrator.maintenance.holds.model import (
     CLUSTER,
-    Hold,
     HoldState,
+    OperatorDecision,
     blocking_decision,
-    dated_after,
-    hold_of,
+    decision_for,
     latest,
+    superseding,
     with_hold,
 )
 from orchestrator.operations import App
@@ -69,9 +69,9 @@ def decide(state: HoldState, target: str, reason: str, fleet_flags: FleetFlags, 
     """Store a decision, and say what follows from it. Without a `target`, it is about the cluster."""
     if len(reason) > _MAX_REASON:
         raise BadUsage(f"--reason has {len(reason)} characters", remedy=f"use at most {_MAX_REASON}")
-    app = application(common)
-    target, _ = resolve_last(target, releases=False)  # here, `last` never means an undo
-    decision = Hold(subject=CLUSTER, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
+    app = create_app(common)
+    target, _ = resolve_last(target, include_undos=False)  # here, `last` never means an undo
+    decision = OperatorDecision(subject=CLUSTER, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
     if key := _rollout_key(target):
         lines = _decide_for_rollout(app, structs.replace(decision, subject=key), fleet_flags, common)
         _show_result(common, key, state, lines)
@@ -148,14 +148,14 @@ def _has_safe_point(run: str) -> bool:
     return run_kind(runs.kind_of(run)).holding is not Holding.NEVER
 
 
-def _store_cluster_decision(app: App, decision: Hold) -> list[str]:
+def _store_cluster_decision(app: App, decision: OperatorDecision) -> list[str]:
     """Store or lift the hold on a cluster, and return the lines to show."""
     records = app.records.read()
     if decision.blocks_work:
         lines = _describe_hold(app.cluster_label, decision, records)
     else:
         lines = _describe_lifted_hold(app.cluster_label, records)
-    app.records.update(lambda current: with_hold(dated_after(decision, hold_of(current, CLUSTER)), current))
+    app.records.update(lambda current: with_hold(superseding(decision, decision_for(current, CLUSTER)), current))
     return lines
 
 
@@ -164,9 +164,9 @@ def _open_rollout_keys(records: Records) -> list[str]:
     return list(dict.fromkeys(mark.key for mark in marks_in(records) if is_open(mark, records)))
 
 
-def _describe_hold(cluster: str, decision: Hold, records: Records) -> list[str]:
+def _describe_hold(cluster: str, decision: OperatorDecision, records: Records) -> list[str]:
     lines = [f"Maintenance of {cluster} is on hold. Backups and repairs still work."]
-    earlier = hold_of(records, CLUSTER)
+    earlier = decision_for(records, CLUSTER)
     if earlier and earlier.blocks_work:
         lines.append(f"It was already {earlier}")
     if decision.run:
@@ -179,7 +179,7 @@ def _describe_hold(cluster: str, decision: Hold, records: Records) -> list[str]:
 
 
 def _describe_lifted_hold(cluster: str, records: Records) -> list[str]:
-    earlier = hold_of(records, CLUSTER)
+    earlier = decision_for(records, CLUSTER)
     if earlier and earlier.blocks_work:
         lines = [f"Maintenance of {cluster} may continue."]
         is_abandoned = earlier.run and blocking_decision(records, earlier.run)
@@ -193,7 +193,7 @@ def _describe_lifted_hold(cluster: str, records: Records) -> list[str]:
     return lines
 
 
-def _abandon_run(app: App, decision: Hold) -> list[str]:
+def _abandon_run(app: App, decision: OperatorDecision) -> list[str]:
     undo = suggest.orchestrator("undo", decision.subject, "--abandon")
     if not _has_safe_point(decision.subject):
         raise Refused(f"run {decision.subject} has no safe point to stop at", remedy=f"once it has stopped: {undo}")
@@ -210,7 +210,7 @@ def _abandon_run(app: App, decision: Hold) -> list[str]:
 # ---- rollouts -------------------------------------------------------------------------------------------------------
 
 
-def _decide_for_rollout(app: App, decision: Hold, fleet_flags: FleetFlags, common: Common) -> list[str]:
+def _decide_for_rollout(app: App, decision: OperatorDecision, fleet_flags: FleetFlags, common: Common) -> list[str]:
     """Store a decision about a rollout, and return the lines to show."""
     key = decision.subject
     if decision.state is HoldState.ABANDONED and not fleet_flags.given and _has_left_fleet(app, key, common):
@@ -276,7 +276,7 @@ def _has_left_fleet(app: App, key: str, common: Common) -> bool:
     return False
 
 
-def _abandon_in_removed_cluster(app: App, decision: Hold) -> list[str]:
+def _abandon_in_removed_cluster(app: App, decision: OperatorDecision) -> list[str]:
     app.records.update(partial(with_hold, decision))
     return [
         f"Rollout {decision.subject} is abandoned only in {app.cluster_label}, which is not in its fleet file.",
@@ -292,19 +292,19 @@ def _is_finished_in(records: Records, key: str) -> bool:
     return any(mark.key == key and mark.rollout_state == "finished" for mark in marks_in(records))
 
 
-def _store_rollout_decision(decision: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
+def _store_rollout_decision(decision: OperatorDecision, clusters: Sequence[FleetCluster]) -> list[str]:
     """Store a decision in the rollout's clusters, and on this machine if it runs here. Return the lines to show."""
     key = decision.subject
     by_name = {cluster.name: cluster for cluster in clusters}
     is_local_rollout = (runs.rollouts() / key).is_dir()
     cluster_records, read_errors = _read_clusters(by_name)
-    earlier = latest([local_hold(key), *(hold_of(records, key) for records in cluster_records.values())])
+    earlier = latest([local_hold(key), *(decision_for(records, key) for records in cluster_records.values())])
     if decision.state is not HoldState.ABANDONED:
         _refuse_abandoned_rollout(key, earlier)
     if decision.blocks_work:
         _refuse_finished_rollout(key, list(by_name), cluster_records)
 
-    dated_decision = dated_after(decision, earlier)
+    dated_decision = superseding(decision, earlier)
     if is_local_rollout:
         save_local_hold(dated_decision)
         members = list(cluster_records)
@@ -325,7 +325,9 @@ def _store_rollout_decision(decision: Hold, clusters: Sequence[FleetCluster]) ->
     return _describe_rollout_decision(decision, updated, may_have_other_clusters=may_have_other_clusters)
 
 
-def _describe_rollout_decision(decision: Hold, updated: list[str], *, may_have_other_clusters: bool) -> list[str]:
+def _describe_rollout_decision(
+    decision: OperatorDecision, updated: list[str], *, may_have_other_clusters: bool
+) -> list[str]:
     lines = [f"Rollout {decision.subject} {_ROLLOUT_EFFECTS[decision.state]}"]
     if decision.blocks_work and may_have_other_clusters:
         lines.append(f"Only {names(updated)} was told. To also stop runs in progress elsewhere, add --fleet FILE.")
@@ -334,7 +336,7 @@ def _describe_rollout_decision(decision: Hold, updated: list[str], *, may_have_o
     return lines
 
 
-def _refuse_abandoned_rollout(key: str, earlier: Hold | None) -> None:
+def _refuse_abandoned_rollout(key: str, earlier: OperatorDecision | None) -> None:
     if earlier and earlier.state is HoldState.ABANDONED:
         raise Refused(f"rollout {key} was {earlier}", remedy="to start it over, add --rollout NAME to its play command")
 
@@ -360,7 +362,7 @@ def _read_clusters(clusters: Mapping[str, FleetCluster]) -> tuple[dict[str, Reco
     return records, errors
 
 
-def _store_in_clusters(decision: Hold, clusters: Sequence[FleetCluster]) -> dict[str, OrchestratorError]:
+def _store_in_clusters(decision: OperatorDecision, clusters: Sequence[FleetCluster]) -> dict[str, OrchestratorError]:
     """Store a decision in each cluster. Return the errors, by cluster name."""
 
     def write(cluster: FleetCluster) -> None:

@@ -161,7 +161,7 @@ def _apply_settings(context: typer.Context, path: Path) -> None:
     """Make the values of a settings file the defaults. Flags and environment variables override the file."""
     from orchestrator.cli import settings_file  # noqa: PLC0415  slow to import; most users have no such file
 
-    values = settings_file.settings(path)
+    values = settings_file.read_settings(path)
     line = command_line.process.line
     if line and context.parent:  # without a parent, it is a playbook step being checked
         line.settings = values

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from orchestrator.accepting import FLAG, accepted_subjects
-from orchestrator.cli.context import split
+from orchestrator.cli.context import split_commas
 from orchestrator.cli.drain_settings import parse_risk
 from orchestrator.cli.options import Accept
 from orchestrator.errors import BadUsage
@@ -17,7 +17,13 @@ from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
 from orchestrator.maintenance.drain_rules.interrupts import parse_workloads
-from orchestrator.maintenance.drain_rules.params import AT_RISK, NO_WAIT, DrainParams, MoveFirst, parse_exceptions
+from orchestrator.maintenance.drain_rules.params import (
+    AT_RISK,
+    NO_WAIT,
+    DrainParams,
+    MoveFirst,
+    parse_move_first_overrides,
+)
 
 #: The heading of these options in the help.
 DRAIN = "Drain"
@@ -141,7 +147,7 @@ class DrainFlags:
     """The options of every command that drains nodes.
 
     Only `ApplicationsAtRisk` is read from `accept`. The command must reject unknown names itself, with
-    `accepted_names(drains.accept, ITS_OWN_NAMES, limited=[AT_RISK])`.
+    `accepted_names(drains.accept, ITS_OWN_NAMES, with_subject=[AT_RISK])`.
     """
 
     force: Force = False
@@ -178,13 +184,13 @@ def drain_params(drains: DrainFlags) -> DrainParams:
         evict_last=_evict_last_selectors(drains.evict_last),
         eviction_requests=drains.eviction_requests is RequestMode.AUTO,
         accepted_risks=_accepted_risks(drains.accept, drains.despite),
-        interrupt=parse_workloads(split(drains.interrupt)),
+        interrupt=parse_workloads(split_commas(drains.interrupt)),
     )
 
 
 def _move_first_overrides(texts: list[str] | None) -> tuple[str, ...]:
     """Return the values of `--move-first-of`. Raise BadUsage for an invalid one."""
-    parse_exceptions(texts or ())  # only validates: plans store the text
+    parse_move_first_overrides(texts or ())  # only validates: plans store the text
     return tuple(texts or ())
 
 
@@ -205,7 +211,7 @@ def _evict_last_selectors(texts: list[str] | None) -> tuple[str, ...]:
 def _accepted_risks(accept: list[str] | None, despite: list[str] | None) -> tuple[str, ...]:
     """Return the workloads and impacts (blocked, data-loss) of `--accept ApplicationsAtRisk` and `--despite`."""
     risks: list[str] = []
-    for subject in split(despite):
+    for subject in split_commas(despite):
         risks += parse_risk(subject, error_prefix="--despite ")
     for subject in accepted_subjects(accept, AT_RISK):
         risks += parse_risk(subject, error_prefix=f"{FLAG} {AT_RISK}=")

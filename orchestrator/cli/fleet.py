@@ -16,7 +16,7 @@ import typer
 
 from orchestrator import child_process, suggest
 from orchestrator.cli import command_line
-from orchestrator.cli.context import split
+from orchestrator.cli.context import split_commas
 from orchestrator.cli.options import Common, complete_contexts
 from orchestrator.cli.output import show
 from orchestrator.cli.parsed_command import ParsedCommand
@@ -67,11 +67,11 @@ class FleetFlags:
     def clusters(self, common: Common) -> list[FleetCluster]:
         """Return the selected clusters."""
         if self.fleet:
-            refuse_with_fleet("--contexts")
+            refuse_conflicting_options("--contexts")
             return list(load_fleet(self.fleet, common).clusters.values())
-        refuse_with_fleet("--context")
+        refuse_conflicting_options("--context")
         known = kubeconfig.contexts(str(common.kubeconfig) if common.kubeconfig else None)
-        contexts = _expand_contexts(split(self.contexts), known)
+        contexts = _expand_contexts(split_commas(self.contexts), known)
         return [_with_defaults(FleetCluster(context, context), common) for context in contexts]
 
 
@@ -95,7 +95,7 @@ def _no_matching_context(pattern: str) -> BadUsage:
 
 def load_fleet(path: Path, common: Common) -> Fleet:
     """Read the file that `--fleet` names. It selects the clusters, so `--context` is refused."""
-    refuse_with_fleet("--context")
+    refuse_conflicting_options("--context")
     return read_fleet_with_defaults(path, common)
 
 
@@ -123,7 +123,7 @@ def _typed_command() -> ParsedCommand:
     return line.typed if line and line.typed else ParsedCommand(path=(), arguments=(), options=frozenset())
 
 
-def refuse_with_fleet(*options: str) -> None:
+def refuse_conflicting_options(*options: str) -> None:
     """Raise BadUsage if the command line has one of these options, which are for a single cluster."""
     given = [argument.option for argument in _typed_command().arguments]
     fleet_option = "--fleet" if "--fleet" in given else "--contexts"

@@ -73,7 +73,9 @@ def write_parameters(command: Any, extras: HelpExtras, ctx: Any, formatter: Any)
     sections["Exit codes"] = [(str(code), meaning) for code, meaning in extras.exit_codes.items()]
     for heading, rows in sections.items():
         if rows:
-            formatter.write(f"\n{heading}:\n" + "".join(f"  {line}\n" for line in rows_of(rows, formatter.width - 2)))
+            formatter.write(
+                f"\n{heading}:\n" + "".join(f"  {line}\n" for line in format_two_columns(rows, formatter.width - 2))
+            )
 
 
 def parameter_sections(command: Any, ctx: Any) -> dict[str, list[tuple[str, str]]]:
@@ -98,7 +100,7 @@ def _heading_of(option: Any, *, has_common_options: bool) -> str:
     return str(option.rich_help_panel or OPTIONS)
 
 
-def rows_of(rows: list[tuple[str, str]], width: int) -> list[str]:
+def format_two_columns(rows: list[tuple[str, str]], width: int) -> list[str]:
     """Return names with their descriptions in a second column. A long name gets a line of its own."""
     column = max((len(name) + _GAP for name, _ in rows if len(name) + _GAP <= _NAME_WIDTH), default=_NAME_WIDTH)
     lines = []

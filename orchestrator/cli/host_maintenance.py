@@ -10,7 +10,7 @@ import typer
 
 from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform, run_metrics
-from orchestrator.cli.context import application, split
+from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.cli.findings import findings_to_show
 from orchestrator.cli.hook_flags import HookFlags, read_hooks
@@ -140,12 +140,12 @@ def maintain_hosts(
     drain = drain_params(drains)
     drain_timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None  # 0 means no timeout
 
-    metadata = run_metrics.begin(flags.metrics_file, common, command=wording.command)
-    app = application(common, quiet=flags.quiet)
+    metadata = run_metrics.write_on_exit(flags.metrics_file, common, command=wording.command)
+    app = create_app(common, quiet=flags.quiet)
     options = SystemOptions(
         name=runs.plan_name(wording.kind, app.clock.wall()),
         owner=app.owner,
-        flags=drain,
+        drain_params=drain,
         drain_timeout_s=drain_timeout_s,
         max_unavailable=flags.max_unavailable,
         reason=wording.reason,
@@ -189,8 +189,8 @@ def _plan_and_run(app: App, options: SystemOptions, common: Common, metadata: di
         "hosts": host_output.document(prepared.work),
         "findings": finding_list(prepared.findings, options.accept),
     }
-    text = last_lines(app, prepared.work, outcome, options.hosts.command)
-    perform.finish(app, outcome, common.output, wording.json_outcome, more=json_fields, table=text)
+    text = result_text(app, prepared.work, outcome, options.hosts.command)
+    perform.finish(app, outcome, common.output, wording.json_outcome, json_fields=json_fields, result_text=text)
 
 
 def _read_hosts_and_plan(app: App, options: SystemOptions, log: Callable[[str], None]) -> PreparedMaintenance:
@@ -205,7 +205,9 @@ def _read_hosts_and_plan(app: App, options: SystemOptions, log: Callable[[str], 
 
 def _past_step_durations() -> Durations:
     """Return how long the steps of earlier runs took, for the estimates."""
-    timed_plans = (timed_plan for kind in ("upgrade", "os-upgrade", "reboot") for timed_plan in runs.durations(kind))
+    timed_plans = (
+        timed_plan for kind in ("upgrade", "os-upgrade", "reboot") for timed_plan in runs.plans_with_durations(kind)
+    )
     return durations(timed_plans)
 
 
@@ -224,7 +226,7 @@ def _show_preparation(
             log(warning)
     if findings := findings_to_show(app, prepared.findings, options.accept):
         say(findings)
-    if strategy_reason := prepared.why:
+    if strategy_reason := prepared.strategy_reason:
         log(f"Using strategy {prepared.strategy}: {strategy_reason}")
 
 
@@ -233,22 +235,24 @@ def _accepted(values: list[str] | None) -> tuple[str, ...]:
 
     Any well-formed name is valid, because it may be one of the checks that kubeadm runs on new machines.
     """
-    typed_names = [name for name in split(values) if "=" not in name and name != AT_RISK]
+    typed_names = [name for name in split_commas(values) if "=" not in name and name != AT_RISK]
     check_accepted(typed_names)
     own_names = (*ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW)
-    return accepted_names(values, known=(*typed_names, *own_names), limited=(AT_RISK,))
+    return accepted_names(values, known=(*typed_names, *own_names), with_subject=(AT_RISK,))
 
 
-def last_lines(app: App, work: HostWork, outcome: RunOutcome, command: HostCommand | None = None) -> str:
+def result_text(app: App, work: HostWork, outcome: RunOutcome, command: HostCommand | None = None) -> str:
     """Return the result of a run; "" to use the generic result of a dry run."""
-    if work.idle:
+    if work.nothing_to_do:
         if command:
             state = f"already at {command.kubelet_version}"
-        elif any(host.system for host in work.hosts.values()):  # the OS name is only read along with the updates
+        elif any(
+            host.system for host in work.updates_by_host.values()
+        ):  # the OS name is only read along with the updates
             state = "already up to date"
         else:
             state = "no reboot is pending"
-        return f"Nothing to do on {names(list(work.hosts))}: {state}.{perform.suffix(app)}"
+        return f"Nothing to do on {names(list(work.updates_by_host))}: {state}.{perform.result_suffix(app)}"
     if not outcome.run:
         return ""
     return _result(work, outcome, outcome.took_s)
@@ -263,6 +267,6 @@ def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict
 def _result(work: HostWork, outcome: RunOutcome, took_s: float | None) -> str:
     applied = journal.read(runs.directory(outcome.run)).history
     deleted_nodes = noted_nodes(applied, DELETED)
-    work = replace(work, targets=tuple(target for target in work.targets if target.name not in deleted_nodes))
+    work = replace(work, tasks=tuple(target for target in work.tasks if target.name not in deleted_nodes))
     rebooted = {step.node for step in outcome.plan.steps_of(Reboot.Params) if step.id in applied}
     return f"{host_output.result(work, rebooted, took_s)}\nReport: {perform.report_command(outcome)}"

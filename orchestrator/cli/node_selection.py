@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 import typer
 
-from orchestrator.cli.context import split
+from orchestrator.cli.context import split_commas
 from orchestrator.cli.options import AllNodes, AllowEmpty, Nodes, Selector, SkipNodes
 from orchestrator.cli.output import say
 from orchestrator.errors import ApiNotFound, BadUsage
@@ -47,7 +47,7 @@ class NodeSelection:
         """Return the names of the selected nodes. With `--allow-empty`, exit with code 0 if there are none."""
         selected = self._named(app) if self.nodes else tuple(node.name for node in app.reader.nodes(self.selector))
         if self.skip_nodes:
-            skipped = known_nodes(split(self.skip_nodes), [node.name for node in app.reader.nodes()])
+            skipped = known_nodes(split_commas(self.skip_nodes), [node.name for node in app.reader.nodes()])
             selected = tuple(name for name in selected if name not in skipped)
         if selected:
             return selected

@@ -88,7 +88,7 @@ def notify(settings: Mapping[str, Any], notification: Notification) -> bool:
     outcome = _OUTCOMES.get(notification.exit_code, "failed")
     variables = {
         **run_variables(
-            notification.variables, outcome, run=notification.run, error=error_line, reads_report=bool(notification.run)
+            notification.variables, outcome, run=notification.run, error=error_line, save_report=bool(notification.run)
         ),
         "ORCHESTRATOR_EVENT": notification.event,
         "ORCHESTRATOR_EXIT_CODE": str(notification.exit_code),

@@ -15,7 +15,7 @@ from orchestrator.cli.help_layout import COMMON
 #: The heading of the options that select nodes.
 NODES = "Node selection"
 #: How long read-only commands retry a request. It is short: they need not survive a restart of the API server.
-RETRY_TIMEOUT_S = 10.0
+READ_ONLY_RETRY_TIMEOUT_S = 10.0
 #: Exit code if hosts could not be reached, the same as for `HostError`.
 HOSTS_UNREACHABLE = 11
 #: Exit code if some objects could not be exported or restored, and the others were.
@@ -77,7 +77,7 @@ def check_window(hours: str) -> str:
     if hours:
         from orchestrator.engine import runs, window  # noqa: PLC0415
 
-        is_playbook_step = bool(os.environ.get(runs.PLAYBOOK_RUN))
+        is_playbook_step = bool(os.environ.get(runs.PLAYBOOK_RUN_ENV))
         if is_playbook_step:
             window.parse(hours)  # only the syntax, because an older release may have stored this command line
         else:

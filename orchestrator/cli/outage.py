@@ -36,9 +36,9 @@ def explain_outage(app: Connection, typed: ParsedCommand, err: ApiUnreachable) -
     if command not in _COMMANDS_USING_HOSTS:
         return
     app.machines.add_nodes(control_planes)
-    attempts = attempt_all([host.name for host in control_planes], app.read_only.ask_whether_up)
+    attempts = attempt_all([host.name for host in control_planes], app.read_client.ask_whether_up)
     reachable_hosts = [attempt.item for attempt in attempts if attempt.value and attempt.value.alive]
-    findings = read_states(app.read_only, reachable_hosts)
+    findings = read_states(app.read_client, reachable_hosts)
     for finding in findings:
         err.add_note(str(finding))
     if causes := [finding for finding in findings if finding.state in _WITHOUT_API]:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from orchestrator.output import API_VERSION
-from orchestrator.output.text import folded, in_colour, terminal_width
+from orchestrator.output.text import in_colour, terminal_width, wrap_long_lines
 
 if TYPE_CHECKING:
     from orchestrator.cli.options import Output
@@ -70,7 +70,7 @@ def say(text: str) -> None:
 def write_stderr(text: str) -> None:
     """Write text to stderr, wrapped for a terminal. A closed stderr is not an error."""
     with contextlib.suppress(OSError, ValueError):
-        shown = folded(text, terminal_width(sys.stderr))
+        shown = wrap_long_lines(text, terminal_width(sys.stderr))
         sys.stderr.write(
             re.sub(r"^error:", lambda label: in_colour(label[0], "red", sys.stderr), shown, flags=re.MULTILINE)
         )
@@ -91,7 +91,7 @@ def show(output: Output, document: Shape | dict[str, Any], table: str, *, verbat
     if output.for_people:
         if table and not table.endswith("\n"):
             table += "\n"
-        write(table if verbatim or output == "wide" else folded(table, terminal_width()))
+        write(table if verbatim or output == "wide" else wrap_long_lines(table, terminal_width()))
         return
     import json  # noqa: PLC0415  help texts need none of these
 

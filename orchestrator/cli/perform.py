@@ -39,7 +39,7 @@ _OUTCOME_UNDONE = "as it was found"
 _OUTCOME_NOT_UNDONE = "not released"
 
 
-def carry_out(
+def run_and_finish(
     app: App,
     plan: Plan,
     output: Output,
@@ -93,9 +93,14 @@ def verification_result(outcome: RunOutcome, *, only_ignored: bool = False) -> t
 
 
 def run_plan_or_clean_up(
-    app: App, plan: Plan, *, clear: Callable[[], None], failed: Callable[[OrchestratorError], None], summary: str = ""
+    app: App,
+    plan: Plan,
+    *,
+    on_not_started: Callable[[], None],
+    on_failure: Callable[[OrchestratorError], None],
+    summary: str = "",
 ) -> RunOutcome:
-    """Run the plan. Call `clear` if the run did not start, and `failed` if it started and failed."""
+    """Run the plan. Call `on_not_started` if the run did not start, and `on_failure` if it started and failed."""
     started = False
     try:
         outcome = run_plan(app, plan, summary=summary)
@@ -103,11 +108,11 @@ def run_plan_or_clean_up(
     except OrchestratorError as err:
         started = bool(err.run)
         if started:
-            failed(err)
+            on_failure(err)
         raise
     finally:
         if not started:
-            clear()
+            on_not_started()
     return outcome
 
 
@@ -125,22 +130,22 @@ def undo_run(app: App, run: str, output: Output, *, abandon: bool = False) -> No
             ("To give up", str(suggest.orchestrator("undo", open_run, "--abandon"))),
         ]
         lines = [f"Nothing was undone: the changes of run {open_run} cannot be reverted.", *aligned(commands)]
-        finish(app, outcome, output, _OUTCOME_NOT_UNDONE, table="\n".join(lines))
+        finish(app, outcome, output, _OUTCOME_NOT_UNDONE, result_text="\n".join(lines))
         return
-    undone_run = outcome.plan.of_run
+    undone_run = outcome.plan.undone_run
     if result_function := run_kind(runs.kind_of(undone_run)).undo_result:
         json_outcome, text = load(result_function)(app, outcome)
     else:
         json_outcome = _OUTCOME_UNDONE
         text = _undo_result_text(app, outcome)
-    finish(app, outcome, output, json_outcome, table=text)
+    finish(app, outcome, output, json_outcome, result_text=text)
 
 
 def _undo_result_text(app: App, outcome: RunOutcome) -> str:
     """Return what an undo did to each node's cordon, and a last line if it did more than that."""
     plan = outcome.plan
-    dry_run_suffix = suffix(app)
-    undone_run = plan.of_run  # the steps store it, so it is "" for an empty plan
+    dry_run_suffix = result_suffix(app)
+    undone_run = plan.undone_run  # the steps store it, so it is "" for an empty plan
     if not undone_run:
         return f"{display_title(plan.title)}: nothing to do{dry_run_suffix}"
     original = journal.read(runs.directory(undone_run))
@@ -167,7 +172,7 @@ def _cordon_lines(app: App, previews: Sequence[Preview], original: journal.Conte
             continue
         node = preview.step.node
         if isinstance(preview.decision, Done):
-            lines.append(f"node/{node}: {preview.decision.why}{suffix(app)}")
+            lines.append(f"node/{node}: {preview.decision.why}{result_suffix(app)}")
         else:
             change = "uncordoned; evicted pods are not moved back" if node in drained else "uncordoned"
             lines.append(f"node/{node} {_describe_change(app, change)}")
@@ -212,24 +217,25 @@ def describe_plan(plan: Plan, cluster: str) -> str:
     in_title = set(plan.nodes()) <= set(title.replace(",", "").split())
     if not in_title and all(step.params.ON_NODE for step in plan.steps()):  # a playbook's lanes are not nodes
         title += f" ({names(plan.nodes(), preview_output.NAMES)})"
-    return f"Cluster {cluster}: {title}{run_kind(plan.kind).question}"
+    return f"Cluster {cluster}: {title}{run_kind(plan.kind).prompt_suffix}"
 
 
 def finish(
     app: App,
     outcome: RunOutcome,
     output: Output,
-    done: str,
+    json_outcome: str,
     *,
-    more: Mapping[str, Any] | None = None,
-    table: str = "",
-    text: str = "",
-    shown: str = "",
+    json_fields: Mapping[str, Any] | None = None,
+    result_text: str = "",
+    footer: str = "",
+    text_outcome: str = "",
 ) -> None:
     """Show the result, and exit with its code.
 
-    `done` is the JSON outcome, and the word after each node's name unless `shown` gives another. `table` replaces the
-    line for each node and the line with the duration. `text` follows the table. `more` adds fields to the document.
+    `json_outcome` is the JSON outcome, and the word after each node's name unless `text_outcome` gives another.
+    `result_text` replaces the line for each node and the line with the duration. `footer` follows the table.
+    `json_fields` adds fields to the document.
     """
     answers = app.server_dry_run(outcome.previews) if app.settings.dry_run is DryRun.SERVER else ()
     if answers:
@@ -239,11 +245,11 @@ def finish(
     if is_quiet and not _dry_run_found_work(outcome):
         _say_ignored_problems(outcome)
     else:
-        result = table or _default_result_text(app, outcome, shown or done)
+        result = result_text or _default_result_text(app, outcome, text_outcome or json_outcome)
         verification_fields, verification_text = verification_result(outcome)
-        document = {**_document(app, outcome, done), **(more or {}), **verification_fields}
-        show(output, document, "\n".join(filter(None, (result, text, verification_text))))
-        if output.for_people and not table and not isinstance(app.sink, JsonLines):  # stderr is for events then
+        document = {**_document(app, outcome, json_outcome), **(json_fields or {}), **verification_fields}
+        show(output, document, "\n".join(filter(None, (result, footer, verification_text))))
+        if output.for_people and not result_text and not isinstance(app.sink, JsonLines):  # stderr is for events then
             _say_duration(outcome)
     if outcome.exit_code:
         raise typer.Exit(outcome.exit_code)
@@ -284,7 +290,7 @@ def _refuse_denied(answers: Sequence[tuple[str, EvictionAnswer]]) -> None:
         )
 
 
-def suffix(app: App) -> str:
+def result_suffix(app: App) -> str:
     """Return the suffix that marks the result of a dry run."""
     return {DryRun.NONE: "", DryRun.CLIENT: " (dry run)", DryRun.SERVER: " (server dry run)"}[app.settings.dry_run]
 
@@ -295,7 +301,7 @@ def _default_result_text(app: App, outcome: RunOutcome, verb: str) -> str:
     title = display_title(outcome.plan.title)
     if previews and not any(p.step.params.ON_NODE for p in previews):
         if _all_done(previews):
-            return f"{title}: nothing to do{suffix(app)}"
+            return f"{title}: nothing to do{result_suffix(app)}"
         return f"{title}: {_describe_change(app, verb)}"
     lines = [_node_result(app, node, previews, verb) for node in outcome.plan.nodes()]
     return "\n".join(lines) or f"{title}: nothing to do"
@@ -303,14 +309,14 @@ def _default_result_text(app: App, outcome: RunOutcome, verb: str) -> str:
 
 def _node_result(app: App, node: str, previews: Sequence[Preview], default_verb: str) -> str:
     """Return a line such as `node/node-1 drained`."""
-    changes = [p for p in previews if p.step.node == node and not p.step.params.VERIFIES]
-    skip_reasons = (p.decision.why for p in changes if p.step.params.EXPLAINS and isinstance(p.decision, Done))
+    changes = [p for p in previews if p.step.node == node and not p.step.params.ONLY_VERIFIES]
+    skip_reasons = (p.decision.why for p in changes if p.step.params.SHOWS_DONE_REASON and isinstance(p.decision, Done))
     if skip_reason := next(skip_reasons, ""):
-        return f"node/{node}: {skip_reason}{suffix(app)}"
-    step_verbs = [p.step.params.RESULT for p in changes if p.step.params.RESULT]  # such as `added` for a new node
+        return f"node/{node}: {skip_reason}{result_suffix(app)}"
+    step_verbs = [p.step.params.RESULT_VERB for p in changes if p.step.params.RESULT_VERB]  # such as `added`
     verb = step_verbs[-1] if step_verbs else default_verb
     if _all_done(changes):
-        return f"node/{node} already {verb}{suffix(app)}"
+        return f"node/{node} already {verb}{result_suffix(app)}"
     return f"node/{node} {_describe_change(app, verb)}"
 
 
@@ -322,7 +328,7 @@ def _describe_change(app: App, change: str) -> str:
     """Return a change such as `drained`; in a dry run, `would be drained (dry run)`."""
     if app.settings.dry_run is not DryRun.NONE and _PARTICIPLE.match(change):
         change = f"would be {change}"
-    return f"{change}{suffix(app)}"
+    return f"{change}{result_suffix(app)}"
 
 
 def _document(app: App, outcome: RunOutcome, json_outcome: str) -> dict[str, Any]:

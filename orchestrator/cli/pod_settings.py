@@ -12,10 +12,10 @@ import yaml
 
 from orchestrator.cli import settings_file
 from orchestrator.cli.declare import settings_path
-from orchestrator.cli.settings_file import VARIABLES
+from orchestrator.cli.settings_file import VARIABLE_BY_KEY
 from orchestrator.maintenance.backup_store.keys import resolve_recipients
 from orchestrator.maintenance.custom_checks.settings import CHECKS, RollSettings
-from orchestrator.maintenance.in_cluster.pod import BACKUPS, FILES, SETTINGS_FILE, PodSettings
+from orchestrator.maintenance.in_cluster.pod import BACKUPS, FILES_DIRECTORY, SETTINGS_FILE, PodSettings
 from orchestrator.text import without_passwords
 from orchestrator.yaml_file import compose, read_text
 
@@ -39,12 +39,12 @@ class LocalSettings:
         """Read the environment, and `explicit_file` or else the default file."""
         default = settings_path()
         path = explicit_file or (default if default.exists() else None)
-        pod_variables = (variable for key, variable in VARIABLES.items() if key not in _LOCAL_ONLY_KEYS)
+        pod_variables = (variable for key, variable in VARIABLE_BY_KEY.items() if key not in _LOCAL_ONLY_KEYS)
         return cls(
             path=path,
             is_explicit_file=explicit_file is not None,
             environment={variable: os.environ[variable] for variable in pod_variables if variable in os.environ},
-            file_values=settings_file.settings(path) if path else {},
+            file_values=settings_file.read_settings(path) if path else {},
         )
 
     @property
@@ -54,37 +54,37 @@ class LocalSettings:
         return [*files, *(f"${variable}" for variable in self.environment)]
 
     @property
-    def confidential(self) -> list[str]:
+    def omitted_variables(self) -> list[str]:
         """The variables of the settings that `without_secrets` leaves out."""
         keys = set(_confidential_keys(self.environment))
         if not self.is_explicit_file:
             keys.update(_confidential_keys(self.file_values))
-        return sorted(VARIABLES[key] for key in keys)
+        return sorted(VARIABLE_BY_KEY[key] for key in keys)
 
-    def complete(self) -> PodSettings:
+    def with_secrets(self) -> PodSettings:
         """Return all settings, for a Secret."""
         files = self._pod_files(dropped_keys=_LOCAL_ONLY_KEYS)
         return self._with_recipients(files, self.environment)
 
     def without_secrets(self) -> PodSettings:
         """Return the settings for a ConfigMap and the spec of a pod. An explicit file keeps even its secrets."""
-        hidden = {VARIABLES[key] for key in _confidential_keys(self.environment)}
+        hidden = {VARIABLE_BY_KEY[key] for key in _confidential_keys(self.environment)}
         environment = {variable: value for variable, value in self.environment.items() if variable not in hidden}
         files = self._pod_files(dropped_keys={*_LOCAL_ONLY_KEYS, *_confidential_keys(self.file_values)})
         return self._with_recipients(files, environment)
 
     def warnings(self) -> Iterator[str]:
         """Say which settings may depend on this machine."""
-        for destination in self.listed(VARIABLES["backup.to"]):
+        for destination in self.items_of(VARIABLE_BY_KEY["backup.to"]):
             if ":" not in destination and not PurePosixPath(destination).is_relative_to(BACKUPS):
                 yield f"backup.to: a pod cannot keep backups in {destination}; use {BACKUPS} or a URL"
-        commands = [hook for hook in _HOOK_KEYS if self.listed(VARIABLES[hook])]
+        commands = [hook for hook in _HOOK_KEYS if self.items_of(VARIABLE_BY_KEY[hook])]
         checks = self.file_values.get(CHECKS, RollSettings()).enabled_checks
         commands += [f"health check {check.name}" for check in checks if check.command]
         if commands:
             yield f"{', '.join(commands)}: the pod has none of this machine's files or programs, such as kubectl"
 
-    def listed(self, variable: str) -> list[str]:
+    def items_of(self, variable: str) -> list[str]:
         """Return the items of a setting, or its only value. The variable overrides the file."""
         if text := self.environment.get(variable):
             return text.split()
@@ -102,20 +102,20 @@ class LocalSettings:
 
     def _with_recipients(self, files: dict[str, str], environment: Mapping[str, str]) -> PodSettings:
         """Return the pod's settings, with a copy of the backup recipients if some are in local files (`@FILE`)."""
-        variable = VARIABLES["backup.recipients"]
-        recipients = self.listed(variable)
+        variable = VARIABLE_BY_KEY["backup.recipients"]
+        recipients = self.items_of(variable)
         # A path that does not exist here may be meant for the pod.
         paths = [each.removeprefix("@") for each in recipients if each.startswith("@")]
         if paths and all(map(os.path.isfile, paths)):
             public_keys = "".join(f"{key}\n" for key in resolve_recipients(recipients))
             files = {**files, _RECIPIENTS_FILE: public_keys}
-            environment = {**environment, variable: f"@{FILES}/{_RECIPIENTS_FILE}"}
+            environment = {**environment, variable: f"@{FILES_DIRECTORY}/{_RECIPIENTS_FILE}"}
         return PodSettings(files, environment)
 
 
 def _confidential_keys(values: Mapping[str, Any]) -> Iterator[str]:
     """Yield the keys of hooks, which often contain a token, and of URLs with a password."""
-    for key, variable in VARIABLES.items():
+    for key, variable in VARIABLE_BY_KEY.items():
         text = str(values.get(variable, ""))
         if text and (key in _HOOK_KEYS or without_passwords(text) != text):
             yield key

@@ -29,7 +29,7 @@ def roll_settings_of(path: Path | None) -> RollSettings:
     """Return the built-in settings, overridden by this settings file, or else by the one of this process."""
     from orchestrator.cli import settings_file  # noqa: PLC0415  slow to import
 
-    return _with_file(settings_file.settings(path)) if path else roll_settings()
+    return _with_file(settings_file.read_settings(path)) if path else roll_settings()
 
 
 def _with_file(values: Mapping[str, Any]) -> RollSettings:

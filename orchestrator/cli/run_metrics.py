@@ -26,7 +26,7 @@ _METADATA_KEY = "run_metrics"
 _UNKNOWN_CONTEXT = "unknown"
 
 
-def begin(path: Path | None, common: Common, **labels: str) -> dict[str, Any]:
+def write_on_exit(path: Path | None, common: Common, **labels: str) -> dict[str, Any]:
     """Arrange for this command's result to be written to a metrics file when it exits.
 
     Return the metadata with which `resume` finds the file.
@@ -76,7 +76,7 @@ def _fallback_target(line: command_line.CommandLine) -> MetricsTarget | None:
 
 
 def _target_from_arguments(line: command_line.CommandLine) -> MetricsTarget | None:
-    """Return what `begin` would have arranged, for a command that did not get that far."""
+    """Return what `write_on_exit` would have arranged, for a command that did not get that far."""
     typed = line.typed
     if typed is None or not typed.value_of("--metrics-file") or typed.path[0] == "etcd":  # backups have other metrics
         return None

@@ -11,12 +11,12 @@ from orchestrator.engine.plan import display_title
 from orchestrator.maintenance.reports import formatting
 
 
-def resolve_last(run: str, *, releases: bool = True, log: Callable[[str], None] = say) -> tuple[str, str]:
+def resolve_last(run: str, *, include_undos: bool = True, log: Callable[[str], None] = say) -> tuple[str, str]:
     """Return the ID and state of the run that `last` refers to, and log it.
 
     Any other name is returned unchanged, with an empty state.
     """
-    last = engine_runs.last(releases=releases) if run == "last" else None
+    last = engine_runs.last(include_undos=include_undos) if run == "last" else None
     if last is None:
         return run, ""
     state = formatting.state(last.state, last.id)

@@ -30,7 +30,7 @@ from orchestrator.maintenance.custom_checks import settings as check_settings
 from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
 from orchestrator.maintenance.drain_rules.interrupts import parse_workloads
-from orchestrator.maintenance.drain_rules.params import MoveFirst, parse_exceptions
+from orchestrator.maintenance.drain_rules.params import MoveFirst, parse_move_first_overrides
 from orchestrator.yaml_file import MAX_MISTAKES, Mistake, load, read_text
 
 #: The beginning of `HOST:/path`, or of a URL.
@@ -45,7 +45,7 @@ _PATH_SEGMENT = re.compile(r"\.([A-Za-z0-9_-]+)|\[(\d+)\]")
 _REMOVED = "\0removed"
 #: Key of a list -> the parser that commands use for its items.
 _ITEM_PARSERS: dict[str, Callable[[str], object]] = {
-    "move-first-of": lambda text: parse_exceptions([text]),
+    "move-first-of": lambda text: parse_move_first_overrides([text]),
     "evict-last": lambda text: parse_selector("evict-last", text),
     "services.hosts": check_destination,
     "services.units": parse_unit,
@@ -99,7 +99,7 @@ class SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rena
 
 
 #: Key in the file -> the equivalent environment variable.
-VARIABLES = {
+VARIABLE_BY_KEY = {
     "ssh": "ORCHESTRATOR_SSH",
     "owner": "ORCHESTRATOR_OWNER",
     "on-end": "ORCHESTRATOR_ON_END",
@@ -118,7 +118,7 @@ VARIABLES = {
 }
 
 
-def settings(path: Path) -> dict[str, Any]:
+def read_settings(path: Path) -> dict[str, Any]:
     """Read a settings file. Return its values, keyed by the equivalent environment variables.
 
     The `RollSettings` have no variable, and are under `health-checks`. An error includes the file and the line number.
@@ -127,7 +127,7 @@ def settings(path: Path) -> dict[str, Any]:
     if problems:
         line, problem = problems[0]
         raise BadUsage(f"{path}:{line + 1}: {problem}", remedy=suggest.orchestrator("help settings"))
-    values = {variable: _value_of(parsed, key) for key, variable in VARIABLES.items()}
+    values = {variable: _value_of(parsed, key) for key, variable in VARIABLE_BY_KEY.items()}
     if roll_settings != RollSettings():
         values[check_settings.CHECKS] = roll_settings
     return {
@@ -143,7 +143,7 @@ def _value_of(parsed: SettingsFile, key: str) -> Any:
     return attrgetter(attribute_path)(parsed)
 
 
-def mistakes(path: Path) -> list[str]:
+def list_mistakes(path: Path) -> list[str]:
     """Return all mistakes of a settings file, such as `line 3: …`."""
     return [f"line {line + 1}: {problem}" for line, problem in sorted(_parse(path).mistakes)]
 

@@ -42,7 +42,7 @@ def _earlier_baseline(app: App, plan: Plan, mode: Verification) -> RunBaseline |
 
     Refuse an empty plan if the unfinished run has not passed its health checks.
     """
-    if import_path := run_kind(plan.kind).reverses:
+    if import_path := run_kind(plan.kind).find_baseline_run:
         find_reversed_run = load(import_path)
         reversed_run = find_reversed_run(plan, app.session.server)
         return inherited_baseline(reversed_run) if reversed_run else None

@@ -20,7 +20,7 @@ from orchestrator.kube.model import Node
 RECENT_S = 86400.0
 
 
-def use_ssh_like(app: Connection, run: Contents) -> None:
+def reuse_ssh_settings(app: Connection, run: Contents) -> None:
     """Reach hosts by SSH if the run did."""
     if run.meta.get("ssh"):
         app.settings = replace(app.settings, ssh=True)
@@ -33,7 +33,7 @@ class CachedCluster:
     nodes: tuple[Node, ...]  # the control plane node, and the nodes whose kubelet version is known
     unreachable: tuple[str, ...]  # nodes whose hosts did not respond
     source: str  # where the node list comes from, for messages
-    no_upgrade_in_progress: bool  # if so, control plane nodes may have joined since the list was saved
+    node_list_may_be_stale: bool  # control plane nodes may have joined since the list was saved
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ def load_cached_cluster(
         raise Locked(f"run {active_run} is in progress on that cluster", remedy="stop it with Ctrl-C, then try again")
 
     if run:
-        use_ssh_like(app, run)
+        reuse_ssh_settings(app, run)
     app.session.expects_api = True  # so that an API server that comes back gets its time to start
     app.machines.add_nodes([node for node in known.nodes if node.addresses])
     if _api_responds_on(app, control_plane):
@@ -96,7 +96,7 @@ def _read_cluster(app: Connection, known: _KnownNodes, control_plane: str, run: 
         nodes=(control_plane_node, *reachable),
         unreachable=tuple(read.item.name for read in reads if read.error),
         source=known.source,
-        no_upgrade_in_progress=not is_upgrading,
+        node_list_may_be_stale=not is_upgrading,
     )
 
 
@@ -118,7 +118,7 @@ def _read_kubelet_version(app: Connection, node: str) -> str:
 
 def _run_that_recorded(node: str, among: Iterable[Contents]) -> Contents | None:
     """Return the first run that recorded all nodes of its cluster, including this one."""
-    complete = (run for run in among if run_kind(run.plan.kind).knows_all_nodes)
+    complete = (run for run in among if run_kind(run.plan.kind).records_all_hosts)
     return next((run for run in complete if node in run.meta.get(runs.HOSTS, {})), None)
 
 

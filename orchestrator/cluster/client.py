@@ -31,7 +31,7 @@ from orchestrator.kube.maintenance import KubeMaintenance
 from orchestrator.kube.model import Answer, Node, WebAnswer
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.probes import ApiProbes
-from orchestrator.kube.view import ViewLimits
+from orchestrator.kube.view import WatchThresholds
 from orchestrator.shell import command_line, invocation, script
 from orchestrator.transport import detached, web
 from orchestrator.transport.local import LocalTransport
@@ -245,7 +245,7 @@ class ReadClient(KubeMaintenance, KubeAddons):
                 return self._host(node)
             return self._host(location)
 
-        return open_store(url, host=host)
+        return open_store(url, resolve_host=host)
 
     def _host(self, node: str) -> Host:
         """Return the host for commands. `WriteClient` overrides this to record them during a run."""
@@ -258,7 +258,7 @@ class ReadClient(KubeMaintenance, KubeAddons):
 class WriteClient(ReadClient, ApiWriter):
     """Implements `cluster.protocols.ClusterWriter`."""
 
-    view_limits = ViewLimits()
+    view_limits = WatchThresholds()
 
     def __init__(self, session: Session, clock: Clock, sink: Sink, *, machines: NodeHosts, **options: Any) -> None:
         super().__init__(session, clock, sink, machines=machines, **options)
@@ -308,9 +308,9 @@ class WriteClient(ReadClient, ApiWriter):
         *,
         timeout_s: float,
         restart: bool = False,
-        once: bool = False,
+        report_earlier_failure: bool = False,
         on_line: Callable[[str], None] | None = None,
-        waiting: Callable[[Exception, float], None] | None = None,
+        on_unreachable: Callable[[Exception, float], None] | None = None,
     ) -> Completed:
         """Run a detached command, or reattach to it. `ClusterWriter` describes when it starts again.
 
@@ -321,12 +321,18 @@ class WriteClient(ReadClient, ApiWriter):
         unit = detached.Unit(job.plan, job.step)
         state, rc = detached.state(machine, unit)
         host = self._host(node)
-        if not once and _should_start_again(JobStatus(state, rc), restart=restart):
+        if not report_earlier_failure and _should_start_again(JobStatus(state, rc), restart=restart):
             detached.clean(host, unit)
 
         def run(line_handler: Callable[[str], None] | None) -> Completed:
             return detached.run_detached(
-                machine, argv, unit=unit, timeout_s=timeout_s, clock=self._clock, on_line=line_handler, waiting=waiting
+                machine,
+                argv,
+                unit=unit,
+                timeout_s=timeout_s,
+                clock=self._clock,
+                on_line=line_handler,
+                waiting=on_unreachable,
             )
 
         try:
@@ -336,7 +342,7 @@ class WriteClient(ReadClient, ApiWriter):
                 done = run(on_line)
         finally:
             self._machines.invalidate_cache(node)
-        if once and done.rc:  # the caller now learns of the failure, so the next call may start again
+        if report_earlier_failure and done.rc:  # the caller now learns of the failure, so the next call may start again
             detached.clean(host, unit)
         return done
 
@@ -352,11 +358,11 @@ class WriteClient(ReadClient, ApiWriter):
     def store(self, url: str, node: str, open_store: OpenStore) -> Store:
         return self._store(url, node, open_store)
 
-    def download(self, node: str, path: str, name: str, *, timeout_s: float, compared: bool = True) -> Path:
+    def download(self, node: str, path: str, name: str, *, timeout_s: float, verify_checksum: bool = True) -> Path:
         local = self.local_path(name)
         for directory in (self._machines.download_dir, local.parent):
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._host(node).fetch(path, local, timeout_s=timeout_s, compared=compared)
+        self._host(node).fetch(path, local, timeout_s=timeout_s, verify_checksum=verify_checksum)
         return local
 
     def _host(self, node: str) -> Host:

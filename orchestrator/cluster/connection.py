@@ -121,7 +121,7 @@ class Connection:
             self.session = unconnected(self.settings.kubeconfig, self.settings.context, why, self.clock)
 
     @cached_property
-    def read_only(self) -> ClusterReader:
+    def read_client(self) -> ClusterReader:
         """Reads the cluster and its hosts."""
         from orchestrator.cluster.client import ReadClient  # noqa: PLC0415
 
@@ -144,7 +144,7 @@ class Connection:
     @property
     def reader(self) -> ClusterReader:
         """The client for planning. Except in a dry run, it is the writer, so that the run reuses what it has read."""
-        return self.writer if self.settings.dry_run is DryRun.NONE else self.read_only
+        return self.writer if self.settings.dry_run is DryRun.NONE else self.read_client
 
     @cached_property
     def server_dry_runner(self) -> ApiDryRun:
@@ -210,7 +210,7 @@ class Connection:
         """Check a host with an unexpected boot ID. Raise OtherMachine if it is not the node that it should be."""
         from orchestrator.cluster import recognition  # noqa: PLC0415
 
-        recognition.recognize(self.session, lambda: self.read_only.nodes(), host, boot_id)  # noqa: PLW0108  lazy
+        recognition.recognize(self.session, lambda: self.read_client.nodes(), host, boot_id)  # noqa: PLW0108  lazy
 
     def host(self, node: str) -> Machine:
         """Return the host of a node, for commands outside of a run, which are not recorded."""
@@ -262,13 +262,13 @@ class Connection:
             KubeLeases(self.session, self.clock).read,
             clock=self.clock,
             retry_timeout_s=self.settings.retry_timeout_s,
-            scheduled=report_retries(self.sink),
+            on_retry=report_retries(self.sink),
         )
 
     def use_cluster_of_run(self, run: Contents) -> None:
         """Connect to the cluster and the hosts of a run, the same way as the run."""
         self._adopt_settings(run)
-        steps = [step.read(StepParams) for step in run.plan.steps()]
+        steps = [step.with_typed_params(StepParams) for step in run.plan.steps()]
         without_api = any(step.params.without_api for step in steps)
         try:
             self._open_session(without_api=without_api, had_server=run.meta.get("server") != "")

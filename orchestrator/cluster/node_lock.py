@@ -118,13 +118,15 @@ class FilteredSink:
 
 
 @contextlib.contextmanager
-def hold_api_lock_too(store: LeaseStore, lease: Lease, run: str, sink: Sink, *, binding: bool = True) -> Iterator[None]:
+def hold_api_lock_too(
+    store: LeaseStore, lease: Lease, run: str, sink: Sink, *, fail_if_held: bool = True
+) -> Iterator[None]:
     """Hold the cluster's Lease in addition to the lock on a disk, if the API server responds. Other runs check it.
 
     The run continues if it loses the Lease, because the run itself stops the API servers.
 
-    If another run holds the Lease, raise Locked. An undo passes `binding=False` to continue anyway, because the failed
-    run may still hold it.
+    If another run holds the Lease, raise Locked. An undo passes `fail_if_held=False` to continue anyway, because the
+    failed run may still hold it.
     """
     began = lease.clock.wall()
     with contextlib.ExitStack() as held:
@@ -132,7 +134,7 @@ def hold_api_lock_too(store: LeaseStore, lease: Lease, run: str, sink: Sink, *, 
             store.read()  # fails without waiting if the API server is down
             held.enter_context(lease)
         except Locked:
-            if binding:
+            if fail_if_held:
                 raise
         except ApiError as err:
             sink.emit(Event("lease.unseen", {"run": run, "why": str(err)}, "warning"))

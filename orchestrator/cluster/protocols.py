@@ -170,18 +170,19 @@ class ClusterWriter(ClusterReader, KubeWriter, Protocol):
         *,
         timeout_s: float,
         restart: bool = False,
-        once: bool = False,
+        report_earlier_failure: bool = False,
         on_line: Callable[[str], None] | None = None,
-        waiting: Callable[[Exception, float], None] | None = None,
+        on_unreachable: Callable[[Exception, float], None] | None = None,
     ) -> Completed:
         """Run a command on the node's host to completion, even if the connection breaks.
 
         If this `job` was started before:
         - and still runs, the call waits for it.
         - and succeeded, it only starts again with `restart`, which is for changes that were undone.
-        - and failed, it starts again. With `once`, a failure that no caller has seen yet is returned instead.
+        - and failed, it starts again. With `report_earlier_failure`, a failure that no caller has seen yet is returned
+          instead.
 
-        `on_line` receives each line of output. `waiting` is called after each failure to reach the host.
+        `on_line` receives each line of output. `on_unreachable` is called after each failure to reach the host.
         """
 
     def probes(self) -> ProbeObjects:
@@ -196,8 +197,8 @@ class ClusterWriter(ClusterReader, KubeWriter, Protocol):
     def store(self, url: str, node: str, open_store: OpenStore) -> Store:
         """Open a backup destination for writing, like `read_store`."""
 
-    def download(self, node: str, path: str, name: str, *, timeout_s: float, compared: bool = True) -> Path:
+    def download(self, node: str, path: str, name: str, *, timeout_s: float, verify_checksum: bool = True) -> Path:
         """Download a file from the node's host. `local_file` finds it later.
 
-        `compared=False` skips the comparison of checksums, for files that contain their own.
+        `verify_checksum=False` skips the comparison of checksums, for files that contain their own.
         """

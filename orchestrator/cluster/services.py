@@ -50,22 +50,22 @@ def read_service(reader: ClusterReader, host: str, component: str, unit: str) ->
 
 
 def find_services(
-    app: Connection, nodes: Sequence[Node], *, all_nodes: bool = True, api: bool = True
+    app: Connection, nodes: Sequence[Node], *, all_nodes: bool = True, api_is_up: bool = True
 ) -> ClusterServices:
     """Read the services of a cluster. Afterwards, `ask` and steps reach each host by its name in the result.
 
-    `nodes` are all nodes. Without `all_nodes`, only those that may run an API server or etcd are asked. Without `api`,
+    `nodes` are all nodes. Without `all_nodes`, only those that may run an API server or etcd are asked. Without `api_is_up`,
     the saved hosts are used instead of asking the API server.
     """
     search = _HostSearch(app, nodes)
     configured_hosts = [check_destination(text) for text in app.settings.service_hosts]
     _check_unit_settings(app.settings.service_units)
-    api_addresses = _api_server_addresses(app) if api else ()
+    api_addresses = _api_server_addresses(app) if api_is_up else ()
 
     search.ask_nodes(node for node in nodes if all_nodes or node.control_plane)
     search.ask_destinations(configured_hosts)
     saved = saved_other_hosts(app.session)
-    if api:
+    if api_is_up:
         cluster_hosts = _search_with_api(search, saved, api_addresses)
         _save_non_node_hosts(search, cluster_hosts, saved)
     else:
@@ -249,7 +249,7 @@ class _HostSearch:
 
     def _add_host(self, destination: str, host: HostServices) -> None:
         """Record a host that responded at a destination. It may turn out to be a known host, or a node."""
-        if any(known.machine == host.machine for known in self.hosts.values()):
+        if any(known.machine_id == host.machine_id for known in self.hosts.values()):
             return
         name = host.hostname.lower()
         if node := next((n for n in self.nodes if n.name == name and host.has_address(n.internal_ip)), None):

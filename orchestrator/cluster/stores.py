@@ -29,7 +29,7 @@ class ReadOnlyStore(Protocol):
     def url(self) -> str:
         """The URL, for messages and logs. It reopens the same store, and contains no credentials."""
 
-    def names(self) -> tuple[StoreEntry, ...]:
+    def list_files(self) -> tuple[StoreEntry, ...]:
         """List the files by name, without unfinished ones. A store that does not exist yet has none."""
 
     def get(self, name: str, target: Path, *, limit_bytes: int | None = None) -> None:
@@ -61,7 +61,7 @@ class Store(ReadOnlyStore, Protocol):
 class OpenStore(Protocol):
     """The signature of `open_store`, which a higher layer provides."""
 
-    def __call__(self, url: str, *, host: Callable[[str], Host] | None) -> Store:
+    def __call__(self, url: str, *, resolve_host: Callable[[str], Host] | None) -> Store:
         """Open the store of a URL."""
 
 
@@ -70,7 +70,7 @@ class ReadOnlyView:
 
     def __init__(self, store: ReadOnlyStore) -> None:
         self.url = store.url
-        self.names = store.names
+        self.list_files = store.list_files
         self.get = store.get
         self.get_bytes = store.get_bytes
         self.free_bytes = store.free_bytes

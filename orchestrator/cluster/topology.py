@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from orchestrator.cluster import inventory
-from orchestrator.cluster.cached import use_ssh_like
+from orchestrator.cluster.cached import reuse_ssh_settings
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.services import ClusterServices
@@ -18,7 +18,7 @@ from orchestrator.transport.locate import node_at_destination, parse_destination
 
 #: The sources of hosts, as messages name them.
 API = "the API"
-NAMED = "--via"
+VIA = "--via"
 SAVED = inventory.SAVED
 SETTINGS = "the settings"
 EARLIER_RUN = "an earlier run"
@@ -82,7 +82,7 @@ class Topology:
         # A node that is missing here would be mistaken for a host that is not a node.
         saved = () if self.api_answers else inventory.saved_nodes(self.app.session)
         nodes = {node.name: node for node in (*saved, *self.via_hosts, *self.nodes)}
-        return find_services(self.app, tuple(nodes.values()), all_nodes=all_nodes, api=self.api_answers)
+        return find_services(self.app, tuple(nodes.values()), all_nodes=all_nodes, api_is_up=self.api_answers)
 
 
 def discover(app: Connection, via: Sequence[str] = (), *, retry: bool = True) -> Topology:
@@ -90,7 +90,7 @@ def discover(app: Connection, via: Sequence[str] = (), *, retry: bool = True) ->
 
     Without `retry`, one failed request means that the API is down.
     """
-    check_named(via)
+    validate_via_hosts(via)
     try:
         if not retry:
             app.reader.ping_api()
@@ -114,7 +114,7 @@ def discover_offline(  # noqa: PLR0911  a return for each source
     5. The newest run.
     6. `services.hosts` in the settings, unless there are `via` hosts.
     """
-    topology = only_named(app, api_error, via)
+    topology = only_via_hosts(app, api_error, via)
     saved = tuple(_with_fallback_address(node) for node in inventory.saved_nodes(app.session))
     if any(node.control_plane for node in saved) or topology.other_hosts:
         return replace(topology, nodes=saved, source=SAVED)
@@ -135,22 +135,22 @@ def discover_offline(  # noqa: PLR0911  a return for each source
 
 
 def _with_hosts_of_run(topology: Topology, run: Contents) -> Topology:
-    use_ssh_like(topology.app, run)  # if that run used SSH, so does this command
+    reuse_ssh_settings(topology.app, run)  # if that run used SSH, so does this command
     return replace(topology, nodes=inventory.nodes_of_run(run), source=f"run {run.run}")
 
 
-def only_named(app: Connection, api_error: ApiError, via: Sequence[str]) -> Topology:
+def only_via_hosts(app: Connection, api_error: ApiError, via: Sequence[str]) -> Topology:
     """Let `app` continue offline, and return just the `via` hosts, each a name or `[USER@]HOST[:PORT]`."""
-    check_named(via)
+    validate_via_hosts(via)
     app.use_offline_session(api_error)
     known = known_hosts(app) if via else {}  # it reads every journal
     hosts = (known.get(text) or _as_control_plane(node_at_destination(text, text)) for text in via)
-    return Topology(app, nodes=(), source=NAMED, api_error=api_error, via_hosts=tuple(hosts))
+    return Topology(app, nodes=(), source=VIA, api_error=api_error, via_hosts=tuple(hosts))
 
 
 def only_recorded(app: Connection, api_error: ApiError, record: RecordedHosts) -> Topology:
     """Return the topology of just the hosts of a snapshot that the user has chosen."""
-    return replace(only_named(app, api_error, ()), nodes=record.hosts, source=record.source)
+    return replace(only_via_hosts(app, api_error, ()), nodes=record.hosts, source=record.source)
 
 
 def identifies_cluster(app: Connection, api_error: ApiError) -> bool:
@@ -159,7 +159,7 @@ def identifies_cluster(app: Connection, api_error: ApiError) -> bool:
     return bool(app.session.server)
 
 
-def check_named(via: Iterable[str]) -> None:
+def validate_via_hosts(via: Iterable[str]) -> None:
     """Raise BadUsage unless each value of `--via` is a name or an SSH destination."""
     for text in via:
         if parse_destination(text) is None or len(text.split()) != 1 or text.startswith("-"):

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from orchestrator.child_process import SHELL_LINES
+from orchestrator.child_process import USER_SCRIPT_ARGV
 from orchestrator.errors import CommandFailed
 from orchestrator.kube import kubeconfig
 from orchestrator.shell import invocation, script
@@ -75,7 +75,7 @@ def needs_shell(text: str) -> bool:
 
 def script_argv(text: str) -> tuple[str, ...]:
     """Return the command line that runs a script on this machine, until its first failure."""
-    return (*SHELL_LINES, text)
+    return (*USER_SCRIPT_ARGV, text)
 
 
 def command_argv(text: str) -> tuple[str, ...]:

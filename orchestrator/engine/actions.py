@@ -43,7 +43,7 @@ class StepContext:
     can be interrupted safely. After the second, nothing more is changed.
     """
 
-    run: str  # the run's id
+    run_id: str
     step: Step[Any]
     deadline: float | None  # on `clock.now()`; None for no limit
     clock: Clock
@@ -95,8 +95,8 @@ class Action(ABC):
     #: As `noun.verb`. Never change a name: it is in journals on users' disks.
     name: ClassVar[str]
     label: ClassVar[str]  # on the screen, such as `drain`
-    doing: ClassVar[str] = ""  # the label before a node's name, such as `draining`
-    label_has_mark: ClassVar[bool] = False  # the suffix of the step's ID completes the label, as in `restart etcd`
+    progress_label: ClassVar[str] = ""  # the label before a node's name, such as `draining`
+    label_shows_id_suffix: ClassVar[bool] = False  # the suffix completes the label, as in `restart etcd`
     quick: ClassVar[bool] = False  # a run of only such steps prints no duration
     #: The step creates the host of its node. If it is needed, a preview assumes that the node's later steps are, too.
     creates_host: ClassVar[bool] = False
@@ -117,7 +117,7 @@ class Action(ABC):
         """Read the facts that `decide` needs. By default there are none."""
         return StepFacts()
 
-    def probe_in_plan(self, reader: Any, step: Step[Any], plan: Plan) -> StepFacts:
+    def probe_for_preview(self, reader: Any, step: Step[Any], plan: Plan) -> StepFacts:
         """Read the facts for a preview. Override this if the outcome depends on the plan's other steps."""
         return self.probe(reader, step)
 

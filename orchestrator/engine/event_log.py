@@ -59,7 +59,7 @@ class EventLog:
     def _save_unless_repeated(self, event: Event, lines: JsonLines, now: float) -> None:
         """Save what a step is waiting for, unless the same was saved within `REPEAT_S`."""
         key = (event.name, event.fields.get("step"))
-        reasons = [(wait["subject"], wait.get("causes")) for wait in waits(event.name, event.fields)]
+        reasons = [(wait["subject"], wait.get("causes")) for wait in parse_waits(event.name, event.fields)]
         last = self._last_saved.get(key)
         if last is not None and last.reasons == reasons and now - last.at < REPEAT_S:
             return
@@ -97,7 +97,7 @@ def is_wait(name: str) -> bool:
     return name == "drain.progress" or name.endswith(".waiting")
 
 
-def waits(name: str, fields: Mapping[str, Any]) -> list[dict[str, Any]]:
+def parse_waits(name: str, fields: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Return what a step is waiting for, according to an event.
 
     Each item has these keys:

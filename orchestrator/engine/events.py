@@ -33,7 +33,7 @@ class NullSink:
 
 
 def report_retries(sink: Sink) -> Callable[[Exception, float], None]:
-    """Return a function for `retry.call(scheduled=…)` that reports each retry as an event."""
+    """Return a function for `retry.call(on_retry=…)` that reports each retry as an event."""
 
     def report(err: Exception, pause_s: float) -> None:
         sink.emit(Event("retry.scheduled", {**failure_fields(err), "in_s": round(pause_s, 1)}, "warning"))

@@ -160,10 +160,10 @@ class Host(Protocol):
         The file has its `mode` from the first byte on. `owner` is as for chown; "" for the user who writes.
         """
 
-    def fetch(self, path: str, local: Path, *, timeout_s: float, compared: bool = True) -> str:
+    def fetch(self, path: str, local: Path, *, timeout_s: float, verify_checksum: bool = True) -> str:
         """Copy a file from the host, atomically and readable by this user only. Return its SHA-256 in hex.
 
-        Without `compared`, checksums are not compared, and the result is "": for files with a checksum inside.
+        Without `verify_checksum`, checksums are not compared, and the result is "": for files with a checksum inside.
         """
 
     def send(self, local: Path, path: str, *, mode: int, owner: str, timeout_s: float) -> str:

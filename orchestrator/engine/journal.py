@@ -374,7 +374,7 @@ def lock(directory: Path) -> int:
             pid = os.pread(fd, 32, 0).decode().strip()
             waited_s = time.monotonic() - began
             # The children of a killed process hold its lock until they exit, so give them time.
-            timeout_s = child_process.ENDING_S if _was_killed(pid) else LOCK_S
+            timeout_s = child_process.CHILD_EXIT_TIMEOUT_S if _was_killed(pid) else LOCK_S
             if waited_s >= timeout_s:
                 break
             time.sleep(0.01)

@@ -50,7 +50,7 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     #: The step prepares its node for maintenance, such as a user's hook. A later step of the lane has to revert that.
     PREPARES: ClassVar[bool] = False
     #: The step checks the outcome of the others, so a plan in which they have nothing to do does not need it.
-    VERIFIES: ClassVar[bool] = False
+    ONLY_VERIFIES: ClassVar[bool] = False
 
     # ---- how a kind of step is confirmed and shown ------------------------------------------------------------------
     #: The step can lose data, so the operator confirms the plan even if it changes only one node.
@@ -58,9 +58,9 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     #: `Step.node` is a node. Otherwise it is the name of another part of the plan, such as a step of a playbook.
     ON_NODE: ClassVar[bool] = True
     #: The node's result after this step, such as `added`, if it differs from the command's result for other nodes.
-    RESULT: ClassVar[str] = ""
+    RESULT_VERB: ClassVar[str] = ""
     #: If the step has nothing to do, its `Done.why` is shown as the result for the node.
-    EXPLAINS: ClassVar[bool] = False
+    SHOWS_DONE_REASON: ClassVar[bool] = False
 
     # ---- the step's place in its run --------------------------------------------------------------------------------
     plan: str = ""  # the name of the plan; files and jobs on hosts carry it
@@ -133,10 +133,10 @@ class Step(Generic[P]):
     id: str  # `wave/node/action`: unique in the plan, and the same after a resume
     action: str  # the `ACTION` of the parameters
     node: str  # the node's name
-    params: P  # the parameters; in a plan from a journal, plain JSON values until `read` is called
+    params: P  # the parameters; in a plan from a journal, plain JSON values until `with_typed_params` is called
     timeout_s: float | None  # seconds until the step has to reach its goal; None for no limit
 
-    def read(self, kind: type[K]) -> Step[K]:
+    def with_typed_params(self, kind: type[K]) -> Step[K]:
         """Return the step with typed parameters."""
         if isinstance(self.params, kind):
             return cast("Step[K]", self)
@@ -182,7 +182,7 @@ class Plan:
                 yield from lane.steps
 
     @property
-    def of_run(self) -> str:
+    def undone_run(self) -> str:
         """The run that this plan undoes; "" if the plan is not an undo."""
         return next((params.of_run for params in self._common_params() if params.of_run), "")
 
@@ -193,13 +193,13 @@ class Plan:
 
     def _common_params(self) -> Iterator[StepParams]:
         """Return the parameters that every kind of step has, even for an untyped plan from a journal."""
-        return (step.read(StepParams).params for step in self.steps())
+        return (step.with_typed_params(StepParams).params for step in self.steps())
 
     def steps_of(self, kind: type[P]) -> Iterator[Step[P]]:
         """Return the steps of one kind, with typed parameters."""
-        return (step.read(kind) for step in self.steps() if step.action == kind.ACTION)
+        return (step.with_typed_params(kind) for step in self.steps() if step.action == kind.ACTION)
 
-    def read(self, kinds: Mapping[str, type[StepParams]]) -> Plan:
+    def with_typed_params(self, kinds: Mapping[str, type[StepParams]]) -> Plan:
         """Return the plan with typed parameters in all steps. `kinds` has the type for each action."""
         for step in self.steps():
             if step.action not in kinds:
@@ -209,7 +209,7 @@ class Plan:
                 )
 
         def read_lane(lane: Lane) -> Lane:
-            return Lane(lane.node, tuple(step.read(kinds[step.action]) for step in lane.steps))
+            return Lane(lane.node, tuple(step.with_typed_params(kinds[step.action]) for step in lane.steps))
 
         waves = tuple(Wave(tuple(map(read_lane, wave.lanes))) for wave in self.waves)
         return replace(self, waves=waves)
@@ -256,11 +256,11 @@ class PlanBuilder:
         self._common = common
         self._latest: dict[tuple[str, str], str] = {}  # node and action -> the id of the latest step
 
-    def step(self, node: str, params: P, timeout_s: float | None, mark: str = "") -> Step[P]:
-        """Return a step for the next wave. `mark` makes the ID unique if a node has the same action twice."""
+    def step(self, node: str, params: P, timeout_s: float | None, id_suffix: str = "") -> Step[P]:
+        """Return a step for the next wave. `id_suffix` makes the ID unique if a node has the same action twice."""
         common = {name: value for name, value in self._common.items() if name in params.__struct_fields__}
         action = params.ACTION
-        step_id = f"{len(self.waves)}/{node}/{action}{mark}"
+        step_id = f"{len(self.waves)}/{node}/{action}{id_suffix}"
         self._latest[node, action] = step_id
         return Step(step_id, action, node, msgspec.structs.replace(params, **common), timeout_s)
 

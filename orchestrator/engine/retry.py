@@ -60,13 +60,13 @@ def call(
     *,
     clock: Clock,
     deadline: float | None = None,
-    scheduled: Callable[[OrchestratorError, float], None] | None = None,
+    on_retry: Callable[[OrchestratorError, float], None] | None = None,
     until: Callable[[T], bool] = lambda _: True,
 ) -> T:
     """Call `work`, and repeat the call after errors with `retryable`, and until the result satisfies `until`.
 
     No attempt starts after `deadline`, which is on `clock.now()`. When time is up, the last error is raised, or the
-    last result is returned, good or not. `scheduled` is called with the error and the pause before each retry.
+    last result is returned, good or not. `on_retry` is called with the error and the pause before each retry.
     """
     began = clock.now()
     policy_limit = began + policy.give_up_s
@@ -92,8 +92,8 @@ def call(
         return clock.now() >= give_up_at
 
     def report(state: tenacity.RetryCallState) -> None:
-        if scheduled and isinstance(err := _error(state), OrchestratorError):
-            scheduled(err, state.upcoming_sleep)
+        if on_retry and isinstance(err := _error(state), OrchestratorError):
+            on_retry(err, state.upcoming_sleep)
 
     retrying = tenacity.Retrying(
         retry=tenacity.retry_if_exception(lambda err: isinstance(err, OrchestratorError) and err.retryable)

@@ -15,7 +15,7 @@ The runner reads these fields of a step's parameters:
 
 - `takes_node_out_of_service`: from this step to the end of its lane, the node is out of service
 - `PREPARES`: the step prepares its node for maintenance, as a user's hook does
-- `VERIFIES`: the step only checks the outcome of other steps
+- `ONLY_VERIFIES`: the step only checks the outcome of other steps
 - `precondition`: a resumed run repeats the step, unless the work on its node has begun
 - `only_if`: the ID of an earlier step, which finds out whether this one is needed
 - `reverts_etcd`: the step reverts etcd to an earlier state, including the run's Lease
@@ -101,7 +101,7 @@ def preview(plan: Plan, reader: object, actions: Mapping[str, Action]) -> tuple[
             elif isinstance(action, Wait) and (waits_for := action.describe(step)):
                 decisions[step.id] = Needed(waits_for)
             else:
-                decisions[step.id] = action.decide(action.probe_in_plan(reader, step, plan), step, History())
+                decisions[step.id] = action.decide(action.probe_for_preview(reader, step, plan), step, History())
                 host_is_missing = action.creates_host and isinstance(decisions[step.id], Needed)
         return decisions
 
@@ -119,15 +119,17 @@ def preview(plan: Plan, reader: object, actions: Mapping[str, Action]) -> tuple[
 
 
 def _without_needless_checks(previews: list[Preview]) -> tuple[Preview, ...]:
-    changes_nothing = all(isinstance(each.decision, Done) or each.step.params.VERIFIES for each in previews)
+    changes_nothing = all(isinstance(each.decision, Done) or each.step.params.ONLY_VERIFIES for each in previews)
     if changes_nothing:
-        return tuple(each for each in previews if not each.step.params.VERIFIES)
+        return tuple(each for each in previews if not each.step.params.ONLY_VERIFIES)
     return tuple(previews)
 
 
 def with_typed_params(plan: Plan, actions: Mapping[str, Action]) -> Plan:
     """Return the plan with typed parameters in all steps. Only the actions of these steps are looked up."""
-    return plan.read({step.action: actions[step.action].Params for step in plan.steps() if step.action in actions})
+    return plan.with_typed_params(
+        {step.action: actions[step.action].Params for step in plan.steps() if step.action in actions}
+    )
 
 
 def execute(  # noqa: PLR0913  takes the lock itself, so that no command can forget the lock
@@ -399,7 +401,7 @@ class _Run:
 
     def _repeat_checks(self, wave_number: int, finished_steps: list[Step[Any]]) -> None:
         for step in finished_steps:
-            if step.params.VERIFIES and step.params.precondition:
+            if step.params.ONLY_VERIFIES and step.params.precondition:
                 self._run_steps(wave_number, Lane(step.node, (step,)), [step])
         self._raise_if_failed()
 
@@ -490,7 +492,7 @@ class _Run:
 
     def _check_hold_and_window(self, lane: Lane) -> None:
         """Raise if an operator has put the run on hold, or the maintenance window is closed."""
-        if self.journal.history.has_started and all(step.params.VERIFIES for step in lane.steps):
+        if self.journal.history.has_started and all(step.params.ONLY_VERIFIES for step in lane.steps):
             return  # changes that were already made are verified regardless
         self.check_hold(lane)
         if why := self.why_window_closed(lane):
@@ -563,7 +565,7 @@ class _Run:
         deadline = None if step.timeout_s is None else started_at + step.timeout_s
         guard = self._guard_wait if isinstance(action, Wait) else self._guard_change
         context = StepContext(
-            run=self.journal.run,
+            run_id=self.journal.run,
             step=step,
             deadline=deadline,
             clock=self.clock,
@@ -613,7 +615,7 @@ class _Run:
                 until=lambda decision: isinstance(decision, Done),
                 clock=_InterruptibleClock(self.clock, context.guard),
                 deadline=deadline,
-                scheduled=lambda err, _: self.emit_step(step, "step.waiting", level="warning", **failure_fields(err)),
+                on_retry=lambda err, _: self.emit_step(step, "step.waiting", level="warning", **failure_fields(err)),
             )
         except Interrupted as err:
             if last_why:

@@ -42,11 +42,11 @@ ROLLOUT = "rollout"
 
 # ---- environment variables for child processes ----------------------------------------------------------------------
 #: Tells a command that it is a step of a playbook, whose run holds the cluster's lock: the run's id.
-PLAYBOOK_RUN = "ORCHESTRATOR_PLAYBOOK_RUN"
+PLAYBOOK_RUN_ENV = "ORCHESTRATOR_PLAYBOOK_RUN"
 #: The step: the name of the playbook's plan, and the step's ID.
-PLAYBOOK_STEP = "ORCHESTRATOR_PLAYBOOK_STEP"
+PLAYBOOK_STEP_ENV = "ORCHESTRATOR_PLAYBOOK_STEP"
 #: Tells `play` that it is part of a rollout: the rollout's key and the cluster's name, with a space in between.
-ROLLOUT_MEMBER = "ORCHESTRATOR_ROLLOUT"
+ROLLOUT_MEMBER_ENV = "ORCHESTRATOR_ROLLOUT"
 
 # ---- kinds and retention --------------------------------------------------------------------------------------------
 #: The kind of run that records a rollout.
@@ -215,7 +215,7 @@ def resumable(kind: str, server: str) -> str:
     return ""
 
 
-def durations(kind: str) -> Iterator[tuple[Plan, Mapping[str, float]]]:
+def plans_with_durations(kind: str) -> Iterator[tuple[Plan, Mapping[str, float]]]:
     """Yield the plan of each run of a kind with the seconds that its steps took, oldest run first."""
     for contents in _read_kind(kind):
         yield contents.plan, contents.durations
@@ -243,14 +243,14 @@ def resolve(name: str) -> str:
     raise BadUsage(f'run "{name}" not found', remedy=hint)
 
 
-def last(*, releases: bool = True) -> RunSummary | None:
+def last(*, include_undos: bool = True) -> RunSummary | None:
     """Return the run that an operator means by `last`: the newest open run, else the newest that is not an undo.
 
-    With `releases`, the open run can be an undo. A rollout is open for days, so being open gives it no priority.
+    With `include_undos`, the open run can be an undo. A rollout is open for days, so being open gives it no priority.
     """
     runs = _top_level_runs()
     for run in runs:
-        is_eligible = releases or not _is_undo(run)
+        is_eligible = include_undos or not _is_undo(run)
         if run.open and is_eligible and kind_of(run.id) != ROLLOUT_KIND:
             return run
     return next((run for run in runs if not _is_undo(run)), None)
@@ -275,12 +275,12 @@ def unfinished(plan: Plan) -> str:
 
 def playbook_step() -> tuple[str, str]:
     """Return the run of the playbook that this process is a step of, and the step; two empty strings otherwise."""
-    return os.environ.get(PLAYBOOK_RUN, ""), os.environ.get(PLAYBOOK_STEP, "")
+    return os.environ.get(PLAYBOOK_RUN_ENV, ""), os.environ.get(PLAYBOOK_STEP_ENV, "")
 
 
 def rollout_member() -> tuple[str, str]:
     """Return the key of the rollout that started this process, and the cluster's name; two empty strings otherwise."""
-    key, _, cluster = os.environ.get(ROLLOUT_MEMBER, "").partition(" ")
+    key, _, cluster = os.environ.get(ROLLOUT_MEMBER_ENV, "").partition(" ")
     return key, cluster
 
 

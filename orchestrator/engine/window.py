@@ -76,7 +76,7 @@ class Window:
         """Return a time in seconds since the epoch in the window's time zone."""
         return datetime.fromtimestamp(at, self.zone) if self.zone else datetime.fromtimestamp(at).astimezone()
 
-    def next_skipped(self, now: float) -> datetime | None:
+    def time_after_next_dst_gap(self, now: float) -> datetime | None:
         """Return the next opening within a year that daylight saving time skips.
 
         The result is when the window opens instead: 03:30 for 02:30, if clocks jump from 02:00 to 03:00.

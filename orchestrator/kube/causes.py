@@ -19,24 +19,24 @@ MAX_CAUSES = 3
 class Cause:
     """What Kubernetes reports about an object."""
 
-    of: str  # the name of a pod, or the kind and the name of a controller
-    says: str  # the whole message
+    subject: str  # the name of a pod, or the kind and the name of a controller
+    message: str  # the whole message
 
     def __str__(self) -> str:
-        return f"{self.of}: {self.says}"
+        return f"{self.subject}: {self.message}"
 
 
-def find_causes(reader: KubeReader, unready: Iterable[Pod], waiting: Iterable[Pod]) -> tuple[Cause, ...]:
+def find_causes(reader: KubeReader, unready: Iterable[Pod], awaiting_replacement: Iterable[Pod]) -> tuple[Cause, ...]:
     """Return why the `unready` pods are not ready. Each message appears once.
 
-    `waiting` are old pods that await a replacement. If no pod is starting, their replacements were never created, so
+    `awaiting_replacement` are old pods. If no pod is starting, their replacements were never created, so
     return the warnings of their controllers instead.
     """
     starting = [pod for pod in unready if pod.deleting_since is None]
-    causes = _pod_causes(reader, starting) if starting else _controller_causes(reader, waiting)
+    causes = _pod_causes(reader, starting) if starting else _controller_causes(reader, awaiting_replacement)
     by_message: dict[str, Cause] = {}
     for cause in causes:
-        by_message.setdefault(cause.says, cause)
+        by_message.setdefault(cause.message, cause)
     return tuple(by_message.values())
 
 
@@ -61,8 +61,8 @@ def why_short_of_pods(reader: KubeReader, workload: Workload) -> str:
         return workload.failure
     pods = (p for p in pods_in(reader, workload.namespace) if p.controller and p.controller.uid == workload.uid)
     unready = [pod for pod in pods if not pod.ready and not pod.finished]
-    causes = find_causes(reader, unready, waiting=())
-    return causes[0].says if causes else newest_warning(reader, workload.namespace, workload.uid)
+    causes = find_causes(reader, unready, awaiting_replacement=())
+    return causes[0].message if causes else newest_warning(reader, workload.namespace, workload.uid)
 
 
 def pods_in(reader: KubeReader, namespace: str, labels: Mapping[str, str] | None = None) -> tuple[Pod, ...]:
@@ -87,7 +87,7 @@ def remedies(causes: Iterable[Cause]) -> list[str]:
         "set `nodeTaintsPolicy: Honor` in the topologySpreadConstraints of these pods, so that a cordoned node does"
         " not count as empty; then resume"
     )
-    return list(dict.fromkeys(spread if "topology spread" in cause.says else general for cause in causes))
+    return list(dict.fromkeys(spread if "topology spread" in cause.message else general for cause in causes))
 
 
 def newest_warning(reader: KubeReader, namespace: str, uid: str) -> str:

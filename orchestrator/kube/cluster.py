@@ -57,14 +57,14 @@ from orchestrator.kube.model import (
     Webhook,
     Workload,
 )
-from orchestrator.kube.policy_engines import CILIUM, CILIUM_SOCKET_LB, ISTIO, identity_engine, is_foreign_policy
+from orchestrator.kube.policy_engines import CILIUM, CILIUM_SOCKET_LB, ISTIO, identity_engine, is_unevaluated_policy
 from orchestrator.kube.protocols import Denied, EvictionAnswer, TryLater
 from orchestrator.kube.recent import NODES, RecentReads
 from orchestrator.kube.requester import REQUEST_TIMEOUT_S, ApiRequester
 from orchestrator.kube.resources import Resource
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.startup import STARTING
-from orchestrator.kube.view import ClusterView, ViewLimits
+from orchestrator.kube.view import ClusterView, WatchThresholds
 from orchestrator.kube.wirepods import PodObject
 
 if TYPE_CHECKING:
@@ -132,7 +132,7 @@ class ApiReader(ApiRequester):
         self._as_of_tick: int | None = None
 
     @contextlib.contextmanager
-    def viewing(self, limits: ViewLimits) -> Iterator[None]:
+    def viewing(self, limits: WatchThresholds) -> Iterator[None]:
         """Keep a view of the cluster in this block, so that repeated reads of a large one transfer only changes."""
         view = self._run_view = ClusterView(self._session, self._clock, self, limits)
         self._drop_expired_recent_reads()  # frees the preview's copy of the cluster
@@ -207,7 +207,7 @@ class ApiReader(ApiRequester):
         nodes, _ = self._list_converted(wire.NodeObject.fact, "/api/v1/nodes", wire.NodeObject, query, "list nodes")
         return tuple(sorted(nodes, key=lambda n: n.name))
 
-    def schedulable(self, most: int) -> tuple[Node, ...]:
+    def schedulable_nodes(self, most: int) -> tuple[Node, ...]:
         # Source: `pkg/registry/core/node/strategy.go`: the field selector `spec.unschedulable`.
         what = "list schedulable nodes"
         query = {"fieldSelector": "spec.unschedulable=false", "limit": str(most)}
@@ -288,7 +288,7 @@ class ApiReader(ApiRequester):
         return engines
 
     def _unevaluated_policy_kinds(self, served: Iterable[discovery.ResourceType]) -> list[str]:
-        policies = (resource for resource in served if is_foreign_policy(resource.group, resource.name))
+        policies = (resource for resource in served if is_unevaluated_policy(resource.group, resource.name))
         return [resource.full_name for resource in policies if self._may_exist(resource)]
 
     def _may_exist(self, resource: discovery.ResourceType) -> bool:
@@ -421,7 +421,7 @@ class ApiReader(ApiRequester):
         newest = max(events, key=lambda event: event.order, default=None)
         return newest.message if newest and newest.type == "Warning" else ""
 
-    def daemon_set_missing(self, namespace: str, name: str) -> str:
+    def why_daemon_set_missing(self, namespace: str, name: str) -> str:
         path = f"/apis/apps/v1/namespaces/{quote(namespace)}/daemonsets/{quote(name)}"
         try:
             self._get(path, {}, f"read daemonset {namespace}/{name}")

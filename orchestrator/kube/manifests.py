@@ -65,7 +65,7 @@ class RestorableManifest:
     notes: tuple[str, ...]
 
 
-def applicable(stored: Mapping[str, Any]) -> RestorableManifest:
+def prepare_for_apply(stored: Mapping[str, Any]) -> RestorableManifest:
     """Remove the fields that the server, controllers and the scheduler wrote.
 
     Fields that a user may have written are kept: finalizers, node ports, a PVC's volume name. Owner references are
@@ -201,7 +201,7 @@ def _map_at(parent: Mapping[str, Any], first_key: str, *nested_keys: str) -> dic
 
 
 class _Cleaned(NamedTuple):
-    """What a cleaner adds to the result of `applicable`."""
+    """What a cleaner adds to the result of `prepare_for_apply`."""
 
     restore_metadata: Mapping[str, Any] = {}
     note: str = ""

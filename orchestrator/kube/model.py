@@ -167,7 +167,7 @@ class Pod:
         return f"{self.namespace}/{self.name}"
 
     @property
-    def waiting_why(self) -> str:
+    def waiting_reason_and_message(self) -> str:
         """The reason why the pod is not ready, with its message, or ""."""
         return ": ".join(filter(None, (self.waiting_reason, self.waiting_message)))
 

@@ -91,11 +91,11 @@ class ApiObjects(ApiReader):
         self._json("PATCH", path, body=body, content_type=MERGE_PATCH)
 
     def write(
-        self, path: str, manifest: Mapping[str, Any], *, manager: str, exists: bool = False, dry_run: bool = False
+        self, path: str, manifest: Mapping[str, Any], *, manager: str, skip_create: bool = False, dry_run: bool = False
     ) -> None:
         """Create an object, or patch it if it exists. A patch replaces whole lists, and leaves finalizers unchanged.
 
-        Pass `exists` to skip the attempt to create it; `manifest` then needs only the fields to set. A rejection is
+        With `skip_create`, it is only patched; `manifest` then needs only the fields to set. A rejection is
         raised immediately, even a temporary one, because the caller may have other objects to write first.
         """
         # Server-Side Apply would reject what the API server itself stores, such as a duplicate port or variable in a
@@ -105,7 +105,7 @@ class ApiObjects(ApiReader):
         if dry_run:
             query["dryRun"] = "All"
         what = f"write {path}"
-        if not exists:
+        if not skip_create:
             collection_path, _, _ = path.rpartition("/")
             post = partial(self._send_until_answered, "POST", collection_path, what, query=query, body=manifest)
             if _try_create(post):

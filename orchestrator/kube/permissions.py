@@ -1,7 +1,7 @@
 """Permissions that commands have in common, and the RBAC roles that grant those of a command.
 
 Each feature's `feature.py` lists what its commands need. A command also works without an `optional` permission.
-A rule's `flag` is the flag, subcommand or environment variable that needs it; "" if the command always does.
+A rule's `needed_for` is the flag, subcommand or environment variable that needs it; "" if the command always does.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from orchestrator.features import Rule, permissions
 
 
 def rules(group: str, resource: str, verbs: str, *, optional: bool = False, **where: str) -> tuple[Rule, ...]:
-    """Return a permission for each word of `verbs`. `where` sets its `namespace`, `name` or `flag`."""
+    """Return a permission for each word of `verbs`. `where` sets its `namespace`, `name` or `needed_for`."""
     return tuple(Rule(group, resource, verb, optional=optional, **where) for verb in verbs.split())
 
 
 def only_with(flag: str, *needed: Rule) -> tuple[Rule, ...]:
     """Return permissions that a command only needs with a flag or a subcommand."""
-    return tuple(replace(rule, flag=flag) for rule in needed)
+    return tuple(replace(rule, needed_for=flag) for rule in needed)
 
 
 CONTROLLERS = (
@@ -54,7 +54,7 @@ SCHEDULING = (*rules("", "nodes", "get patch"), *LEASE)
 #: To select the nodes of a new run. An existing run knows their names.
 LIST_NODES = rules("", "nodes", "list")
 #: To report a drain in the node's conditions.
-CONDITIONS = rules("", "nodes/status", "patch", flag="KUBECTL_DRAIN_NODE_CONDITIONS", optional=True)
+CONDITIONS = rules("", "nodes/status", "patch", needed_for="KUBECTL_DRAIN_NODE_CONDITIONS", optional=True)
 #: To quote why pods cannot start. Pod conditions cover most cases.
 EVENTS = rules("", "events", "list", optional=True)
 #: To forecast what happens to workloads, in addition to nodes, pods and PDBs.
@@ -80,8 +80,8 @@ _LIFECYCLE = "lifecycle.k8s.io"
 _EVICTION_REQUESTS_FLAG = "--eviction-requests=auto"
 #: To find eviction requests, with what their responders report, and to withdraw them.
 WITHDRAWAL = (
-    *rules(_LIFECYCLE, "evictionrequests", "list delete", flag=_EVICTION_REQUESTS_FLAG),
-    *rules(_LIFECYCLE, "evictions", "list", flag=_EVICTION_REQUESTS_FLAG),
+    *rules(_LIFECYCLE, "evictionrequests", "list delete", needed_for=_EVICTION_REQUESTS_FLAG),
+    *rules(_LIFECYCLE, "evictions", "list", needed_for=_EVICTION_REQUESTS_FLAG),
 )
 #: To keep the view of a large cluster up to date, and to record the availability of workloads.
 VIEW = (
@@ -97,9 +97,9 @@ DRAIN = (
     *CONDITIONS,
     *rules("", "pods", "list watch"),
     *rules("", "pods/eviction", "create"),
-    *rules("", "pods", "delete", flag="--disable-eviction"),
-    *rules("", "pods", "delete", flag="--interrupt"),
-    *rules(_LIFECYCLE, "evictionrequests", "create", flag=_EVICTION_REQUESTS_FLAG),
+    *rules("", "pods", "delete", needed_for="--disable-eviction"),
+    *rules("", "pods", "delete", needed_for="--interrupt"),
+    *rules(_LIFECYCLE, "evictionrequests", "create", needed_for=_EVICTION_REQUESTS_FLAG),
     *WITHDRAWAL,
     *rules("apps", "daemonsets", "get"),
     *rules("policy", "poddisruptionbudgets", "list watch"),
@@ -178,7 +178,7 @@ def _of_command_line(args: Sequence[str]) -> list[Rule]:
     """Return the permissions that a command always needs, and those of the flags in `args`."""
     given = {*args, *(arg.partition("=")[0] for arg in args)}
     command = args[0]
-    return [rule for rule in permissions().get(command, ()) if not rule.flag or rule.flag in given]
+    return [rule for rule in permissions().get(command, ()) if not rule.needed_for or rule.needed_for in given]
 
 
 def manifests(command: str) -> list[dict[str, Any]]:

@@ -35,7 +35,7 @@ def identity_engine(group: str) -> str:
     return next((name for domain, name in _IDENTITY_GROUPS.items() if f".{group}".endswith(f".{domain}")), "")
 
 
-def is_foreign_policy(group: str, resource: str) -> bool:
+def is_unevaluated_policy(group: str, resource: str) -> bool:
     """Return whether the resource may select pods by label in a way that orchestrator cannot evaluate."""
     if group == "cilium.io":  # `kube.cilium` evaluates its network policies, but not these kinds
         return resource in CILIUM_OVERRIDES

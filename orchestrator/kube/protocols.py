@@ -93,7 +93,7 @@ class KubeReader(Protocol):
     def nodes(self, selector: str = "") -> tuple[Node, ...]:
         """List all nodes, or those that match a label selector, sorted by name."""
 
-    def schedulable(self, most: int) -> tuple[Node, ...]:
+    def schedulable_nodes(self, most: int) -> tuple[Node, ...]:
         """List at most `most` nodes that are not cordoned, in any order."""
 
     def pods_on(self, node: str, selector: str = "") -> PodList:
@@ -162,7 +162,7 @@ class KubeReader(Protocol):
         After a success, the newest event is not a warning, so an older failure is not reported.
         """
 
-    def daemon_set_missing(self, namespace: str, name: str) -> str:
+    def why_daemon_set_missing(self, namespace: str, name: str) -> str:
         """Return "" if the DaemonSet exists, else the API server's error."""
 
     def pods_of(self, budget: Budget) -> tuple[Pod, ...]:

@@ -77,7 +77,7 @@ class ApiRequester:
             attempt,
             clock=self._clock,
             retry_timeout_s=self._retry_timeout_s,
-            scheduled=report_retries(self._sink),
+            on_retry=report_retries(self._sink),
         )
 
     def _retried_unless(

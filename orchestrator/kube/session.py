@@ -231,20 +231,20 @@ class Session:
         *,
         clock: Clock,
         retry_timeout_s: float,
-        scheduled: Callable[[OrchestratorError, float], None] | None = None,
+        on_retry: Callable[[OrchestratorError, float], None] | None = None,
     ) -> T:
         """Retry temporary failures of `attempt` for `retry_timeout_s`, or less if the server has never responded.
 
-        `scheduled(error, pause_s)` is called before each retry.
+        `on_retry(error, pause_s)` is called before each retry.
         """
 
         def before_pause(err: OrchestratorError, pause_s: float) -> None:
             if not self._first_contact.allows_retry_after(pause_s):
                 raise err
-            if scheduled:
-                scheduled(err, pause_s)
+            if on_retry:
+                on_retry(err, pause_s)
 
-        return retry.call(policy, attempt, clock=clock, deadline=clock.now() + retry_timeout_s, scheduled=before_pause)
+        return retry.call(policy, attempt, clock=clock, deadline=clock.now() + retry_timeout_s, on_retry=before_pause)
 
     def stream(self, path: str, *, query: Mapping[str, str], read_timeout_s: float) -> WatchStream:
         """Send a GET, and return the response as a stream."""

@@ -36,24 +36,24 @@ _NEVER = 0
 
 
 @dataclass(frozen=True, slots=True)
-class ViewLimits:
+class WatchThresholds:
     """The minimum object counts at which watching beats listing. Each read from a watch waits a second or two."""
 
-    cluster: int = 10_000
-    resource: int = 50
-    namespace: int = 1_000
+    min_largest_list: int = 10_000
+    min_objects: int = 50
+    min_namespace_pods: int = 1_000
 
     def is_large_cluster(self, largest_list_size: int) -> bool:
         """Return whether to use the view at all."""
-        return largest_list_size >= self.cluster
+        return largest_list_size >= self.min_largest_list
 
     def is_large_resource(self, object_count: int) -> bool:
         """Return whether to watch a resource. Smaller ones are listed on every read."""
-        return object_count >= self.resource
+        return object_count >= self.min_objects
 
     def is_large_pod_list(self, pod_count: int) -> bool:
         """Return whether to read some pods of one namespace from the view, instead of listing only them."""
-        return pod_count >= self.namespace
+        return pod_count >= self.min_namespace_pods
 
 
 class Lister(Protocol):
@@ -114,7 +114,7 @@ class _CachedSnapshot:
 class ClusterView:
     """Answers from watches where it can prove that they are up to date, and lists otherwise. Thread-safe."""
 
-    def __init__(self, session: Session, clock: Clock, lister: Lister, limits: ViewLimits) -> None:
+    def __init__(self, session: Session, clock: Clock, lister: Lister, limits: WatchThresholds) -> None:
         self.limits = limits
         self._session = session
         self._clock = clock

@@ -11,7 +11,7 @@ from orchestrator.kube.model import OwnerRef, Pod, Workload
 #: The namespace of system components.
 SYSTEM_NAMESPACE = "kube-system"
 #: The kinds that `KubeReader.workloads` lists. A controller of these kinds that is not in the list does not exist.
-LISTED = frozenset(
+KNOWN_CONTROLLER_KINDS = frozenset(
     {
         ("Deployment", "apps"),
         ("StatefulSet", "apps"),
@@ -70,7 +70,7 @@ class Application:
     """An application: a controller without an owner, or a pod without a controller."""
 
     identity: ApplicationKey
-    pods: int  # pods that have not finished
+    pod_count: int  # pods that have not finished
     ready: int  # the number of ready pods
     wanted: int | None  # the desired number of replicas; None if unknown
     #: The names of its nodes, with the number of pods. Unscheduled pods are not counted.
@@ -83,9 +83,9 @@ class Application:
         if self.workload is None or self.identity.kind not in _LONG_RUNNING or self.wanted is None:
             return 0
         # The controller was read after the pods, so it may already count new ones.
-        shortfall = max(0, self.wanted - max(self.pods, self.workload.pods))
+        shortfall = max(0, self.wanted - max(self.pod_count, self.workload.pods))
         # Many pods are created gradually, so a shortfall is normal while some are starting or new.
-        is_progressing = self.ready != self.pods or now - self.last_created_at <= CREATION_S
+        is_progressing = self.ready != self.pod_count or now - self.last_created_at <= CREATION_S
         has_replica_failure = bool(self.workload.failure)
         return shortfall if has_replica_failure or not is_progressing else 0
 
@@ -107,7 +107,7 @@ class Owners:
 
         Read the workloads after the pods, or a new controller would seem to be missing.
         """
-        return (owner.kind, _api_group(owner)) in LISTED and owner.uid not in self._by_uid
+        return (owner.kind, _api_group(owner)) in KNOWN_CONTROLLER_KINDS and owner.uid not in self._by_uid
 
     def identity(self, pod: Pod) -> ApplicationKey:
         """Return the application of `pod`."""
@@ -152,7 +152,7 @@ def _application(identity: ApplicationKey, pods: list[Pod], workload: Workload |
     nodes = Counter(p.node for p in pods if p.node)
     return Application(
         identity=identity,
-        pods=len(pods),
+        pod_count=len(pods),
         ready=sum(p.ready for p in pods),
         wanted=workload.wanted if workload else None,
         nodes=tuple(sorted(nodes.items())),

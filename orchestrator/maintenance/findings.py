@@ -11,7 +11,7 @@ from orchestrator.accepting import FLAG as ACCEPT_FLAG
 from orchestrator.errors import Refused
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import UpgradeFinding
-from orchestrator.output.text import wrapped
+from orchestrator.output.text import wrap_to_terminal
 from orchestrator.text import names
 
 #: `Finding.where` of findings about the whole cluster.
@@ -50,7 +50,7 @@ class Finding:
     workloads: tuple[str, ...] = ()  # the workloads that a forecast finding is about
     temporary: bool = False  # the problem may resolve itself within a minute
     #: Flags that resolve it instead of `--accept`, even if it is FORBIDDEN, such as `--delete-emptydir-data`.
-    flags: tuple[str, ...] = ()
+    override_flags: tuple[str, ...] = ()
 
 
 def worst_first(findings: Iterable[Finding]) -> tuple[Finding, ...]:
@@ -110,7 +110,7 @@ def findings_text(
         name = f"{finding.check}, accepted" if waived else finding.check
         places = names([each.where for each in group])
         heading = f"{finding.severity.upper()}  {name} ({places}): {finding.text}"
-        lines += wrapped(heading, indent=4)
+        lines += wrap_to_terminal(heading, indent=4)
         if verbose or finding.severity is not Severity.WARNING:
             lines += [f"    | {line}" for line in _detail_lines(finding, verbose=verbose)]
         if waived:
@@ -131,12 +131,12 @@ def _detail_lines(finding: Finding, *, verbose: bool) -> list[str]:
 
 def accept_flags(blocking: Sequence[Finding]) -> tuple[str, ...]:
     """Return the flags that would let the run start; () if a finding cannot be accepted."""
-    can_override_all = all(finding.severity is Severity.ERROR or finding.flags for finding in blocking)
+    can_override_all = all(finding.severity is Severity.ERROR or finding.override_flags for finding in blocking)
     if not can_override_all:
         return ()
     flags: list[str] = []
     for finding in blocking:
-        flags += finding.flags or [_accept_flag(finding)]
+        flags += finding.override_flags or [_accept_flag(finding)]
     return tuple(dict.fromkeys(flags))
 
 

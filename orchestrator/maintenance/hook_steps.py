@@ -109,7 +109,7 @@ class RunHook(RunOnce):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:
         run.guard()
         params = step.params
-        env_prefix = ["env", f"ORCHESTRATOR_NODE={step.node}", f"ORCHESTRATOR_RUN={run.run}"]
+        env_prefix = ["env", f"ORCHESTRATOR_NODE={step.node}", f"ORCHESTRATOR_RUN={run.run_id}"]
         if params.on_node:
             host = writer.host(step.node)
             # The wrapper reads the variables from stdin, which keeps secrets out of the argument list.

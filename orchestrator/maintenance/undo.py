@@ -1,6 +1,6 @@
 """The plan that undoes a run, and whether `undo` is worth suggesting. Stored plans call an undo `release`.
 
-Each kind of run names the function that plans its undo in `Run.undo`. A kind without a planner cannot be undone.
+Each kind of run names the function that plans its undo in `RunKind.undo`. A kind without a planner cannot be undone.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import History, Plan, display_title
 from orchestrator.errors import OrchestratorError, Refused
-from orchestrator.features import FunctionName, Run, load, run_kind
+from orchestrator.features import FunctionName, RunKind, load, run_kind
 from orchestrator.maintenance.packages.hold_steps import hold_again
 from orchestrator.maintenance.probe.cleanup_steps import remove_probes
 
 #: The name of the default planner, which only returns nodes to service.
-_UNCORDON_PLANNER: FunctionName = Run().undo
+_UNCORDON_PLANNER: FunctionName = RunKind().undo
 _CORDON = "node.cordon"
 _UNCORDON = "node.return"
 _BASELINE = "cluster.baseline"
@@ -26,7 +26,7 @@ _BASELINE = "cluster.baseline"
 _UNDO_CHILD_RUN = "playbook.release"
 
 
-def undo(run: str, plan: Plan, history: History) -> Plan:
+def plan_undo(run: str, plan: Plan, history: History) -> Plan:
     """Return the plan that undoes what `run` has done so far."""
     planner = run_kind(plan.kind).undo
     if not planner:
@@ -48,9 +48,9 @@ def plan_abandon(run: str, plan: Plan, history: History) -> Plan:
     if not kind.undo:
         return Plan("release", f"release {run}", remove_probes(run, plan, history))
     try:
-        return undo(run, plan, history)
+        return plan_undo(run, plan, history)
     except Refused:
-        if not kind.maintenance:
+        if not kind.takes_nodes_out_of_service:
             raise
     return _plan_with(_UNCORDON_PLANNER, run, plan, history)
 
@@ -91,7 +91,7 @@ def would_undo(run: str) -> bool:
     except OrchestratorError:  # unreadable: go by whether this kind of run has a planner
         return bool(run_kind(runs.kind_of(run)).undo)
     try:
-        undo_plan = undo(run, contents.plan, contents.history)
+        undo_plan = plan_undo(run, contents.plan, contents.history)
     except OrchestratorError:  # the undo would be refused
         return False
     except KeyError:  # there is a planner, but the journal lacks a fact for it
@@ -115,7 +115,7 @@ def has_only_irreversible_changes(run: str) -> bool:
         return False
     if not run_kind(contents.plan.kind).undo:
         return True
-    undo_plan = undo(run, contents.plan, contents.history)  # may raise Refused
+    undo_plan = plan_undo(run, contents.plan, contents.history)  # may raise Refused
     return not undoes_everything(contents.plan.kind, undo_plan)
 
 
@@ -136,7 +136,7 @@ def next_commands(run: str) -> list[tuple[str, str]]:
     if would_undo(run):
         label = "To undo the cordons (the nodes keep their versions)" if kind.keeps_versions else "To undo"
         commands.append((label, suggest.orchestrator("undo", run)))
-    elif kind.maintenance and any(_still_cordoned_by_node(journal.read(runs.directory(run))).values()):
+    elif kind.takes_nodes_out_of_service and any(_still_cordoned_by_node(journal.read(runs.directory(run))).values()):
         commands.append(("To give up and only uncordon the nodes", suggest.orchestrator("undo", run, "--abandon")))
     return [(label, str(command)) for label, command in commands]
 

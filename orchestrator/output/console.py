@@ -15,7 +15,7 @@ from orchestrator.engine.events import Event
 from orchestrator.engine.stopping import Stop
 from orchestrator.output.pace import Pace
 from orchestrator.output.progress import API_DOWN, RunProgress, position
-from orchestrator.output.text import count, folded, in_colour, terminal_width
+from orchestrator.output.text import count, in_colour, terminal_width, wrap_long_lines
 from orchestrator.text import elapsed, shorten
 
 #: The note that the runner adds to an error, such as `wave 2, node-1, step 1/node-1/node.drain`.
@@ -156,14 +156,14 @@ def step_label(action: str, step: str = "") -> str:
     if kind is None:
         return action
     # A step's ID is `WAVE/NODE/ACTION[:MARK]`. The mark tells a node's steps with the same action apart.
-    mark = step.rpartition("/")[2].partition(":")[2] if kind.label_has_mark else ""
+    mark = step.rpartition("/")[2].partition(":")[2] if kind.label_shows_id_suffix else ""
     return f"{kind.label} {mark.replace(',', ', ')}".rstrip()
 
 
 def _ongoing(action: str) -> str:
     """Return the action's progressive form, such as `draining`; "" if it has none."""
     kind = action_type(action)
-    return kind.doing if kind else ""
+    return kind.progress_label if kind else ""
 
 
 def doing(action: str, node: str) -> str:
@@ -253,6 +253,6 @@ class Lines:
     def write(self, line: str, *, warning: bool = False) -> None:
         """Write a line, wrapped on a terminal. A closed stream must not stop the run."""
         with contextlib.suppress(OSError, ValueError):
-            text = folded(line, terminal_width(self._stream))
+            text = wrap_long_lines(line, terminal_width(self._stream))
             self._stream.write(f"{in_colour(text, 'yellow', self._stream) if warning else text}\n")
             self._stream.flush()

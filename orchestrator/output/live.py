@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.output.console import Lines, Narrator, notice, progress_line, step_label, waiting_lines
 from orchestrator.output.progress import API_DOWN, STEP_ENDS, RunProgress
-from orchestrator.output.text import folded, terminal_width
+from orchestrator.output.text import terminal_width, wrap_long_lines
 from orchestrator.text import elapsed, wrap
 
 if TYPE_CHECKING:
@@ -87,7 +87,7 @@ class LiveTable:
         if self._live is None:
             self._plain.write(line, warning=warning)
             return
-        text = folded(line, terminal_width(self._stream))
+        text = wrap_long_lines(line, terminal_width(self._stream))
         style = "yellow" if warning else None
         self._live.console.print(text, style=style, markup=False, highlight=False, soft_wrap=True)
 
@@ -118,7 +118,7 @@ class LiveTable:
 
         width = terminal_width(self._stream) or 80
         lines = screen(self._narrator.progress, self._clock.now(), width)
-        return Text("\n".join([*folded(self._notice, width).splitlines(), *lines]))
+        return Text("\n".join([*wrap_long_lines(self._notice, width).splitlines(), *lines]))
 
 
 def screen(progress: RunProgress, now: float, width: int) -> list[str]:
@@ -141,7 +141,7 @@ def screen(progress: RunProgress, now: float, width: int) -> list[str]:
         prefix = "".join(f"{cell}  " for cell in (name, step.position.ljust(position_width)) if cell)
         text, *waits = _running_state(progress, node, now)
         lines += wrap(prefix + text, width, indent=min(len(prefix), width // 2))
-        lines += folded("\n".join(waits), width).splitlines()
+        lines += wrap_long_lines("\n".join(waits), width).splitlines()
     return lines
 
 

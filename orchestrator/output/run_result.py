@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from orchestrator.output.schema import Document, Shape
 
 
@@ -160,7 +162,8 @@ class RestoreReportShape(Shape):
     """What a restore changed, and what to do next."""
 
     snapshot: str  # The restored snapshot, or the name of the file.
-    before: str | None  # The snapshot that was taken just before the restore. Null if there is none.
+    #: The snapshot that was taken just before the restore. Null if there is none.
+    backup_name: str | None = msgspec.field(name="before")
     before_revision: int | None  # The etcd revision of the snapshot in `before`.
     unknown: str  # Why the previous state could not be compared. Empty if it was compared.
     lost: int  # The number of objects that the restore deleted.
@@ -173,8 +176,8 @@ class RestoreReportShape(Shape):
     diff: str  # The command that shows all differences. Empty if there is none.
     findings: list[RestoreFindingShape]  # Problems that need attention.
     old_data: list[OldDataShape]  # Where the old data is kept.
-    confirm: str  # The command that deletes the old data.
-    release: str  # The command that undoes the restore.
+    cleanup_command: str = msgspec.field(name="confirm")  # The command that deletes the old data.
+    undo_command: str = msgspec.field(name="release")  # The command that undoes the restore.
 
 
 class LostNodeShape(Shape):

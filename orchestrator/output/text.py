@@ -41,7 +41,7 @@ def in_colour(text: str, colour: str, stream: TextIO) -> str:
     return f"\x1b[{_COLOURS[colour]}m{text}\x1b[0m"
 
 
-def ago(seconds: float) -> str:
+def short_duration(seconds: float) -> str:
     """Format a time span in the largest unit that fits twice, such as `41s`, `12m`, `5h` or `3d`."""
     for unit, size in (("d", 86400), ("h", 3600), ("m", 60)):
         if seconds >= 2 * size:
@@ -75,7 +75,7 @@ def terminal_width(stream: TextIO | None = None) -> int | None:
     return _DEFAULT_WIDTH
 
 
-def folded(text: str, width: int | None) -> str:
+def wrap_long_lines(text: str, width: int | None) -> str:
     """Wrap the lines of a text that are longer than `width`. A line of `LABEL: COMMAND` stays whole."""
     lines = []
     for line in text.split("\n"):
@@ -171,7 +171,7 @@ def _wrap_row(row: Sequence[str], leading_widths: Sequence[int], max_width: int)
     return [line.rstrip() for line in lines if line.strip()]
 
 
-def wrapped(text: str, indent: int) -> list[str]:
+def wrap_to_terminal(text: str, indent: int) -> list[str]:
     """Break text between words into lines of at most WIDTH columns. The lines after the first are indented."""
     width = min(WIDTH, terminal_width() or WIDTH)
     return wrap(text, width, min(indent, width // 2))
@@ -186,4 +186,4 @@ def limited(items: Sequence[str], max_items: int | None) -> list[str]:
 
 def bullets(items: Iterable[str]) -> list[str]:
     """Return a list, one item on a line. Long items are wrapped."""
-    return [line for item in items for line in wrapped(f"  {item}", indent=4)]
+    return [line for item in items for line in wrap_to_terminal(f"  {item}", indent=4)]

@@ -105,7 +105,7 @@ def run_detached(
 
     def with_retries(work: Callable[[], Completed], deadline: float) -> Completed:
         try:
-            return retry.call(retry.HOST_DOWN, work, clock=clock, deadline=deadline, scheduled=waiting)
+            return retry.call(retry.HOST_DOWN, work, clock=clock, deadline=deadline, on_retry=waiting)
         except HostUnreachable as err:
             err.add_note(f"{describe_command(argv)} may still be running on {host.name}; see {unit.directory} there")
             raise

@@ -203,14 +203,14 @@ class Machine:
         self._write(local, path, sha256, mode, owner, timeout_s)
         return sha256
 
-    def fetch(self, path: str, local: Path, *, timeout_s: float, compared: bool = True) -> str:
-        """Download a file, verify its SHA-256, and return that. With `compared=False`, only download, and return ""."""
+    def fetch(self, path: str, local: Path, *, timeout_s: float, verify_checksum: bool = True) -> str:
+        """Download a file, verify its SHA-256, and return that. With `verify_checksum=False`, just return ""."""
         part = local.with_name(f".{local.name}.part")
         try:
             for _ in range(MAX_COPY_ATTEMPTS):
-                sha256 = self._copy(path, part, timeout_s, with_hash=compared)
+                sha256 = self._copy(path, part, timeout_s, with_hash=verify_checksum)
                 with part.open("rb") as copy:
-                    if not compared or hashlib.file_digest(copy, "sha256").hexdigest() == sha256:
+                    if not verify_checksum or hashlib.file_digest(copy, "sha256").hexdigest() == sha256:
                         fsync_file(copy.fileno())
                         part.replace(local)
                         return sha256

@@ -104,9 +104,9 @@ class RecordingHost:
         self.host.write(path, data, mode=mode, owner=owner, timeout_s=timeout_s)
         self._record_file("write", path, len(data), began)
 
-    def fetch(self, path: str, local: Path, *, timeout_s: float, compared: bool = True) -> str:
+    def fetch(self, path: str, local: Path, *, timeout_s: float, verify_checksum: bool = True) -> str:
         began = self.clock.now()
-        sha256 = self.host.fetch(path, local, timeout_s=timeout_s, compared=compared)
+        sha256 = self.host.fetch(path, local, timeout_s=timeout_s, verify_checksum=verify_checksum)
         self._record_file("fetch", path, local.stat().st_size, began)
         return sha256
 

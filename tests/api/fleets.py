@@ -7,7 +7,7 @@ from base64 import b64decode, b64encode
 
 import yaml
 
-from orchestrator.maintenance.in_cluster.pod import CACHE, FILES, SSH_DIRECTORY
+from orchestrator.maintenance.in_cluster.pod import CACHE, FILES_DIRECTORY, SSH_DIRECTORY
 from tests.api.command import PROGRAM
 
 NAMESPACE = "orchestrator"
@@ -121,7 +121,12 @@ class PodRunner(threading.Thread):
         [container], root = pod["spec"]["containers"], self._directory / pod["metadata"]["name"]
         volumes = {volume["name"]: volume for volume in pod["spec"]["volumes"]}
         claim = self._directory / volumes["runs"]["persistentVolumeClaim"]["claimName"]
-        places = {FILES: root / "files", SSH_DIRECTORY: root / ".ssh", "/var/lib": claim, CACHE: claim / "cache"}
+        places = {
+            FILES_DIRECTORY: root / "files",
+            SSH_DIRECTORY: root / ".ssh",
+            "/var/lib": claim,
+            CACHE: claim / "cache",
+        }
         for place in places.values():
             place.mkdir(parents=True, exist_ok=True)
         for source in volumes["files"].get("projected", {}).get("sources", [volumes["files"]]):

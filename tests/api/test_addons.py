@@ -74,7 +74,7 @@ def test_edits_of_coredns_are_found_by_both_kubeadms_and_survive(host):
     assert unedited.absent_addons == ("kube-proxy",)
     assert describe(found.keepable) == describe(during_a_trial.edits) == EDITS
     upgraded = queries.read_addons(host, NODE)["coredns"]
-    assert all(edit.holds_in(upgraded) for edit in found.edits)
+    assert all(edit.is_present_in(upgraded) for edit in found.edits)
     assert upgraded["spec"]["template"] != edited["spec"]["template"], f"CoreDNS is that of {OLD}"
 
 

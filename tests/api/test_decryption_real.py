@@ -13,7 +13,7 @@ from orchestrator.cluster.client import this_machine
 from orchestrator.engine.clock import SystemClock
 from orchestrator.maintenance.backups.decryption import check, facts
 from orchestrator.maintenance.backups.decryption.key_test import KeyTestResult, try_keys
-from orchestrator.maintenance.backups.decryption.samples import find_wrong_secrets
+from orchestrator.maintenance.backups.decryption.samples import find_mismatched_keys
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.snapshot_format.snapshot import examine
@@ -78,8 +78,8 @@ def test_correct_key_passes_and_a_different_key_with_its_name_is_detected(tmp_pa
     assert {"secrets", "widgets.stable.example.com"} <= {objects.resource for objects in stored}
     assert [(o.resource, o.cipher, o.count) for o in live] == [(o.resource, o.cipher, o.count) for o in stored]
     assert with_right.unreadable(stored) == ()
-    assert find_wrong_secrets(with_right, "", stored) == []
-    assert len(find_wrong_secrets(with_wrong, "", stored)) == 1
+    assert find_mismatched_keys(with_right, "", stored) == []
+    assert len(find_mismatched_keys(with_wrong, "", stored)) == 1
     assert key_test(snapshot, right) == KeyTestResult()
     assert '"k1"' in key_test(snapshot, wrong).problem.text
 

@@ -111,7 +111,7 @@ class SideBySide:
         for cluster in self.clusters:
             nodes = tuple(node for node in facts.nodes if node.labels.get(CLUSTER) == cluster.name)
             own = replace(facts, nodes=nodes, pods=tuple(pod for pod in facts.pods if pod.namespace == cluster.name))
-            found.append(drains.forecast(own, plan.drained([node] for node in cluster.drained), flags))
+            found.append(drains.forecast(own, plan.drain_stages([node] for node in cluster.drained), flags))
         return found
 
     def cordon(self):
@@ -209,11 +209,11 @@ def compare(forecasts, landed):
     counts, wrong = Counter(), []
     for forecast in forecasts:
         for each in forecast.applications:
-            verdict, lands = each.impact.verdict, each.name in landed
-            should = verdict is not Verdict.NEVER and not any(impact.pending for impact in each.impacts)
+            verdict, lands = each.worst_impact.verdict, each.name in landed
+            should = verdict is not Verdict.BLOCKED and not any(impact.pending for impact in each.impacts)
             counts[verdict.value, lands] += 1
             if verdict is not Verdict.UNKNOWN and lands != should:
-                wrong.append(f"{each.name}: {verdict}: {each.impact.why}; landed: {lands}")
+                wrong.append(f"{each.name}: {verdict}: {each.worst_impact.why}; landed: {lands}")
         if forecast.refused and all(each.name in landed for each in forecast.applications):
             wrong.append(f"{forecast.nodes}: refused, and all landed")
     for (verdict, lands), number in sorted(counts.items()):

@@ -108,7 +108,7 @@ def our_verdicts(reader, node, flags, later_s=0.0):
 
 @pytest.fixture(scope="module")
 def reader(still):
-    return App(ConnectionSettings(str(still.kubeconfig)), NullSink()).read_only
+    return App(ConnectionSettings(str(still.kubeconfig)), NullSink()).read_client
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ def test_a_pod_under_two_pdbs_is_refused_beforehand_where_kubectl_would_fail_hal
         client.create(*(objects.budget(name, {"minAvailable": 0}, app="both") for name in ("one", "two")))
 
     evicted, refused = kubectl_verdicts(still, node, ())
-    fresh = App(ConnectionSettings(str(still.kubeconfig)), NullSink()).read_only
+    fresh = App(ConnectionSettings(str(still.kubeconfig)), NullSink()).read_client
 
     assert (evicted, refused) == ({"default/both"}, set())
     assert our_verdicts(fresh, node, ()) == ({"default/both"}, set())  # somebody may be swapping them

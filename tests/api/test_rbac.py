@@ -175,7 +175,7 @@ def test_a_restore_works_with_the_roles_of_a_scheduled_playbook(user, tmp_path):
 def test_a_namespace_that_exists_is_restored_with_permissions_for_that_namespace(world, user, load, tmp_path):
     load.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "own"}})
     (tmp_path / "own.json").write_text(_restored("own"))
-    rules = [rule for rule in features.permissions()["resources"] if rule.flag or rule.verb == "list"]
+    rules = [rule for rule in features.permissions()["resources"] if rule.needed_for or rule.verb == "list"]
     listing = permissions._role("x", "", [permissions.Rule("", "namespaces", "list")])
     lock = permissions._role("x", "kube-system", permissions.LEASE)
 
@@ -191,7 +191,7 @@ def _lacking():
     for command in CALLS:
         for rule in features.permissions()[command]:
             if (
-                not rule.flag
+                not rule.needed_for
                 and not rule.optional
                 and (rule.resource, rule.verb) not in NOT_ALWAYS
                 and command != "doctor"
@@ -201,7 +201,7 @@ def _lacking():
 
 def _without(command, lacks):
     """The roles of a command without some of its permissions."""
-    rest = [rule for rule in features.permissions()[command] if not rule.flag and not lacks(rule)]
+    rest = [rule for rule in features.permissions()[command] if not rule.needed_for and not lacks(rule)]
     return [
         {**role, "rules": permissions.policy_rules([r for r in rest if bool(r.namespace) == (role["kind"] == "Role")])}
         for role in permissions.manifests(command)

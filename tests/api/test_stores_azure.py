@@ -41,7 +41,7 @@ def container(server, cloud, request):
 
 @pytest.fixture
 def store(container):
-    return open_store(f"az://{container}/backups/of a/cluster", host=None)
+    return open_store(f"az://{container}/backups/of a/cluster", resolve_host=None)
 
 
 @pytest.fixture
@@ -76,22 +76,22 @@ def test_an_upload_of_several_blocks_is_intact(store, source, tmp_path):
 
 def test_other_prefixes_are_not_listed(container):
     for prefix in ("a", "ab", "a/b"):
-        open_store(f"az://{container}/{prefix}", host=None).put_bytes(b"x", f"{prefix[-1]}.json")
+        open_store(f"az://{container}/{prefix}", resolve_host=None).put_bytes(b"x", f"{prefix[-1]}.json")
 
-    assert [file.name for file in open_store(f"az://{container}/a/", host=None).names()] == ["a.json"]
+    assert [file.name for file in open_store(f"az://{container}/a/", resolve_host=None).list_files()] == ["a.json"]
 
 
 def test_both_url_forms_refer_to_the_same_location(server, container):
-    open_store(f"az://{container}/p", host=None).put_bytes(b"x", "a.json")
-    other = open_store(f"abfs://{container}@{azure.ACCOUNT}.dfs.core.windows.net/p", host=None)
+    open_store(f"az://{container}/p", resolve_host=None).put_bytes(b"x", "a.json")
+    other = open_store(f"abfs://{container}@{azure.ACCOUNT}.dfs.core.windows.net/p", resolve_host=None)
 
-    assert [file.name for file in other.names()] == ["a.json"]
+    assert [file.name for file in other.list_files()] == ["a.json"]
 
 
 def test_a_container_that_is_missing_is_reported(cloud, source, tmp_path):
-    store = open_store("az://no-such-container/p", host=None)
+    store = open_store("az://no-such-container/p", resolve_host=None)
 
-    for said in refused(store, source, tmp_path, only=("names", "put", "put_bytes")).values():
+    for said in refused(store, source, tmp_path, only=("list_files", "put", "put_bytes")).values():
         assert "container not found" in said
 
 
@@ -100,9 +100,9 @@ def test_a_container_that_is_missing_is_reported(cloud, source, tmp_path):
 )
 def test_wrong_credentials_are_reported(container, cloud, source, tmp_path, name, value):
     cloud.setenv(name, value)
-    store = open_store(f"az://{container}", host=None)
+    store = open_store(f"az://{container}", resolve_host=None)
 
-    for said in refused(store, source, tmp_path, only=("names", "put_bytes")).values():
+    for said in refused(store, source, tmp_path, only=("list_files", "put_bytes")).values():
         assert "refuses" in said
         assert "AZURE_STORAGE_ACCOUNT_KEY" in said
         assert "bm90IHRoaXMgb25l" not in said
@@ -111,7 +111,7 @@ def test_wrong_credentials_are_reported(container, cloud, source, tmp_path, name
 def test_missing_account_error_lists_the_variables_to_set(container, cloud, source, tmp_path):
     for name in ("AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT_KEY"):
         cloud.delenv(name)
-    store = open_store(f"az://{container}", host=None)
+    store = open_store(f"az://{container}", resolve_host=None)
 
     for said in refused(store, source, tmp_path).values():
         assert "no credentials" in said

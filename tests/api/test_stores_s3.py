@@ -50,7 +50,7 @@ def bucket(server, cloud, request):
 
 @pytest.fixture
 def store(bucket):
-    return open_store(f"s3://{bucket.name}/backups/of a/cluster", host=None)
+    return open_store(f"s3://{bucket.name}/backups/of a/cluster", resolve_host=None)
 
 
 @pytest.fixture
@@ -72,18 +72,18 @@ class TestS3(Contract):
 
 
 def test_a_bucket_may_be_used_without_a_prefix(bucket):
-    store = open_store(f"s3://{bucket.name}", host=None)
+    store = open_store(f"s3://{bucket.name}", resolve_host=None)
 
     store.put_bytes(b"x", "a.json")
 
-    assert [f.name for f in store.names()] == names_in(bucket)[-1:] == ["a.json"]
+    assert [f.name for f in store.list_files()] == names_in(bucket)[-1:] == ["a.json"]
 
 
 def test_other_prefixes_are_not_listed(bucket):
     for prefix in ("a", "ab", "a/b"):
-        open_store(f"s3://{bucket.name}/{prefix}", host=None).put_bytes(b"x", f"{prefix[-1]}.json")
+        open_store(f"s3://{bucket.name}/{prefix}", resolve_host=None).put_bytes(b"x", f"{prefix[-1]}.json")
 
-    (file,) = open_store(f"s3://{bucket.name}/a/", host=None).names()
+    (file,) = open_store(f"s3://{bucket.name}/a/", resolve_host=None).list_files()
 
     assert isinstance(file, StoreEntry)
     assert (file.name, file.size_bytes) == ("a.json", 1)
@@ -95,7 +95,7 @@ def test_listing_continues_past_the_first_page(bucket):
     for n in range(2100):
         (directory / f"{n:04}.json").write_bytes(b"x")
 
-    found = open_store(f"s3://{bucket.name}/many", host=None).names()
+    found = open_store(f"s3://{bucket.name}/many", resolve_host=None).list_files()
 
     assert [f.name for f in found] == [f"{n:04}.json" for n in range(2100)]
 
@@ -147,7 +147,7 @@ def test_object_replaced_during_a_download_is_refused(store, source):
 
 def uses(store, source, tmp_path):
     return {
-        "names": store.names,
+        "list_files": store.list_files,
         "put": lambda: store.put(source, "a.db", digest(BIG * 3)),
         "put_bytes": lambda: store.put_bytes(b"x", "a.json"),
         "get": lambda: store.get("a.db", tmp_path / "back"),
@@ -155,7 +155,7 @@ def uses(store, source, tmp_path):
     }
 
 
-def refused(store, source, tmp_path, only=("names", "put", "put_bytes", "get", "get_bytes")):
+def refused(store, source, tmp_path, only=("list_files", "put", "put_bytes", "get", "get_bytes")):
     """Return the error of each operation. Each must be one line and say what to do."""
     errors = {}
     for name, use in uses(store, source, tmp_path).items():
@@ -173,9 +173,9 @@ def refused(store, source, tmp_path, only=("names", "put", "put_bytes", "get", "
 
 
 def test_a_bucket_that_is_missing_is_reported(cloud, source, tmp_path):
-    store = open_store("s3://no-such-bucket/p", host=None)
+    store = open_store("s3://no-such-bucket/p", resolve_host=None)
 
-    for said in refused(store, source, tmp_path, only=("names", "put", "put_bytes")).values():
+    for said in refused(store, source, tmp_path, only=("list_files", "put", "put_bytes")).values():
         assert "bucket not found" in said
 
 
@@ -184,9 +184,9 @@ def test_a_bucket_that_is_missing_is_reported(cloud, source, tmp_path):
 )
 def test_wrong_credentials_are_reported(bucket, cloud, source, tmp_path, name, value):
     cloud.setenv(name, value)
-    store = open_store(f"s3://{bucket.name}", host=None)
+    store = open_store(f"s3://{bucket.name}", resolve_host=None)
 
-    for said in refused(store, source, tmp_path, only=("names", "put_bytes")).values():
+    for said in refused(store, source, tmp_path, only=("list_files", "put_bytes")).values():
         assert "AWS_SECRET_ACCESS_KEY" in said
         assert "AWS_SECRET_ACCESS_KEY" in said
         assert "not-this-one" not in said
@@ -195,7 +195,7 @@ def test_wrong_credentials_are_reported(bucket, cloud, source, tmp_path, name, v
 def test_missing_credentials_error_lists_the_variables_to_set(bucket, cloud, source, tmp_path):
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
         cloud.delenv(name)
-    store = open_store(f"s3://{bucket.name}", host=None)
+    store = open_store(f"s3://{bucket.name}", resolve_host=None)
 
     for said in refused(store, source, tmp_path).values():
         assert "no credentials" in said
@@ -204,7 +204,7 @@ def test_missing_credentials_error_lists_the_variables_to_set(bucket, cloud, sou
 
 def test_refused_connection_is_reported_quickly(cloud, source, tmp_path):
     cloud.setenv("AWS_ENDPOINT_URL", f"http://{loopback.ADDRESS}:9")
-    store = open_store("s3://bucket/p", host=None)
+    store = open_store("s3://bucket/p", resolve_host=None)
     began = time.monotonic()
 
     for said in refused(store, source, tmp_path).values():
@@ -214,9 +214,9 @@ def test_refused_connection_is_reported_quickly(cloud, source, tmp_path):
 
 
 def test_unknown_host_name_is_reported(cloud, source, tmp_path):
-    store = open_store("s3://bucket/p?endpoint=https://no-such-host.invalid", host=None)
+    store = open_store("s3://bucket/p?endpoint=https://no-such-host.invalid", resolve_host=None)
 
-    for said in refused(store, source, tmp_path, only=("names", "put")).values():
+    for said in refused(store, source, tmp_path, only=("list_files", "put")).values():
         assert "connect to https://no-such-host.invalid" in said
 
 
@@ -224,7 +224,7 @@ def test_unknown_host_name_is_reported(cloud, source, tmp_path):
 def test_silent_server_times_out_within_a_minute(cloud, source, tmp_path):
     with socket.create_server((loopback.ADDRESS, 0)) as silent:
         cloud.setenv("AWS_ENDPOINT_URL", f"http://{loopback.ADDRESS}:{silent.getsockname()[1]}")
-        store = open_store("s3://bucket/p", host=None)
+        store = open_store("s3://bucket/p", resolve_host=None)
         began = time.monotonic()
 
         (said,) = refused(store, source, tmp_path, only=("put",)).values()
@@ -236,7 +236,7 @@ def test_silent_server_times_out_within_a_minute(cloud, source, tmp_path):
 def test_a_server_that_goes_down_in_the_middle_of_an_upload_is_reported_soon(tmp_path, cloud, source):
     with s3.running(tmp_path / "own") as server:
         bucket = server.make_bucket("bucket")
-        store = open_store(f"s3://bucket/p?endpoint={server.endpoint}", host=None)
+        store = open_store(f"s3://bucket/p?endpoint={server.endpoint}", resolve_host=None)
         began = time.monotonic()
         with pytest.raises(StoreError, match=f"a.db: .*{server.endpoint}"):
             store.put(in_the_middle(source, server, server.stop), "a.db", digest(BIG * 3))
@@ -249,10 +249,10 @@ def test_a_private_ca_is_trusted_when_it_is_given(tmp_path, cloud, source):
     with s3.running(tmp_path / "own", tls=True) as server:
         server.make_bucket("bucket")
         cloud.delenv("AWS_ENDPOINT_URL")
-        unknown = open_store(f"s3://bucket/p?endpoint={server.endpoint}", host=None)
-        known = open_store(f"s3://bucket/p?endpoint={server.endpoint}&ca={server.certificate}", host=None)
+        unknown = open_store(f"s3://bucket/p?endpoint={server.endpoint}", resolve_host=None)
+        known = open_store(f"s3://bucket/p?endpoint={server.endpoint}&ca={server.certificate}", resolve_host=None)
 
-        (said,) = refused(unknown, source, tmp_path, only=("names",)).values()
+        (said,) = refused(unknown, source, tmp_path, only=("list_files",)).values()
         known.put(source, "a.db", digest(BIG * 3))
 
     assert f"{server.endpoint}: its certificate is not trusted (UnknownIssuer)" in said

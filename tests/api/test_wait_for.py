@@ -48,7 +48,7 @@ def database(kubectl, apply):
 
 @pytest.fixture
 def reader(plane):
-    return Connection(ConnectionSettings(kubeconfig=str(plane.kubeconfig)), NullSink()).read_only
+    return Connection(ConnectionSettings(kubeconfig=str(plane.kubeconfig)), NullSink()).read_client
 
 
 def checks(command, *listed, code):

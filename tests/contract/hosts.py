@@ -194,7 +194,7 @@ def test_file_can_be_fetched_without_comparing_checksums(host, there, tmp_path):
     here.mkdir()
     host.write(f"{there}/file", BINARY, mode=0o600, owner="", timeout_s=LONG_S)
 
-    assert host.fetch(f"{there}/file", here / "back", timeout_s=LONG_S, compared=False) == ""
+    assert host.fetch(f"{there}/file", here / "back", timeout_s=LONG_S, verify_checksum=False) == ""
 
     assert (here / "back").read_bytes() == BINARY
     assert (here / "back").stat().st_mode & 0o777 == 0o600
@@ -204,7 +204,7 @@ def test_file_can_be_fetched_without_comparing_checksums(host, there, tmp_path):
 @pytest.mark.parametrize("compared", [False, True])
 def test_failed_fetch_leaves_no_file(host, there, tmp_path, compared):
     with pytest.raises(HostFileMissing):
-        host.fetch(f"{there}/no-such-file", tmp_path / "copy", timeout_s=LONG_S, compared=compared)
+        host.fetch(f"{there}/no-such-file", tmp_path / "copy", timeout_s=LONG_S, verify_checksum=compared)
 
     assert not [p for p in tmp_path.iterdir() if "copy" in p.name]
 

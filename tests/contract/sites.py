@@ -41,7 +41,7 @@ def test_only_defined_queries_are_run(place):
 
 
 def test_answer_uses_the_section_format(place):
-    assert parse_host("node-1", place.writer.ask("node-1", queries.HOST_VERSIONS)).boot
+    assert parse_host("node-1", place.writer.ask("node-1", queries.HOST_VERSIONS)).boot_id
 
 
 def test_fresh_answer_is_reused(place):
@@ -142,9 +142,9 @@ def test_command_that_runs_once_starts_again_only_after_its_failure_was_returned
     finish(place)  # as if its process had been killed before it saw the result
     place.rc = 0
 
-    assert (finish(place, once=True).rc, place.runs()) == (100, 1)
-    assert (finish(place, once=True).rc, place.runs()) == (0, 2)
-    assert (finish(place, once=True).rc, place.runs()) == (0, 2)
+    assert (finish(place, report_earlier_failure=True).rc, place.runs()) == (100, 1)
+    assert (finish(place, report_earlier_failure=True).rc, place.runs()) == (0, 2)
+    assert (finish(place, report_earlier_failure=True).rc, place.runs()) == (0, 2)
 
 
 def test_two_concurrent_starts_share_one_run(place):
@@ -264,7 +264,7 @@ def test_stored_file_is_visible_in_the_read_only_store(place, tmp_path):
 
     shelf = place.writer.read_store(where, "node-1", open_store)
     assert (store.url, shelf.url) == (where, where)
-    assert [(file.name, file.size_bytes) for file in shelf.names()] == [("a.db", 8), ("a.json", 2)]
+    assert [(file.name, file.size_bytes) for file in shelf.list_files()] == [("a.db", 8), ("a.json", 2)]
     assert shelf.get_bytes("a.json") == b"{}"
     shelf.get("a.db", tmp_path / "back", limit_bytes=8)
     assert (tmp_path / "back").read_bytes() == b"snapshot"
@@ -287,7 +287,7 @@ def test_read_only_store_has_no_write_methods(place, tmp_path):
     shelf = place.writer.read_store(str(tmp_path / "backups"), "node-1", open_store)
 
     assert [name for name in ("put", "put_bytes", "remove", "tidy") if hasattr(shelf, name)] == []
-    assert list(shelf.names()) == []
+    assert list(shelf.list_files()) == []
     assert not (tmp_path / "backups").exists()
 
 
@@ -296,7 +296,7 @@ def test_a_destination_that_cannot_be_used_says_so(place, tmp_path):
     where = str(tmp_path / "file")
 
     with pytest.raises(StoreError, match=where):
-        place.writer.read_store(where, "node-1", open_store).names()
+        place.writer.read_store(where, "node-1", open_store).list_files()
     with pytest.raises(StoreError, match=where):
         place.writer.store(where, "node-1", open_store).put_bytes(b"", "a")
     with pytest.raises(StoreError, match=": a not found"):

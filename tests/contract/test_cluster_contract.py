@@ -82,11 +82,11 @@ def test_schedulable_nodes_are_uncordoned_and_limited_in_number(harness):
     cordoned, other = harness.node(), harness.node()
     harness.cordon_by_hand(cordoned)
 
-    names = {n.name for n in harness.reader.schedulable(500)}
+    names = {n.name for n in harness.reader.schedulable_nodes(500)}
 
     assert other in names
     assert cordoned not in names
-    assert len(harness.reader.schedulable(1)) == 1
+    assert len(harness.reader.schedulable_nodes(1)) == 1
 
 
 def test_a_cordon_is_stored_with_its_record(harness):
@@ -513,8 +513,8 @@ def test_a_workload_is_read_with_how_many_pods_it_wants_and_has_ready(harness, k
 def test_missing_daemon_set_is_reported_with_the_api_error(harness):
     harness.controller("DaemonSet", "proxy", 1, harness.node())
 
-    assert harness.reader.daemon_set_missing(harness.namespace, "proxy") == ""
-    assert harness.reader.daemon_set_missing(harness.namespace, "other") == 'daemonsets.apps "other" not found'
+    assert harness.reader.why_daemon_set_missing(harness.namespace, "proxy") == ""
+    assert harness.reader.why_daemon_set_missing(harness.namespace, "other") == 'daemonsets.apps "other" not found'
 
 
 # ---- moves ------------------------------------------------------------------------------------------------------

@@ -89,7 +89,7 @@ def test_edits_survive_the_next_kubeadm_along_with_its_own_changes(host):
         "  --enable-bootstrap-token-auth removed",
     ]
     assert found.unkeepable == ()
-    assert [edit for edit in found.edits if not edit.holds_in(host.pod(edit.target))] == []
+    assert [edit for edit in found.edits if not edit.is_present_in(host.pod(edit.target))] == []
     server, sidecar = host.pod("kube-apiserver")["spec"]["containers"]
     assert (server["image"].rpartition(":v")[2], sidecar["env"]) == (NEW, SIDECAR["env"])
     assert [word for word in server["command"] if "authorization" in word] == ["--authorization-mode=Node,Webhook,RBAC"]

@@ -11,7 +11,7 @@ from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.events import NullSink
 from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.session import connect
-from orchestrator.kube.view import ViewLimits
+from orchestrator.kube.view import WatchThresholds
 
 pytestmark = [pytest.mark.api, pytest.mark.compiled]  # an older etcd does not report its progress on request
 
@@ -40,7 +40,7 @@ def plane(tmp_path_factory):
 def viewing(kubeconfig):
     with closing(connect(str(kubeconfig), None)) as session:
         reader = CountingReader(session, SystemClock(), NullSink())
-        with reader.viewing(ViewLimits(0, 0, 0)):
+        with reader.viewing(WatchThresholds(0, 0, 0)):
             reader.nodes()
             yield reader
 

@@ -24,8 +24,8 @@ class SiteApp(App):
         self.asks = asks
         self.clock, self.records = site.clock, FakeRecords()
         self.session = SimpleNamespace(server=SERVER, ca_sha256=site.ca_sha256, choice=None)
-        self.read_only = self.writer = site.reader()
-        self.machines = self.read_only.machines
+        self.read_client = self.writer = site.reader()
+        self.machines = self.read_client.machines
 
     def check_not_locked(self):
         pass

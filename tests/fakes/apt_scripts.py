@@ -1,14 +1,17 @@
 """The scripts and queries of hosts with apt, as the steps put them together."""
 
-from orchestrator.commands.upgrade.steps import RESTART_KUBELET
+from orchestrator.commands.upgrade.steps import RESTART_KUBELET_PATH
 from orchestrator.maintenance.packages import sources
 from orchestrator.maintenance.packages.sources import APT
 from tests.fakes.shellhost import ShellHost
 
 OFFERS, PREFLIGHT = APT.offers, APT.preflight
-PREFETCH, SET_REPOSITORY, INSTALL = APT.script("prefetch"), APT.script("repository"), APT.install()
-INSTALL_AND_RESTART, INSTALL_KUBELET = APT.install(sources.INSTALL_AND_RESTART), APT.install(RESTART_KUBELET)
-DOWNGRADE = APT.install(sources.INSTALL_AND_RESTART, older=True)
+PREFETCH, SET_REPOSITORY, INSTALL = APT.script("prefetch"), APT.script("repository"), APT.install_script()
+INSTALL_AND_RESTART, INSTALL_KUBELET = (
+    APT.install_script(sources.INSTALL_AND_RESTART),
+    APT.install_script(RESTART_KUBELET_PATH),
+)
+DOWNGRADE = APT.install_script(sources.INSTALL_AND_RESTART, allow_downgrades=True)
 #: A fake apt-get for which the packages are not downloaded yet.
 NOT_FETCHED = """case "$*" in *" --print-uris "*) echo "'http://a/kubelet.deb' kubelet.deb 9"; exit ;; esac
 """

@@ -660,8 +660,8 @@ class FakeView:
         with self._asked("nodes", selector):
             return tuple(n for _, n in sorted(self._cluster.nodes.items()) if _selected(selector, n.labels))
 
-    def schedulable(self, most):
-        with self._asked("schedulable"):
+    def schedulable_nodes(self, most):
+        with self._asked("schedulable_nodes"):
             return tuple(n for n in self._cluster.nodes.values() if not n.unschedulable)[:most]
 
     def pods_on(self, node, selector=""):
@@ -811,8 +811,8 @@ class FakeView:
         with self._asked("warning", uid):
             return self._cluster.warnings.get(uid, "")
 
-    def daemon_set_missing(self, namespace, name):
-        with self._asked("daemon_set_missing", f"{namespace}/{name}"):
+    def why_daemon_set_missing(self, namespace, name):
+        with self._asked("why_daemon_set_missing", f"{namespace}/{name}"):
             if self._cluster.has_controller("DaemonSet", namespace, name):
                 return ""
             return f'daemonsets.apps "{name}" not found'

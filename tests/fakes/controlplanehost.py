@@ -3,7 +3,7 @@
 import shutil
 
 from orchestrator.cluster.client import NodeHosts, WriteClient
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.kube.model import Node
 from tests.fakes.matrix import WHOLE
 from tests.fakes.shellhost import MACHINE, PID_MAX, ShellHost
@@ -49,7 +49,7 @@ MAX_CALLS = 60
 _KUBELET = f"""#!/bin/sh
 PATH={MACHINE}/bin process={PID_MAX + 100}
 [ ! -e /run/halted ] || exit 0
-for name in {" ".join(STATIC)}; do
+for name in {" ".join(STATIC_PODS)}; do
   process=$((process + 1)) place=/proc/$process
   if [ ! -f /etc/kubernetes/manifests/$name.yaml ]; then
     [ ! -e $place ] || [ -e $place/stubborn ] || rm -r $place
@@ -93,7 +93,7 @@ class ControlPlaneHost(ShellHost):
         self.write(f"{DATA}/member/snap/db", "old")
         self.data.chmod(0o700)
         self.manifest = MANIFEST.format(data=DATA, pki="/etc/kubernetes/pki")
-        for name in STATIC:
+        for name in STATIC_PODS:
             self.write(f"/etc/kubernetes/manifests/{name}.yaml", self.manifest if name == "etcd" else name, 0o600)
         self.write("/kubelet", _KUBELET, 0o755)
         self.write("/usr/bin/sleep", _KUBELET, 0o755)
@@ -114,7 +114,7 @@ class ControlPlaneHost(ShellHost):
     def stubborn(self, name):
         """Make the process of a static pod run until it is killed."""
         self.do("true")
-        self.write(f"/proc/{PID_MAX + 101 + STATIC.index(name)}/stubborn")
+        self.write(f"/proc/{PID_MAX + 101 + STATIC_PODS.index(name)}/stubborn")
 
     @property
     def told(self):

@@ -18,7 +18,7 @@ from orchestrator.commands.play.rollout.model import ClusterRun, RunState
 from orchestrator.commands.play.rollout.ports import RolloutPorts
 from orchestrator.errors import OrchestratorError
 from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
-from orchestrator.maintenance.holds.model import Hold, HoldState, with_hold
+from orchestrator.maintenance.holds.model import HoldState, OperatorDecision, with_hold
 from orchestrator.maintenance.verification.facts import ClusterHealth, WorkloadHealth
 from tests.fakes.records import FakeRecords
 from tests.fakes.time import FakeClock
@@ -99,7 +99,9 @@ class FakeFleet(defaultdict):
     def decide(self, name, state, subject=None):
         """Store a colleague's decision in one cluster. By default, it is about the rollout."""
         self.clock.sleep(1)
-        self[name].records.update(partial(with_hold, Hold(subject or self.key, state, "bob", self.clock.wall())))
+        self[name].records.update(
+            partial(with_hold, OperatorDecision(subject or self.key, state, "bob", self.clock.wall()))
+        )
 
     def undo(self, name):
         self.decide(name, HoldState.UNDONE, self[name].run)

@@ -12,8 +12,8 @@ DEFAULTS = msgspec.structs.replace(FLAGS, move_first="auto", replacement_timeout
 
 def assert_impact(found, verdict, *terms):
     """Check a workload's verdict, and that the reason contains these objects, numbers or standard terms."""
-    assert found.impact.verdict is verdict, found.impact
-    assert all(term in found.impact.why for term in terms), found.impact.why
+    assert found.worst_impact.verdict is verdict, found.worst_impact
+    assert all(term in found.worst_impact.why for term in terms), found.worst_impact.why
 
 
 def by_name(forecast):
@@ -25,15 +25,15 @@ def through(stages, *objects, unread=(), **flags):
 
 
 def drain(*objects, nodes=("n1",), **how):
-    return by_name(through(plan.drained([node] for node in nodes), *objects, **how))
+    return by_name(through(plan.drain_stages([node] for node in nodes), *objects, **how))
 
 
 def reboot(*objects, nodes=("n1",), **how):
-    return by_name(through(plan.rebooted(nodes), *objects, **how))
+    return by_name(through(plan.reboot_stages(nodes), *objects, **how))
 
 
 def remove(*objects, nodes=("n1",), **how):
-    return by_name(through(plan.drained(([node] for node in nodes), removed=True), *objects, **how))
+    return by_name(through(plan.drain_stages(([node] for node in nodes), removed=True), *objects, **how))
 
 
 def lose(*objects, nodes=("n1",), fenced=False):

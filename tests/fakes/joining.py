@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS
 from orchestrator.cluster.facts.layout import HostLayout
-from orchestrator.cluster.facts.packages import KUBERNETES
-from orchestrator.cluster.facts.queries import CLOCK, HOST_VERSIONS, OTHER_DATA
+from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES
+from orchestrator.cluster.facts.queries import CLOCK, ETCD_DATA_MISMATCH, HOST_VERSIONS
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.engine.host import Completed
@@ -54,7 +54,7 @@ def kubeconfig_of(server):
 
 def offers(version, *, update="@@update 0\n", key=""):
     """Return the output for a repository with one version. `key` is when its key expires, in seconds since 1970."""
-    packages = "".join(f" {name} | {version}-1.1 | https://p ./ Packages\n" for name in KUBERNETES)
+    packages = "".join(f" {name} | {version}-1.1 | https://p ./ Packages\n" for name in KUBERNETES_BINARIES)
     return f"{update}@@madison\n{packages}" + (
         section("key /etc/apt/keyrings/k.gpg", Signer("k").key(key)) if key else ""
     )
@@ -139,7 +139,7 @@ class Joining:
                 f"@@manifest /etc/kubernetes/manifests/etcd.yaml\n{etcd}@@arguments\n kubelet\n {self.kubelet_flag}\n"
             ) + framed(f"manifest {SERVER_MANIFEST}", text=static_pod("kube-apiserver", *self.server_flags))
         fixed = {
-            OTHER_DATA: f"@@other {''.join(words[1:])}\n",
+            ETCD_DATA_MISMATCH: f"@@other {''.join(words[1:])}\n",
             CLOCK: f"@@clock\n {FakeClock().wall() + self.clocks.get(name, 0.0)}\n",
             READ_FILES: framed("file", text=f"{SERVER_MANIFEST}\n{static_pod('kube-apiserver', *self.server_flags)}"),
             RENDER: "@@failed\n no kubeadm\n",

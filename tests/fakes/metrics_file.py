@@ -4,7 +4,7 @@ import re
 
 import msgspec
 
-from orchestrator.commands.etcd.backup.metrics import OF_CLUSTER, OF_DESTINATION, PREFIX, Metrics
+from orchestrator.commands.etcd.backup.metrics import CLUSTER_GAUGES, DESTINATION_GAUGES, PREFIX, Metrics
 
 NAME = r"[a-zA-Z_:][a-zA-Z0-9_:]*"
 LABELS = r'\{([a-zA-Z_][a-zA-Z0-9_]*="(?:[^"\\\n]|\\[\\"n])*"(?:,[a-zA-Z_][a-zA-Z0-9_]*="(?:[^"\\\n]|\\[\\"n])*")*)\}'
@@ -36,8 +36,8 @@ def samples(text):
 def read_backups(path):
     """What a metrics file says of the backups of each cluster."""
     found = {}
-    cluster_fields = {name: field for name, field, _ in OF_CLUSTER}
-    copy_fields = {name: field for name, field, _ in OF_DESTINATION}
+    cluster_fields = {name: field for name, field, _ in CLUSTER_GAUGES}
+    copy_fields = {name: field for name, field, _ in DESTINATION_GAUGES}
     for (name, labels), value in samples(path.read_text()).items():
         value = int(value) if value.is_integer() else value  # noqa: PLW2901  1.0 is no boolean
         cluster, destination = re.fullmatch(r'cluster="(.*?)"(?:,destination="(.*)")?', labels).groups()

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from orchestrator.commands.etcd.rebuild import steps as rebuild
-from orchestrator.commands.etcd.rebuild.facts import KUBELETS, REBUILD
+from orchestrator.commands.etcd.rebuild.facts import KUBELETS, MACHINE_STATE
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiUnreachable
 from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
@@ -12,7 +12,7 @@ from tests.fakes.scripts import unchained
 from tests.fakes.site_answers import without_restore_tool
 
 SCRIPTS = {
-    rebuild.BringFiles.shell: "own", rebuild.PlaceFiles.shell: "placed", rebuild.RestoreMemberData.shell: "member",
+    rebuild.UploadFiles.shell: "own", rebuild.InstallFiles.shell: "placed", rebuild.RestoreMemberData.shell: "member",
     rebuild.StartKubelet.shell: "kubelet", rebuild.FinishRebuild.shell: "ended",
     rebuild.UndoRebuild.shell: "undone",
 }  # fmt: skip
@@ -80,7 +80,7 @@ class NewMachines:
             return self.kubelets.pop(0) if len(self.kubelets) > 1 else self.kubelets[0]
         if query is RESTORE_TOOL:
             return without_restore_tool(words[0].rpartition(":")[2])
-        assert query is REBUILD
+        assert query is MACHINE_STATE
         return answer(**{"name": node, "address": machine.address, "heads": machine.heads, **machine.changes})
 
     def host(self, node):

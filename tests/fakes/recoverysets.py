@@ -6,7 +6,13 @@ import tarfile
 
 import yaml
 
-from orchestrator.maintenance.backups.recovery_set import CONFIGMAPS, ETCDUTL_PATH, MANIFESTS, PKI, SHARED
+from orchestrator.maintenance.backups.recovery_set import (
+    CONFIGMAPS,
+    DEFAULT_PKI,
+    ETCDUTL_PATH,
+    MANIFESTS,
+    SHARED_PKI_FILES,
+)
 from tests.fakes import boltfiles
 from tests.fakes.encryption import OLD, configuration, provider
 
@@ -67,8 +73,8 @@ def texts(name="cp-1", address="198.18.0.11", **changes):
         "/var/lib/kubelet/kubeadm-flags.env": FLAGS.format(**reported),
         "/etc/kubernetes/enc/config.yaml": configuration(provider("aescbc", k1=OLD)),
         "/etc/kubernetes/admin.conf": "the certificate of one year\n",
-        f"{PKI}/apiserver.crt": "one node's\n",
-        **{path: f"{path}\n" for path in SHARED},
+        f"{DEFAULT_PKI}/apiserver.crt": "one node's\n",
+        **{path: f"{path}\n" for path in SHARED_PKI_FILES},
         CONFIGMAPS: yaml.safe_dump({"items": [{"data": {"x": ""}}, {"data": {"ClusterConfiguration": CONFIGURATION}}]}),
         ETCDUTL_PATH: "a program\n",
     }

@@ -7,7 +7,7 @@ one: it only joins with the exact member list and an empty directory, and only v
 import json
 import stat
 
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.commands.etcd.replace_member import steps as replacement
 from orchestrator.commands.etcd.replace_member.steps import MEMBER_HOST
 from orchestrator.engine.host import Completed
@@ -81,7 +81,7 @@ spec:
     name: etcd-data
 """
         pods = self.at("/etc/kubernetes/manifests")
-        for name in STATIC:
+        for name in STATIC_PODS:
             (pods / f"{name}.yaml").write_text(self.manifest if name == "etcd" else f"# {name}\n")
         (pods / "etcd.yaml").chmod(0o600)
         self.write("/var/lib/etcd/member/snap/db", "old")

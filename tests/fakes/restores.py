@@ -18,10 +18,18 @@ def restore_plan(
 ):
     """A plan that restores a snapshot of the cluster prod."""
     stage = StageData.Params(
-        plan="restore-1", cluster_name="prod", file=file, cluster=planner.initial_cluster(planes), token="t", bump=bump,
-        trailer=True, target=target,
+        plan="restore-1", cluster_name="prod", file=file, initial_cluster=planner.initial_cluster(planes),
+        token="t", bump=bump, trailer=True, target=target,
     )  # fmt: skip
     before = "restore-1-before.db" if source else ""
-    known = {"trailer": True, "diff_args": (), "dead": (), **compared}
-    comparison = CompareStates.Params(before=before, file=file, snapshot=snapshot, **known)
-    return planner.restore(planes, stage, comparison, revision=500 + bump, source=source, moved=moved, version=version)
+    known = {"trailer": True, "diff_args": (), "skipped_nodes": (), **compared}
+    comparison = CompareStates.Params(backup_file=before, restored_file=file, snapshot_name=snapshot, **known)
+    return planner.restore(
+        planes,
+        stage,
+        comparison,
+        revision=500 + bump,
+        backup_node=source,
+        moved_manifests=moved,
+        keep_version_params=version,
+    )

@@ -4,7 +4,7 @@ import copy
 
 import yaml
 
-from orchestrator.cluster.facts.kubeadm import DATA
+from orchestrator.cluster.facts.kubeadm import DEFAULT_ETCD_DATA_DIR
 from orchestrator.commands.upgrade.known_flags import ASK_ABOUT_FLAGS
 from orchestrator.commands.upgrade.rollback.settings import READ_MANIFESTS
 from orchestrator.commands.upgrade.rollback.steps import kept_manifest, rollback_directory
@@ -20,7 +20,7 @@ def rollback_answers(machine, words):
     def manifests():
         before = copy.copy(machine)
         before.emulates, before.manifests = {}, dict(_copied(machine, path) for path in words)
-        before.data_dir = DATA  # as kubeadm wrote it
+        before.data_dir = DEFAULT_ETCD_DATA_DIR  # as kubeadm wrote it
         before.server_flags = _old_flags(machine)
         parts = [section("copy", name, text=before.manifest(name)) for name in before.manifests]
         parts += [section("current", name, text=machine.manifest(name)) for name in machine.manifests]

@@ -28,7 +28,13 @@ def service_answer(component, *, version="1.33.4", pid="7", flags="", next_flags
 def placed(host, component, version="", *, kept=(), program=None, tools=None, **facts):
     """A service that runs; a member of etcd has the name of its host."""
     at, path = parse(version or ("3.5.26" if component == "etcd" else "1.33.4")), f"/bin/{component}"
-    known = {"installed": at, "running": at, "pid": 7, "flags": {"name": host}, "state": "inactive (dead)"} | facts
+    known = {
+        "installed_version": at,
+        "running_version": at,
+        "pid": 7,
+        "flags": {"name": host},
+        "state": "inactive (dead)",
+    } | facts
     known.setdefault("next_flags", known["flags"])
     there = HostBinary(path, at, tuple(map(parse, kept)), **(program or {}))
     return HostService(host, SystemdService(component, f"{component}.service", path, **known), there, tools or {})

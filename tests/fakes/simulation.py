@@ -13,14 +13,14 @@ import pytest
 from orchestrator.child_process import ChildProcess, own_command
 from orchestrator.cli.main import main
 from orchestrator.cluster.client import NodeHosts
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.cluster.node_lock import NodeLock
 from orchestrator.commands.certificates.facts import ADMIN_CONF
 from orchestrator.engine import runs
 from orchestrator.engine.actions import Actions, Tools
 from orchestrator.engine.journal import Journal
 from orchestrator.kube.objects import ApiObjects
-from orchestrator.maintenance.playbooks.lock import PlaybookLock
+from orchestrator.maintenance.playbooks.lock import ChildCommandLeaseStore
 from orchestrator.operations import App
 from tests.fakes.crash import Crash, Life
 from tests.fakes.lease import FakeLeases, unkept
@@ -110,7 +110,7 @@ class Simulation:
     def start_components_late(self):
         """Make each component slower than the one on the node before, so that no first probe sees all of them."""
         for number, machine in enumerate(self.site.machines.values()):
-            machine.start_delay_s = dict.fromkeys(STATIC, 1.0 + 7.0 * number)
+            machine.start_delay_s = dict.fromkeys(STATIC_PODS, 1.0 + 7.0 * number)
 
     def provide_machines(self):
         """Give the operator the commands `create-machine` and `destroy-machine`."""
@@ -149,7 +149,7 @@ class SimulatedApp(App):
         return NodeHosts(lambda node: site.host_of(site.machine_of(node), self._life), self.clock, site.kept)
 
     @cached_property
-    def read_only(self):
+    def read_client(self):
         return self._connected(self._site.reader())
 
     @cached_property
@@ -186,7 +186,7 @@ class SimulatedApp(App):
 
     def _api_lock(self, plan):
         playbook, _ = runs.playbook_step()
-        return PlaybookLock(self._site.leases, playbook) if playbook else self._site.leases
+        return ChildCommandLeaseStore(self._site.leases, playbook) if playbook else self._site.leases
 
     def _lock(self, plan):
         store = super()._lock(plan)

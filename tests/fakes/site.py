@@ -13,7 +13,7 @@ import yaml
 
 from orchestrator.cluster.client import NodeHosts
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.kubeadm import STATIC, with_version
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS, with_version
 from orchestrator.cluster.facts.sections import DEFINED
 from orchestrator.cluster.inventory import save_nodes
 from orchestrator.cluster.protocols import JobStatus
@@ -168,7 +168,7 @@ class FakeSite(FakeCluster):
             machine.components = dict(machine.manifests)
             machine.etcd.live = self.planes()[0].etcd.live or Data("original")
             machine.etcd.member_id = self.members.add(name, machine.etcd.peer)
-            for each in STATIC:
+            for each in STATIC_PODS:
                 self.add_pod("kube-system", f"{each}-{name}", name, mirror=True)
 
     def remove_node(self, name):
@@ -315,7 +315,7 @@ class FakeSite(FakeCluster):
         """Return a local directory. One on a node is unavailable while the node is down."""
         found = _ON_A_NODE.fullmatch(url)
         if found is None:
-            url = open_store(url, host=None).url
+            url = open_store(url, resolve_host=None).url
             return FakeStore(self, life, Path(url), url)
         name = node if found[1] == "node" else found[1]
         directory = self.kept.parent / "hosts" / name / found[2][1:]
@@ -346,7 +346,7 @@ class FakeSite(FakeCluster):
                 back = min((m.back_at("kube-apiserver") for m in self.planes()), default=end)
                 self._wait(back if back > self.clock.wall() else end, end)
 
-    def wait_for_host(self, machine, until, waiting=None):
+    def wait_for_host(self, machine, until, on_unreachable=None):
         """Wait until a host can be reached.
 
         Raises:
@@ -358,8 +358,8 @@ class FakeSite(FakeCluster):
                 err = HostUnreachable(f"{machine.name}: no connection", remedy="check that it is up")
                 if self.clock.wall() >= until:
                     raise err
-                if waiting:
-                    waiting(err, until - self.clock.wall())
+                if on_unreachable:
+                    on_unreachable(err, until - self.clock.wall())
                 self._wait(until, until)
 
     def wait_for_errand(self, errand):
@@ -530,32 +530,47 @@ class FakeSiteHands(FakeSiteView, FakeHands):
         return FakeHere(self._site, self._life)
 
     def run_to_completion(
-        self, node, argv, errand, *, timeout_s, restart=False, once=False, on_line=None, waiting=None
+        self,
+        node,
+        argv,
+        errand,
+        *,
+        timeout_s,
+        restart=False,
+        report_earlier_failure=False,
+        on_line=None,
+        on_unreachable=None,
     ):
         machine = self._machine(node)
         end = self._site.clock.wall() + timeout_s
         self.machines.invalidate_cache(node)
         self._life.check()
-        self._site.wait_for_host(machine, end, waiting)
+        self._site.wait_for_host(machine, end, on_unreachable)
         try:
-            found = self._started(machine, tuple(argv), errand, timeout_s, again=restart, once=once)
-            self._followed(machine, found, end, on_line, waiting)
+            found = self._started(
+                machine, tuple(argv), errand, timeout_s, again=restart, report_earlier_failure=report_earlier_failure
+            )
+            self._followed(machine, found, end, on_line, on_unreachable)
         finally:
             self.machines.invalidate_cache(node)
         if found.state == "late":
             raise CommandTimedOut(f"{node}: timed out and was killed", remedy="look there")
         if found.state == "vanished":
             raise CommandVanished(f"{node}: it is gone and left no result: the host went down", remedy="look there")
-        if once and found.rc:
+        if report_earlier_failure and found.rc:
             del machine.errands[errand.plan, errand.step]
         return Completed(tuple(argv), found.rc, found.text(error=False), found.text(error=True), 1.0)
 
-    def _started(self, machine, argv, errand, timeout_s, *, again, once):
+    def _started(self, machine, argv, errand, timeout_s, *, again, report_earlier_failure):
         key = (errand.plan, errand.step)
         with self._site.lock:
             found = machine.errands.get(key)
             ended = found and found.state == "ended"
-            if found and not once and (found.state in ("late", "vanished") or (ended and (found.rc or again))):
+            if (
+                found
+                and not report_earlier_failure
+                and (found.state in ("late", "vanished") or (ended and (found.rc or again)))
+            ):
                 found = None
             if found is None:
                 work = (key, argv, timeout_s)
@@ -564,11 +579,11 @@ class FakeSiteHands(FakeSiteView, FakeHands):
                 raise Refused(f"{machine.name}: {errand.step} belongs to a different command", remedy="look there")
             return machine.errands[key]
 
-    def _followed(self, machine, errand, end, on_line, waiting):
+    def _followed(self, machine, errand, end, on_line, on_unreachable):
         reported = 0
         while True:
             self._life.check()
-            self._site.wait_for_host(machine, end, waiting)
+            self._site.wait_for_host(machine, end, on_unreachable)
             for _, line in errand.lines[reported:] if on_line else ():
                 on_line(line)
             reported = len(errand.lines)
@@ -576,11 +591,11 @@ class FakeSiteHands(FakeSiteView, FakeHands):
                 return
             self._site.wait_for_errand(errand)
 
-    def download(self, node, path, name, *, timeout_s, compared=True):
+    def download(self, node, path, name, *, timeout_s, verify_checksum=True):
         local = self._site.kept / name
         for directory in (self._site.kept, local.parent):
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self.machines.machine(self, node).fetch(path, local, timeout_s=timeout_s, compared=compared)
+        self.machines.machine(self, node).fetch(path, local, timeout_s=timeout_s, verify_checksum=verify_checksum)
         return local
 
     def store(self, url, node, open_store):
@@ -649,13 +664,13 @@ class FakeHost:
         with self._reached():
             self._life.effect(("write", self.name, path), put)
 
-    def fetch(self, path, local, *, timeout_s, compared=True):
+    def fetch(self, path, local, *, timeout_s, verify_checksum=True):
         contents = self.read(path, timeout_s=timeout_s)
         with self._reached():
             # A crash point. The cluster does not change, so a test would not see this effect twice.
             self._life._reach("effect", lambda: local.write_bytes(contents))
         local.chmod(0o600)
-        return hashlib.sha256(contents).hexdigest() if compared else ""
+        return hashlib.sha256(contents).hexdigest() if verify_checksum else ""
 
     def send(self, local, path, *, mode, owner, timeout_s):
         contents = local.read_bytes()
@@ -705,9 +720,9 @@ class FakeStore:
         self._real = DirectoryStore(directory)
         self._machine = machine
 
-    def names(self):
+    def list_files(self):
         self._reach()
-        return self._real.names()
+        return self._real.list_files()
 
     def get(self, name, target, *, limit_bytes=None):
         self._reach()

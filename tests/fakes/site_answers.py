@@ -4,9 +4,9 @@ import hashlib
 import json
 
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC
+from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC_PODS
 from orchestrator.cluster.facts.layout import LAYOUT
-from orchestrator.cluster.facts.packages import KUBERNETES
+from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES
 from orchestrator.cluster.facts.pod_logs import CRASHES
 from orchestrator.cluster.facts.units import UNITS
 from orchestrator.cluster.unfinished.facts import STATES
@@ -14,7 +14,7 @@ from orchestrator.commands.upgrade.proxy_steps import READ_PROXY_SERVER
 from orchestrator.commands.upgrade.read_membership import MEMBERSHIP
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST, ETCD_KEYS, RESTORE_TOOL
-from orchestrator.maintenance.host_updates.command_steps import SHUTDOWN, WORKING_DIRECTORY
+from orchestrator.maintenance.host_updates.command_steps import READ_PENDING_SHUTDOWN, READ_WORKING_DIRECTORY
 from orchestrator.maintenance.host_updates.facts import INSTALLED, UPDATES
 from orchestrator.maintenance.host_updates.readiness import ACTIVITY, READINESS
 from orchestrator.maintenance.host_updates.reboot_steps import BOOT
@@ -62,21 +62,21 @@ def answer(machine, query, words, since, stdin=b""):
         queries.STATIC_PODS: lambda: _static_pods(machine),
         queries.CONNECT: lambda: _connect(machine, words),
         queries.WATCHES: lambda: section("watches", text=str(machine.followers())),
-        queries.REQUESTED: lambda: section("requested", text="\n".join(machine.requested)),
+        queries.DEPRECATED_API_REQUESTS: lambda: section("requested", text="\n".join(machine.requested)),
         UPDATES: lambda: machine.system.would_update(section) + _reboot(machine),
         INSTALLED: lambda: machine.system.state_of(words, section),
         HOLDS: lambda: section("held", text="\n".join(name for name, p in machine.packages.items() if p.held)),
         UNITS: lambda: section("unit", "kubelet", "kubelet", "active", text=f"Kubernetes v{machine.running}"),
         BOOT: lambda: _boot(machine),
-        WORKING_DIRECTORY: lambda: _working_directory(machine, *words),
-        SHUTDOWN: lambda: "",
+        READ_WORKING_DIRECTORY: lambda: _working_directory(machine, *words),
+        READ_PENDING_SHUTDOWN: lambda: "",
         READINESS: lambda: _readiness(machine) + _swap(machine),
         ACTIVITY: lambda: _readiness(machine),
         queries.REBOOT: lambda: _reboot(machine),
         queries.KUBEADM_BACKUPS: lambda: _kept(machine),
         OFFERS: lambda: _offers(machine, *words),
         apt_scripts.PREFLIGHT: lambda: section("preflight", "0") + section("end", text="done"),
-        queries.OTHER_DATA: lambda: _other_data(machine, *words),
+        queries.ETCD_DATA_MISMATCH: lambda: _other_data(machine, *words),
         FIND_IMAGE: lambda: "".join(section(n, text=f"k8s.io/kube-apiserver:{words[0]}") for n in ("wanted", "there")),
         TRY_DATA: lambda: "@@objects 300 /registry/\n@@asked new\n@@asked present\n",
         READ_PROXY_SERVER: lambda: section("server", text=machine.proxy_server),
@@ -127,16 +127,16 @@ def _look(machine):
     named = {path: minors_named(machine.files[path]) for path in sorted(lists)}
     parts += [section("source", path, *minors, text="deb …") for path, minors in named.items() if minors]
     parts += [section("stray", path) for path in machine.files if _is_stray(path)]
-    parts += [section("manifest", f"{MANIFESTS}/{name}.yaml", text=machine.manifest(name)) for name in STATIC
+    parts += [section("manifest", f"{MANIFESTS}/{name}.yaml", text=machine.manifest(name)) for name in STATIC_PODS
               if name in machine.manifests]  # fmt: skip
-    parts += [section("component", name, "7", text=_says(name, machine.components[name])) for name in STATIC
+    parts += [section("component", name, "7", text=_says(name, machine.components[name])) for name in STATIC_PODS
               if machine.up(name)]  # fmt: skip
     return "".join(parts)
 
 
 def _is_stray(path):
     directory, _, name = path.rpartition("/")
-    return directory == MANIFESTS and name.removesuffix(".yaml") not in STATIC
+    return directory == MANIFESTS and name.removesuffix(".yaml") not in STATIC_PODS
 
 
 def _readiness(machine):
@@ -345,7 +345,7 @@ def _etcd_host(machine, wanted=""):
     if "kube-apiserver" in manifests:
         server = machine.manifest("kube-apiserver", manifests["kube-apiserver"])
         found += section("manifest", f"{MANIFESTS}/kube-apiserver.yaml", text=server)
-    found += "".join(section("unit", name, f"{name}.service") for name in STATIC if name in machine.units.binaries)
+    found += "".join(section("unit", name, f"{name}.service") for name in STATIC_PODS if name in machine.units.binaries)
     if service:
         found += section("directory", machine.data_dir) + section("home", "/usr/local/bin")
     found += section("servers", text=(site.external or local) if machine.plane else "")
@@ -409,7 +409,7 @@ def _offers(machine, minor, key=""):
         )
     lines = [
         f"{name} | {v}-1.1 | http://198.18.0.1 Packages"
-        for name in KUBERNETES
+        for name in KUBERNETES_BINARIES
         for v in versions
         if name not in machine.lacks
     ]

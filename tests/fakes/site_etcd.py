@@ -13,7 +13,7 @@ from orchestrator.commands.etcd.replace_member import steps as replacement
 from orchestrator.commands.etcd.restore import steps
 from orchestrator.maintenance.components.static_pod_steps import (
     RELEASE_LEASES,
-    RESTORE,
+    STATIC_POD_FACTS,
     StartStaticPods,
     StopStaticPods,
 )
@@ -67,7 +67,7 @@ class EtcdOnHost(HostPart):
         return f"https://{self.machine.address}:2380"
 
     def answers(self):
-        return {RESTORE: self._describe, replacement.MEMBER_HOST: self._describe_member}
+        return {STATIC_POD_FACTS: self._describe, replacement.MEMBER_HOST: self._describe_member}
 
     def commands(self):
         return {
@@ -78,7 +78,7 @@ class EtcdOnHost(HostPart):
             _RESTORE_DATA: self.restore_data,
             steps.SwapData.shell: self.swap,
             steps.PutOldDataBack.shell: self.put_back,
-            steps.ForgetOldData.shell: self.forget,
+            steps.DeleteOldData.shell: self.forget,
             replacement.SetDataAside.shell: self.set_data_aside,
             replacement.UpdateManifest.shell: self.copy_manifest,
             replacement.JoinByUnit.shell: self.add_drop_in,

@@ -37,7 +37,7 @@ class JoiningOnHost(HostPart):
             ENDPOINT: lambda *_: section("address", text=self.machine.address) + section("reached"),
             KUBELET_FLAGS: lambda *_: "",
             PATHS: self._describe_paths,
-            remove.LEFT: self._list_left,
+            remove.LEFTOVERS: self._list_left,
             remove.SERVER: lambda: section("server", text=self.site.endpoint) + section("end"),
         }
 

@@ -10,14 +10,14 @@ from collections import Counter
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
 
-from orchestrator.cluster.facts.kubeadm import STATIC
-from orchestrator.cluster.facts.packages import KUBERNETES
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
+from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES
 from orchestrator.commands.upgrade.proxy_steps import SET_PROXY_SERVER
 from orchestrator.commands.upgrade.rollback.steps import RESTORE_STATIC_PODS
 from orchestrator.commands.upgrade.steps import RUN_KUBEADM, WITH_DETOUR
 from orchestrator.maintenance.backups.drill.compare_keys import _COUNT_KEYS
 from orchestrator.maintenance.backups.drill.temporary_server import _MAKE_DIRECTORY
-from orchestrator.maintenance.backups.recovery_set import PKI
+from orchestrator.maintenance.backups.recovery_set import DEFAULT_PKI
 from orchestrator.maintenance.backups.snapshot_steps import _SAVE
 from orchestrator.maintenance.backups.steps import _COLLECT
 from orchestrator.maintenance.host_updates.command_steps import RUN_USER_COMMAND
@@ -104,7 +104,7 @@ def snapshot_of(node, revision, alarms=(), configuration=""):
 @lru_cache(maxsize=64)
 def recovery_of(node, without="", ca=""):
     """A recovery set as a host packs it, optionally without one of its files."""
-    found = {**recoverysets.texts(node), f"{PKI}/ca.crt": ca or node, f"{PKI}/ca.key": SECRET.decode()}
+    found = {**recoverysets.texts(node), f"{DEFAULT_PKI}/ca.crt": ca or node, f"{DEFAULT_PKI}/ca.key": SECRET.decode()}
     return recoverysets.archive({path: text for path, text in found.items() if path != without})
 
 
@@ -198,7 +198,7 @@ class FakeMachine:
         self.programs = {}  # the programs for `node run`, by name; each is a generator of pauses
         self.harmless_programs = set()  # the names of those that may run while the node is in service
         self.answers, self.suffix = {}, ""
-        self.packages = {each: FakePackage(version) for each in KUBERNETES}
+        self.packages = {each: FakePackage(version) for each in KUBERNETES_BINARIES}
         self.unfinished = ""
         self.files = {LIST: _source_list(version)}
         self.modes = {}
@@ -250,7 +250,9 @@ class FakeMachine:
 
     @property
     def plane(self):
-        return any(name in self.manifests or name in self.etcd.aside or name in self.units.binaries for name in STATIC)
+        return any(
+            name in self.manifests or name in self.etcd.aside or name in self.units.binaries for name in STATIC_PODS
+        )
 
     @property
     def server(self):
@@ -278,7 +280,7 @@ class FakeMachine:
 
     def install_kubernetes(self, version):
         """Install the packages on a fresh host."""
-        self.packages = {each: FakePackage(version) for each in KUBERNETES}
+        self.packages = {each: FakePackage(version) for each in KUBERNETES_BINARIES}
         self.running = self.settings = version
         self.files[LIST] = _source_list(version)
 
@@ -296,7 +298,7 @@ class FakeMachine:
 
     @staticmethod
     def static_pods_of(version):
-        return {each: static_of(each, version) for each in STATIC}
+        return {each: static_of(each, version) for each in STATIC_PODS}
 
     def manifest(self, name, version=None):
         """Return the text of a static pod's manifest."""
@@ -384,7 +386,7 @@ class FakeMachine:
         self.on, self.boots, self.needs_reboot, self.power.powers_off = True, self.boots + 1, False, False
         self.pki.load()
         self.components = {name: version for name, version in units.binaries.items() if name not in units.holds}
-        self.gone(STATIC, 0.0, RESTARTS_FOR_S)
+        self.gone(STATIC_PODS, 0.0, RESTARTS_FOR_S)
         if "kubelet" in units.holds or units.swap:
             units.kubelet_stopped_at = units.kubelet_stopped_at or self.off_at
         else:
@@ -425,7 +427,7 @@ class FakeMachine:
         other = minor_of(self.running) != minor_of(self.packages["kubelet"].version)
         if other and self.plane and "kube-apiserver" not in self.units.binaries:  # it only restarts static pods
             self.site.rules.etcd_stops(self)
-            self.gone(STATIC, RESTARTS_AFTER_S, RESTARTS_FOR_S)
+            self.gone(STATIC_PODS, RESTARTS_AFTER_S, RESTARTS_FOR_S)
         self.start_kubelet()
 
     # ---- commands ---------------------------------------------------------------------------------------------------
@@ -604,7 +606,7 @@ class FakeMachine:
 
     def _replace(self, errand, version, words):
         """Upgrade the static pods in turn. Return False after a failure that rolled back all but etcd."""
-        names = STATIC[1:] if "--etcd-upgrade=false" in words else STATIC
+        names = STATIC_PODS[1:] if "--etcd-upgrade=false" in words else STATIC_PODS
         found, fault = dict(self.manifests), self.faults.get("kubeadm")
         emulated, copies = dict(self.emulates), {}
         if "etcd" not in names:
@@ -747,5 +749,5 @@ class FakeMachine:
     def _collect(self):
         if self.faults.get("collect") == "refuses":
             return 2, b"", b"tar: /etc/kubernetes: Cannot open: Input/output error\n"
-        ca = self.files.get(f"{PKI}/ca.crt", b"").decode()
+        ca = self.files.get(f"{DEFAULT_PKI}/ca.crt", b"").decode()
         return 0, recovery_of(self.name, self.faults.get("collect", ""), ca), b""

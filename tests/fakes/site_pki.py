@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 
 from cryptography.hazmat.primitives import serialization
 
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.commands.certificates import queries
 from orchestrator.commands.certificates.facts import ADMIN_CONF, CONTROLLER_MANAGER, STAGE_DIRECTORY, parse_certificates
 from tests.fakes import scripts
@@ -278,7 +278,9 @@ class PkiOnHost(HostPart):
         machine = self.machine
         if not self.pending:
             return
-        restarting = [name for name in STATIC if name in machine.components and not (name == "etcd" and spare_etcd)]
+        restarting = [
+            name for name in STATIC_PODS if name in machine.components and not (name == "etcd" and spare_etcd)
+        ]
         # Of two members, neither can restart without a loss of quorum, and their certificates expire all the same.
         if "etcd" in restarting and machine.serves() and len(self.site.members) != 2:
             self.site.rules.etcd_stops(machine)

@@ -1,7 +1,7 @@
 """What `etcd rebuild` does on a fresh host of the simulated cluster."""
 
 from orchestrator.commands.etcd.rebuild import steps
-from orchestrator.commands.etcd.rebuild.facts import KUBELETS, REBUILD
+from orchestrator.commands.etcd.rebuild.facts import KUBELETS, MACHINE_STATE
 from orchestrator.engine.host import STATE
 from tests.fakes import recoverysets
 from tests.fakes.services import section
@@ -16,12 +16,12 @@ class RebuildOnHost(HostPart):
         self.progress = set()
 
     def answers(self):
-        return {REBUILD: self._describe, KUBELETS: self._list_kubelets}
+        return {MACHINE_STATE: self._describe, KUBELETS: self._list_kubelets}
 
     def commands(self):
         return {
-            steps.BringFiles.shell: self.claim,
-            steps.PlaceFiles.shell: self.install_files,
+            steps.UploadFiles.shell: self.claim,
+            steps.InstallFiles.shell: self.install_files,
             steps.RestoreMemberData.shell: self.restore_data,
             steps.StartKubelet.shell: self.start_kubelet,
             steps.FinishRebuild.shell: self.finish,

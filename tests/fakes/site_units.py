@@ -3,7 +3,7 @@
 import hashlib
 
 from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS, KUBELET_DIRECTORY
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.commands.upgrade.services.facts import CHECK_FLAGS, READ_BINARIES
 from orchestrator.commands.upgrade.services.steps import SWITCH
@@ -101,7 +101,7 @@ class UnitsOnHost(HostPart):
 
     def _print_manifests(self, *_):
         machine = self.machine
-        kubeadms = {f"{KUBELET_DIRECTORY}/{name}.yaml" for name in STATIC}
+        kubeadms = {f"{KUBELET_DIRECTORY}/{name}.yaml" for name in STATIC_PODS}
         others = [path for path in machine.files.keys() - kubeadms if path.rpartition("/")[0] == KUBELET_DIRECTORY]
         pods = {path: machine.files[path].decode() for path in others}
         pods |= {f"{KUBELET_DIRECTORY}/{name}.yaml": machine.manifest(name) for name in machine.manifests}
@@ -162,7 +162,7 @@ class UnitsOnHost(HostPart):
         if component == "etcd":
             self.site.rules.etcd_stops(machine)
         self.binaries[component] = machine.components[component] = version.removeprefix("v")
-        if component in STATIC:
+        if component in STATIC_PODS:
             machine.gone((component,), 0.0, machine.start_delay_s.get(component, 1.0))
         self.site.rules.look()
         yield 3.0

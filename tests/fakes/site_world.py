@@ -99,7 +99,7 @@ class SiteWorld(World):
             **{
                 "name": "upgrade-1",
                 "owner": self.site.rules.owner,
-                "flags": FLAGS,
+                "drain_params": FLAGS,
                 "drain_timeout_s": 600.0,
                 "max_unavailable": self.site.rules.max_unavailable,
                 **request,

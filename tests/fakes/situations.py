@@ -94,7 +94,7 @@ def situation(*hosts, to=(V137,), **changes):
         hosts={h.node: h for h in hosts},
         etcd=etcd(len(planes)),
         api_problems=dict.fromkeys(planes, ""),
-        available=available,
+        available_packages=available,
         kubeadm_checks=dict.fromkeys(names, ((), "")),
         pods=(),
         budgets=(),
@@ -133,4 +133,4 @@ def budget(name, allowed, **changes):
 
 
 def kubelet(config="", files=None, arguments=(), **changes):
-    return worker(files={CONFIG: config, **(files or {})}, arguments=arguments, **changes)
+    return worker(files={CONFIG: config, **(files or {})}, kubelet_args=arguments, **changes)

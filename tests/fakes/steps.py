@@ -15,7 +15,7 @@ def step(action, node="cp-1", timeout_s=60.0, step_id="", **params):
     """A step of a real kind; parameters that are not given are empty."""
     kind = KINDS[action]
     nothing = {f.encode_name: _empty(f.type) for f in msgspec.structs.fields(kind) if f.required}
-    return Step(step_id or f"0/{node}/{action}", action, node, {**nothing, **params}, timeout_s).read(kind)
+    return Step(step_id or f"0/{node}/{action}", action, node, {**nothing, **params}, timeout_s).with_typed_params(kind)
 
 
 def facts_for(action, values):

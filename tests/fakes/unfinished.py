@@ -1,12 +1,14 @@
 """What a host of a cluster in memory answers to the query for unfinished states."""
 
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from tests.fakes.static_pods import static_pod
 
 MANIFESTS = "/etc/kubernetes/manifests"
 
 
-def states_answer(*, stopped=False, replacing_ca=False, emulates="", files=(), moved=(), holds=(), manifests=STATIC):
+def states_answer(
+    *, stopped=False, replacing_ca=False, emulates="", files=(), moved=(), holds=(), manifests=STATIC_PODS
+):
     """Return the answer to `STATES`.
 
     Args:
@@ -20,7 +22,7 @@ def states_answer(*, stopped=False, replacing_ca=False, emulates="", files=(), m
     """
     flags = [f"--emulated-version={emulates}"] if emulates else []
     parts = [(f"manifest {MANIFESTS}/{name}.yaml", static_pod(name, *flags).splitlines()) for name in manifests]
-    for name in STATIC:
+    for name in STATIC_PODS:
         own = f"{MANIFESTS}/{name}"
         parts.append((f"stray {name}", [path for path in files if path.startswith(own) and path != f"{own}.yaml"]))
     plans = [*holds, *(["cluster-stop"] if stopped else [])]

@@ -8,7 +8,7 @@ import pytest
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_host
 from orchestrator.cluster.facts.kubeadm import parse_preflight
-from orchestrator.cluster.facts.packages import KUBERNETES, parse_available
+from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES, parse_available
 from orchestrator.kube.versions import parse
 from tests.fakes import apt_scripts, scripts
 from tests.fakes.apt_scripts import DOWNGRADE, INSTALL, OFFERS, SET_REPOSITORY
@@ -55,7 +55,7 @@ def old(tmp_path_factory, mirror):
     """A host at 1.36, without sources."""
     host = AptHost(tmp_path_factory.mktemp("old") / "host")
     host.write(LIST, f"deb [trusted=yes] file:{mirror}/1.36 ./\n")
-    host.do(f"apt-get update && apt-get install -y {' '.join(KUBERNETES)} && rm {LIST}")
+    host.do(f"apt-get update && apt-get install -y {' '.join(KUBERNETES_BINARIES)} && rm {LIST}")
     return host
 
 
@@ -63,7 +63,7 @@ def old(tmp_path_factory, mirror):
 def installed(tmp_path, old):
     """A host at 1.36 that has its packages from a URL, and has read its lists."""
 
-    def make(url, *, held=KUBERNETES, text="deb [trusted=yes] {url} ./\n", file=LIST):
+    def make(url, *, held=KUBERNETES_BINARIES, text="deb [trusted=yes] {url} ./\n", file=LIST):
         host = AptHost(tmp_path / "host", like=old)
         host.write(file, text.format(url=f"file:{url}"))
         host.do(f"apt-get update && apt-mark hold {' '.join(held)}")
@@ -160,7 +160,7 @@ def test_a_source_that_is_disabled_is_reported_and_left_alone(installed, mirror,
     assert host.read(file) == before
 
 
-@pytest.mark.parametrize("held", [KUBERNETES, (*KUBERNETES, "cri-tools", "kubernetes-cni")])
+@pytest.mark.parametrize("held", [KUBERNETES_BINARIES, (*KUBERNETES_BINARIES, "cri-tools", "kubernetes-cni")])
 def test_what_the_packages_depend_on_moves_with_them_and_is_held_as_before(installed, mirror, held):
     host = installed(f"{mirror}/k8s-v1.36", held=held)
     host.run(SET_REPOSITORY, "1.37")
@@ -171,7 +171,7 @@ def test_what_the_packages_depend_on_moves_with_them_and_is_held_as_before(insta
 
     found = look(host).packages
     assert {name: package.revision for name, package in found.items()} == {
-        **dict.fromkeys(KUBERNETES, "1.37.2-1.1"),
+        **dict.fromkeys(KUBERNETES_BINARIES, "1.37.2-1.1"),
         **dict.fromkeys(("cri-tools", "kubernetes-cni"), "1.37.0-1.1"),
     }
     assert {name for name, package in found.items() if package.held} == set(held)
@@ -182,7 +182,9 @@ def test_what_apt_does_not_free_by_itself_is_fetched_too(installed, mirror):
     pin = "Package: cri-tools kubernetes-cni\nPin: version 1.36.*\nPin-Priority: 1001\n"
     host.write("/etc/apt/preferences.d/kubernetes", pin)  # as strict as apt's new solver is with what is held
 
-    fetched = host.run(apt_scripts.PREFETCH, "1.37", "v1.37.2", "no", *(f"{name}=1.37.2-*" for name in KUBERNETES))
+    fetched = host.run(
+        apt_scripts.PREFETCH, "1.37", "v1.37.2", "no", *(f"{name}=1.37.2-*" for name in KUBERNETES_BINARIES)
+    )
 
     assert fetched.returncode == 0, fetched.stderr
     there = {path.name for path in (host.root / "var/cache/apt/archives").glob("*.deb")}
@@ -191,9 +193,9 @@ def test_what_apt_does_not_free_by_itself_is_fetched_too(installed, mirror):
 
 @pytest.mark.parametrize("before", ["true", "rm -r /var/cache/apt/archives"])
 def test_what_is_held_is_fetched_with_what_needs_it(installed, mirror, before):
-    host = installed(f"{mirror}/k8s-v1.36", held=(*KUBERNETES, "cri-tools"))
+    host = installed(f"{mirror}/k8s-v1.36", held=(*KUBERNETES_BINARIES, "cri-tools"))
     host.do(before)
-    wanted = [f"{name}=1.37.2-*" for name in KUBERNETES]
+    wanted = [f"{name}=1.37.2-*" for name in KUBERNETES_BINARIES]
 
     fetched = host.run(apt_scripts.PREFETCH, "1.37", "v1.37.2", "no", *wanted)
 
@@ -225,7 +227,7 @@ def test_a_proxy_set_only_in_apts_configuration_is_used(installed, mirror):
 def test_pinned_dependencies_are_upgraded_too(installed, mirror):
     host = installed(f"{mirror}/k8s-v1.36")
     host.run(SET_REPOSITORY, "1.37")
-    names = f"{' '.join(KUBERNETES)} cri-tools kubernetes-cni"
+    names = f"{' '.join(KUBERNETES_BINARIES)} cri-tools kubernetes-cni"
     host.write("/etc/apt/preferences.d/kubernetes", f"Package: {names}\nPin: version 1.36.*\nPin-Priority: 1001\n")
 
     done = host.run(INSTALL, "kubeadm", LIST, "kubeadm=1.37.2-*")
@@ -238,13 +240,13 @@ def test_a_package_that_was_left_half_configured_is_finished_first(installed, mi
     host = installed(f"{mirror}/k8s-v1.36")
     status = host.read("/var/lib/dpkg/status").replace("hold ok installed", "hold ok half-configured", 1)
     host.write("/var/lib/dpkg/status", status)
-    assert "half configured" in look(host).unfinished
+    assert "half configured" in look(host).half_installed_packages
     host.run(SET_REPOSITORY, "1.37")
 
-    done = host.run(INSTALL, " ".join(KUBERNETES), LIST, "kubeadm=1.37.2-*")
+    done = host.run(INSTALL, " ".join(KUBERNETES_BINARIES), LIST, "kubeadm=1.37.2-*")
 
     assert done.returncode == 0, done.stderr
-    assert look(host).unfinished == ""
+    assert look(host).half_installed_packages == ""
 
 
 def test_a_killed_installation_is_finished_though_the_settings_were_there_before_the_package(tmp_path):
@@ -267,8 +269,8 @@ def test_a_killed_installation_is_finished_though_the_settings_were_there_before
 @pytest.mark.parametrize(
     ("held", "others", "told"),
     [
-        ((*KUBERNETES, "cri-tools"), "", ""),
-        (KUBERNETES, "Breaks: kubelet (>= 1.37)", "will be REMOVED: agent"),
+        ((*KUBERNETES_BINARIES, "cri-tools"), "", ""),
+        (KUBERNETES_BINARIES, "Breaks: kubelet (>= 1.37)", "will be REMOVED: agent"),
     ],
 )
 def test_what_apt_would_refuse_is_known_before_a_node_is_drained(installed, mirror, held, others, told):
@@ -286,7 +288,7 @@ def test_what_apt_would_refuse_is_known_before_a_node_is_drained(installed, mirr
 def test_downgrade_leaves_dependencies_alone(installed, mirror):
     host = installed(f"{mirror}/k8s-v1.36")
     host.run(SET_REPOSITORY, "1.37")
-    host.run(INSTALL, "", LIST, *(f"{name}=1.37.2-*" for name in KUBERNETES))
+    host.run(INSTALL, "", LIST, *(f"{name}=1.37.2-*" for name in KUBERNETES_BINARIES))
     host.run(SET_REPOSITORY, "1.36")
 
     wanted = ("kubelet=1.36.3-*", "kubectl=1.36.3-*")

@@ -10,7 +10,7 @@ import pytest
 from lab import rpms
 from lab.rpms import Rpm
 from orchestrator.cluster.facts.kubeadm import parse_preflight
-from orchestrator.cluster.facts.packages import KUBERNETES, parse_available
+from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES, parse_available
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import CommandFailed
 from orchestrator.maintenance.node_membership.add.steps import PREPARE, SETTINGS, UNDO
@@ -42,7 +42,7 @@ LOCKS = "cat /etc/dnf/plugins/versionlock.list /etc/dnf/versionlock.toml 2> /dev
 
 def packages(version, *tags):
     program = f'#!/bin/sh\n[ "$1" = upgrade ] || echo Kubernetes v{version}\n'
-    made = [Rpm(name, version, "150500.1.1", {f"/usr/bin/{name}": program}, tags, CUT) for name in KUBERNETES]
+    made = [Rpm(name, version, "150500.1.1", {f"/usr/bin/{name}": program}, tags, CUT) for name in KUBERNETES_BINARIES]
     return rpms.packed(f"rpms-test-{version}", *made)
 
 
@@ -92,7 +92,7 @@ def preflight(node, version="1.37.2"):
     return parse_preflight(node.ask("n", DNF.preflight, "1.37", f"{version}-150500.1.1", f"v{version}"))
 
 
-def install(node, version, names=KUBERNETES):
+def install(node, version, names=KUBERNETES_BINARIES):
     """Change the repository, and install. Return the decision afterwards."""
     apply(node, SetPackageRepository(), minor=version.rpartition(".")[0])
     return apply(node, InstallPackages(), version=f"v{version}", packages=names)[1]
@@ -103,7 +103,7 @@ def state(node):
     found = host_facts(node, "n").packages
     reported = node.machine.do("kubeadm; kubelet; kubectl").replace("Kubernetes ", "").split()
     return {*(f"v{package.revision.partition('-')[0]}" for package in found.values()), *reported}, [
-        n for n in KUBERNETES if found[n].held
+        n for n in KUBERNETES_BINARIES if found[n].held
     ]
 
 
@@ -123,7 +123,7 @@ def test_query_reports_versions_and_holds_and_changes_nothing(node):
         "dnf",
         [(REPOSITORY, ("1.36",))],
     )
-    assert state(node) == ({"v1.36.3"}, list(KUBERNETES))
+    assert state(node) == ({"v1.36.3"}, list(KUBERNETES_BINARIES))
     assert (sorted(map(str, newer.versions)), newer.error) == (["v1.37.10", "v1.37.2"], "")
     assert (unreleased.versions, unreleased.not_released) == ({}, True)
     assert checks == ((), "")
@@ -134,7 +134,7 @@ def test_query_reports_versions_and_holds_and_changes_nothing(node):
 def test_what_was_prefetched_is_installed_without_a_download_and_can_be_downgraded(node, site, text):
     node.machine.write(REPOSITORY[1:], text := text.format(server=site.server))
     checks = preflight(node)
-    apply(node, PrefetchPackages(), version="v1.37.2", packages=KUBERNETES, images=False)
+    apply(node, PrefetchPackages(), version="v1.37.2", packages=KUBERNETES_BINARIES, images=False)
     site.asked.clear()
 
     first, second = install(node, "1.37.2", ("kubeadm",)), install(node, "1.37.2")
@@ -146,7 +146,7 @@ def test_what_was_prefetched_is_installed_without_a_download_and_can_be_downgrad
     assert [type(decision) for decision in (first, second, back)] == [Done] * 3
     assert [path for path in asked if not path.endswith(".key")] == []
     assert (moved, left) == (text.replace("1.36", "1.37"), "")
-    assert (new, state(node)) == (({"v1.37.2"}, list(KUBERNETES)), ({"v1.36.3"}, list(KUBERNETES)))
+    assert (new, state(node)) == (({"v1.37.2"}, list(KUBERNETES_BINARIES)), ({"v1.36.3"}, list(KUBERNETES_BINARIES)))
 
 
 def test_version_locks_follow_the_packages(node):
@@ -170,7 +170,7 @@ def test_an_installation_that_lost_power_is_finished_or_rolled_back(node, versio
     after = install(node, version)
 
     assert len(half) == 1
-    assert (type(after), state(node)) == (Done, ({f"v{version}"}, list(KUBERNETES)))
+    assert (type(after), state(node)) == (Done, ({f"v{version}"}, list(KUBERNETES_BINARIES)))
     node.machine.do("dnf check; rpm --verify kubeadm kubelet kubectl")
 
 
@@ -202,7 +202,7 @@ def test_a_password_of_a_repository_that_does_not_answer_is_in_no_error(node, si
     node.machine.write(REPOSITORY[1:], MIRROR.format(server=site.server).replace("/mirror/", "/k8s/"))
 
     with pytest.raises(CommandFailed) as fetching:
-        apply(node, PrefetchPackages(), version="v1.37.2", packages=KUBERNETES, images=False)
+        apply(node, PrefetchPackages(), version="v1.37.2", packages=KUBERNETES_BINARIES, images=False)
     with pytest.raises(CommandFailed) as installing:
         install(node, "1.37.2")
 
@@ -246,7 +246,7 @@ def test_a_bare_host_gets_the_repositories_of_the_cluster_and_is_put_back(node, 
     undone = host.run(UNDO, "add-1")
 
     assert installed == (
-        ({"v1.36.3"}, list(KUBERNETES)),
+        ({"v1.36.3"}, list(KUBERNETES_BINARIES)),
         ["containerd.io-2.1.0-1.x86_64", "containerd.repo", "k8s.repo", "lab.repo"],
     )
     assert (undone.returncode, host.do(look)) == (0, before), undone.stderr

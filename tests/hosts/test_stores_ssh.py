@@ -88,7 +88,7 @@ def opened(place, reach):
 
     def store(server, *, directory=None, **how):
         machine = reach(server, **how)
-        return open_store(f"sftp://vault{directory or place}", host=lambda _: machine)
+        return open_store(f"sftp://vault{directory or place}", resolve_host=lambda _: machine)
 
     return store
 
@@ -108,7 +108,7 @@ class Hosts(Disks):
         (place / os.fsdecode(b"caf\xe9.json")).write_bytes(b"")
         (place / os.fsdecode(b".caf\xe9.json.part-0000000000000000")).write_bytes(b"")
 
-        assert "a.json" in [file.name for file in store.names()]
+        assert "a.json" in [file.name for file in store.list_files()]
 
 
 class TestShell(Hosts):
@@ -132,9 +132,9 @@ class TestSftp(Hosts):
 
     def test_a_directory_below_the_home_of_the_user_is_found(self, reach, vault, monkeypatch):
         machine = reach(vault)
-        home = open_store("sftp://vault/~/no-such-directory-of-backups/x", host=lambda _: machine)
+        home = open_store("sftp://vault/~/no-such-directory-of-backups/x", resolve_host=lambda _: machine)
 
-        assert home.names() == ()
+        assert home.list_files() == ()
         assert home.tidy(0, 9e9) == ()
 
 
@@ -194,7 +194,7 @@ def in_the_middle(large, place, act, **how):
 def test_a_connection_that_is_cut_in_the_middle_is_made_again(opened, vault, place, large, there):
     store = opened(vault, retry_timeout_s=20.0)
     cuts, before = [], set(vault.sessions())  # those of tests before have not ended yet
-    store.names()
+    store.list_files()
     ours = set(vault.sessions()) - before
 
     store.put(in_the_middle(large, place, lambda: cuts.append(vault.cut())), "a.db", digest(LARGE))
@@ -280,7 +280,7 @@ def test_permission_error_is_reported(opened, open_ground):
         store = opened(server, directory=place, user="nobody")
 
         for use in (
-            store.names,
+            store.list_files,
             lambda: store.get_bytes("a.db"),
             lambda: store.put_bytes(b"x", "b.db"),
             lambda: store.remove("a.db"),
@@ -319,7 +319,7 @@ def test_an_account_that_is_locked_into_a_directory_has_paths_of_its_own(opened,
 
 def test_a_server_that_falls_silent_in_the_middle_is_given_up(reach, vault, place, large):
     store = SftpStore(reach(vault), str(place), f"sftp://vault{place}", silence_s=0.5)
-    store.names()
+    store.list_files()
 
     def silence():
         for pid in vault.session_processes():

@@ -138,7 +138,7 @@ def test_the_permissions_that_the_release_asked_for_are_enough():
     released = json.loads((RELEASED / "permissions.json").read_text())
 
     for command, granted in released.items():
-        needed = {str(rule) for rule in permissions()[command] if not rule.flag and not rule.optional}
+        needed = {str(rule) for rule in permissions()[command] if not rule.needed_for and not rule.optional}
         assert needed <= set(granted), command
 
 

@@ -31,12 +31,12 @@ def test_subjects_follow_their_name_also_after_a_comma():
     values = [f"{AT_RISK}=shop/db,shop/web,DiskSpace", "applications-at-risk=blocked"]
 
     assert accepted_subjects(values, AT_RISK) == ("shop/db", "shop/web", "blocked")
-    assert accepted_names(values, KNOWN, limited=[AT_RISK]) == ("DiskSpace",)
+    assert accepted_names(values, KNOWN, with_subject=[AT_RISK]) == ("DiskSpace",)
 
 
 def test_subject_without_a_name_is_refused():
     with pytest.raises(BadUsage, match="shop/db"):
-        accepted_names(["shop/db"], KNOWN, limited=[AT_RISK])
+        accepted_names(["shop/db"], KNOWN, with_subject=[AT_RISK])
 
 
 def test_flag_shows_the_name_in_camel_case():

@@ -4,10 +4,10 @@ import pytest
 
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.maintenance.drain.steps import Drain
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreScheduling, Uncordon
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, Uncordon, UndoCordon
 from tests.fakes.steps import decision_of, step
 
-CORDON, UNCORDON, RESTORE = Cordon(), Uncordon(), RestoreScheduling()
+CORDON, UNCORDON, RESTORE = Cordon(), Uncordon(), UndoCordon()
 SCHEDULABLE = {"unschedulable": False, "owner": None, "reason": None, "run": None}
 UNOWNED = {**SCHEDULABLE, "unschedulable": True}
 ANNS = {"unschedulable": True, "owner": "ann@pc", "reason": "disk", "run": "run-7"}

@@ -10,7 +10,7 @@ from lab.installation import CHECKOUT
 from lab.versions import KUBERNETES
 from orchestrator.cli.drain_settings import DRAIN_VARIABLES
 from orchestrator.cli.main import app
-from orchestrator.cli.settings_file import settings
+from orchestrator.cli.settings_file import read_settings
 from orchestrator.commands.doctor import checks as checkup
 from orchestrator.commands.etcd.backup import metrics
 from orchestrator.maintenance.backup_store import retention
@@ -90,7 +90,7 @@ def test_on_end_examples_are_valid_settings_and_shell(tmp_path):
     assert blocks
     for block in blocks:
         path.write_text(block)
-        line = settings(path)["ORCHESTRATOR_ON_END"]
+        line = read_settings(path)["ORCHESTRATOR_ON_END"]
         assert subprocess.run(["/bin/sh", "-n", "-c", line], check=False).returncode == 0
 
 
@@ -136,7 +136,7 @@ def test_documented_metrics_match_the_written_ones():
     [table] = re.findall(r"\| metric of a backup \|.*?\n\n", page, re.DOTALL)
 
     named = {word for row in table.splitlines()[2:] for word in re.findall(r"`([a-z_]+)`", row.split(" | ")[0])}
-    assert named == {name for name, _, _ in (*metrics.OF_CLUSTER, *metrics.OF_DESTINATION)}
+    assert named == {name for name, _, _ in (*metrics.CLUSTER_GAUGES, *metrics.DESTINATION_GAUGES)}
     assert f"`{metrics.PREFIX}`" in page
 
 

@@ -84,7 +84,7 @@ def test_the_table_explains_each_permission_of_each_command():
         documented |= {(c, r, v, flag) for c in commands if c != flag for r in resources for v in verbs}
 
     needed = {
-        (command, f"{rule.resource}.{rule.group}" if rule.group else rule.resource, rule.verb, rule.flag)
+        (command, f"{rule.resource}.{rule.group}" if rule.group else rule.resource, rule.verb, rule.needed_for)
         for command, rules in permissions().items()
         for rule in rules
     }

@@ -68,7 +68,7 @@ def test_every_stored_plan_belongs_to_a_command():
 
 @pytest.mark.parametrize("name", PLANS)
 def test_stored_plan_can_still_be_resumed(name):
-    assert Plan.from_json((KEPT / f"{name}.json").read_text()).read(KINDS) == PLANS[name]
+    assert Plan.from_json((KEPT / f"{name}.json").read_text()).with_typed_params(KINDS) == PLANS[name]
 
 
 @pytest.mark.parametrize("name", PLANS)

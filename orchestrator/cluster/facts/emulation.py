@@ -20,7 +20,7 @@ from orchestrator.kube.versions import Version, minor, parse
 
 FLAG = "emulated-version"
 #: The trial's start time is in this environment variable of the API server, so that kubeadm keeps it with the flag.
-SINCE = "ORCHESTRATOR_TRIAL_SINCE"
+TRIAL_START_VARIABLE = "ORCHESTRATOR_TRIAL_SINCE"
 _TIME_FORMAT = "%Y-%m-%dT%H:%M:%SZ"
 _SECTIONS = ("apiServer", "controllerManager", "scheduler")
 #: Source: Kubernetes 1.36, `component-base/compatibility`: `1.36`, or pairs such as `kube=1.36,wardle=1.2`.
@@ -39,26 +39,30 @@ def configured_trial(configuration: str) -> Trial | None:
     """Return the trial in a ClusterConfiguration; None without one."""
     document = load_configuration(configuration)
     versions = _values_named(FLAG, value_at(document, "apiServer", "extraArgs"))
-    start_times = _values_named(SINCE, value_at(document, "apiServer", "extraEnvs"))
+    start_times = _values_named(TRIAL_START_VARIABLE, value_at(document, "apiServer", "extraEnvs"))
     since = start_times[0] if start_times else ""
     return _parse_trial(versions[-1], since) if versions else None
 
 
-def running_trial(manifests: Iterable[Manifest]) -> Trial | None:
+def trial_in_manifests(manifests: Iterable[Manifest]) -> Trial | None:
     """Return the trial of the first of these manifests that has one."""
-    trials = (_parse_trial(m.flag(FLAG), m.variables.get(SINCE, "")) for m in manifests if m.name in CONTROL_PLANE)
+    trials = (
+        _parse_trial(m.flag(FLAG), m.variables.get(TRIAL_START_VARIABLE, ""))
+        for m in manifests
+        if m.name in CONTROL_PLANE
+    )
     return next(filter(None, trials), None)
 
 
 def emulated_versions(manifests: Mapping[str, Manifest]) -> dict[str, str]:
     """Return each component of a control plane with the minor version that it emulates; "" if it emulates none."""
-    trials = {name: running_trial([manifests[name]]) for name in CONTROL_PLANE if name in manifests}
+    trials = {name: trial_in_manifests([manifests[name]]) for name in CONTROL_PLANE if name in manifests}
     return {name: minor(trial.emulated) if trial else "" for name, trial in trials.items()}
 
 
-def served_trial(settings: Iterable[Mapping[str, str]]) -> Trial | None:
+def trial_in_pods(settings: Iterable[Mapping[str, str]]) -> Trial | None:
     """Return the trial of the first API server that has one, from the flags and variables of their pods."""
-    trials = (_parse_trial(server.get(f"--{FLAG}", ""), server.get(SINCE, "")) for server in settings)
+    trials = (_parse_trial(server.get(f"--{FLAG}", ""), server.get(TRIAL_START_VARIABLE, "")) for server in settings)
     return next(filter(None, trials), None)
 
 
@@ -88,7 +92,7 @@ def with_emulation(configuration: str, emulated: str, since: float | None) -> st
         if is_v1beta3:  # `_set_entry` wrote a list, so convert it back
             section["extraArgs"] = {entry["name"]: entry["value"] for entry in section.get("extraArgs", ())}
         elif name == "apiServer":
-            _set_entry(section, "extraEnvs", SINCE, start)
+            _set_entry(section, "extraEnvs", TRIAL_START_VARIABLE, start)
     return dump_as_kubeadm(loaded)
 
 

@@ -41,7 +41,7 @@ class HostFacts:
     """One host. A fact is empty if the host does not have it, or was not asked for it."""
 
     node: str
-    boot: str = ""  # the boot ID
+    boot_id: str = ""
     os: str = ""  # the name in /etc/os-release
     architecture: str = "amd64"  # as Go names it
     install_method: str = "apt"  # where the Kubernetes binaries come from: `apt`, `dnf` or `files`
@@ -49,22 +49,22 @@ class HostFacts:
     kubelet: Version | None = None  # the version of the installed binary
     running_kubelet_version: Version | None = None  # the version of the running kubelet
     kubelet_binary_replaced: bool = False  # the file of the running kubelet was replaced since it started
-    arguments: tuple[str, ...] = ()  # the arguments of the running kubelet
+    kubelet_args: tuple[str, ...] = ()  # the arguments of the running kubelet
     packages: Mapping[str, Package] = field(default_factory=dict)  # the Kubernetes packages, or its plain binaries
-    unfinished: str = ""  # the packages that dpkg did not finish installing, as dpkg reports them
+    half_installed_packages: str = ""  # the packages that dpkg did not finish installing, as dpkg reports them
     repository_files: tuple[RepositoryFile, ...] = ()  # the files that configure Kubernetes repositories
     spare_binaries: frozenset[tuple[str, ...]] = frozenset()  # name and version of plain binaries that are kept
-    read_only: tuple[str, ...] = ()  # paths of plain binaries that cannot be replaced
+    read_only_binaries: tuple[str, ...] = ()  # paths of plain binaries that cannot be replaced
     manifests: Mapping[str, Manifest] = field(default_factory=dict)  # the manifests of static pods by name
     #: The processes of static pods: name -> version, None if unknown.
     components: Mapping[str, Version | None] = field(default_factory=dict)
     services: frozenset[str] = frozenset()  # components that were installed manually, and run outside a pod
     #: Other files next to the manifests that the kubelet reads, mostly copies of manifests.
-    second_manifests: tuple[str, ...] = ()
+    stray_manifests: tuple[str, ...] = ()
     #: Binary -> path of another installation that is used instead of the package's.
     shadowing_binaries: Mapping[str, str] = field(default_factory=dict)
     #: Node -> its Cluster API Machine, as a control plane node sees them.
-    machines: Mapping[str, str] = field(default_factory=dict)
+    capi_machines: Mapping[str, str] = field(default_factory=dict)
     disks: Mapping[str, Disk] = field(default_factory=dict)  # the file systems by directory
     sizes_bytes: Mapping[str, int] = field(default_factory=dict)  # directory -> size
     swap: bool = False
@@ -73,9 +73,9 @@ class HostFacts:
     files: Mapping[str, str] = field(default_factory=dict)  # path -> contents of the files that `examine.sh` lists
     images: frozenset[str] = frozenset()  # the images in the container runtime's store
     certificates: tuple[Certificate, ...] = ()
-    certificates_unread: str = ""  # the error if the certificates could not be read
-    proxy: Version | None = None  # the version of the running kube-proxy
-    api_server: str = ""  # the URL of the API server that the kubelet uses
+    certificates_error: str = ""  # the error if the certificates could not be read
+    kube_proxy_version: Version | None = None  # the version of the running kube-proxy
+    api_server_url: str = ""  # the URL of the API server that the kubelet uses
     missing_binaries: frozenset[str] = frozenset()  # of those that `examine.sh` lists
     layout: HostLayout = field(default_factory=HostLayout)  # only an upgrade's survey fills this in
 
@@ -90,7 +90,7 @@ class HostFacts:
         # Source: kubeadm's feature ControlPlaneKubeletLocalMode, on since 1.33. Before, kubelets used the cluster's
         # endpoint.
         manifest = self.manifests.get("kube-apiserver")
-        host = _URL_HOST.match(self.api_server)
+        host = _URL_HOST.match(self.api_server_url)
         return manifest is not None and host is not None and host[1] == manifest.flag("advertise-address")
 
     @property
@@ -98,7 +98,9 @@ class HostFacts:
         """The version of the running kubelet, if all installed packages of Kubernetes have this version."""
         fully_installed = not self.kubelet_binary_replaced and all(p.fully_installed for p in self.packages.values())
         running = self.running_kubelet_version
-        package_versions = {_without_vendor(p.version) for p in self.packages.values() if p.name in packages.KUBERNETES}
+        package_versions = {
+            _without_vendor(p.version) for p in self.packages.values() if p.name in packages.KUBERNETES_BINARIES
+        }
         all_match_kubelet = package_versions == {running}
         return running if fully_installed and all_match_kubelet else None
 
@@ -127,21 +129,21 @@ def parse_host(node: str, answer: str) -> HostFacts:
         kubeadm=_version(text("kubeadm")),
         kubelet=_version(text("kubelet")),
         packages=packages.parse_installed(text("installed")),
-        unfinished=text("unfinished"),
+        half_installed_packages=text("unfinished"),
         repository_files=packages.parse_sources(parts),
         spare_binaries=frozenset(section.fields for section in parts.get("spare", ())),
-        read_only=_paths(parts, "readonly"),
+        read_only_binaries=_paths(parts, "readonly"),
         shadowing_binaries=_pairs(section.fields for section in parts.get("stranger", ())),
         missing_binaries=frozenset(_texts_by_subject(parts, "lacks")),
         # Processes
         running_kubelet_version=_version(running_kubelets[0].text) if running_kubelets else None,
         kubelet_binary_replaced=kubelet_binary_replaced,
-        arguments=tuple(kubelet_args),
+        kubelet_args=tuple(kubelet_args),
         components={name: _version(output) for name, output in _texts_by_subject(parts, "component").items()},
         services=frozenset(_texts_by_subject(parts, "service")),
-        proxy=_version(text("proxy")),
+        kube_proxy_version=_version(text("proxy")),
         # The operating system
-        boot=text("boot"),
+        boot_id=text("boot"),
         os=text("os").split("\n")[0],
         architecture=go_architecture(text("architecture")),
         disks=_disks(node, parts.get("disk", ())),
@@ -152,12 +154,12 @@ def parse_host(node: str, answer: str) -> HostFacts:
         images=frozenset(text("images").split()),
         # Configuration
         manifests=parse_manifests(parts.get("manifest", ())),
-        second_manifests=_paths(parts, "stray"),
+        stray_manifests=_paths(parts, "stray"),
         files=_texts_by_subject(parts, "file"),
-        api_server=text("server"),
-        machines=_pairs(line.split() for line in text("machines").splitlines()),
+        api_server_url=text("server"),
+        capi_machines=_pairs(line.split() for line in text("machines").splitlines()),
         certificates=kubeadm.parse_certificates(text("certificates")) if has_certificates else (),
-        certificates_unread=certificates_error,
+        certificates_error=certificates_error,
     )
 
 
@@ -244,7 +246,7 @@ def parse_endpoint(answer: str) -> str:
     return f"{' '.join(broken[0].fields)}: {broken[0].text.strip() or 'no response'}" if broken else ""
 
 
-def parse_static_pods(answer: str, *, mirrors_may_lag: bool = False) -> tuple[str, ...]:
+def parse_outdated_static_pods(answer: str, *, mirrors_may_lag: bool = False) -> tuple[str, ...]:
     """Return the components in the answer of `queries.STATIC_PODS` that still run as an earlier pod.
 
     A pod is outdated if the kubelet or the API lists pod hashes, but not this pod's. With `mirrors_may_lag`, the API's

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from orchestrator.cluster.facts import etcd_config
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import Section, define, sections
 from orchestrator.shell import script
@@ -47,24 +47,26 @@ class _ManifestValue(NamedTuple):
 class HostManifests:
     """The manifests on one host, in the order of their paths."""
 
-    pods: tuple[Manifest, ...] = ()  # every file that the kubelet reads, whatever its extension, valid or not
-    aside: tuple[Manifest, ...] = ()  # those that an unfinished run has moved out of the kubelet's directory
+    active: tuple[Manifest, ...] = ()  # every file that the kubelet reads, whatever its extension, valid or not
+    moved_by_run: tuple[Manifest, ...] = ()  # those that an unfinished run has moved out of the kubelet's directory
     #: Component -> the files elsewhere that define it, if the kubelet's directory lacks its manifest.
-    moved: Mapping[str, tuple[Manifest, ...]] = field(default_factory=dict)
+    moved_by_hand: Mapping[str, tuple[Manifest, ...]] = field(default_factory=dict)
 
     def of(self, component: str) -> Manifest | None:
         """Return the manifest of one of kubeadm's components, also while a run has moved it aside."""
-        return next((each for each in (*self.pods, *self.aside) if each.path.endswith(f"/{component}.yaml")), None)
+        return next(
+            (each for each in (*self.active, *self.moved_by_run) if each.path.endswith(f"/{component}.yaml")), None
+        )
 
     def duplicates(self, component: str) -> tuple[Manifest, ...]:
         """Return the other files that define a component's pod. The kubelet runs only one pod of that name."""
         standard_path = f"{KUBELET_DIRECTORY}/{component}.yaml"
-        return tuple(each for each in self.pods if each.pod_name == component and each.path != standard_path)
+        return tuple(each for each in self.active if each.pod_name == component and each.path != standard_path)
 
     def script_values(self) -> str:
         """Return the lines `SUBJECT KEY VALUE` for `manifest_values.sh`."""
         rows: list[_ManifestValue] = []
-        for component in STATIC:
+        for component in STATIC_PODS:
             rows += self._component_rows(component)
             rows += self._moved_by_hand_rows(component)
         lines = [" ".join(row) for row in rows if row.value]
@@ -74,7 +76,7 @@ class HostManifests:
         """Describe a component. `uid` and `similar-pod` let scripts tell its pod from others."""
         if manifest := self.of(component):
             yield from _manifest_rows(component, manifest)
-        for each in (*self.pods, *self.aside):
+        for each in (*self.active, *self.moved_by_run):
             if each.path.endswith(f"/{component}.yaml"):
                 yield _ManifestValue(component, "uid", str(each.metadata.get("uid") or ""))
                 if component == "etcd":  # by path, because the active manifest and one that is aside may differ
@@ -87,7 +89,7 @@ class HostManifests:
     def _moved_by_hand_rows(self, component: str) -> Iterator[_ManifestValue]:
         """List the files that may be the component's manifest. Their values are only reliable if they all agree."""
         subject = MOVED_PREFIX + component
-        candidates = self.moved.get(component, ())
+        candidates = self.moved_by_hand.get(component, ())
         for each in candidates:
             yield _ManifestValue(subject, "candidate", each.path)
         are_identical = len({each.text for each in candidates}) == 1
@@ -110,14 +112,14 @@ def parse_host_manifests(answer: str) -> HostManifests:
     """Parse the answer to HOST_MANIFESTS."""
     parts = sections(answer)
     moved = {}
-    for component in STATIC:
+    for component in STATIC_PODS:
         candidates = sorted(map(_manifest, parts.get(f"moved-{component}", ())), key=lambda each: each.path)
         # Source: kubeadm labels its static pods with `component`.
         moved[component] = tuple(each for each in candidates if each.labels.get("component") == component)
     return HostManifests(
-        pods=tuple(map(_manifest, parts.get("pod", ()))),
-        aside=tuple(map(_manifest, parts.get("aside", ()))),
-        moved={component: files for component, files in moved.items() if files},
+        active=tuple(map(_manifest, parts.get("pod", ()))),
+        moved_by_run=tuple(map(_manifest, parts.get("aside", ()))),
+        moved_by_hand={component: files for component, files in moved.items() if files},
     )
 
 

@@ -23,13 +23,13 @@ from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import Version
 
 #: The static pods of a control plane.
-STATIC = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
+STATIC_PODS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
 #: The static pods with the version of Kubernetes.
-CONTROL_PLANE = STATIC[1:]
+CONTROL_PLANE = STATIC_PODS[1:]
 #: Source: kubeadm's default for ClusterConfiguration.clusterName.
-CLUSTER = "kubernetes"
+DEFAULT_CLUSTER_NAME = "kubernetes"
 #: Source: kubeadm's default for etcd.local.dataDir.
-DATA = "/var/lib/etcd"
+DEFAULT_ETCD_DATA_DIR = "/var/lib/etcd"
 #: kubeadm copies the manifests, etcd data and kubelet configuration that it replaces here. The copies accumulate.
 BACKUPS = "/etc/kubernetes/tmp"
 #: kubeadm's check of the kernel. It is ignored in containers, which cannot read the kernel's configuration
@@ -69,7 +69,7 @@ class KubeadmBackup:
     data: str  # the copy of the etcd member's data at the start of the run, or ""
 
     @property
-    def version(self) -> Version | None:
+    def kubernetes_version(self) -> Version | None:
         """The version of Kubernetes, from the manifest of the API server or else of another component."""
         return next((self.versions[name] for name in CONTROL_PLANE if name in self.versions), None)
 
@@ -241,7 +241,7 @@ def load_configuration(configuration: str) -> dict[str, Any] | None:
 
 def cluster_name(configuration: str) -> str:
     """Return the cluster's name in a ClusterConfiguration, or kubeadm's default."""
-    return str((load_configuration(configuration) or {}).get("clusterName") or CLUSTER)
+    return str((load_configuration(configuration) or {}).get("clusterName") or DEFAULT_CLUSTER_NAME)
 
 
 def disables(configuration: str, section: str) -> bool:
@@ -263,7 +263,7 @@ def data_dir(configuration: str) -> str:
     if loaded is None:
         return ""
     etcd = loaded.get("etcd") or {}
-    return "" if "external" in etcd else str((etcd.get("local") or {}).get("dataDir") or DATA)
+    return "" if "external" in etcd else str((etcd.get("local") or {}).get("dataDir") or DEFAULT_ETCD_DATA_DIR)
 
 
 @dataclass(frozen=True, slots=True)
@@ -284,8 +284,8 @@ class DataDirMismatch:
         return f"etcd's data is in {self.current_dir}, but kubeadm would start it on {self.new_dir}, {self.state}"
 
 
-def parse_other_data(answer: str, current_dir: str) -> DataDirMismatch | None:
-    """Parse the answer of `queries.OTHER_DATA`; None if both are one directory."""
+def parse_data_dir_mismatch(answer: str, current_dir: str) -> DataDirMismatch | None:
+    """Parse the answer of `queries.ETCD_DATA_MISMATCH`; None if both are one directory."""
     others = sections(answer).get("other", [])
     if not others or not others[0].fields:
         return None

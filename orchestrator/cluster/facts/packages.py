@@ -18,13 +18,13 @@ from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import Version, minor, parse
 
 #: The packages that an upgrade of Kubernetes changes, in this order.
-KUBERNETES = ("kubeadm", "kubelet", "kubectl")
+KUBERNETES_BINARIES = ("kubeadm", "kubelet", "kubectl")
 #: The packages that these depend on, from the same repository.
 DEPENDENCIES = ("cri-tools", "kubernetes-cni")
 
 CHANGE_REPOSITORY = "https://kubernetes.io/docs/tasks/administer-cluster/kubeadm/change-package-repository/"
 #: The path prefix of keys that apt trusts for all repositories without Signed-By.
-TRUSTED = "/etc/apt/trusted.gpg"
+GLOBAL_KEYRING_PREFIX = "/etc/apt/trusted.gpg"
 SWITCHED_OFF = "lists a Kubernetes repository that is disabled or no longer exists"
 
 #: Source: dpkg-query(1), `db:Status-Status`: packages of which at most configuration files are left.
@@ -93,7 +93,7 @@ class RepositoryFile:
 class AvailablePackages:
     """The packages that a repository offers a host."""
 
-    #: Version -> package version of kubeadm, if all packages of `KUBERNETES` are offered.
+    #: Version -> package version of kubeadm, if all packages of `KUBERNETES_BINARIES` are offered.
     versions: Mapping[Version, str]
     error: str  # the error of apt or dnf, such as an invalid signature
     #: The server reported that the repository does not exist: this minor version was not released there.
@@ -177,10 +177,10 @@ def _explain_missing_minor(sources: Sequence[RepositoryFile], minor_version: str
 
 def _split_by_completeness(madison: str) -> tuple[dict[Version, str], dict[Version, tuple[str, ...]]]:
     """Return the versions that have all packages, with kubeadm's revision, and the others, with what is missing."""
-    offered = {name: _offered_without_vendor(madison, name) for name in KUBERNETES}
+    offered = {name: _offered_without_vendor(madison, name) for name in KUBERNETES_BINARIES}
     missing_packages: dict[Version, tuple[str, ...]] = {}
     for version in set().union(*offered.values()):
-        missing_packages[version] = tuple(name for name in KUBERNETES if version not in offered[name])
+        missing_packages[version] = tuple(name for name in KUBERNETES_BINARIES if version not in offered[name])
     complete = {version: revision for version, revision in offered["kubeadm"].items() if not missing_packages[version]}
     incomplete = {version: names for version, names in missing_packages.items() if names}
     return complete, incomplete
@@ -206,7 +206,7 @@ def key_expiries(keyrings: Mapping[str, Sequence[PgpKey]], published: Sequence[P
     expiries = {}
     for path, keys in keyrings.items():
         published_keys = [key for key in keys if key.fingerprint in fingerprints]
-        is_global_keyring = path.startswith(TRUSTED)  # it also has the keys of other repositories
+        is_global_keyring = path.startswith(GLOBAL_KEYRING_PREFIX)  # it also has the keys of other repositories
         signed_by_keys = () if is_global_keyring else keys
         repository_keys = published_keys or signed_by_keys
         expiries[path] = max((key.expires for key in repository_keys), default=math.inf)

@@ -49,7 +49,7 @@ WATCHES = define("watches", script(__file__, "watches.sh"), 30.0)
 #: Source: bash(1), "Redirections": `/dev/tcp/HOST/PORT` opens a connection. Nothing is sent.
 CONNECT = define("connect", script(__file__, "connect.sh"), 30.0)
 #: The deprecated APIs that clients requested from the host's own API server, from its metrics.
-REQUESTED = define("requested", script(__file__, "requested.sh"), 30.0)
+DEPRECATED_API_REQUESTS = define("requested", script(__file__, "requested.sh"), 30.0)
 
 #: The backups that kubeadm made on a control plane node, and the commands that are running there.
 #: Source: kubeadm 1.36 and 1.37: each upgrade moves the old manifests into a directory of its own. Before it replaces a
@@ -58,6 +58,6 @@ KUBEADM_BACKUPS = define("kept", script(__file__, "kept.sh"), 30.0)
 
 #: Whether a new etcd manifest would start the member on different data. Takes the current data directory, and the new
 #: one.
-OTHER_DATA = define("other-data", script(__file__, "other_data.sh"), 30.0)
+ETCD_DATA_MISMATCH = define("other-data", script(__file__, "other_data.sh"), 30.0)
 #: The plans whose commands have left files on the host, one on each line.
 JOB_PLANS = define("job-plans", "ls /var/lib/orchestrator 2> /dev/null || true", 30.0)

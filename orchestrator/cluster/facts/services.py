@@ -44,12 +44,12 @@ class SystemdService:
 
     component: str
     unit: str  # such as `etcd.service`
-    binary: str = ""  # the component's binary; the unit's command if that is unknown
+    binary_path: str = ""  # the component's binary; the unit's command if that is unknown
     direct: bool = True  # the unit starts the binary directly, not through a shell or a script
-    installed: Version | None = None  # the version of `binary`; None if it is not the component's binary
-    running: Version | None = None  # the version of the process; None without one
+    installed_version: Version | None = None  # the version of `binary_path`; None if it is not the component's binary
+    running_version: Version | None = None  # the version of the process; None without one
     pid: int = 0  # 0 without a process
-    replaced: bool = False  # `binary` was replaced after the process started
+    replaced: bool = False  # `binary_path` was replaced after the process started
     state: str = ""  # such as `active (running)` or `activating (auto-restart)`
     enabled: bool = True  # the unit starts at a boot
     restarts: int = 0  # how often systemd has restarted the unit by itself
@@ -62,14 +62,14 @@ class SystemdService:
     next_flags: Mapping[str, str] = field(default_factory=dict)  # those of the next start, as far as they are known
 
     @property
-    def runs(self) -> bool:
+    def is_running(self) -> bool:
         """The service has a process."""
         return self.pid != 0
 
     @property
     def version(self) -> Version | None:
         """The version of the process, or else of the binary."""
-        return self.running or self.installed
+        return self.running_version or self.installed_version
 
     @property
     def config_file(self) -> str:
@@ -91,7 +91,7 @@ class HostServices:
     etcd_servers: tuple[str, ...] = ()  # `--etcd-servers` of the host's API server, service or static pod
     hostname: str = ""
     addresses: tuple[str, ...] = ()
-    machine: str = ""  # an ID that detects a host that is reached under two names
+    machine_id: str = ""  # an ID that detects a host that is reached under two names
     architecture: str = ""  # as Go names it
     ca_sha256: str = ""  # SHA-256 of `--client-ca-file` of the API server's service; "" without one
     is_node: bool = True  # the host is a Node of the cluster
@@ -99,7 +99,7 @@ class HostServices:
     def of(self, component: str) -> SystemdService | None:
         """Return the service of a component. One that runs comes first, then one that starts at a boot."""
         candidates = (service for service in self.services if service.component == component)
-        return min(candidates, key=lambda service: (not service.runs, not service.enabled), default=None)
+        return min(candidates, key=lambda service: (not service.is_running, not service.enabled), default=None)
 
     def has_address(self, address: str) -> bool:
         """Return whether an address or a name in another host's URL refers to this host."""
@@ -118,7 +118,7 @@ class ClusterServices:
     #: Host -> its Node, or how to reach it if it has none.
     nodes_by_host: Mapping[str, Node] = field(default_factory=dict)
 
-    def of(self, component: str) -> dict[str, SystemdService]:
+    def units_by_host(self, component: str) -> dict[str, SystemdService]:
         """Return host -> its service of a component."""
         return {name: service for name, host in self.hosts.items() if (service := host.of(component))}
 
@@ -138,7 +138,7 @@ def parse_services(name: str, answer: str) -> HostServices:
     static_pods = frozenset(section.fields[0] for section in parts.get("manifest", ()))
     candidates = (_service(section, parts) for section in parts.get("service", ()))
     # If a component has a static pod, a unit for it without a process is a leftover.
-    services = tuple(s for s in candidates if s.runs or s.component not in static_pods)
+    services = tuple(s for s in candidates if s.is_running or s.component not in static_pods)
     architecture = parts.text("architecture")
     host = HostServices(
         name,
@@ -146,7 +146,7 @@ def parse_services(name: str, answer: str) -> HostServices:
         static_pods,
         hostname=parts.text("hostname"),
         addresses=_parse_addresses(parts.text("addresses")),
-        machine=" ".join((parts.text("hostname"), *parts.text("machine").split())),
+        machine_id=" ".join((parts.text("hostname"), *parts.text("machine").split())),
         architecture=_ARCHITECTURES.get(architecture, architecture),
         ca_sha256=parts.text("authority").partition(" ")[0],
     )
@@ -173,10 +173,10 @@ def _service(section: Section, parts: Sections) -> SystemdService:
     return SystemdService(
         component,
         unit,
-        binary=get_property("Program", ""),
+        binary_path=get_property("Program", ""),
         direct=direct,
-        installed=_version(get_property("Installed", "")),
-        running=_version(get_property("Running", "")),
+        installed_version=_version(get_property("Installed", "")),
+        running_version=_version(get_property("Running", "")),
         pid=pid,
         replaced=get_property("Replaced") == "yes",
         state=f"{get_property('ActiveState')} ({get_property('SubState')})",

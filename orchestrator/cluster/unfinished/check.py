@@ -12,7 +12,7 @@ from dataclasses import replace
 from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished import facts, table
-from orchestrator.cluster.unfinished.facts import Unfinished, UnfinishedState
+from orchestrator.cluster.unfinished.facts import UnfinishedState, UnfinishedWork
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.parallel import attempt_all
@@ -24,7 +24,7 @@ from orchestrator.kube.model import Node
 IGNORE_VARIABLE = "ORCHESTRATOR_IGNORE_STATES"
 
 
-def read_states(reader: ClusterReader, hosts: Iterable[str], nodes: Iterable[Node] = ()) -> tuple[Unfinished, ...]:
+def read_states(reader: ClusterReader, hosts: Iterable[str], nodes: Iterable[Node] = ()) -> tuple[UnfinishedWork, ...]:
     """Return the states that these hosts and Node objects show, in the order in which they must be resolved.
 
     This needs no API. A host that cannot be read shows nothing: each command has its own rules for such hosts.
@@ -40,14 +40,14 @@ def refuse_unfinished(
     hosts: Iterable[str],
     nodes: Iterable[Node] = (),
     *,
-    as_findings: Collection[UnfinishedState] = (),
+    reported_by_caller: Collection[UnfinishedState] = (),
 ) -> None:
     """Raise Refused if `table.REFUSED_IN` blocks `command` now. Call it before other checks, also in a dry run.
 
     `hosts` are those that the command needs anyway, and `nodes` is the API's list, if any. The command itself reports
-    the states in `as_findings`, under names that scripts and `--accept` use.
+    the states in `reported_by_caller`, under names that scripts and `--accept` use.
     """
-    ignored = {*as_findings, *_ignored_states()}
+    ignored = {*reported_by_caller, *_ignored_states()}
     unfinished = [work for work in read_states(reader, hosts, nodes) if work.state not in ignored]
     if blockers := table.blocking(command, unfinished):
         # The command that resolves a blocker may itself be blocked by other work, so that work is listed too.
@@ -57,7 +57,7 @@ def refuse_unfinished(
         raise Refused("\n".join(lines), remedy=remedy_for(listed))
 
 
-def remedy_for(states: Sequence[Unfinished]) -> str:
+def remedy_for(states: Sequence[UnfinishedWork]) -> str:
     """Return the commands that resolve the first of these states, as an error's hint."""
     remedies = (remedy for each in states if each.state is states[0].state for remedy in each.remedies)
     return "\n".join([*remedies, f"if that is not possible: {suggest.orchestrator('help states')}"])
@@ -71,7 +71,7 @@ def _ignored_states() -> set[UnfinishedState]:
     return {UnfinishedState(name) for name in named}
 
 
-def _with_run_to_resume(unfinished: Unfinished) -> Unfinished:
+def _with_run_to_resume(unfinished: UnfinishedWork) -> UnfinishedWork:
     """Replace the plan name that hosts report in `unfinished.run` with the ID of the run to resume.
 
     That is the last unfinished run with steps of this plan, which may be its undo.
@@ -86,4 +86,4 @@ def _with_run_to_resume(unfinished: Unfinished) -> Unfinished:
 
 
 def _has_steps_of_plan(run: Contents, plan_name: str) -> bool:
-    return any(step.read(StepParams).params.plan == plan_name for step in run.plan.steps())
+    return any(step.with_typed_params(StepParams).params.plan == plan_name for step in run.plan.steps())

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from orchestrator import suggest
-from orchestrator.cluster.facts.emulation import Trial, running_trial
+from orchestrator.cluster.facts.emulation import Trial, trial_in_manifests
 from orchestrator.cluster.facts.host_manifests import KUBELET_DIRECTORY
 from orchestrator.cluster.facts.manifest import parse_manifests
 from orchestrator.cluster.facts.sections import Sections, define, sections
@@ -43,7 +43,7 @@ class UnfinishedState(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Unfinished:
+class UnfinishedWork:
     """Work that has begun and not ended: where it was seen, and how to resolve it."""
 
     state: UnfinishedState
@@ -60,21 +60,21 @@ def _start_remedies() -> tuple[str, ...]:
     return (str(suggest.orchestrator("cluster start")),)
 
 
-def stopped() -> Unfinished:
+def stopped() -> UnfinishedWork:
     """Return the state in which `cluster stop` keeps kubelets and services down."""
-    return Unfinished(UnfinishedState.STOPPED, "the cluster is stopped", _start_remedies())
+    return UnfinishedWork(UnfinishedState.STOPPED, "the cluster is stopped", _start_remedies())
 
 
-def restoring(run: str) -> Unfinished:
+def restoring(run: str) -> UnfinishedWork:
     """Return the state in which a restore, a rebuild or a member replacement has stopped components."""
     text = f"run {run} stopped control plane components and has not finished"
     remedies = [str(suggest.orchestrator("resume", run))]
     if run.startswith(("restore-", "rebuild-")):  # with a bad snapshot, only an undo can finish
         remedies.append(str(suggest.orchestrator("undo", run)))
-    return Unfinished(UnfinishedState.RESTORING, text, tuple(remedies), run=run)
+    return UnfinishedWork(UnfinishedState.RESTORING, text, tuple(remedies), run=run)
 
 
-def stray_manifest(node: str, component: str, path: str, *, only_manifest: bool) -> Unfinished:
+def stray_manifest(node: str, component: str, path: str, *, only_manifest: bool) -> UnfinishedWork:
     """Return the state in which the kubelet may run a component from a file that kubeadm does not know."""
     if only_manifest:  # moving it away would stop the component
         text = f"{path} is the manifest of {component}, under the wrong name"
@@ -83,26 +83,26 @@ def stray_manifest(node: str, component: str, path: str, *, only_manifest: bool)
         text = f"{path} is a second manifest of {component}, which the kubelet may run"
         target = "/etc/kubernetes/"
     move = f"mv {shlex.quote(path)} {target}    # on {node}; {component} may restart"
-    return Unfinished(UnfinishedState.STRAY_MANIFEST, text, (move,), (node,))
+    return UnfinishedWork(UnfinishedState.STRAY_MANIFEST, text, (move,), (node,))
 
 
-def replacing_ca() -> Unfinished:
+def replacing_ca() -> UnfinishedWork:
     """Return the state in which the old and the new CAs are both trusted."""
     text = "a CA replacement has not finished, and the old CAs may still be trusted"
-    return Unfinished(UnfinishedState.REPLACING_CA, text, (str(suggest.orchestrator("certificates replace-ca")),))
+    return UnfinishedWork(UnfinishedState.REPLACING_CA, text, (str(suggest.orchestrator("certificates replace-ca")),))
 
 
-def on_trial(trial: Trial) -> Unfinished:
+def on_trial(trial: Trial) -> UnfinishedWork:
     """Return the state in which the control plane emulates the previous minor version."""
     text = f"an upgrade is on trial, and the control plane emulates {minor(trial.emulated)}"
     remedies = (
         f"{suggest.orchestrator('upgrade finish')}    # keep the new version",
         f"{suggest.orchestrator('upgrade rollback')}    # roll back, and keep all data",
     )
-    return Unfinished(UnfinishedState.TRIAL, text, remedies)
+    return UnfinishedWork(UnfinishedState.TRIAL, text, remedies)
 
 
-def states_of_host(node: str, answer: str) -> tuple[Unfinished, ...]:
+def states_of_host(node: str, answer: str) -> tuple[UnfinishedWork, ...]:
     """Parse a host's answer to `STATES`."""
     parts = sections(answer)
     manifests = parse_manifests(parts.get("manifest", ())).values()
@@ -113,7 +113,7 @@ def states_of_host(node: str, answer: str) -> tuple[Unfinished, ...]:
     states += _stray_manifests(node, parts, active_manifests)
     if "next-authorities" in parts:  # the directory in which new CAs are staged
         states.append(replacing_ca())
-    if trial := running_trial(manifests):
+    if trial := trial_in_manifests(manifests):
         states.append(on_trial(trial))
     return tuple(replace(each, nodes=(node,)) for each in states)
 
@@ -126,7 +126,7 @@ def _plans_keeping_components_down(parts: Sections, active_manifests: set[str]) 
     return stopping_units | stopping_pods
 
 
-def _stray_manifests(node: str, parts: Sections, active_manifests: set[str]) -> Iterator[Unfinished]:
+def _stray_manifests(node: str, parts: Sections, active_manifests: set[str]) -> Iterator[UnfinishedWork]:
     for section in parts.get("stray", ()):
         component = section.fields[0]
         for index, path in enumerate(section.text.splitlines()):
@@ -134,25 +134,25 @@ def _stray_manifests(node: str, parts: Sections, active_manifests: set[str]) -> 
             yield stray_manifest(node, component, path, only_manifest=index == 0 and component not in active_manifests)
 
 
-def states_of_nodes(nodes: Iterable[Node]) -> tuple[Unfinished, ...]:
+def states_of_nodes(nodes: Iterable[Node]) -> tuple[UnfinishedWork, ...]:
     """Return what Node objects show: a stop or a start that did not finish.
 
     Nodes that are not Ready do not count. `cluster start --skip-node` leaves their taint, and they may never return.
     """
     tainted = tuple(n.name for n in nodes if n.ready and any(taint.key == CLUSTER_STOPPED for taint in n.taints))
     text = "a cluster stop or start has not finished, and nodes accept no pods"
-    return (Unfinished(UnfinishedState.PARTLY_STOPPED, text, _start_remedies(), tainted),) if tainted else ()
+    return (UnfinishedWork(UnfinishedState.PARTLY_STOPPED, text, _start_remedies(), tainted),) if tainted else ()
 
 
-def states_of_controller_managers(flags: Iterable[Mapping[str, str]]) -> tuple[Unfinished, ...]:
+def states_of_controller_managers(flags: Iterable[Mapping[str, str]]) -> tuple[UnfinishedWork, ...]:
     """Return what controller managers' mirror pods show: during a CA replacement, they sign with a separate file."""
     signers = (each.get("--cluster-signing-cert-file", "") for each in flags)
     return (replacing_ca(),) if any(signer.endswith("/ca-signer.crt") for signer in signers) else ()
 
 
-def merge(states: Iterable[Unfinished]) -> tuple[Unfinished, ...]:
+def merge(states: Iterable[UnfinishedWork]) -> tuple[UnfinishedWork, ...]:
     """Merge what was seen on several nodes, and sort the states in the order in which they must be resolved."""
-    nodes: dict[Unfinished, set[str]] = {}
+    nodes: dict[UnfinishedWork, set[str]] = {}
     for each in states:
         nodes.setdefault(replace(each, nodes=()), set()).update(each.nodes)
     merged = (replace(each, nodes=tuple(sorted(seen_on))) for each, seen_on in nodes.items())

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from orchestrator.cluster.unfinished.facts import Unfinished, UnfinishedState
+from orchestrator.cluster.unfinished.facts import UnfinishedState, UnfinishedWork
 
 _COMPONENTS_DOWN = frozenset({UnfinishedState.STOPPED, UnfinishedState.RESTORING})
 _ANY = frozenset(UnfinishedState)
@@ -40,7 +40,7 @@ RESOLVES: Mapping[str, frozenset[UnfinishedState]] = {
 }
 
 
-def blocking(command: str, states: Sequence[Unfinished]) -> tuple[Unfinished, ...]:
+def blocking(command: str, states: Sequence[UnfinishedWork]) -> tuple[UnfinishedWork, ...]:
     """Return the states that keep a command from running. `states` is sorted as by `facts.merge`.
 
     A command that resolves one of the states is only blocked by earlier ones. So the first state can always be
@@ -55,7 +55,7 @@ def blocking(command: str, states: Sequence[Unfinished]) -> tuple[Unfinished, ..
     return tuple(blockers)
 
 
-def to_resolve_first(blocker: Unfinished, states: Sequence[Unfinished]) -> Unfinished:
+def to_resolve_first(blocker: UnfinishedWork, states: Sequence[UnfinishedWork]) -> UnfinishedWork:
     """Return `blocker`, or the earlier state that keeps it from being resolved."""
     for command, resolved_states in RESOLVES.items():
         if blocker.state in resolved_states and (earlier := blocking(command, states)):

@@ -7,7 +7,7 @@ from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.unfinished.schema import TrialShape
 from orchestrator.kube.versions import minor
 from orchestrator.output.bodies import iso
-from orchestrator.output.text import ago, day
+from orchestrator.output.text import day, short_duration
 
 
 def ways_to_end() -> str:
@@ -20,7 +20,7 @@ def ways_to_end() -> str:
 
 def describe(trial: Trial, now: float) -> str:
     """Say when the trial started, and which version is emulated."""
-    since = "" if trial.since is None else f" since {day(trial.since)} ({ago(now - trial.since)})"
+    since = "" if trial.since is None else f" since {day(trial.since)} ({short_duration(now - trial.since)})"
     return f"in progress{since}: the control plane emulates {minor(trial.emulated)}"
 
 

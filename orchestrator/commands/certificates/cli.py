@@ -12,12 +12,12 @@ import typer
 from orchestrator import suggest
 from orchestrator.accepting import accepted_names, shown_name
 from orchestrator.cli import perform
-from orchestrator.cli.context import application, split
+from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
-from orchestrator.cli.fleet import FleetFlags, refuse_with_fleet
+from orchestrator.cli.fleet import FleetFlags, refuse_conflicting_options
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.node_selection import NodeSelection, known_nodes
-from orchestrator.cli.options import HOSTS_UNREACHABLE, NODES, RETRY_TIMEOUT_S, Common, complete_nodes
+from orchestrator.cli.options import HOSTS_UNREACHABLE, NODES, READ_ONLY_RETRY_TIMEOUT_S, Common, complete_nodes
 from orchestrator.cli.output import OutputFailed, discard, say, show, warn, write_stderr
 from orchestrator.cluster.connection import DryRun
 from orchestrator.cluster.inventory import save_nodes
@@ -137,12 +137,12 @@ def certificates(
         return
     within_s = 0.0 if expires_within is None else long_duration(expires_within, "--expires-within")
     if fleet_flags.given:
-        refuse_with_fleet("--via", "--metrics-file")
+        refuse_conflicting_options("--via", "--metrics-file")
         show_fleet(fleet_flags.clusters(common), common)
         return
     if metrics_file:
         check_output_file(metrics_file)
-    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT)
+    app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT)
     survey = hosts.survey_hosts(app, via or (), skip=(), say=say)
     context = app.session.choice.context
     now = app.clock.wall()
@@ -207,8 +207,8 @@ def renew(
     selection.check(required=False)
     accepted = accepted_names(accept, (preflight.ETCD_ALARM, preflight.UNVERIFIED))
     options = Options(detour=flags.detour, kubeconfig=flags.update_kubeconfig, accept=accepted)
-    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
-    survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), say)
+    app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
+    survey = hosts.survey_hosts(app, flags.via or (), split_commas(flags.skip_nodes), say)
     selected = _selected_nodes(survey, selection)
     renews_all = not selected
     involved = [node for node, host in survey.hosts.items() if renews_all or node in selected or host.is_control_plane]
@@ -224,7 +224,7 @@ def renew(
         second = _renew_remaining_nodes(app, first, list(survey.nodes), accepted)
         if second:
             outcomes.append(second)
-    perform.finish(app, first, common.output, "renewed", table=_finish_renewal(app, outcomes))
+    perform.finish(app, first, common.output, "renewed", result_text=_finish_renewal(app, outcomes))
 
 
 def _selected_nodes(survey: hosts.Survey, selection: NodeSelection) -> tuple[str, ...]:
@@ -255,7 +255,7 @@ def _finish_renewal(app: App, outcomes: Sequence[RunOutcome]) -> str:
     """Save the node list, and return the result of a renewal, which can take two runs."""
     nodes = [step.node for outcome in outcomes for step in outcome.plan.steps_of(WriteFiles.Params)]
     if _is_dry_run_with_changes(outcomes[0]):
-        return "\n".join(f"node/{node} would be renewed{perform.suffix(app)}" for node in nodes)
+        return "\n".join(f"node/{node} would be renewed{perform.result_suffix(app)}" for node in nodes)
     if not outcomes[0].run:
         return "No certificate needs to be renewed."
     took = elapsed(sum(outcome.took_s for outcome in outcomes))
@@ -349,7 +349,7 @@ def replace_ca(
     All other kubeconfigs stop working at the end. To distribute new ones first, use --keep-old, and later run the
     command again without it.
     """
-    wanted = split(only)
+    wanted = split_commas(only)
     if unknown := [name for name in wanted if name not in tuple(CaKind)]:
         raise BadUsage(f'invalid --only "{unknown[0]}"', remedy=f"use one or more of: {', '.join(CaKind)}")
     options = ReplacementOptions(
@@ -361,16 +361,16 @@ def replace_ca(
         kubeconfig=flags.update_kubeconfig,
         accept=accepted_names(accept, (preflight.ETCD_ALARM, preflight.STALE_PODS)),
     )
-    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
-    survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), say)
+    app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
+    survey = hosts.survey_hosts(app, flags.via or (), split_commas(flags.skip_nodes), say)
     refuse_unfinished(app.reader, "certificates replace-ca", survey.hosts, survey.nodes.values())
     outcome = _run(app, prepare_replacement(app, survey, options), options.accept, metadata={})
     outcome = _run_follow_ups(app, outcome, flags, options)
     if _is_dry_run_with_changes(outcome):
-        text = f"The CAs would be replaced{perform.suffix(app)}."
+        text = f"The CAs would be replaced{perform.result_suffix(app)}."
     else:
         text = _save_nodes_and_summarize(app, outcome)
-    perform.finish(app, outcome, common.output, _REPLACED, table=text or "There is nothing to do.")
+    perform.finish(app, outcome, common.output, _REPLACED, result_text=text or "There is nothing to do.")
 
 
 def _run_follow_ups(app: App, outcome: RunOutcome, flags: CertificateFlags, options: ReplacementOptions) -> RunOutcome:
@@ -379,7 +379,7 @@ def _run_follow_ups(app: App, outcome: RunOutcome, flags: CertificateFlags, opti
         if not outcome.run or not _needs_another_run(outcome):
             break
         app.settings = replace(app.settings, yes=True)  # the user has confirmed the whole replacement
-        survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), say=discard)
+        survey = hosts.survey_hosts(app, flags.via or (), split_commas(flags.skip_nodes), say=discard)
         later = _run(app, prepare_replacement(app, survey, options), options.accept, metadata={})
         outcome = replace(later, took_s=outcome.took_s + later.took_s)
     return outcome

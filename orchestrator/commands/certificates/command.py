@@ -24,8 +24,8 @@ from orchestrator.errors import ApiError, FactUnreadable, Refused
 from orchestrator.kube.rancher import K3S, RKE2
 from orchestrator.maintenance.api_address import output as api_address
 from orchestrator.maintenance.api_address.survey import find_address
-from orchestrator.maintenance.etcd.quorum import leading_nodes
-from orchestrator.output.text import ago, count
+from orchestrator.maintenance.etcd.quorum import leader_member_names
+from orchestrator.output.text import count, short_duration
 from orchestrator.text import names
 
 #: A host's clock may differ by this much, which the backdating of new certificates safely covers.
@@ -135,7 +135,7 @@ def plan_rollout(
     accepts_alarm = _uses_invalid_certificates(survey, now) or preflight.ETCD_ALARM in options.accept
     notes.warnings += preflight.check_alarms(etcd, accepted=accepts_alarm)
 
-    leaders = [node for node in serving if node in leading_nodes(etcd)]
+    leaders = [node for node in serving if node in leader_member_names(etcd)]
     leader = leaders[0] if leaders and len(control_planes) > 1 else ""
     restart_order = _restart_order(control_planes, serving, leader)
     workers = [node for node, host in survey.hosts.items() if node not in control_planes and host.kubelet_name]
@@ -238,7 +238,9 @@ def with_settings(
     """Apply kubeadm's settings. `issued` has the paths of the certificates that the run issues on each node."""
     policy = settings.policy
     if policy.validity_s:
-        notes.summary.append(f"New certificates are valid for {ago(policy.validity_s)} (certificateValidityPeriod)")
+        notes.summary.append(
+            f"New certificates are valid for {short_duration(policy.validity_s)} (certificateValidityPeriod)"
+        )
     if policy.algorithm:
         notes.summary.append(f"New keys use {policy.algorithm} (encryptionAlgorithm)")
     if settings.invalid_names:

@@ -187,27 +187,27 @@ class CertificateFile:
 class StagedReplacement:
     """The CA replacement that is in progress on a control plane node."""
 
-    public: Mapping[str, str]  # `KIND.old`, `KIND.new` and `cluster.cross` -> PEM
+    pems: Mapping[str, str]  # `KIND.old`, `KIND.new` and `cluster.cross` -> PEM
     key_hashes: Mapping[str, str]  # `KIND.key` -> SHA-256 of the new private key's file
     phase_starts: Mapping[str, str]  # phase -> when it began, in RFC 3339
 
     @property
     def cas(self) -> tuple[CaKind, ...]:
         """What is replaced; nothing if no replacement is in progress."""
-        return tuple(ca for ca in CaKind if f"{ca}.new" in self.public)
+        return tuple(ca for ca in CaKind if f"{ca}.new" in self.pems)
 
     def certificate(self, ca: CaKind, which: str) -> PemCertificate:
         """Return the `old`, the `new` or the `cross` certificate."""
-        return parse_certificates(self.public[f"{ca}.{which}"])[0]
+        return parse_certificates(self.pems[f"{ca}.{which}"])[0]
 
     def old_and_new(self, ca: CaKind) -> tuple[PemCertificate, ...]:
         """Return both certificates of a CA. The service accounts have none."""
-        return parse_certificates(self.public[f"{ca}.old"] + self.public[f"{ca}.new"])
+        return parse_certificates(self.pems[f"{ca}.old"] + self.pems[f"{ca}.new"])
 
     def trusted(self, ca: CaKind, phase: Phase) -> tuple[str, ...]:
         """Return the PEMs that a phase trusts. The one that signs is first: kubeadm assumes that it matches the key."""
-        old = self.public[f"{ca}.old"]
-        new = self.public[f"{ca}.new"]
+        old = self.pems[f"{ca}.old"]
+        new = self.pems[f"{ca}.new"]
         if phase is Phase.TRUST:
             return (old, new)
         if phase is Phase.DROP:
@@ -316,7 +316,7 @@ class HostCertificates:
 def parse_replacement(answer: Sections) -> StagedReplacement:
     """Return the replacement in an answer to `STAGE` or `CERTIFICATES`."""
     return StagedReplacement(
-        public={section.fields[0]: f"{section.text}\n" for section in answer.get("staged", ())},
+        pems={section.fields[0]: f"{section.text}\n" for section in answer.get("staged", ())},
         key_hashes=_heading_pairs(answer, "staged-key"),
         phase_starts=_heading_pairs(answer, "began"),
     )
@@ -470,7 +470,7 @@ def _certificate_changes(
     """Reissue the certificates from the old CA and, in the last phase, those with the cross-signed CA in the chain."""
     old = replacement.certificate(ca, "old")
     for file in host.leaves:
-        has_cross_certificate = any(link.pem == replacement.public.get(f"{ca}.cross") for link in file.chain)
+        has_cross_certificate = any(link.pem == replacement.pems.get(f"{ca}.cross") for link in file.chain)
         has_outdated_chain = has_cross_certificate and phase is Phase.DROP
         if file.key_path and (file.first.is_issued_by(old) or has_outdated_chain):
             yield FileChange(file.path, FileEdit.ISSUE, ca)

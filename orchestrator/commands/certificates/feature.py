@@ -1,6 +1,6 @@
 """`certificates`."""
 
-from orchestrator.features import Command, Feature, Holding, Run, Verification
+from orchestrator.features import Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube import permissions as need
 
 _RESULT = "commands.certificates.cli:resumed_result"
@@ -16,7 +16,7 @@ FEATURE = Feature(
             "certificates",
             "List and renew certificates, rotate CAs",
             "commands.certificates.cli:certificates",
-            group=True,
+            has_subcommands=True,
         ),
         Command(
             "certificates renew", "Renew certificates, even if all have expired", "commands.certificates.cli:renew"
@@ -29,13 +29,13 @@ FEATURE = Feature(
     ),
     permissions={"certificates": (*need.LIST_NODES, *need.LEASE, *_VERIFICATION)},
     runs={
-        "certificates-renew": Run(
+        "certificates-renew": RunKind(
             verification=Verification.AT_THE_END,
             undo=_NO_UNDO,
             result=_RESULT,
-            resume="commands.certificates.cli:resume_renewal",
+            resume_wrapper="commands.certificates.cli:resume_renewal",
         ),
-        "certificates-replace-ca": Run(
+        "certificates-replace-ca": RunKind(
             holding=Holding.BY_NAME,  # a hold pauses this run only if the hold records its ID
             verification=Verification.AT_THE_END,
             undo=_NO_UNDO,

@@ -214,7 +214,7 @@ def _expected_cas(app: Connection, survey: Survey) -> tuple[tuple[PemCertificate
             cluster_cas = file.chain
             ca_origin = first.node
     for host in survey.control_planes:  # during a replacement, the cluster has two
-        staged_pems = host.replacement.public
+        staged_pems = host.replacement.pems
         staged_cas = parse_certificates(staged_pems.get("cluster.old", "") + staged_pems.get("cluster.new", ""))
         if any(certificate.shares_key_with_any(cluster_cas) for certificate in staged_cas):
             cluster_cas += staged_cas

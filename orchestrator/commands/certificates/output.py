@@ -13,7 +13,7 @@ from orchestrator.commands.certificates.own_kubeconfig import OwnKubeconfig
 from orchestrator.commands.certificates.schema import CertificateList
 from orchestrator.output import bodies
 from orchestrator.output.prometheus import gauge
-from orchestrator.output.text import ago, columns, count, day
+from orchestrator.output.text import columns, count, day, short_duration
 
 PREFIX = "orchestrator_certificates_"
 
@@ -99,14 +99,15 @@ def _summary(rows: Sequence[ListedCertificate], now: float) -> str:
     if future := [row.certificate.valid_from for row in rows if now < row.certificate.valid_from]:
         lines.append(f"Not valid yet: {len(future)} of {total}, the last until {bodies.utc(max(future))}")
     return (
-        "\n".join(lines) or f"Next to expire: {_name(first)}, on {expiry} (in {ago(first.certificate.expires - now)})"
+        "\n".join(lines)
+        or f"Next to expire: {_name(first)}, on {expiry} (in {short_duration(first.certificate.expires - now)})"
     )
 
 
 def _time_left(certificate: PemCertificate, now: float) -> str:
     if now < certificate.valid_from:
         return "NOT YET VALID"
-    return ago(certificate.expires - now) if now < certificate.expires else "EXPIRED"
+    return short_duration(certificate.expires - now) if now < certificate.expires else "EXPIRED"
 
 
 def _name(row: ListedCertificate) -> str:

@@ -19,7 +19,7 @@ from orchestrator.errors import FactUnreadable, HostError, Refused
 from orchestrator.kube.permissions import LEADERS
 from orchestrator.maintenance.etcd.members import NOSPACE, EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members, why_not_restart
-from orchestrator.output.text import ago
+from orchestrator.output.text import short_duration
 from orchestrator.text import names
 
 #: The values of `--accept`.
@@ -87,7 +87,8 @@ def check_leaders(reader: ClusterReader, source: HostCertificates) -> None:
         if age_s > MAX_LEASE_AGE_S:
             describe = suggest.kubectl("describe pods -n kube-system -l", f"component={component}")
             raise Refused(
-                f"{component} has not renewed its lease for {ago(age_s)}, and each phase needs it to be running",
+                f"{component} has not renewed its lease for {short_duration(age_s)}, "
+                "and each phase needs it to be running",
                 remedy=f"to find out why: {describe}\nif its certificate has expired: {hints.renew()}",
             )
 

@@ -38,7 +38,7 @@ from orchestrator.commands.certificates.own_kubeconfig import ADMIN, SUPER_ADMIN
 from orchestrator.commands.certificates.steps import Renewal
 from orchestrator.errors import Refused
 from orchestrator.output import bodies
-from orchestrator.output.text import ago, count, day
+from orchestrator.output.text import count, day, short_duration
 from orchestrator.text import names
 
 
@@ -154,7 +154,9 @@ def _refuse_invalid_or_external_ca(source: HostCertificates, now: float) -> None
 
 def _why_invalid(file: CertificateFile, now: float) -> str:
     if now < file.first.valid_from:
-        return f"is not valid until {bodies.utc(file.first.valid_from)} (in {ago(file.first.valid_from - now)})"
+        return (
+            f"is not valid until {bodies.utc(file.first.valid_from)} (in {short_duration(file.first.valid_from - now)})"
+        )
     return f"expired on {day(file.first.expires)}"
 
 

@@ -34,7 +34,7 @@ from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.pods import trusts_new_cas_since
 from orchestrator.commands.certificates.replaceable import default_cas, refuse_unreplaceable
 from orchestrator.errors import BadUsage, Refused
-from orchestrator.output.text import ago
+from orchestrator.output.text import short_duration
 from orchestrator.text import names
 
 
@@ -73,7 +73,7 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
 
     settings = read_settings(app, survey, notes)
     if settings.policy.ca_validity_s and is_new:
-        notes.summary.append(f"The new CAs are valid for {ago(settings.policy.ca_validity_s)}")
+        notes.summary.append(f"The new CAs are valid for {short_duration(settings.policy.ca_validity_s)}")
     rollout = with_settings(rollout, settings, survey, _find_reissued(survey, source, cas), notes)
 
     if only_repairs_hosts:

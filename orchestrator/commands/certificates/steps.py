@@ -208,7 +208,7 @@ class BeginPhase(Converge):
             files = self._create_cas(writer, step.params, run.clock.wall())
         elif not facts.began:  # this node's first phase: copy the CAs from the source
             staged = read_replacement(writer, source)
-            files = {name: text.encode() for name, text in staged.public.items()}
+            files = {name: text.encode() for name, text in staged.pems.items()}
             files |= {name: _read_file(writer, source, f"{STAGE_DIRECTORY}/{name}") for name in staged.key_hashes}
         lines = (f"{name} {base64.b64encode(content).decode()}" for name, content in files.items())
         run_script(writer, step.node, "create_stage.sh", phase=str(step.params.phase), lines=lines)
@@ -307,7 +307,7 @@ class _Reissuer:
         self._issuers: dict[str, issuing.Issuer] = {}
         self._cross_signed_pem = ""  # the new cluster CA, signed by the old one
         if params.phase is Phase.SWITCH:
-            self._cross_signed_pem = read_replacement(writer, params.source).public.get("cluster.cross", "")
+            self._cross_signed_pem = read_replacement(writer, params.source).pems.get("cluster.cross", "")
 
     def issue(self, file: CertificateFile, ca: str) -> tuple[bytes, bytes]:
         """Return a new certificate for the file, followed by its chain, and the new key."""

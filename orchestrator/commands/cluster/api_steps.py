@@ -31,7 +31,7 @@ from orchestrator.kube.evictions import pod_path
 from orchestrator.kube.lease import RUN_ANNOTATION
 from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.protocols import Denied
-from orchestrator.maintenance.health.leases import LeaseAge, node_problem
+from orchestrator.maintenance.health.leases import LeaseTracker, node_problem
 from orchestrator.maintenance.poll import problem_after_polling
 from orchestrator.text import elapsed, names, shorten
 
@@ -93,7 +93,7 @@ class TaintNodes(Converge):
 
     name = "power.taint"
     label = "taint all nodes"
-    doing = "tainting the nodes of the"  # the screen appends the step's target, which is "cluster" in this module
+    progress_label = "tainting the nodes of the"  # the screen appends the step's target, "cluster" in this module
     quick = True
 
     class Params(StepParams, frozen=True):
@@ -124,8 +124,8 @@ class DeletePods(Converge):
 
     name = "power.delete"
     label = "delete the pods of stage"  # shown as "delete the pods of stage clients"
-    doing = "deleting pods of the"
-    label_has_mark = True
+    progress_label = "deleting pods of the"
+    label_shows_id_suffix = True
 
     class Params(StepParams, frozen=True):
         """The applications of one stage."""
@@ -243,7 +243,7 @@ class AwaitNodes(Wait):
 
     name = "power.nodes"
     label = "wait for the nodes"
-    doing = "waiting for the nodes of the"
+    progress_label = "waiting for the nodes of the"
 
     class Params(StepParams, frozen=True):
         """The nodes that were started."""
@@ -260,7 +260,7 @@ class AwaitNodes(Wait):
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
-        self._leases = LeaseAge(self.clock)
+        self._leases = LeaseTracker(self.clock)
 
     def _problem(self, reader: ClusterReader, params: AwaitNodes.Params, name: str) -> str:
         """Return why a node is not back yet; "" if it is back, or was deleted."""
@@ -324,10 +324,10 @@ def _first_cause(reader: ClusterReader, degraded: Sequence[ApplicationState]) ->
     for each in lacking[:MAX_CAUSES]:
         if each.workload and (message := why_short_of_pods(reader, each.workload)):
             return f"{each.application.name}: {shorten(message, MAX_CAUSE_LENGTH)}"
-    causes = find_causes(reader, [pod for each in degraded for pod in each.unready], waiting=())
+    causes = find_causes(reader, [pod for each in degraded for pod in each.unready], awaiting_replacement=())
     if not causes:
         return ""
-    subject, message = causes[0].of, causes[0].says
+    subject, message = causes[0].subject, causes[0].message
     return f"{subject}: {shorten(message, MAX_CAUSE_LENGTH)}"
 
 
@@ -342,7 +342,7 @@ class AwaitApplications(Wait):
 
     name = "power.applications"
     label = "wait for all applications"
-    doing = "waiting for the applications of the"
+    progress_label = "waiting for the applications of the"
 
     class Params(StepParams, frozen=True):
         """The applications to wait for."""
@@ -383,8 +383,8 @@ class StartStage(RunOnce):
 
     name = "power.admit"
     label = "start the applications of stage"
-    doing = "starting applications of the"
-    label_has_mark = True
+    progress_label = "starting applications of the"
+    label_shows_id_suffix = True
 
     class Params(AwaitApplications.Params, frozen=True):
         """The applications of one stage."""
@@ -445,7 +445,7 @@ class StartStage(RunOnce):
             if manifest := objects.get_or_none(path):
                 added = {"key": STOPPED.key, "operator": "Equal", "value": STOPPED.value, "effect": STOPPED.effect}
                 spec = {"tolerations": [*manifest["spec"].get("tolerations", ()), added]}
-                objects.write(path, {"metadata": {}, "spec": spec}, manager="orchestrator", exists=True)
+                objects.write(path, {"metadata": {}, "spec": spec}, manager="orchestrator", skip_create=True)
 
         groups = order.group_pods(writer.pods(), writer.workloads())
         due: list[Pod] = []

@@ -17,7 +17,7 @@ from orchestrator.errors import FactUnreadable, HostError, Refused
 from orchestrator.kube.managed import managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.etcd.members import NOSPACE
-from orchestrator.maintenance.etcd.quorum import ask_members
+from orchestrator.maintenance.etcd.quorum import first_responding_member_list
 from orchestrator.maintenance.host_updates.containers import find_unbootable
 from orchestrator.text import names
 from orchestrator.transport.locate import MINIKUBE
@@ -59,7 +59,7 @@ def check_stoppable(reader: ClusterReader, hosts: Sequence[ClusterHost], running
 def check_etcd_accepts_writes(reader: ClusterReader, hosts: Sequence[ClusterHost]) -> None:
     """Refuse while etcd has an alarm: neither the stop nor the start could change a node or a pod."""
     try:
-        _, etcd = ask_members(reader, [host.name for host in hosts if host.has(ETCD)])
+        _, etcd = first_responding_member_list(reader, [host.name for host in hosts if host.has(ETCD)])
     except (FactUnreadable, HostError):
         return  # a stop does not need etcdctl, and the API server reports the alarm at the first write
     if not etcd.alarms:

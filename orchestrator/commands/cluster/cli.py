@@ -9,7 +9,7 @@ from typing import Annotated, Any, NamedTuple
 import typer
 
 from orchestrator.cli import perform
-from orchestrator.cli.context import application, split
+from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import NODES, Common, DryRunChoice, Recipient, complete_nodes
 from orchestrator.cli.output import say, warn, write_stderr
@@ -93,25 +93,25 @@ def stop(
     """
     backup = BackupRequest(destinations=tuple(to or ()), recipients=tuple(recipient or ()), reason="pre-stop")
     options = StopOptions(
-        stages=order.parse_stages(split(stage)),
+        stages=order.parse_stages(split_commas(stage)),
         delete_emptydir_data=delete_emptydir_data,
         backup=backup if snapshot else None,
         poweroff=poweroff,
         via=via,
-        skipped_hosts=split(skip_nodes),
+        skipped_hosts=split_commas(skip_nodes),
         timeout_s=duration(timeout, "--timeout") or None,
     )
-    app = application(common)
+    app = create_app(common)
     request = prepare_stop(app, options, say, warn)
     dry_run = common.dry_run is not DryRunChoice.NONE
     plan = perform.with_health_checks(app, planner.stop(request))  # adds the checks of the whole cluster
     outcome = _run(app, plan, output.stop_text(request, verbose=dry_run or common.verbose))
     json_fields = output.stop_document(request.record.applications)
     if dry_run:
-        summary = f"The cluster would be stopped{perform.suffix(app)}."
+        summary = f"The cluster would be stopped{perform.result_suffix(app)}."
     else:
         summary = output.stopped_text(request, outcome.took_s, to or [str(runs.snapshots())])
-    perform.finish(app, outcome, common.output, "stopped", more=json_fields, table=summary)
+    perform.finish(app, outcome, common.output, "stopped", json_fields=json_fields, result_text=summary)
 
 
 @command(
@@ -145,22 +145,24 @@ def start(
     timeout_s = duration(timeout, "--timeout") or None
     stage_timeout_s = duration(stage_timeout, "--stage-timeout")
     dry_run = common.dry_run is not DryRunChoice.NONE
-    app = application(common)
+    app = create_app(common)
     wait_for_hosts_s = 0.0 if dry_run else timeout_s
-    request = prepare_start(app, via, split(skip_nodes), timeout_s, wait_for_hosts_s, warn)
+    request = prepare_start(app, via, split_commas(skip_nodes), timeout_s, wait_for_hosts_s, warn)
     plan = planner.start(replace(request, stage_timeout_s=stage_timeout_s))
     # With a blocker, such as expired certificates, the API stays down. The services start anyway: a repair needs them.
     if not request.api_blocker:
         plan = perform.with_health_checks(app, plan)
     outcome = _run(app, plan, output.start_text(request, app.cluster_label, verbose=dry_run or common.verbose))
     if outcome.exit_code == WORK_NEEDED:  # only after a dry run
-        summary = f"The cluster would be started{perform.suffix(app)}."
-        perform.finish(app, outcome, common.output, "started", table=summary)
+        summary = f"The cluster would be started{perform.result_suffix(app)}."
+        perform.finish(app, outcome, common.output, "started", result_text=summary)
     elif blocker := request.api_blocker:
         raise Refused(f"the services were started, but the API cannot work: {blocker.why}", remedy=blocker.remedy)
     else:
         started = result(app, outcome)
-        perform.finish(app, outcome, common.output, "started", more=started.json_fields, table=started.text)
+        perform.finish(
+            app, outcome, common.output, "started", json_fields=started.json_fields, result_text=started.text
+        )
 
 
 def _run(app: App, plan: Plan, text: str) -> RunOutcome:

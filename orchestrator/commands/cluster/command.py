@@ -37,7 +37,7 @@ from orchestrator.maintenance.findings import Severity
 from orchestrator.maintenance.forecast.survey import survey_replacements
 from orchestrator.maintenance.host_updates.readiness import READINESS, host_findings
 from orchestrator.output.bodies import utc
-from orchestrator.output.text import ago, day
+from orchestrator.output.text import day, short_duration
 from orchestrator.text import names
 from orchestrator.transport.local import is_this_machine
 
@@ -196,7 +196,9 @@ def _first_expiry(survey: PowerSurvey) -> _Expiry | None:
 def _certificate_warnings(survey: PowerSurvey, now: float) -> Iterator[str]:
     expiry = _first_expiry(survey)
     if expiry and expiry.at < now + EXPIRY_WARNING_S:
-        when = f"expires on {day(expiry.at)}, in {ago(expiry.at - now)}" if expiry.at > now else "has expired"
+        when = (
+            f"expires on {day(expiry.at)}, in {short_duration(expiry.at - now)}" if expiry.at > now else "has expired"
+        )
         renew = suggest.orchestrator("certificates renew")
         yield f"{expiry.certificate} {when}, and the cluster cannot start with it expired. To renew it first: {renew}"
 

@@ -47,7 +47,7 @@ class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
         units = []
         for service in services.services:
             held = any(_KEEP_STOPPED_DROP_IN in file for file in service.files)
-            if service.runs or service.enabled or held:
+            if service.is_running or service.enabled or held:
                 units.append((service.component, service.unit))
         return cls(
             name=node.name,

@@ -1,6 +1,6 @@
 """`cluster`."""
 
-from orchestrator.features import Command, Feature, Rule, Run, Verification
+from orchestrator.features import Command, Feature, Rule, RunKind, Verification
 from orchestrator.kube import permissions as need
 
 
@@ -12,7 +12,7 @@ _READ_LEADER_LEASES = [Rule(*need.LEASE_KIND, "get", namespace=need.NAMESPACE, n
 
 FEATURE = Feature(
     commands=(
-        Command("cluster", "Shut down the whole cluster, and start it again", group=True),
+        Command("cluster", "Shut down the whole cluster, and start it again", has_subcommands=True),
         Command("cluster stop", "Shut down the whole cluster gracefully", "commands.cluster.cli:stop"),
         Command(
             "cluster start", "Start a stopped cluster, and wait for its applications", "commands.cluster.cli:start"
@@ -39,17 +39,17 @@ FEATURE = Feature(
         )
     },
     runs={
-        "cluster-stop": Run(
+        "cluster-stop": RunKind(
             verification=Verification.BY_A_LATER_RUN,  # only records the health that the start has to reach
             undo="commands.cluster.plan:undo",
-            resume="commands.cluster.cli:resume",
+            resume_wrapper="commands.cluster.cli:resume",
             undo_result="commands.cluster.cli:undo_result",
         ),
-        "cluster-start": Run(
+        "cluster-start": RunKind(
             verification=Verification.AFTER_A_REPAIR,  # checks the cluster at the end, but not beforehand
-            reverses="commands.cluster.command:find_matching_stop",
+            find_baseline_run="commands.cluster.command:find_matching_stop",
             undo="",  # cannot be undone
-            resume="commands.cluster.cli:resume",
+            resume_wrapper="commands.cluster.cli:resume",
             result="commands.cluster.cli:result",
         ),
     },

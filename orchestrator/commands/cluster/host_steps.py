@@ -145,8 +145,8 @@ class Halt(Converge):
 
     name = "power.halt"
     label = "stop"  # shown with the suffix of the step's ID, as in "stop etcd"
-    doing = "stopping pods and services on"  # followed by the host's name
-    label_has_mark = True
+    progress_label = "stopping pods and services on"  # followed by the host's name
+    label_shows_id_suffix = True
 
     class Params(StepParams, frozen=True):
         """What stops on a host."""
@@ -210,7 +210,7 @@ class Unmount(Converge):
 
     name = "power.unmount"
     label = "unmount volumes"
-    doing = "unmounting volumes on"
+    progress_label = "unmounting volumes on"
 
     class Params(StepParams, frozen=True):
         """All volumes of storage systems."""
@@ -275,8 +275,8 @@ class StartUnits(Converge):
 
     name = "power.wake"
     label = "start"
-    doing = "starting services on"
-    label_has_mark = True
+    progress_label = "starting services on"
+    label_shows_id_suffix = True
     quick = True
 
     class Params(StepParams, frozen=True):
@@ -309,7 +309,7 @@ class AwaitServer(Wait):
 
     name = "power.server"
     label = "wait for the API server"
-    doing = "waiting for the API server of"
+    progress_label = "waiting for the API server of"
 
     class Params(StepParams, frozen=True):
         """The host's own API server."""

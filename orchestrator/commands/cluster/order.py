@@ -16,7 +16,7 @@ from orchestrator import suggest
 from orchestrator.errors import BadUsage
 from orchestrator.kube.infrastructure import csi_namespaces, is_system, is_webhook
 from orchestrator.kube.model import CLUSTER_STOPPED, Node, Pod, Service, Taint, Workload
-from orchestrator.kube.workloads import LISTED as BUILT_IN_CONTROLLERS
+from orchestrator.kube.workloads import KNOWN_CONTROLLER_KINDS as BUILT_IN_CONTROLLERS
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE, ApplicationKey, Owners, of_daemon_set
 from orchestrator.maintenance.forecast.replacements import ReplacementForecast, Risk, RiskKind
 from orchestrator.text import names

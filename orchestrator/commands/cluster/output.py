@@ -15,7 +15,7 @@ from orchestrator.commands.cluster.plan import StartRequest, StopRequest
 from orchestrator.maintenance.forecast.replacements import EMPTY_DIR_DATA
 from orchestrator.output.bodies import body, build
 from orchestrator.output.run_result import PowerApplicationShape
-from orchestrator.output.text import columns, count, wrapped
+from orchestrator.output.text import columns, count, wrap_to_terminal
 from orchestrator.text import elapsed, names, without_passwords
 
 #: The number of applications or hosts in a line of a plan. `-v` and dry runs list all of them.
@@ -31,7 +31,7 @@ def _numbered(title: str, steps: Sequence[tuple[str, str]], notes: Sequence[str]
     rows = [f"{action}: {objects}" for action, objects in steps if objects]
     lines = []
     for number, row in enumerate(rows, start=1):
-        lines += wrapped(f"{number:>3}. {row}", 7)
+        lines += wrap_to_terminal(f"{number:>3}. {row}", 7)
     return "".join(f"{line}\n" for line in (title, *lines, *notes))
 
 
@@ -56,7 +56,7 @@ def stop_text(request: StopRequest, *, verbose: bool) -> str:
     steps.append(("Stop the control plane, etcd last", _hosts(request.hosts, max_names, control_plane=True)))
     if request.poweroff:
         steps.append(("Power off", "all hosts"))
-    notes = [line for note in _stop_notes(applications, verbose=verbose) for line in wrapped(note, 4)]
+    notes = [line for note in _stop_notes(applications, verbose=verbose) for line in wrap_to_terminal(note, 4)]
     return _numbered(f"Stop cluster {request.cluster_name} ({count(len(request.hosts), 'host')})", steps, notes)
 
 
@@ -124,7 +124,7 @@ def started_text(states: Sequence[ApplicationState], skipped_hosts: Sequence[str
         f"{done} Fully ready: {len(states) - len(with_fewer_pods)} of {count(len(states), 'application')}.",
     ]
     if with_fewer_pods:
-        lines += wrapped(f"Finished, scaled down, or on a skipped host: {names(with_fewer_pods)}", 2)
+        lines += wrap_to_terminal(f"Finished, scaled down, or on a skipped host: {names(with_fewer_pods)}", 2)
     if skipped_hosts:
         lines.append(f"Still stopped: {names(skipped_hosts)}. To start later: {start_command()}")
     return "\n".join(lines)

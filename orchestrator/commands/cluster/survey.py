@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.services import API_SERVER
-from orchestrator.cluster.topology import Topology, check_named, discover
+from orchestrator.cluster.topology import Topology, discover, validate_via_hosts
 from orchestrator.commands.cluster.api_steps import start_command
 from orchestrator.commands.cluster.checks import check_not_managed
 from orchestrator.commands.cluster.facts import ClusterHost, HostNotes, StopRecord
@@ -146,7 +146,7 @@ class _HostPoll:
 def _discover_topology(app: Connection, via: str) -> Topology:
     """Find the hosts, without waiting for the API of a stopped cluster."""
     via_hosts = [via] if via else []
-    check_named(via_hosts)
+    validate_via_hosts(via_hosts)
     _require_kubeconfig(app)  # it identifies the cluster, even with --via
     topology = discover(app, via_hosts, retry=False)
     if isinstance(topology.api_error, ApiForbidden):

@@ -66,7 +66,7 @@ def init(file: File = None, config: Config = None) -> None:
 def check(file: File = None, config: Config = None) -> None:
     """Check the settings file, and list each error with its line number."""
     path = _chosen_path(file, config)
-    mistakes = settings_file.mistakes(path)
+    mistakes = settings_file.list_mistakes(path)
     if mistakes:
         raise BadUsage(
             "\n".join([f"{path}: {count(len(mistakes), 'error')}", *(f"  {m}" for m in mistakes)]),
@@ -83,7 +83,7 @@ def show(file: File = None, config: Config = None) -> None:
     """
     path = _chosen_path(file, config)
     is_explicit = bool(file or config)  # only the default file may be missing
-    file_values = settings_file.settings(path) if is_explicit or path.exists() else {}
+    file_values = settings_file.read_settings(path) if is_explicit or path.exists() else {}
     rows = [*_variable_rows(file_values, path), *_rolling_rows(file_values, path)]
     table = "\n".join(columns(("SETTING", "FROM", "VALUE"), rows))
     write(f"{without_passwords(table)}\n")
@@ -97,7 +97,7 @@ class _SettingRow(NamedTuple):
 
 def _variable_rows(file_values: Mapping[str, Any], path: Path) -> Iterator[_SettingRow]:
     """Yield the settings that have an environment variable, which is also their key in `file_values`."""
-    for setting, variable in settings_file.VARIABLES.items():
+    for setting, variable in settings_file.VARIABLE_BY_KEY.items():
         if variable in os.environ:
             yield _SettingRow(setting, f"${variable}", os.environ[variable])
         elif variable in file_values:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from orchestrator.cli import perform
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import Reason
 from orchestrator.cli.node_selection import NodeSelection
@@ -24,6 +24,6 @@ def cordon(
 ) -> None:
     """Mark nodes unschedulable, and record who did it and why. Running pods are not affected."""
     selection.check()
-    app = application(common, yes=common.yes or selection.by_name)  # like kubectl, do not ask about named nodes
+    app = create_app(common, yes=common.yes or selection.by_name)  # like kubectl, do not ask about named nodes
     names = selection.resolve(app)
-    perform.carry_out(app, planners.cordon(names, owner=app.owner, reason=reason), common.output, "cordoned")
+    perform.run_and_finish(app, planners.cordon(names, owner=app.owner, reason=reason), common.output, "cordoned")

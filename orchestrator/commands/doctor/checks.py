@@ -58,7 +58,7 @@ def python(version: Sequence[int]) -> Finding:
     return failed("python", text, f"install Python {wanted} or later")
 
 
-def mode(check: str, path: str, mode_bits: int, *, directory: bool) -> Finding:
+def file_mode(check: str, path: str, mode_bits: int, *, directory: bool) -> Finding:
     """Check that other users cannot access a file or a directory."""
     evidence = f"{path} (mode {mode_bits:04o})"
     if not mode_bits & 0o077:

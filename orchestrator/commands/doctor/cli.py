@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import Common, Output
 from orchestrator.cli.output import show, write
@@ -43,7 +43,7 @@ def doctor(commands: For = None, roles: Roles = False, *, common: Common) -> Non
         as_text = all_as_json if common.output is Output.JSON else all_as_yaml
         write(as_text(examination.roles(commands)))
         return
-    app = application(common, retry_timeout_s=examination.RETRY_TIMEOUT_S)
+    app = create_app(common, retry_timeout_s=examination.RETRY_TIMEOUT_S)
     findings = examination.examine(app, examination.permission_sets(commands))
     text = output.doctor(findings, verbose=common.verbose or bool(commands))
     show(common.output, doctor_report(findings), text)

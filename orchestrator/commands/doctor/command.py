@@ -63,7 +63,7 @@ def roles(commands: Sequence[str] | None) -> list[dict[str, Any]]:
 
 
 def _check_flags_need_permissions(command: str, flags: Sequence[str], rules: Sequence[features.Rule]) -> None:
-    flags_with_permissions = dict.fromkeys(rule.flag for rule in rules if rule.flag)
+    flags_with_permissions = dict.fromkeys(rule.needed_for for rule in rules if rule.needed_for)
     for flag in flags:
         if flag not in flags_with_permissions:
             alternatives = f"; only these do: {', '.join(flags_with_permissions)}" if flags_with_permissions else ""
@@ -121,7 +121,7 @@ def _check_state() -> Iterator[Finding]:
     if existing != root:
         yield checks.passed("state directory", f"{root} will be created by the first run")
         return
-    yield checks.mode("state directory", str(root), stat.S_IMODE(root.stat().st_mode), directory=True)
+    yield checks.file_mode("state directory", str(root), stat.S_IMODE(root.stat().st_mode), directory=True)
     yield _check_unfinished_runs()
 
 
@@ -141,7 +141,7 @@ def _check_unfinished_runs() -> Finding:
 def _check_kubeconfig(choice: Choice) -> Iterator[Finding]:
     for path in choice.files:
         if os.access(path, os.R_OK):
-            yield checks.mode("kubeconfig", str(path), stat.S_IMODE(path.stat().st_mode), directory=False)
+            yield checks.file_mode("kubeconfig", str(path), stat.S_IMODE(path.stat().st_mode), directory=False)
         else:
             yield checks.failed("kubeconfig", f"{path} cannot be read", f"chown or chmod {path}")
     description = f"{choice.context}: cluster {choice.cluster}, user {choice.user}" if choice.context else "in-cluster"
@@ -200,12 +200,12 @@ def _check_permissions(info: ServerInfo, commands: Sequence[str]) -> Iterator[Fi
 
 def _without_flag(rule: features.Rule) -> features.Rule:
     """Return the bare permission. One command may always need what another needs only with a flag."""
-    return replace(rule, flag="")
+    return replace(rule, needed_for="")
 
 
 def _when_needed(rule: features.Rule) -> str:
-    if rule.flag:
-        return rule.flag
+    if rule.needed_for:
+        return rule.needed_for
     return checks.OPTIONAL if rule.optional else checks.ALWAYS
 
 

@@ -10,7 +10,7 @@ from orchestrator.commands.doctor import checks
 from orchestrator.commands.doctor.schema import DoctorReport, FindingShape
 from orchestrator.maintenance.findings import Finding, Severity
 from orchestrator.output.bodies import build
-from orchestrator.output.text import count, wrapped
+from orchestrator.output.text import count, wrap_to_terminal
 
 _LEVEL_WIDTH = 9
 #: What `doctor` calls each severity, on the screen and in JSON.
@@ -24,9 +24,9 @@ def doctor(findings: Sequence[Finding], *, verbose: bool = False) -> str:
     lines = []
     for row in rows:
         prefix = LEVELS[row.severity].ljust(_LEVEL_WIDTH) + _check_name(row).ljust(width + 2)
-        lines += wrapped(prefix + row.text, len(prefix))
+        lines += wrap_to_terminal(prefix + row.text, len(prefix))
         for hint in row.remedy.splitlines():
-            lines += wrapped(f"{' ' * _LEVEL_WIDTH}hint: {hint}", _LEVEL_WIDTH + 2)
+            lines += wrap_to_terminal(f"{' ' * _LEVEL_WIDTH}hint: {hint}", _LEVEL_WIDTH + 2)
     lines += ["", _summary(findings), f"To check access to the nodes: {suggest.orchestrator('hosts check')}"]
     return "\n".join(lines)
 

@@ -9,7 +9,7 @@ import typer
 
 from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform, run_metrics
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
     DEFAULT_PARALLEL,
@@ -180,9 +180,9 @@ def drain(
     )
     wave_size = parse_size(max_unavailable)
     hooks = read_hooks(HookFlags(before_node=before_node, after_node=after_node, hook_timeout=hook_timeout))
-    metadata = run_metrics.begin(metrics_file, common, command="drain")
+    metadata = run_metrics.write_on_exit(metrics_file, common, command="drain")
     retry_timeout_s = min(_MAX_RETRY_S, timeout_s) if timeout_s else _MAX_RETRY_S
-    app: App = application(common, quiet=quiet, chunk_size=chunk_size, retry_timeout_s=retry_timeout_s)
+    app: App = create_app(common, quiet=quiet, chunk_size=chunk_size, retry_timeout_s=retry_timeout_s)
     names = selection.resolve(app)
     nodes_per_wave = wave_size.of(len(names))
     pods = app.reader.pods() if nodes_per_wave > 1 else ()  # only needed to choose the nodes that drain together
@@ -193,12 +193,12 @@ def drain(
         names, owner=app.owner, reason=reason, flags=params, timeout_s=timeout_s or None, waves=node_waves,
         hooks=hooks, cordon_first=cordon_first,
     )  # fmt: skip
-    perform.carry_out(app, plan, common.output, "drained", metadata=metadata)
+    perform.run_and_finish(app, plan, common.output, "drained", metadata=metadata)
 
 
 def _validate_accept(accept: list[str] | None) -> None:
     """Raise BadUsage for any value but `ApplicationsAtRisk=NAMESPACE/NAME`."""
-    accepted_names(accept, known=(), limited=[AT_RISK])
+    accepted_names(accept, known=(), with_subject=[AT_RISK])
 
 
 def _validate_pod_selector(pod_selector: str, move_first: MoveFirst) -> None:

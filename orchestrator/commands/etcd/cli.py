@@ -7,9 +7,9 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli import perform
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
-from orchestrator.cli.options import HOSTS_UNREACHABLE, RETRY_TIMEOUT_S, Common, From
+from orchestrator.cli.options import HOSTS_UNREACHABLE, READ_ONLY_RETRY_TIMEOUT_S, Common, From
 from orchestrator.cli.output import say, show
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.etcd import command as etcd_command
@@ -53,7 +53,7 @@ def status(
     The command queries the members directly, so it also works while the API server is down. It then finds the control
     plane nodes in the saved node list, the newest snapshot, or an earlier run on this machine.
     """
-    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
+    app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
     names = tuple(dict.fromkeys(bare_node_name(name) for name in node or ()))
     repository = Repository(app, [*(source or ()), str(default_directory())])
     etcd = offline.read_status(app, repository, names, say)
@@ -89,17 +89,17 @@ def defrag(
     A member serves no requests while it is being defragmented, so all other members must be healthy. With a single
     member, API requests wait until it has finished.
     """
-    app = application(common)
+    app = create_app(common)
     plan = defragment(app, min_unused_fraction=above, min_bytes=min_freed_mb * 1_000_000)
     outcome = perform.run_plan(app, plan)
     members = f"{_needed_steps(outcome)} of {count(len(plan.nodes()), 'etcd member')}"
     if not _needed_steps(outcome):
         summary = "Nothing to do: no member has enough unused space (see --above and --at-least)."
     elif app.settings.dry_run is not DryRun.NONE:
-        summary = f"Would defragment {members}{perform.suffix(app)}."
+        summary = f"Would defragment {members}{perform.result_suffix(app)}."
     else:
         summary = f"Defragmented {members} in {elapsed(outcome.took_s)}."
-    perform.finish(app, outcome, common.output, "defragmented", table=summary)
+    perform.finish(app, outcome, common.output, "defragmented", result_text=summary)
 
 
 @command("orchestrator etcd disarm --dry-run", "orchestrator etcd disarm", ssh=True, changes=True)
@@ -109,16 +109,18 @@ def disarm(*, common: Common) -> None:
     The command compacts old revisions, defragments each member, and clears the alarm. The API server rejects writes
     during the alarm, so the run keeps its lock on the disk of a control plane node.
     """
-    app = application(common)
+    app = create_app(common)
     plan = etcd_command.disarm(app, say)
     outcome = perform.run_plan(app, plan)
     if not _needed_steps(outcome):
         summary = "Nothing to do: etcd has no active alarm."
     elif app.settings.dry_run is not DryRun.NONE:
-        summary = f"Would compact and defragment etcd, and clear the NOSPACE alarm{perform.suffix(app)}."
+        summary = f"Would compact and defragment etcd, and clear the NOSPACE alarm{perform.result_suffix(app)}."
     else:
         summary = f"Cleared the NOSPACE alarm in {elapsed(outcome.took_s)}. etcd accepts writes again."
-    perform.finish(app, outcome, common.output, "cared for", table=summary)  # "cared for" is a released JSON value
+    perform.finish(
+        app, outcome, common.output, "cared for", result_text=summary
+    )  # "cared for" is a released JSON value
 
 
 def _needed_steps(outcome: RunOutcome) -> int:

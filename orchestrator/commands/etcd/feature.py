@@ -1,6 +1,6 @@
 """The commands, permissions and kinds of runs of `etcd`."""
 
-from orchestrator.features import Command, Feature, Run, Verification
+from orchestrator.features import Command, Feature, RunKind, Verification
 from orchestrator.kube import permissions as need
 
 #: Only `etcd restore` needs these, to compare workloads and run probe pods. The role for backups omits them.
@@ -8,7 +8,7 @@ _RESTORE_PERMISSIONS = need.only_with("restore", *need.COMPARISON, *need.PROBE)
 
 FEATURE = Feature(
     commands=(
-        Command("etcd", "Back up, restore and maintain etcd", group=True),
+        Command("etcd", "Back up, restore and maintain etcd", has_subcommands=True),
         Command("etcd backup", "Take, verify and store a snapshot", "commands.etcd.backup.cli:backup"),
         Command("etcd list", "List snapshots, newest first", "commands.etcd.backup.cli:listing"),
         Command("etcd verify", "Check that a snapshot is intact", "commands.etcd.backup.cli:verify"),
@@ -31,15 +31,17 @@ FEATURE = Feature(
     permissions={"etcd": (*need.rules("", "nodes", "get list"), *need.LEASE, *need.KUBEADM, *_RESTORE_PERMISSIONS)},
     # AFTER_A_REPAIR: the run checks the cluster at its end, but not beforehand, when it may be broken.
     runs={
-        "backup": Run(undo="maintenance.backups.plan:undo", resume="commands.etcd.backup.monitoring:resume"),
-        "restore": Run(
+        "backup": RunKind(
+            undo="maintenance.backups.plan:undo", resume_wrapper="commands.etcd.backup.monitoring:resume"
+        ),
+        "restore": RunKind(
             verification=Verification.AFTER_A_REPAIR,
             undo="commands.etcd.restore.plan:undo",
-            resume="commands.etcd.recovery.cli:resume",
+            resume_wrapper="commands.etcd.recovery.cli:resume",
             result="commands.etcd.recovery.cli:result",
         ),
-        "rebuild": Run(verification=Verification.AFTER_A_REPAIR, undo="commands.etcd.rebuild.plan:undo"),
-        "replace-member": Run(
+        "rebuild": RunKind(verification=Verification.AFTER_A_REPAIR, undo="commands.etcd.rebuild.plan:undo"),
+        "replace-member": RunKind(
             verification=Verification.AFTER_A_REPAIR,
             undo="commands.etcd.replace_member.plan:undo",
             result="commands.etcd.recovery.cli:replacement_result",

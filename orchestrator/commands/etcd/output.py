@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
-from orchestrator.maintenance.etcd.members import STRAY, Member, serves_reads_despite
+from orchestrator.maintenance.etcd.members import STRAY_MESSAGE, Member, serves_reads_despite
 from orchestrator.maintenance.etcd.status import describe_stray, stray_nodes
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
-from orchestrator.output.text import ago, bullets, columns, count, day, wrapped
+from orchestrator.output.text import bullets, columns, count, day, short_duration, wrap_to_terminal
 from orchestrator.text import size
 
 _LABEL_WIDTH = 14
@@ -26,10 +26,10 @@ _PEER_FILES = ("peer-cert-file", "peer-key-file", "peer-trusted-ca-file")
 def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
     """Format the status. With several responding members, the details of their hosts need `verbose`."""
     cluster = f"etcd of cluster {etcd.cluster}" if etcd.cluster else "etcd"
-    lines = wrapped(f"{cluster}: {_health_summary(etcd)}", 2)
+    lines = wrap_to_terminal(f"{cluster}: {_health_summary(etcd)}", 2)
     if etcd.external:
         through = f" (queried from {etcd.queried_from})" if etcd.queried_from else ""
-        lines += wrapped(f"External etcd: {etcd.external}{through}", 2)
+        lines += wrap_to_terminal(f"External etcd: {etcd.external}{through}", 2)
     if etcd.facts.members:
         lines += ["", *_members_table(etcd, wide=wide)]
     alarms = [f"alarm {alarm}" for alarm in etcd.facts.alarms]
@@ -60,7 +60,7 @@ def _problems(etcd: Etcd) -> list[str]:
     if not with_repair_hint or some_stray_has_unknown_node:
         return [*with_repair_hint, *etcd.problems]
     # Each stray has been described, so drop the shorter messages about them.
-    return [*with_repair_hint, *(problem for problem in etcd.problems if not problem.endswith(STRAY))]
+    return [*with_repair_hint, *(problem for problem in etcd.problems if not problem.endswith(STRAY_MESSAGE))]
 
 
 def _unreached(etcd: Etcd) -> list[str]:
@@ -123,7 +123,7 @@ def _host_details(host: EtcdHost, at: float) -> Iterator[str]:
     yield f"{host.node}  ({host.start_method}{version})"
     for label, text in _host_rows(host, at):
         if text:
-            yield from wrapped(f"  {label:<{_LABEL_WIDTH}}{text}", _LABEL_WIDTH + 2)
+            yield from wrap_to_terminal(f"  {label:<{_LABEL_WIDTH}}{text}", _LABEL_WIDTH + 2)
 
 
 def _host_rows(host: EtcdHost, at: float) -> Iterator[tuple[str, str]]:
@@ -146,7 +146,7 @@ def _host_rows(host: EtcdHost, at: float) -> Iterator[tuple[str, str]]:
     yield "WAL", flags.get("wal-dir", "")
     if host.tools:
         yield "tools", ", ".join(sorted(host.tools))
-    elif host.runs:
+    elif host.is_running:
         yield "tools", "no etcdctl or etcdutl found"
     yield "latency", _latency(host)
     yield "defragmented", _defragmented(host, at)
@@ -159,31 +159,31 @@ def _expiry(host: EtcdHost, at: float) -> str:
     if expires is None:
         return ""
     if expires > at:
-        return f"(expires {day(expires)}, in {ago(expires - at)})"
-    return f"(EXPIRED {day(expires)}, {ago(at - expires)} ago)"
+        return f"(expires {day(expires)}, in {short_duration(expires - at)})"
+    return f"(EXPIRED {day(expires)}, {short_duration(at - expires)} ago)"
 
 
 def _data(host: EtcdHost) -> str:
     data_dir = host.data_directory
     if data_dir is None:
         return ""
-    mount = "a mount point" if data_dir.mount else f"on {data_dir.disk.mount}"
+    mount = "a mount point" if data_dir.is_mount_point else f"on {data_dir.disk.mount}"
     free = f"{size(data_dir.disk.free_bytes)} of {size(data_dir.disk.size_bytes)} free"
     permissions = f"owner {data_dir.owner}, mode {data_dir.mode}"
     return f"{data_dir.path} ({size(data_dir.size_bytes)}, {mount}, {free}; {permissions})"
 
 
 def _latency(host: EtcdHost) -> str:
-    latencies = [("health check", host.took_s), ("WAL fsync", host.sync_s), ("commit", host.commit_s)]
+    latencies = [("health check", host.health_check_s), ("WAL fsync", host.sync_s), ("commit", host.commit_s)]
     return ", ".join(f"{name} {value * 1000:.1f} ms" for name, value in latencies if value is not None)
 
 
 def _defragmented(host: EtcdHost, at: float) -> str:
     if host.defragmented_at is not None:
-        return f"{ago(at - host.defragmented_at)} ago"
-    if not host.runs:
+        return f"{short_duration(at - host.defragmented_at)} ago"
+    if not host.is_running:
         return ""
-    return f"{count(host.defragmented, 'time')} since etcd started" if host.defragmented else "not since etcd started"
+    return f"{count(host.defrag_count, 'time')} since etcd started" if host.defrag_count else "not since etcd started"
 
 
 # ---- JSON -------------------------------------------------------------------------------------------------------
@@ -307,11 +307,11 @@ def _host_shape(host: EtcdHost) -> EtcdHostShape:
         peer_ca_file=flags.get("peer-trusted-ca-file", ""),
         data_dir=data_dir.path if data_dir else flags.get("data-dir", ""),
         wal_dir=flags.get("wal-dir", ""),
-        mount=bool(data_dir and data_dir.mount),
+        mount=bool(data_dir and data_dir.is_mount_point),
         free_bytes=data_dir.disk.free_bytes if data_dir else None,
         size_bytes=data_dir.size_bytes if data_dir else None,
         tools=sorted(host.tools),
-        latency_s=host.took_s,
+        latency_s=host.health_check_s,
         defragmented=iso(host.defragmented_at),
         certificate_ends=iso(host.certificate_expires),
     )

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, cast
 import typer
 
 from orchestrator.accepting import accepted_names
-from orchestrator.cli.context import application, split
+from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
     Despite,
@@ -27,7 +27,7 @@ from orchestrator.cli.drain_flags import (
     drain_params,
 )
 from orchestrator.cli.node_selection import NodeSelection, known_nodes
-from orchestrator.cli.options import RETRY_TIMEOUT_S, Accept, Common
+from orchestrator.cli.options import READ_ONLY_RETRY_TIMEOUT_S, Accept, Common
 from orchestrator.cli.output import say, show
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.forecast import next_command
@@ -149,7 +149,7 @@ def forecast(
     else:
         suggested = None if files else next_command.command_for_event(event, names, wave_size)
         width = None if common.wide else terminal_width()
-        text = output.text(result, event, pods=detailed, width=width, command=suggested)
+        text = output.text(result, event, show_pods=detailed, width=width, command=suggested)
     show(common.output, output.document(result, event), text, verbatim=True)
     if result.refused:
         raise typer.Exit(Refused.exit_code)
@@ -157,7 +157,7 @@ def forecast(
 
 def _validate_accept(accept: list[str] | None) -> None:
     """Raise BadUsage for any value but `ApplicationsAtRisk=NAMESPACE/NAME`."""
-    accepted_names(accept, known=(), limited=[AT_RISK])
+    accepted_names(accept, known=(), with_subject=[AT_RISK])
 
 
 def _chosen_event(**flags: bool) -> str | None:
@@ -185,9 +185,9 @@ def _simulate(
         control_planes = {node.name for node in nodes if node.control_plane}
         workers = [name for name in names if name not in control_planes]
         selected_control_planes = [name for name in names if name in control_planes]
-        stages = plan.rebooted(workers, wave_size.of(len(names)), selected_control_planes)
+        stages = plan.reboot_stages(workers, wave_size.of(len(names)), selected_control_planes)
     else:
-        stages = plan.drained(waves(names, wave_size, facts.pods), removed=is_removal)
+        stages = plan.drain_stages(waves(names, wave_size, facts.pods), removed=is_removal)
     return survey(source, stages, params, facts.now).forecast
 
 
@@ -215,7 +215,7 @@ def _selected(selection: NodeSelection, nodes: Sequence[Node]) -> tuple[str, ...
     known = [node.name for node in nodes]
     selector = parse_selector("--selector", selection.selector)
     named = known_nodes(selection.nodes or (), known)
-    skipped = known_nodes(split(selection.skip_nodes), known)
+    skipped = known_nodes(split_commas(selection.skip_nodes), known)
     matching = named or [node.name for node in nodes if selector.holds(node.labels)]
     if names := tuple(name for name in matching if name not in skipped):
         return names
@@ -228,7 +228,7 @@ def _selected(selection: NodeSelection, nodes: Sequence[Node]) -> tuple[str, ...
 
 def _source(files: list[Path] | None, common: Common) -> FactSource:
     if not files:
-        return application(common, retry_timeout_s=RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT).reader
+        return create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT).reader
     from orchestrator.commands.forecast.saved import read_files  # noqa: PLC0415  slow to import
 
     return read_files(files)

@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from orchestrator import suggest
-from orchestrator.cli.command_line import CONNECTION, DISPLAY, options_of, typed_arguments
+from orchestrator.cli.command_line import CONNECTION_OPTIONS, DISPLAY_OPTIONS, options_of, typed_arguments
 from orchestrator.maintenance.drain_rules.waves import WaveSize
 from orchestrator.maintenance.forecast.facts import NodeForecast
-from orchestrator.output.text import count, wrapped
+from orchestrator.output.text import count, wrap_to_terminal
 
 #: Event -> the command that causes it, and the flags that the forecast takes for granted.
 _COMMANDS = {"drain": ("drain", ("--ignore-daemonsets",)), "reboot": ("reboot", ()), "remove": ("node remove", ())}
 #: Options that are not passed on as they were typed.
-_NOT_REPEATED = frozenset({*CONNECTION, *DISPLAY, "--drain", "--reboot", "--remove", "--pods", "--max-unavailable"})
+_NOT_REPEATED = frozenset(
+    {*CONNECTION_OPTIONS, *DISPLAY_OPTIONS, "--drain", "--reboot", "--remove", "--pods", "--max-unavailable"}
+)
 
 
 def command_for_event(event: str, nodes: Sequence[str], size: WaveSize) -> suggest.Suggestion | None:
@@ -38,4 +40,4 @@ def suggest_rolling_forecast(forecast: NodeForecast) -> str:
     typed = (word for argument in typed_arguments() for word in argument.args)
     why = f"A drain leaves every worker cordoned, so it would be refused for {blocked}; -v lists them."
     rolling = suggest.orchestrator("forecast", *typed, "--reboot")
-    return "\n".join([*wrapped(why, 2), "To forecast one node at a time, as in an upgrade:", f"  {rolling}"])
+    return "\n".join([*wrap_to_terminal(why, 2), "To forecast one node at a time, as in an upgrade:", f"  {rolling}"])

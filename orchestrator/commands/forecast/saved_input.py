@@ -81,7 +81,7 @@ def _read_stdin() -> Export:
         raise BadUsage(f"standard input cannot be read: {err.strerror}", remedy=remedy) from err
     if not content.strip():
         raise BadUsage("standard input is empty", remedy=remedy)
-    return Export(Path("standard input"), {}, content=content)
+    return Export(Path("standard input"), {}, single_file_content=content)
 
 
 def _read_source(saved: SavedObjects, export: Export) -> None:

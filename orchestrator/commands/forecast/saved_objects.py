@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from orchestrator import suggest
-from orchestrator.kube.workloads import LISTED
+from orchestrator.kube.workloads import KNOWN_CONTROLLER_KINDS
 
 _NEEDED = "nodes,ns,all,pdb,pv,netpol,mutatingwebhookconfigurations,validatingwebhookconfigurations"
 #: The command that prints everything that a forecast needs.
@@ -25,7 +25,7 @@ class SavedKind(NamedTuple):
 
 
 #: The built-in kinds that control pods.
-CONTROLLERS = frozenset(SavedKind(name, group) for name, group in LISTED)
+CONTROLLERS = frozenset(SavedKind(name, group) for name, group in KNOWN_CONTROLLER_KINDS)
 NODE = SavedKind("Node", "")
 POD = SavedKind("Pod", "")
 NAMESPACE = SavedKind("Namespace", "")

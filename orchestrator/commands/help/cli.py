@@ -12,7 +12,7 @@ import typer
 from orchestrator import suggest
 from orchestrator.cli.command_line import find_command
 from orchestrator.cli.declare import command
-from orchestrator.cli.help_layout import rows_of
+from orchestrator.cli.help_layout import format_two_columns
 from orchestrator.cli.output import write
 from orchestrator.commands.help import manual
 from orchestrator.errors import BadUsage
@@ -107,4 +107,7 @@ def _subcommands(root: Any, group: str) -> Iterable[str]:
 
 def _topic_rows(pages: Iterable[manual.ManualPage]) -> list[str]:
     longest = max(map(len, manual.pages()))
-    return [f"  {line}" for line in rows_of([(page.topic.ljust(longest), page.title) for page in pages], _width() - 2)]
+    return [
+        f"  {line}"
+        for line in format_two_columns([(page.topic.ljust(longest), page.title) for page in pages], _width() - 2)
+    ]

@@ -9,7 +9,7 @@ import typer
 
 from orchestrator import suggest
 from orchestrator.accepting import accepted_names
-from orchestrator.cli.context import application, has_terminal, secret
+from orchestrator.cli.context import ask_secret, create_app, has_terminal
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import HOSTS_UNREACHABLE, Common
@@ -59,7 +59,7 @@ def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) 
     from orchestrator.commands.hosts import command as ssh_hosts  # noqa: PLC0415  paramiko is slow to import
 
     selection.check(required=False)
-    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
+    app = create_app(common, retry_timeout_s=RETRY_TIMEOUT_S)
     located = ssh_hosts.locate_hosts(app, _selected(app, selection))
     if located.api_problem:
         say(located.api_problem)
@@ -67,7 +67,7 @@ def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) 
         results = ssh_hosts.check(pool, located.locations, at_once=parallel)
         usable = [location for location, result in zip(located.locations, results, strict=True) if not result.error]
         # The reboot checks need the Node objects, so they are skipped without the API.
-        findings = () if located.api_problem else ssh_hosts.find_reboot_problems(pool, usable, app.read_only.nodes())
+        findings = () if located.api_problem else ssh_hosts.find_reboot_problems(pool, usable, app.read_client.nodes())
     table = report.checked(results, wide=common.wide)
     if findings:
         table += f"\n\n{findings_text(findings, accepted=(), can_accept=False)}"
@@ -107,7 +107,7 @@ def trust(
 
     selection.check()
     replacing = HOST_KEY_CHANGED in accepted_names(accept, [HOST_KEY_CHANGED]) or replace
-    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
+    app = create_app(common, retry_timeout_s=RETRY_TIMEOUT_S)
     located = ssh_hosts.locate_hosts(app, _selected(app, selection), for_keys=True)
     if located.api_problem:
         say(located.api_problem)
@@ -153,4 +153,4 @@ def _confirm(description: str) -> None:
 
 
 def _secrets() -> Secrets:
-    return Secrets(secret if has_terminal() else None)
+    return Secrets(ask_secret if has_terminal() else None)

@@ -51,7 +51,7 @@ def locate_hosts(app: Connection, names: Sequence[str], *, for_keys: bool = Fals
     api_problem = ""
     wanted = tuple(dict.fromkeys(bare_node_name(n) for n in names))
     try:
-        nodes = {n.name: n for n in app.read_only.nodes()}
+        nodes = {n.name: n for n in app.read_client.nodes()}
     except (ApiError, BadUsage) as err:
         if not wanted:
             raise

@@ -8,7 +8,7 @@ from orchestrator.commands.hosts import schema
 from orchestrator.engine.host import HostCheck, HostKeyStatus
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import UpgradeFinding
-from orchestrator.output.text import columns, count, wrapped
+from orchestrator.output.text import columns, count, wrap_to_terminal
 
 
 def checked(hosts: Sequence[HostCheck], *, wide: bool = False) -> str:
@@ -19,8 +19,8 @@ def checked(hosts: Sequence[HostCheck], *, wide: bool = False) -> str:
     lines = columns(header, map(_row, hosts), optional=("SYSTEMD", "LATENCY", "ROOT", "USER", "VIA"), wide=wide)
     failed = [host for host in hosts if host.error]
     for host in failed:
-        lines += ["", *wrapped(f"  {host.error}", 4)]
-        lines += [line for part in host.remedy.splitlines() for line in wrapped(f"    hint: {part}", 6)]
+        lines += ["", *wrap_to_terminal(f"  {host.error}", 4)]
+        lines += [line for part in host.remedy.splitlines() for line in wrap_to_terminal(f"    hint: {part}", 6)]
     return "\n".join([*lines, "", f"{count(len(hosts), 'host')}: {len(hosts) - len(failed)} ok, {len(failed)} failed"])
 
 

@@ -1,11 +1,11 @@
 """`node`."""
 
-from orchestrator.features import Command, Feature, Holding, Run, Verification
+from orchestrator.features import Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
     commands=(
-        Command("node", "Add, remove and run commands on nodes", group=True),
+        Command("node", "Add, remove and run commands on nodes", has_subcommands=True),
         Command("node add", "Join fresh hosts to the cluster", "commands.node.add.cli:add"),
         Command("node remove", "Permanently remove nodes from the cluster", "commands.node.remove.cli:remove"),
         Command("node run", "Drain nodes and run a command on each host", "commands.node.run.cli:run"),
@@ -15,7 +15,7 @@ FEATURE = Feature(
     permissions={
         "node": need.with_forecast(
             *need.LIST_NODES,  # to list nodes
-            *(rule for rule in need.DRAIN if rule.flag != "--disable-eviction"),  # `node` does not have that flag
+            *(rule for rule in need.DRAIN if rule.needed_for != "--disable-eviction"),  # `node` does not have that flag
             *need.MOVES,  # to start new pods before the old ones are evicted
             *need.rules("", "nodes", "delete"),
             *need.rules("", "nodes/proxy", "get"),
@@ -30,31 +30,31 @@ FEATURE = Feature(
         )
     },
     runs={
-        "node-add": Run(
+        "node-add": RunKind(
             holding=Holding.BY_NAME,  # `hold` only pauses it if this very run was held
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
             undo="maintenance.node_membership.add.plan:undo",
             result="commands.node.add.cli:resumed_result",
         ),
-        "node-remove": Run(
+        "node-remove": RunKind(
             holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
             undo="maintenance.node_membership.remove.plan:undo",
-            question=" permanently",  # follows the title in the confirmation
+            prompt_suffix=" permanently",
             result="commands.node.remove.cli:resumed_result",
             precheck="maintenance.forecast.command:precheck",
         ),
-        "node-run": Run(
+        "node-run": RunKind(
             holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
             undo="maintenance.host_updates.plan:undo_command",
-            maintenance=True,  # takes nodes out of service in turn, so workloads are watched
+            takes_nodes_out_of_service=True,
             result="cli.host_maintenance:resumed_result",
             precheck="maintenance.forecast.command:precheck",
         ),
-        "node-lost": Run(
+        "node-lost": RunKind(
             undo="commands.node.lost.plan:undo",
-            question=", and start its pods on other nodes",
+            prompt_suffix=", and start its pods on other nodes",
             precheck="maintenance.forecast.command:precheck_node_loss",
         ),
     },

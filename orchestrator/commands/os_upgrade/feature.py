@@ -1,6 +1,6 @@
 """`os-upgrade`."""
 
-from orchestrator.features import Command, Feature, Holding, Run, Verification
+from orchestrator.features import Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube.permissions import MAINTENANCE
 
 FEATURE = Feature(
@@ -9,12 +9,12 @@ FEATURE = Feature(
     ),
     permissions={"os-upgrade": MAINTENANCE},
     runs={
-        "os-upgrade": Run(
+        "os-upgrade": RunKind(
             holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
             # With `--strategy replace`, the run also adds and removes nodes.
             undo="maintenance.node_membership.replace.plan:undo",
-            maintenance=True,  # takes nodes out of service in turn, so workloads are watched
+            takes_nodes_out_of_service=True,
             result="cli.host_maintenance:resumed_result",
             precheck="maintenance.forecast.command:precheck",
         )

@@ -35,8 +35,8 @@ def run(plan: Plan, failed_run: str, error: str, choice: Choice, *, quiet: bool)
             argv = own_command(*params.args_without_prompt(quiet=quiet))
         else:
             argv = list(script_argv(step.params.script))
-        reads_report = isinstance(params, RunShell.Params)
-        variables = run_variables(params.variables, "failed", run=failed_run, error=error, reads_report=reads_report)
+        save_report = isinstance(params, RunShell.Params)
+        variables = run_variables(params.variables, "failed", run=failed_run, error=error, save_report=save_report)
         try:
             with local_environment(choice, variables) as env, program_output(quiet=quiet) as output:
                 child_process.run(argv, env=env, **output).check_returncode()

@@ -15,8 +15,8 @@ import typer
 from orchestrator import child_process, suggest
 from orchestrator.child_process import own_command
 from orchestrator.cli import command_line, perform, playbooks, run_metrics
-from orchestrator.cli.command_line import STEP_POSITION, options_of, root_command
-from orchestrator.cli.context import application
+from orchestrator.cli.command_line import STEP_POSITION_VARIABLE, options_of, root_command
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.fleet import PANEL, FleetFile
 from orchestrator.cli.lock_wait import when_unlocked
@@ -186,7 +186,7 @@ def _play_on_one_cluster(
     path: Path, variables: dict[str, str], common: Common, metrics_file: Path | None, *, wait: float | None, quiet: bool
 ) -> None:
     """Run the playbook, either on its own or as one cluster's part of a rollout."""
-    metadata = run_metrics.begin(metrics_file, common, command="play", playbook=path.stem)
+    metadata = run_metrics.write_on_exit(metrics_file, common, command="play", playbook=path.stem)
     rollout_key, _ = runs.rollout_member()  # "" unless a rollout started this process
     if not rollout_key:
         _start_new_run(path, variables, common, metadata, wait=wait, quiet=quiet)
@@ -202,7 +202,7 @@ def _play_on_one_cluster(
 
 def _continue_earlier_run(earlier: runs.RunSummary, common: Common, *, quiet: bool) -> None:
     """Keep the playbook from running twice when a rollout starts this command again for the same cluster."""
-    app = application(common, quiet=quiet, live=False)
+    app = create_app(common, quiet=quiet, live=False)
     if earlier.state == "finished":
         say(f"Run {earlier.id} had already finished.")
     else:
@@ -228,7 +228,7 @@ def _start_new_run(
         )
     if not common.window:
         common = replace(common, window=playbook.window)
-    app = application(common, quiet=quiet, live=False)
+    app = create_app(common, quiet=quiet, live=False)
     playbooks.check_cluster(app.session.choice, playbook, path)
     member.check_identity(app)
     commands = {number: _command(app, playbook, playbook.tasks[number - 1], args) for number, args in step_args.items()}
@@ -242,7 +242,7 @@ def _start_new_run(
 
     def start() -> None:
         _dry_run_steps(app, playbook, commands, quiet=quiet)
-        perform.carry_out(app, plan, common.output, "finished", summary=summary, metadata=metadata)
+        perform.run_and_finish(app, plan, common.output, "finished", summary=summary, metadata=metadata)
 
     try:
         when_unlocked(app, wait, start)
@@ -290,7 +290,7 @@ def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
         # Only the command that started last is undone. In a playbook's plan, `node` holds the name of the step.
         step_name = outcome.previews[0].step.node
         summary = f"{step_name} {verb} undone; installed packages stay"
-    cordoned = cordoned_by_commands(app, outcome.plan.of_run)
+    cordoned = cordoned_by_commands(app, outcome.plan.undone_run)
     if cordoned:
         return json_outcome, "\n  ".join([f"{summary}. Still cordoned:", *cordoned])
     return json_outcome, f"{summary}. Finished steps are not reverted."
@@ -366,8 +366,8 @@ def _dry_run_steps(app: App, playbook: Playbook, commands: Mapping[int, PlayComm
 def _dry_run_step(app: App, playbook: Playbook, number: int, step: PlayCommand.Params, *, quiet: bool) -> None:
     """Give one command a dry run. Raise CommandFailed if that finds a problem."""
     argv = own_command(*step.line("--dry-run"))
-    env = {**os.environ, **playbook.environment, STEP_POSITION: f"step{number}"}
+    env = {**os.environ, **playbook.environment, STEP_POSITION_VARIABLE: f"step{number}"}
     with program_output(quiet=quiet) as output:  # with `quiet`, the output is only shown if this block raises
-        code = child_process.run(argv, start=app.start_process, env=env, **output).returncode
+        code = child_process.run(argv, process_factory=app.start_process, env=env, **output).returncode
         if code not in _DRY_RUN_OK:
             raise CommandFailed(f"{step.name}: its dry run exited with code {code}", remedy="", rc=code)

@@ -1,21 +1,21 @@
 """`play`."""
 
-from orchestrator.features import Command, Feature, Holding, Run
+from orchestrator.features import Command, Feature, Holding, RunKind
 
 FEATURE = Feature(
     commands=(Command("play", "Run several commands from a playbook", "commands.play.cli:play"),),
     runs={
-        "play": Run(
+        "play": RunKind(
             holding=Holding.BY_NAME,  # `hold` only pauses it if this very run was held
             undo="maintenance.playbooks.plan:undo",
             shows_progress=False,  # its commands show their own
-            resume="commands.play.cli:resume",
+            resume_wrapper="commands.play.cli:resume",
             undo_result="commands.play.cli:undo_result",
         ),
-        "rollout": Run(
+        "rollout": RunKind(
             undo="",  # it cannot be undone
             shows_progress=False,
-            resume="commands.play.cli:resume_rollout",
+            resume_wrapper="commands.play.cli:resume_rollout",
         ),
     },
 )

@@ -1,16 +1,16 @@
 """`reboot`."""
 
-from orchestrator.features import Command, Feature, Holding, Run, Verification
+from orchestrator.features import Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube.permissions import MAINTENANCE
 
 FEATURE = Feature(
     commands=(Command("reboot", "Drain and reboot nodes", "commands.reboot.cli:reboot"),),
     permissions={"reboot": MAINTENANCE},
     runs={
-        "reboot": Run(
+        "reboot": RunKind(
             holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
-            maintenance=True,  # takes nodes out of service in turn, so workloads are watched
+            takes_nodes_out_of_service=True,
             precheck="maintenance.forecast.command:precheck",
             result="cli.host_maintenance:resumed_result",
         )

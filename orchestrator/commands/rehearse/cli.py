@@ -14,7 +14,7 @@ import typer
 from orchestrator import suggest
 from orchestrator.cli import command_line, github
 from orchestrator.cli.command_line import options_of, root_command
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.main import usage_mistake
 from orchestrator.cli.metrics_file import check_output_file
@@ -176,7 +176,7 @@ def _report(run: RunDetails, path: Path | None, problems: Sequence[str]) -> None
 
 def _read_cluster(common: Common, load_from: Path | None) -> Production:
     if load_from is None:
-        app = application(common, live=False)
+        app = create_app(common, live=False)
         choice = app.session.choice
         return read_production(ApiObjects(app.session, app.clock, app.sink), choice.context or choice.cluster or "prod")
     remedy = f"to create one: {suggest.orchestrator('rehearse --save FILE')}"

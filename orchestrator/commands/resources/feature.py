@@ -1,11 +1,11 @@
 """`resources`."""
 
-from orchestrator.features import Command, Feature, Run
+from orchestrator.features import Command, Feature, RunKind
 from orchestrator.kube.permissions import rules
 
 FEATURE = Feature(
     commands=(
-        Command("resources", "Export, compare and restore objects as YAML", group=True),
+        Command("resources", "Export, compare and restore objects as YAML", has_subcommands=True),
         Command("resources export", "Export each object to a YAML file", "commands.resources.export.cli:export"),
         Command(
             "resources list",
@@ -20,18 +20,18 @@ FEATURE = Feature(
         ),
     ),
     permissions={
-        # API group, resource, verbs. A rule with `flag` is only needed for that subcommand or option.
+        # API group, resource, verbs. A rule with `needed_for` is only needed for that subcommand or option.
         "resources": (
             *rules("*", "*", "list"),
             *rules("", "namespaces", "get", optional=True),
-            *rules("*", "*", "get create patch", flag="restore"),
-            *rules("rbac.authorization.k8s.io", "roles", "bind escalate", flag="restore"),
-            *rules("rbac.authorization.k8s.io", "clusterroles", "bind escalate", flag="restore"),
-            *rules("*", "*", "delete", flag="--existing=recreate"),
+            *rules("*", "*", "get create patch", needed_for="restore"),
+            *rules("rbac.authorization.k8s.io", "roles", "bind escalate", needed_for="restore"),
+            *rules("rbac.authorization.k8s.io", "clusterroles", "bind escalate", needed_for="restore"),
+            *rules("*", "*", "delete", needed_for="--existing=recreate"),
         )
     },
     runs={
-        "resources-restore": Run(
+        "resources-restore": RunKind(
             undo="commands.resources.restore.plan:undo",
             result="commands.resources.restore.cli:run_result",
             undo_result="commands.resources.restore.cli:undo_result",

@@ -1,6 +1,6 @@
 """Exports at backup destinations: list them, find one, open it, and delete old ones.
 
-They are in the subdirectory `exports`, which the snapshot commands ignore: `NAME.tar.zst`, with `.age` if it is
+They are in the join_url `exports`, which the snapshot commands ignore: `NAME.tar.zst`, with `.age` if it is
 encrypted, and the record `NAME.json`.
 """
 
@@ -23,10 +23,10 @@ from orchestrator.errors import BadUsage, OrchestratorError, Refused, SnapshotIn
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.maintenance.backup_store import encryption, retention
 from orchestrator.maintenance.backup_store.catalogue import MAX_PARALLEL_READS
-from orchestrator.maintenance.backup_store.destinations.url import subdirectory
-from orchestrator.maintenance.backup_store.records import FORMAT_VERSION, RECORD, Part, Record, decode_as
+from orchestrator.maintenance.backup_store.destinations.url import join_url
+from orchestrator.maintenance.backup_store.records import FORMAT_VERSION, RECORD_SUFFIX, Part, Record, decode_as
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, temp_directory
-from orchestrator.maintenance.exports.files import ARCHIVE
+from orchestrator.maintenance.exports.files import ARCHIVE_SUFFIX
 
 #: Longer than for commands that read little, so that a nightly export survives the restart of an API server.
 RETRY_TIMEOUT_S = 30.0
@@ -84,8 +84,8 @@ class ExportCatalogue:
 
 def open_store(repository: Repository, url: str) -> Store:
     """Open the directory of exports at a destination."""
-    repository.store(url)  # refuses a URL that is not valid, which the subdirectory may hide
-    return repository.store(subdirectory(url, _DIRECTORY))
+    repository.store(url)  # refuses a URL that is not valid, which the join_url may hide
+    return repository.store(join_url(url, _DIRECTORY))
 
 
 def cluster_id(app: Connection) -> str:
@@ -118,14 +118,14 @@ def read(repository: Repository) -> ExportCatalogue:
 
 
 def _read_store(store: ReadOnlyStore) -> ExportCatalogue:
-    sizes = {file.name: file.size_bytes for file in store.names()}
+    sizes = {file.name: file.size_bytes for file in store.list_files()}
 
     def read_record(name: str) -> StoredExport | ReadFailure:
         where = f"{store.url}/{name}"
         try:
             record = decode_as(ExportRecord, store.get_bytes(name), where, "an export")
-            stem = name.removesuffix(RECORD)
-            if record.name != stem or record.data.file not in (stem + ARCHIVE, f"{stem}{ARCHIVE}.age"):
+            stem = name.removesuffix(RECORD_SUFFIX)
+            if record.name != stem or record.data.file not in (stem + ARCHIVE_SUFFIX, f"{stem}{ARCHIVE_SUFFIX}.age"):
                 raise SnapshotInvalid(
                     f"{where} refers to files that do not belong to it", remedy="find out what wrote that file"
                 )
@@ -136,7 +136,7 @@ def _read_store(store: ReadOnlyStore) -> ExportCatalogue:
         return StoredExport(record, store.url, problem)
 
     with ThreadPoolExecutor(MAX_PARALLEL_READS, "exports") as pool:
-        results = list(pool.map(read_record, [name for name in sizes if name.endswith(RECORD)]))
+        results = list(pool.map(read_record, [name for name in sizes if name.endswith(RECORD_SUFFIX)]))
     return ExportCatalogue(
         exports=tuple(result for result in results if isinstance(result, StoredExport)),
         failed=tuple(result for result in results if isinstance(result, ReadFailure)),
@@ -188,7 +188,7 @@ def open_export(
     """
     # An empty source is never looked up: as a prefix, it would match every stored export.
     is_local = not source or "/" in source or Path(source).exists()
-    if is_local and not source.endswith(f"{ARCHIVE}.age"):
+    if is_local and not source.endswith(f"{ARCHIVE_SUFFIX}.age"):
         yield Path(source)
         return
     with temp_directory() as directory:
@@ -237,7 +237,7 @@ def prune(store: Store, new: ExportRecord, policy: retention.RetentionPolicy, no
     expired = {result.record.name for result in decisions if not result.keep}
     for record in (export.record for export in exports if export.record.name in expired):
         store.remove(record.data.file)
-        store.remove(record.name + RECORD)  # last, so that a partly deleted export is deleted later
+        store.remove(record.name + RECORD_SUFFIX)  # last, so that a partly deleted export is deleted later
     return tuple(sorted(expired))
 
 

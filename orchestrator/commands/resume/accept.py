@@ -16,7 +16,7 @@ from orchestrator.spelling import did_you_mean
 
 def accept_unhealthy(run: str, values: Sequence[str]) -> None:
     """Record the subjects of `--accept` in a run, or in the unfinished command of a playbook's run."""
-    accepted_names(values, known=(), limited=(UNHEALTHY,))  # raises for any other name
+    accepted_names(values, known=(), with_subject=(UNHEALTHY,))  # raises for any other name
     subjects = accepted_subjects(values, UNHEALTHY)
     lacks_subject = not subjects or "" in subjects
     if lacks_subject:

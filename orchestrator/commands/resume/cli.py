@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.exit_codes import MEANINGS
 from orchestrator.cli.options import Common, Quiet, RunId
@@ -56,10 +56,10 @@ def resume(run: RunId, accept: Accept = None, quiet: Quiet = False, *, common: C
     if accept:
         accept_unhealthy(run_id, accept)
     kind = run_kind(engine_runs.kind_of(run_id))
-    app = application(common, quiet=quiet, live=kind.shows_progress)
+    app = create_app(common, quiet=quiet, live=kind.shows_progress)
     # A kind of run can name functions that wrap the resume, and that add to its result. `load` imports them.
-    if kind.resume:
-        wrapper = load(kind.resume)
+    if kind.resume_wrapper:
+        wrapper = load(kind.resume_wrapper)
         outcome = wrapper(app, run_id, app.resume)
     else:
         outcome = app.resume(run_id)

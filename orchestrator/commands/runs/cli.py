@@ -121,10 +121,10 @@ def follow(
 
     Ctrl-C stops the watching, not the run.
     """
-    from orchestrator.cli.context import application  # noqa: PLC0415  slow, and not needed to list runs
+    from orchestrator.cli.context import create_app  # noqa: PLC0415  slow, and not needed to list runs
     from orchestrator.commands.runs.follow import follow_job, follow_run  # noqa: PLC0415
 
     if run.startswith("job/"):
-        raise typer.Exit(follow_job(application(common, quiet=True), namespace, run.removeprefix("job/")))
+        raise typer.Exit(follow_job(create_app(common, quiet=True), namespace, run.removeprefix("job/")))
     run, _state_of_last = resolve_last(run)
     raise typer.Exit(follow_run(engine_runs.resolve(run)))

@@ -276,8 +276,8 @@ def refuse_cache(program: Path) -> None:
 def _describe_settings(settings: LocalSettings) -> None:
     if settings.sources:
         say(f"The pod gets the settings of {', '.join(settings.sources)}.")
-    if settings.confidential:
-        left_out = ", ".join(settings.confidential)
+    if settings.omitted_variables:
+        left_out = ", ".join(settings.omitted_variables)
         say(f"warning: not in the manifest, to protect secrets: {left_out}; set them in a Secret, and pass --secret")
     for warning in settings.warnings():
         say(f"warning: {warning}")
@@ -299,13 +299,13 @@ def _with_drain_settings(args: tuple[str, ...], settings: LocalSettings, root: A
         is_overridden = given & {*option.opts, *option.secondary_opts}
         if is_overridden:
             continue
-        flags += [f"{option.opts[0]}={each}" for each in settings.listed(option.envvar)]
+        flags += [f"{option.opts[0]}={each}" for each in settings.items_of(option.envvar)]
     return (*command_words, *flags, *args[len(command_words) :])
 
 
 def _warn_if_skipped(times: Window) -> None:
     """Warn if daylight saving time skips this time. Source: systemd.time(7) and robfig/cron: then nothing runs."""
-    if replacement := times.next_skipped(time.time()):
+    if replacement := times.time_after_next_dst_gap(time.time()):
         say(
             f"warning: daylight saving time skips {times.opens:%H:%M} on {replacement:%a %Y-%m-%d}, "
             f"so nothing runs that day; use {replacement:%H:%M} instead"

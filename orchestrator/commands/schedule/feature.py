@@ -4,7 +4,7 @@ from orchestrator.features import Command, Feature
 
 FEATURE = Feature(
     commands=(
-        Command("schedule", "Run playbooks on a schedule", group=True),
+        Command("schedule", "Run playbooks on a schedule", has_subcommands=True),
         Command("schedule install", "Schedule a playbook with systemd or cron", "commands.schedule.cli:install"),
         Command(
             "schedule manifest",

@@ -16,10 +16,10 @@ from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube import permissions
 from orchestrator.kube.kubeconfig import SERVICE_ACCOUNT
 from orchestrator.maintenance.in_cluster.pod import (
-    FILES,
+    DNS_LABEL,
+    DNS_SUBDOMAIN,
+    FILES_DIRECTORY,
     IMAGE,
-    LABEL,
-    NAME,
     PlaybookPod,
     PodSettings,
     claim_spec,
@@ -71,10 +71,10 @@ class PodJob:
         if not IMAGE.fullmatch(self.image):
             remedy = "use an image reference, such as registry.example.com/orchestrator:1.0"
             raise BadUsage(f'invalid --image "{self.image}"', remedy=remedy)
-        if not LABEL.fullmatch(self.namespace):  # a DNS label
+        if not DNS_LABEL.fullmatch(self.namespace):
             remedy = "use up to 63 lower-case letters, digits and dashes"
             raise BadUsage(f'invalid --namespace "{self.namespace}"', remedy=remedy)
-        if not all(map(NAME.fullmatch, self.secrets)):  # the error omits the value, which may be a secret
+        if not all(map(DNS_SUBDOMAIN.fullmatch, self.secrets)):  # the error omits the value, which may be a secret
             remedy = f"to list the Secrets: {suggest.kubectl('get secrets -n', self.namespace)}"
             raise BadUsage("--secret expects the name of a Secret, not its value", remedy=remedy)
 
@@ -192,7 +192,7 @@ def _pod(job: PodJob, drained: Sequence[str]) -> dict[str, Any]:
         image=job.image,
         arguments=[
             "play",
-            f"{FILES}/{job.name}.yaml",
+            f"{FILES_DIRECTORY}/{job.name}.yaml",
             *(f"--var={text}" for text in job.variables),
             WAIT_FOR_LOCK,
             "--yes",
@@ -201,7 +201,7 @@ def _pod(job: PodJob, drained: Sequence[str]) -> dict[str, Any]:
         claim=job.name,
         environment=_environment(job),
         ssh_secret=SSH_SECRET if job.reaches_hosts else "",
-        secrets=job.secrets,
+        env_secrets=job.secrets,
         settings=job.settings,
     )
     scheduling = _avoid_nodes(drained) if drained else {}
@@ -211,7 +211,7 @@ def _pod(job: PodJob, drained: Sequence[str]) -> dict[str, Any]:
 def _environment(job: PodJob) -> dict[str, str]:
     """Return the variables of the container. Each pod has a new host name, so the owner of its runs is the CronJob."""
     return {
-        "KUBECONFIG": f"{FILES}/kubeconfig",
+        "KUBECONFIG": f"{FILES_DIRECTORY}/kubeconfig",
         "TZ": job.time_zone,  # for a playbook's window
         "ORCHESTRATOR_OWNER": f"{job.namespace}/{job.name}",
     }

@@ -8,11 +8,11 @@ from typing import Annotated
 import typer
 from msgspec.structs import replace
 
-from orchestrator.cli.context import application, sink
+from orchestrator.cli.context import create_app, progress_sink
 from orchestrator.cli.declare import command
-from orchestrator.cli.fleet import FleetFlags, refuse_with_fleet
+from orchestrator.cli.fleet import FleetFlags, refuse_conflicting_options
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
-from orchestrator.cli.options import RETRY_TIMEOUT_S, Common
+from orchestrator.cli.options import READ_ONLY_RETRY_TIMEOUT_S, Common
 from orchestrator.cli.output import OutputFailed, say, show
 from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.cluster.connection import Connection
@@ -90,12 +90,12 @@ def status(
     control plane nodes.
     """
     if fleet_flags.given:  # --fleet or --contexts
-        refuse_with_fleet("--wait", "--hosts", "--probe", "--all", "--metrics-file")
+        refuse_conflicting_options("--wait", "--hosts", "--probe", "--all", "--metrics-file")
         show_fleet(fleet_flags.clusters(common), common, check=check)
         return
     if metrics_file:
         check_output_file(metrics_file)
-    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S, quiet=wait is not None)
+    app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S, quiet=wait is not None)
     checks = roll_settings().enabled_checks
     if wait is None:
         report = status_command.status(app, checks)
@@ -103,7 +103,7 @@ def status(
         # Retry connection errors from the first request on, because the API server may be restarting.
         # Accessing the session also fails at once if there is no kubeconfig.
         app.session.expects_api = True
-        progress = sink(common.log_format, live=False)
+        progress = progress_sink(common.log_format, live=False)
         report = wait_until_clear(lambda: status_command.status(app, checks), app.clock, progress, wait)
     if hosts:
         report = status_command.with_hosts(app, report)

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.facts.emulation import served_trial
+from orchestrator.cluster.facts.emulation import trial_in_pods
 from orchestrator.cluster.facts.queries import REBOOT
 from orchestrator.cluster.facts.reboot import RebootNeed, parse_reboot
 from orchestrator.commands.status import control_plane, unfinished
@@ -19,7 +19,7 @@ from orchestrator.kube.model import Node, Pod, Workload
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.kube.records import Records
 from orchestrator.kube.server_info import ServerInfo
-from orchestrator.maintenance.custom_checks.ask import first_results
+from orchestrator.maintenance.custom_checks.ask import validate_and_run
 from orchestrator.maintenance.custom_checks.model import HealthCheck
 from orchestrator.text import printable_line
 
@@ -29,7 +29,7 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
 
     Raise an error if any list cannot be read, because an incomplete status would be misleading.
     """
-    reader = app.read_only
+    reader = app.read_client
     info = app.server_info()
     nodes = reader.nodes()
     pods = reader.pods()
@@ -37,7 +37,7 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
 
     api_servers = [pod for pod in pods if _is_api_server(pod)]
     server_flags = info.server_settings() if api_servers else []
-    trial = served_trial(server_flags)  # an upgrade in which the new control plane still emulates the old version
+    trial = trial_in_pods(server_flags)  # an upgrade in which the new control plane still emulates the old version
     detached = control_plane.detached_api_servers(reader, nodes, api_servers, server_flags)
     cluster_overview = replace(cluster_overview, detached_api_servers=detached)
     cluster_overview = replace(
@@ -48,7 +48,7 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
 
     read_at = app.clock.wall()
     cluster_overview = _with_pod_events(reader, cluster_overview)
-    check_results = tuple(first_results(reader, checks))
+    check_results = tuple(validate_and_run(reader, checks))
     cordoning_runs = {node.cordon.run for node in cluster_overview.nodes if node.cordon and node.cordon.run}
     return StatusReport(
         server=app.session.server,
@@ -67,7 +67,7 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
 
 
 def _read_overview(app: Connection, info: ServerInfo, nodes: Sequence[Node], pods: Sequence[Pod]) -> Overview:
-    reader = app.read_only
+    reader = app.read_client
     budgets = reader.budgets()
     # Read after the pods, or a new controller would seem to be missing.
     workloads = _with_workload_events(reader, reader.workloads())
@@ -144,7 +144,7 @@ def with_hosts(app: Connection, report: StatusReport) -> StatusReport:
 
     def ask(node: Node) -> RebootNeed:
         app.machines.add_nodes([node])  # saves looking up the node's address
-        return parse_reboot(app.read_only.ask(node.name, REBOOT))
+        return parse_reboot(app.read_client.ask(node.name, REBOOT))
 
     _ = app.pool  # create the SSH pool before the threads start, so that a passphrase is asked for once
     answers = attempt_all([each.node for each in report.overview.nodes], ask)

@@ -72,8 +72,8 @@ def with_strays(app: Connection, overview: Overview, reachable: Sequence[str]) -
         return overview
     from orchestrator.maintenance.etcd import members, status  # noqa: PLC0415  slow, and only needed with --hosts
 
-    hosts, _ = status.read_hosts(app.read_only, names, all_may_be_off=True)
-    strays = tuple(name for name, host in status.mark_strays(hosts).items() if host.problem == members.STRAY)
+    hosts, _ = status.read_hosts(app.read_client, names, all_may_be_off=True)
+    strays = tuple(name for name, host in status.mark_strays(hosts).items() if host.problem == members.STRAY_MESSAGE)
     if not strays:
         return overview
     health = EtcdHealth.FAILING if overview.etcd.health is EtcdHealth.FAILING else EtcdHealth.DEGRADED

@@ -11,12 +11,12 @@ from collections.abc import Iterator, Sequence
 from orchestrator.commands.status.schema import HoldShape, RolloutShape
 from orchestrator.kube.records import Records
 from orchestrator.maintenance.fleet.marks import is_open, marks_in
-from orchestrator.maintenance.holds.model import CLUSTER, Hold, blocking_decision
+from orchestrator.maintenance.holds.model import CLUSTER, OperatorDecision, blocking_decision
 from orchestrator.output.bodies import build, utc
 from orchestrator.text import printable_line
 
 
-def _shape(hold: Hold | None) -> HoldShape | None:
+def _shape(hold: OperatorDecision | None) -> HoldShape | None:
     return HoldShape(hold.by, utc(hold.at), hold.reason) if hold else None
 
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import cache
 
 from orchestrator.cli import fleet
-from orchestrator.cli.options import RETRY_TIMEOUT_S, Common
+from orchestrator.cli.options import READ_ONLY_RETRY_TIMEOUT_S, Common
 from orchestrator.cli.roll_settings import roll_settings_of
 from orchestrator.commands.status import attention, decisions, output
 from orchestrator.commands.status.command import status
@@ -27,7 +27,7 @@ def show_fleet(clusters: Sequence[FleetCluster], common: Common, *, check: bool)
 
     def read(cluster: FleetCluster) -> FleetStatusRow:
         try:
-            with connected(cluster, RETRY_TIMEOUT_S) as connection:
+            with connected(cluster, READ_ONLY_RETRY_TIMEOUT_S) as connection:
                 report = status(connection, checks[cluster.name], with_backup=False)
         except OrchestratorError as err:
             return build(FleetStatusRow, cluster, exit_code=err.exit_code, error=str(err))

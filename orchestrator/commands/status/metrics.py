@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from orchestrator.commands.status.attention import findings
 from orchestrator.commands.status.overview import LockHolder, StatusReport
 from orchestrator.maintenance.fleet.marks import is_open, marks_in
-from orchestrator.maintenance.holds.model import CLUSTER, Hold, blocking_decision
+from orchestrator.maintenance.holds.model import CLUSTER, OperatorDecision, blocking_decision
 from orchestrator.output.prometheus import gauge
 
 PREFIX = "orchestrator_status_"
@@ -82,7 +82,7 @@ def _progress(run: LockHolder) -> str:
     return ": ".join(filter(None, (run.title, run.progress)))
 
 
-def _holds(records: Mapping[str, str]) -> Iterator[Hold]:
+def _holds(records: Mapping[str, str]) -> Iterator[OperatorDecision]:
     """Return the holds on the cluster, and on its unfinished rollouts."""
     rollouts = {mark.key for mark in marks_in(records) if is_open(mark, records)}
     return filter(None, (blocking_decision(records, subject) for subject in (CLUSTER, *sorted(rollouts))))

@@ -12,7 +12,7 @@ from typing import TypeVar
 from orchestrator import suggest
 from orchestrator.cluster.facts.reboot import RebootNeed
 from orchestrator.cluster.unfinished import trial_output as trials
-from orchestrator.cluster.unfinished.facts import Unfinished
+from orchestrator.cluster.unfinished.facts import UnfinishedWork
 from orchestrator.commands.status import decisions, schema
 from orchestrator.commands.status.overview import (
     BlockingBudget,
@@ -33,7 +33,7 @@ from orchestrator.kube.workloads import Application
 from orchestrator.maintenance.drain_rules.moved_pods import reattach_command
 from orchestrator.maintenance.drain_rules.placement import OUT_OF_SERVICE, NodeCordon
 from orchestrator.output.bodies import build, iso
-from orchestrator.output.text import ago, bullets, columns, count, limited, wrapped
+from orchestrator.output.text import bullets, columns, count, limited, short_duration, wrap_to_terminal
 from orchestrator.text import names, shorten
 
 T = TypeVar("T")
@@ -78,7 +78,7 @@ def status(result: StatusReport, *, verbose: bool = False, everything: bool = Fa
 def _summary_lines(result: StatusReport) -> list[str]:
     lines: list[str] = []
     for label, text in _summary_fields(result):
-        lines += wrapped(label.ljust(_LABEL_WIDTH) + text, _LABEL_WIDTH)
+        lines += wrap_to_terminal(label.ljust(_LABEL_WIDTH) + text, _LABEL_WIDTH)
     return lines
 
 
@@ -124,7 +124,7 @@ def _details(overview: Overview, max_rows: int | None, *, wide: bool) -> dict[st
     }
 
 
-def _unfinished(states: Iterable[Unfinished]) -> list[str]:
+def _unfinished(states: Iterable[UnfinishedWork]) -> list[str]:
     """List each state with the commands that resolve it. Commands are not wrapped, so that they can be pasted."""
     lines: list[str] = []
     for state in states:
@@ -136,7 +136,7 @@ def _unfinished(states: Iterable[Unfinished]) -> list[str]:
 def _backup_line(last: NewestBackup, at: float) -> str:
     if error := last.why_unreadable:
         return f"unknown: {error}"
-    return f"{ago(at - last.at)} ago, {last.name}" if last.at is not None else "none on this machine"
+    return f"{short_duration(at - last.at)} ago, {last.name}" if last.at is not None else "none on this machine"
 
 
 def _nodes_line(overview: Overview) -> str:
@@ -205,7 +205,9 @@ def _etcd_line(etcd: EtcdOverview) -> str:
 def _expiry(expires: float | None, at: float) -> str:
     if expires is None:
         return "expiry unknown"
-    return f"expires in {ago(expires - at)}" if expires > at else f"EXPIRED {ago(at - expires)} ago"
+    return (
+        f"expires in {short_duration(expires - at)}" if expires > at else f"EXPIRED {short_duration(at - expires)} ago"
+    )
 
 
 def _credentials(credentials: Credentials, at: float) -> str:
@@ -307,7 +309,7 @@ def _reboots(reboots: Mapping[str, RebootNeed] | None) -> list[str]:
 
 
 def _is_or_has_been(description: str, since: float | None, at: float) -> str:
-    return f"is {description}" if since is None else f"has been {description} for {ago(at - since)}"
+    return f"is {description}" if since is None else f"has been {description} for {short_duration(at - since)}"
 
 
 def _unready_line(pod: Pod, at: float) -> str:
@@ -316,7 +318,7 @@ def _unready_line(pod: Pod, at: float) -> str:
     shows_message = pod.waiting_message and pod.deleting_since is None
     message = f": {shorten(pod.waiting_message, _MAX_MESSAGE)}" if shows_message else ""
     since = unready_since(pod)
-    age = "" if since is None else f"; began {ago(at - since)} ago"
+    age = "" if since is None else f"; began {short_duration(at - since)} ago"
     return f"pod {pod.key}{where} is not ready" + (f" ({why}{message})" if why else "") + age
 
 
@@ -340,7 +342,7 @@ def _node_row(state: NodeState, at: float) -> tuple[str, ...]:
         node.name,
         ",".join(node.roles) or "-",
         "Ready" if node.ready else "NotReady",
-        "?" if node.ready_since is None else ago(at - node.ready_since),
+        "?" if node.ready_since is None else short_duration(at - node.ready_since),
         node.kubelet_version or "?",
         str(state.pods),
         str(state.applications),
@@ -387,11 +389,11 @@ def _application_row(application: Application) -> tuple[str, ...]:
 
 
 def _lacks_ready_pods(application: Application) -> bool:
-    return application.ready < max(application.pods, application.wanted or 0)
+    return application.ready < max(application.pod_count, application.wanted or 0)
 
 
 def _ready(application: Application) -> str:
-    wanted = application.pods if application.wanted is None else application.wanted
+    wanted = application.pod_count if application.wanted is None else application.wanted
     return f"{application.ready}/{wanted}"
 
 
@@ -496,7 +498,13 @@ def _cordon(cordon: NodeCordon) -> schema.CordonShape:
 
 
 def _application(application: Application) -> schema.ApplicationShape:
-    return build(schema.ApplicationShape, application, application.identity, nodes=dict(application.nodes))
+    return build(
+        schema.ApplicationShape,
+        application,
+        application.identity,
+        pods=application.pod_count,
+        nodes=dict(application.nodes),
+    )
 
 
 def _missing(missing: MissingPods) -> schema.MissingShape:

@@ -10,7 +10,7 @@ from enum import StrEnum
 
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.facts.reboot import RebootNeed
-from orchestrator.cluster.unfinished.facts import Unfinished
+from orchestrator.cluster.unfinished.facts import UnfinishedWork
 from orchestrator.kube import rancher, versions
 from orchestrator.kube.model import EXCLUDE_FROM_BALANCERS, Budget, Node, Pod, Taint, Workload
 from orchestrator.kube.server_info import Credentials
@@ -18,7 +18,7 @@ from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application, Owners, applications
 from orchestrator.maintenance.components.addons import OutdatedAddons
 from orchestrator.maintenance.custom_checks.model import CheckResult
-from orchestrator.maintenance.drain_rules.budgets import why_closed, with_missing_pods
+from orchestrator.maintenance.drain_rules.budgets import reword_for_missing_pods, why_closed
 from orchestrator.maintenance.drain_rules.placement import REPELLING, NodeCordon, blocking_taints, cordon_of, obstacles
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.lookup import Lookup
@@ -188,7 +188,7 @@ class StatusReport:
     #: Runs of this user that left a node cordoned -> the run to resume: itself, or its playbook.
     stopped_runs: Mapping[str, str] = field(default_factory=dict)
     trial: Trial | None = None  # the upgrade that is on trial
-    unfinished: tuple[Unfinished, ...] = ()  # in the order in which they have to be resolved
+    unfinished: tuple[UnfinishedWork, ...] = ()  # in the order in which they have to be resolved
     lock_holder: LockHolder | None = None  # None if no run holds the lock, or this user may not read it
     records: Mapping[str, str] = field(default_factory=dict)  # holds and rollouts
 
@@ -364,8 +364,8 @@ def _explain_blocking(budget: Budget, unready: tuple[str, ...], *, lacks_pods: b
     closed_budget = why_closed(budget)
     if closed_budget is None:
         return None
-    # A PDB can look permanently closed only because pods are missing. `with_missing_pods` rewords just that reason.
-    reason = with_missing_pods(closed_budget.why) if lacks_pods else closed_budget.why
+    # A PDB can look permanently closed only because pods are missing. `reword_for_missing_pods` rewords that reason.
+    reason = reword_for_missing_pods(closed_budget.why) if lacks_pods else closed_budget.why
     is_due_to_missing_pods = reason != closed_budget.why
     is_permanent = closed_budget.is_permanent and not is_due_to_missing_pods
     can_evict_unready = budget.always_allow_unhealthy and unready

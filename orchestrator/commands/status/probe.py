@@ -10,7 +10,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.commands.status.schema import ProbeShape
 from orchestrator.maintenance.probe.facts import BASIC_CHECKS, ProbeResult
 from orchestrator.maintenance.probe.prober import Prober
-from orchestrator.output.text import wrapped
+from orchestrator.output.text import wrap_to_terminal
 from orchestrator.text import names
 
 
@@ -41,4 +41,4 @@ def probe_lines(results: Mapping[str, ProbeResult]) -> Iterator[str]:
     yield "PROBE" if results else "PROBE: no node can take pods"
     for outcome in sorted(nodes_by_outcome):
         yield f"  {names(nodes_by_outcome[outcome], max_names=3)}"
-        yield from wrapped(f"    {outcome}", indent=6)
+        yield from wrap_to_terminal(f"    {outcome}", indent=6)

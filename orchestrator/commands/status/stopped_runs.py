@@ -35,7 +35,7 @@ def stopped_since(app: Connection) -> dict[str, float]:
 def _command_key(contents: journal.Contents) -> tuple[str, ...]:
     """Return a key that is equal for runs that do the same work."""
     command = contents.meta.get("command") or [contents.run]  # the oldest journals have none, and match no other run
-    undone_run = contents.plan.of_run  # `undo last` means a different run each time; "" for other commands
+    undone_run = contents.plan.undone_run  # `undo last` means a different run each time; "" for other commands
     return (undone_run, *command)
 
 

@@ -12,7 +12,7 @@ from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.inventory import is_of_cluster
 from orchestrator.cluster.unfinished import facts
 from orchestrator.cluster.unfinished.check import read_states
-from orchestrator.cluster.unfinished.facts import Unfinished, UnfinishedState
+from orchestrator.cluster.unfinished.facts import UnfinishedState, UnfinishedWork
 from orchestrator.engine import journal, runs
 from orchestrator.errors import BadUsage, FactUnreadable
 from orchestrator.kube.model import Node, Pod
@@ -24,7 +24,7 @@ _STOPPING = {"restore": "restore.stop", "replace-member": "member.stop"}
 
 def without_hosts(
     app: Connection, info: ServerInfo, nodes: Sequence[Node], pods: Sequence[Pod], trial: Trial | None
-) -> tuple[Unfinished, ...]:
+) -> tuple[UnfinishedWork, ...]:
     """Return the states that the API and this user's journals show."""
     states = [*facts.states_of_nodes(nodes), *_interrupted_restores(app)]
     if any(pod.mirror and pod.key.startswith("kube-system/kube-controller-manager-") for pod in pods):
@@ -34,15 +34,17 @@ def without_hosts(
     return facts.merge(states)
 
 
-def with_hosts(app: Connection, known: Sequence[Unfinished], reachable: Sequence[str]) -> tuple[Unfinished, ...]:
+def with_hosts(
+    app: Connection, known: Sequence[UnfinishedWork], reachable: Sequence[str]
+) -> tuple[UnfinishedWork, ...]:
     """Add the states on these hosts. If any is reachable, trust it instead of the journals about an open restore."""
     still_valid = known
     if reachable:
         still_valid = [each for each in known if each.state is not UnfinishedState.RESTORING]
-    return facts.merge([*still_valid, *read_states(app.read_only, reachable)])
+    return facts.merge([*still_valid, *read_states(app.read_client, reachable)])
 
 
-def _interrupted_restores(app: Connection) -> Iterator[Unfinished]:
+def _interrupted_restores(app: Connection) -> Iterator[UnfinishedWork]:
     """Yield the unfinished runs that stopped components after the last successful restore.
 
     Someone may have repaired the hosts by hand, and `resume` would then restore an old snapshot. So `resume` is only

@@ -8,7 +8,7 @@ import typer
 
 from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Accept, Common
@@ -42,7 +42,7 @@ def uncordon(
     """
     force_owner |= FOREIGN_CORDON in accepted_names(accept, [FOREIGN_CORDON])
     selection.check()
-    app = application(common, yes=common.yes or selection.by_name)  # like kubectl, do not ask about named nodes
+    app = create_app(common, yes=common.yes or selection.by_name)  # like kubectl, do not ask about named nodes
     names = selection.resolve(app)
     # The nodes with pods that a drain detached from their ReplicaSets. The plan cleans up after it.
     try:
@@ -54,4 +54,4 @@ def uncordon(
         if exclusion := app.reader.node(name).exclusion:
             excluded[name] = exclusion.run
     plan = planners.uncordon(names, owner=app.owner, force_owner=force_owner, moving=moving, excluded=excluded)
-    perform.carry_out(app, plan, common.output, "uncordoned")
+    perform.run_and_finish(app, plan, common.output, "uncordoned")

@@ -1,11 +1,11 @@
 """`uncordon`."""
 
-from orchestrator.features import Command, Feature, Run
+from orchestrator.features import Command, Feature, RunKind
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
     commands=(Command("uncordon", "Mark nodes schedulable again", "commands.uncordon.cli:uncordon"),),
     # To list nodes, to patch them under the lock, and to update their drain conditions.
     permissions={"uncordon": (*need.LIST_NODES, *need.SCHEDULING, *need.CONDITIONS)},
-    runs={"uncordon": Run()},
+    runs={"uncordon": RunKind()},
 )

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli import perform
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.decisions import decide
 from orchestrator.cli.declare import command
 from orchestrator.cli.exit_codes import MEANINGS
@@ -52,11 +52,11 @@ def undo(
     If none of the run's changes can be undone, the run stays open so that you can resume it. Use --dry-run to see
     the exact steps first.
     """
-    name, _ = resolve_last(run, releases=False)  # `last` never means an earlier undo
+    name, _ = resolve_last(run, include_undos=False)  # `last` never means an earlier undo
     run = engine_runs.resolve(name)
     if abandon and engine_runs.kind_of(run) == engine_runs.ROLLOUT_KIND and common.dry_run is DryRunChoice.NONE:
         # A rollout spans several clusters, so the decision is recorded in them, as by the `abandon` command.
         decide(HoldState.ABANDONED, name, reason="", fleet_flags=FleetFlags(), common=common)
         return
-    app = application(common, live=run_kind(engine_runs.kind_of(run)).shows_progress)
+    app = create_app(common, live=run_kind(engine_runs.kind_of(run)).shows_progress)
     perform.undo_run(app, run, common.output, abandon=abandon)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.options import RETRY_TIMEOUT_S, Common
+from orchestrator.cli.options import READ_ONLY_RETRY_TIMEOUT_S, Common
 from orchestrator.cli.output import show
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.unmanaged import output
@@ -20,7 +20,7 @@ def unmanaged(*, selection: NodeSelection, common: Common) -> None:
     checked.
     """
     selection.check(required=False)
-    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT)
+    app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT)
     is_limited = selection.by_name or selection.selector or selection.skip_nodes
     nodes = selection.resolve(app) if is_limited else ()  # empty means all nodes
     result = unmanaged_pods(app, nodes)

@@ -10,7 +10,7 @@ from orchestrator.maintenance.drain_rules.unmanaged import UnmanagedResult, unma
 
 def unmanaged_pods(app: Connection, nodes: Sequence[str]) -> UnmanagedResult:
     """Find the pods on `nodes`, or on all nodes, that no controller would replace."""
-    reader = app.read_only
+    reader = app.read_client
     pods = tuple(p for n in nodes for p in reader.pods_on(n).pods) if nodes else reader.pods()
     budgets = reader.budgets()
     workloads = reader.workloads()

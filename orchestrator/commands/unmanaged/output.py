@@ -69,8 +69,8 @@ def _if_drained(entry: Unmanaged) -> str:
 
 
 def _if_node_fails(entry: Unmanaged) -> str:
-    fate = "up to its owner" if entry.lost.outcome is PodOutcome.OWNER_DECIDES else "lost"
-    return f"{fate}, with its data" if entry.lost.data_lost else fate
+    fate = "up to its owner" if entry.on_node_loss.outcome is PodOutcome.OWNER_DECIDES else "lost"
+    return f"{fate}, with its data" if entry.on_node_loss.data_lost else fate
 
 
 def document(result: UnmanagedResult) -> UnmanagedPods:
@@ -83,7 +83,7 @@ def document(result: UnmanagedResult) -> UnmanagedPods:
             node=entry.pod.node or None,
             drain=_consequence(entry.drain),
             drain_force=_consequence(entry.forced),
-            node_lost=_consequence(entry.lost),
+            node_lost=_consequence(entry.on_node_loss),
         )
         for entry in result.pods
     ]

@@ -14,7 +14,7 @@ from orchestrator.cli.machine_flags import MachineFlags, read_machines
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.cli.upgrade_flags import UpgradeFlags
-from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions, check, workers_mode
+from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions, check_strategy_and_pause, workers_mode
 from orchestrator.commands.upgrade.preflight.all_checks import accepted_checks
 from orchestrator.commands.upgrade.signing_key.command import parse_fingerprint
 from orchestrator.engine import runs
@@ -39,7 +39,7 @@ def upgrade_options(
     if not trial:
         return select_nodes(app, options, selection)
     _refuse_flags_in_trial(flags, options, selection)
-    return replace(options, trial=TrialPhase.BEGIN)
+    return replace(options, trial_phase=TrialPhase.BEGIN)
 
 
 def _refuse_flags_in_trial(flags: UpgradeFlags, options: UpgradeOptions, selection: NodeSelection) -> None:
@@ -95,7 +95,7 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
     if "all" in (name.lower() for name in accept):
         text = 'invalid --accept "all": each check must be accepted by name'
         raise BadUsage(text, remedy=f"to list the failed checks: {suggest.orchestrator('upgrade plan')}")
-    check(flags.strategy, flags.pause_after)
+    check_strategy_and_pause(flags.strategy, flags.pause_after)
     machines = read_machines(machine_flags, flags.hook_timeout)
     check_machines(machines, flags.strategy)
     kubeadm_timeout_s = duration(flags.kubeadm_timeout, "--kubeadm-timeout")
@@ -115,12 +115,12 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
         max_unavailable=flags.max_unavailable,
         canary=flags.canary,
         soak_s=duration(flags.soak, "--soak"),
-        flags=drain_params(drains),
+        drain_params=drain_params(drains),
         drain_timeout_s=duration(drains.drain_timeout, "--drain-timeout") or None,  # 0 means no limit
         pause_after=flags.pause_after,
         patches=posixpath.normpath(flags.patches) if flags.patches else "",
         keep_edits=flags.keep_edits,
-        typed=frozenset(argument.option for argument in typed_arguments()),
+        explicit_flags=frozenset(argument.option for argument in typed_arguments()),
         kubeadm_timeout_s=kubeadm_timeout_s,
         renews_certificates=flags.certificate_renewal,
         close_connections=flags.close_connections,

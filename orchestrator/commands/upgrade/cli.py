@@ -10,8 +10,8 @@ import typer
 
 from orchestrator import suggest
 from orchestrator.cli import perform, run_metrics
-from orchestrator.cli.command_line import DISPLAY, typed_arguments
-from orchestrator.cli.context import application, ask, has_terminal
+from orchestrator.cli.command_line import DISPLAY_OPTIONS, typed_arguments
+from orchestrator.cli.context import ask, create_app, has_terminal
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags
 from orchestrator.cli.findings import findings_to_show
@@ -74,7 +74,7 @@ def plan(
     if fleet_flags.given:  # --fleet or --contexts
         show_fleet(fleet_flags.clusters(common), common)
         return
-    app = application(common, dry_run=DryRun.CLIENT)
+    app = create_app(common, dry_run=DryRun.CLIENT)
     options = upgrade_options(app, flags, selection, machines, drains, trial=trial)
     try:
         prepared = upgrades.prepare(app, options, say)
@@ -117,13 +117,15 @@ def _try_new_versions(
 
 def _past_durations() -> Durations:
     """Return how long the steps of earlier upgrades took, for the time estimate."""
-    earlier_upgrades = runs.durations("upgrade")
+    earlier_upgrades = runs.plans_with_durations("upgrade")
     return durations(earlier_upgrades)
 
 
 def _apply_command(prepared: PreparedUpgrade, options: UpgradeOptions) -> suggest.Suggestion:
     """Return the `upgrade apply` that carries out this plan: with the same options, and pinned to its version."""
-    kept = [argument for argument in typed_arguments() if argument.option not in DISPLAY]  # without -o, -v and such
+    kept = [
+        argument for argument in typed_arguments() if argument.option not in DISPLAY_OPTIONS
+    ]  # without -o, -v and such
     args = [word for argument in kept for word in argument.args]
     if prepared.hops and not options.to:
         final_version = prepared.hops[-1].to
@@ -162,8 +164,8 @@ def apply(
 
     End a trial (--trial) with `upgrade finish` or `upgrade rollback`.
     """
-    metadata = run_metrics.begin(metrics_file, common, command="upgrade apply")
-    app = application(common, quiet=quiet)
+    metadata = run_metrics.write_on_exit(metrics_file, common, command="upgrade apply")
+    app = create_app(common, quiet=quiet)
     options = upgrade_options(app, flags, selection, machines, drains, trial=trial)
     options = replace(options, detour=redirect_api_clients)
     _upgrade(app, options, common.output, metadata, try_data=try_data)
@@ -196,10 +198,10 @@ def finish(
     The trial's options apply again, such as --keep-edits and --patches. Node selection applies only to workers: all
     control plane nodes are always upgraded.
     """
-    metadata = run_metrics.begin(metrics_file, common, command="upgrade finish")
-    app = application(common, quiet=quiet)
+    metadata = run_metrics.write_on_exit(metrics_file, common, command="upgrade finish")
+    app = create_app(common, quiet=quiet)
     options = select_nodes(app, read_options(app, flags, machines, drains), selection)
-    _upgrade(app, replace(options, trial=TrialPhase.FINISH), common.output, metadata, try_data=try_data)
+    _upgrade(app, replace(options, trial_phase=TrialPhase.FINISH), common.output, metadata, try_data=try_data)
 
 
 def _upgrade(
@@ -221,7 +223,7 @@ def _upgrade(
         raise _refusal(app, prepared)
     if text := findings_to_show(app, prepared.findings, prepared.accepted):
         say(f"\n{text}")
-    if prepared.idle:
+    if prepared.has_nothing_to_do:
         log(summary.nothing_to_do(prepared))
         overview = ""
     else:
@@ -232,7 +234,7 @@ def _upgrade(
     run_metadata = {**(metadata or {}), result.FROM_VERSION: str(prepared.current)}
     # Even with nothing to do: the result document and the exit code come from the outcome.
     outcome = perform.run_plan(app, prepared.plan, summary=overview, metadata=run_metadata)
-    perform.finish(app, outcome, output, "upgraded", table=_last_lines(app, outcome))
+    perform.finish(app, outcome, output, "upgraded", result_text=_last_lines(app, outcome))
 
 
 def _refusal(app: App, prepared: PreparedUpgrade) -> Refused:

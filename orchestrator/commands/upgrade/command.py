@@ -54,7 +54,9 @@ def prepare(
     requested_hosts = _requested_hosts(options, node_names, control_planes)
     selected_nodes = _selected_nodes(node_names, requested_hosts, with_files=bool(options.files))
     app.machines.add_nodes(nodes)
-    refuse_unfinished(app.reader, _COMMANDS[options.trial], control_planes, nodes, as_findings=_REPORTED_AS_FINDINGS)
+    refuse_unfinished(
+        app.reader, _COMMANDS[options.trial_phase], control_planes, nodes, reported_by_caller=_REPORTED_AS_FINDINGS
+    )
 
     reboots = options.host_updates is not None and options.host_updates.policy is not RebootPolicy.NEVER
     rebooting = selected_nodes if reboots else ()
@@ -83,7 +85,7 @@ def _requested_hosts(options: UpgradeOptions, known: Sequence[str], control_plan
     if not options.nodes and not options.skipped:
         return ()
     nodes = [name for name in options.nodes or known if name not in options.skipped]
-    if options.trial is TrialPhase.FINISH:
+    if options.trial_phase is TrialPhase.FINISH:
         if skipped := [name for name in control_planes if name in options.skipped]:
             raise BadUsage(
                 f"cannot skip {', '.join(skipped)}: a trial has to end on all control plane nodes",
@@ -120,7 +122,7 @@ def _with_non_node_hosts(
 
 
 def _api_servers_run_under_systemd(systemd_services: ClusterServices) -> bool:
-    return bool(systemd_services.of(API_SERVER))
+    return bool(systemd_services.units_by_host(API_SERVER))
 
 
 def _check_hosts_exist(names: Sequence[str], *, known: tuple[str, ...]) -> None:
@@ -132,20 +134,20 @@ def _non_node_hosts(systemd_services: ClusterServices, node_names: Sequence[str]
     if _api_servers_run_under_systemd(systemd_services):
         hosts = [*systemd_services.hosts, *systemd_services.unreached]
     else:
-        hosts = list(systemd_services.of(ETCD))
+        hosts = list(systemd_services.units_by_host(ETCD))
     return [name for name in dict.fromkeys(hosts) if name not in node_names]
 
 
 def _prepare_systemd_cluster(inputs: UpgradeInputs, options: UpgradeOptions) -> PreparedUpgrade:
     """Prepare the upgrade of a cluster whose API servers are systemd services instead of static pods."""
-    if options.trial is not TrialPhase.NONE:
+    if options.trial_phase is not TrialPhase.NONE:
         raise Refused(
             "a trial requires kubeadm, but this cluster's API servers run as systemd services",
             remedy="upgrade without --trial",
         )
     app = inputs.app
     selected = [node.name for node in inputs.survey.nodes if not options.nodes or node.name in options.nodes]
-    api_server_units_by_host = inputs.services.of(API_SERVER)
+    api_server_units_by_host = inputs.services.units_by_host(API_SERVER)
     workers = [name for name in selected if name not in api_server_units_by_host]
     options, why = resolve_strategy(options, inputs.survey.nodes, len(workers))
     api_server_hosts = inputs.services.hosts_of(API_SERVER)  # including those with a static pod
@@ -157,13 +159,15 @@ def _prepare_systemd_cluster(inputs: UpgradeInputs, options: UpgradeOptions) -> 
         current=upgrade.current,
         hops=upgrade.path,
         findings=findings,
-        blocking_findings=all_checks.blocking(findings, options.accept, upgrades=bool(upgrade.path or upgrade.etcd)),
+        blocking_findings=all_checks.blocking(
+            findings, options.accept, has_new_version=bool(upgrade.path or upgrade.etcd_path)
+        ),
         accepted=all_checks.waived(findings, options.accept),
         strategy=options.strategy,
         strategy_reason=why,
         plan=upgrade.plan,
         behind=upgrade.behind,
         services=upgrade.services,
-        etcd=upgrade.etcd,
+        etcd=upgrade.etcd_path,
         api_address=options.api_address,
     )

@@ -11,14 +11,14 @@ from functools import partial
 
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_endpoint
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import OrchestratorError
 from orchestrator.kube.permissions import LEADERS
 from orchestrator.maintenance.findings import CLUSTER
-from orchestrator.maintenance.health.leases import LEADER_LEASE_S, LeaseAge
+from orchestrator.maintenance.health.leases import MAX_LEADER_LEASE_AGE_S, LeaseTracker
 from orchestrator.maintenance.health.steps import PAUSE_S
 from orchestrator.maintenance.packages.steps import host_facts
 
@@ -30,7 +30,7 @@ def find_failing_checks(
     reader: ClusterReader, clock: Clock, control_planes: Sequence[str]
 ) -> dict[str, tuple[str, ...]]:
     """Return the checks that keep failing, by control plane node; cluster-wide ones are under `CLUSTER`."""
-    lease_ages = LeaseAge(clock)
+    lease_ages = LeaseTracker(clock)
     deadline = clock.now() + RETRY_TIMEOUT_S
     while True:
         outcomes = attempt_all(control_planes, partial(_node_problems, reader))
@@ -45,19 +45,21 @@ def find_failing_checks(
 
 def _node_problems(reader: ClusterReader, node: str) -> tuple[str, ...]:
     host = host_facts(reader, node)
-    problems = [f"{name} is not running" for name in STATIC if name in host.manifests and name not in host.components]
+    problems = [
+        f"{name} is not running" for name in STATIC_PODS if name in host.manifests and name not in host.components
+    ]
     if error := parse_endpoint(reader.ask(node, queries.ENDPOINT, queries.CHECK_ONCE)):
         problems.append(f"this node cannot reach the control plane endpoint: {error}")
     return tuple(problems)
 
 
-def _leader_problems(reader: ClusterReader, lease_ages: LeaseAge) -> tuple[str, ...]:
+def _leader_problems(reader: ClusterReader, lease_ages: LeaseTracker) -> tuple[str, ...]:
     try:
         leases = {name: reader.leader_lease(name) for name in LEADERS}
     except OrchestratorError as err:
         return (f"cannot read the leader election Leases: {err}",)
     problems = []
     for name, lease in leases.items():
-        if lease and lease_ages.observe_age_s(name, lease, LEADER_LEASE_S) > LEADER_LEASE_S:
+        if lease and lease_ages.observe_age_s(name, lease, MAX_LEADER_LEASE_AGE_S) > MAX_LEADER_LEASE_AGE_S:
             problems.append(f"{name} has no leader")
     return tuple(problems)

@@ -1,11 +1,11 @@
 """The commands, permissions and kinds of runs of `upgrade`. A `module:function` string is imported when needed."""
 
-from orchestrator.features import Command, Feature, Holding, Run, Verification
+from orchestrator.features import Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
     commands=(
-        Command("upgrade", "Upgrade Kubernetes", group=True),
+        Command("upgrade", "Upgrade Kubernetes", has_subcommands=True),
         Command("upgrade plan", "Run the preflight checks and show the plan", "commands.upgrade.cli:plan"),
         Command("upgrade apply", "Upgrade the control plane, then the workers", "commands.upgrade.cli:apply"),
         Command("upgrade finish", "End a trial and complete the upgrade", "commands.upgrade.cli:finish"),
@@ -22,23 +22,23 @@ FEATURE = Feature(
         )
     },
     runs={
-        "upgrade": Run(
+        "upgrade": RunKind(
             holding=Holding.WITH_CLUSTER,  # `hold` pauses it, even if it starts after the hold
             verification=Verification.EACH_NODE,
             undo="maintenance.node_membership.replace.plan:undo",
-            maintenance=True,  # takes nodes out of service, so workloads are watched
-            knows_all_nodes=True,  # records the hosts of all nodes
+            takes_nodes_out_of_service=True,
+            records_all_hosts=True,
             rollback_hint="commands.upgrade.rollback.plan:rollback_hint",
             result="commands.upgrade.cli:after_resume",
         ),
-        "rollback": Run(
+        "rollback": RunKind(
             verification=Verification.AFTER_A_REPAIR,
             # Finds the run whose baseline of health the rollback has to reach again.
-            reverses="maintenance.verification.earlier_runs:unfinished_upgrade",
+            find_baseline_run="maintenance.verification.earlier_runs:unfinished_upgrade",
             undo="commands.upgrade.rollback.undo:undo",
             undoes_hosts=True,  # its undo also reverts what was installed on hosts
-            maintenance=True,  # takes nodes out of service, so workloads are watched
-            knows_all_nodes=True,  # records the hosts of all nodes
+            takes_nodes_out_of_service=True,
+            records_all_hosts=True,
             precheck="maintenance.forecast.command:precheck",
             result="commands.upgrade.cli:after_resume",
         ),

@@ -35,7 +35,7 @@ from orchestrator.kube.versions import (
     upgrade_path,
 )
 from orchestrator.maintenance.components.addons import OutdatedAddons, outdated_addons
-from orchestrator.maintenance.components.static_pods import find_misplaced_data
+from orchestrator.maintenance.components.static_pods import data_dir_mismatches
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.packages.files.locations import ReleaseFiles
@@ -254,13 +254,13 @@ def read_kubeadm_situation(
     facts = replace(
         general_facts,
         etcd=cluster.etcd,
-        available=packages,
+        available_packages=packages,
         kubeadm_checks={name: (result.errors, result.problem) for name, result in checks.items()},
         needed_images={name: result.images for name, result in checks.items() if result.images},
         imported_images=frozenset(imported),
         nodes_importing_images=frozenset(step.node for step in plan.steps_of(StageFiles.Params) if step.params.images),
         unlisted_images={name: result.images_problem for name, result in checks.items() if result.images_problem},
-        misplaced_data=find_misplaced_data(
+        misplaced_data=data_dir_mismatches(
             reader, {name: hosts[name] for name in control_planes}, cluster.configuration
         ),
         configuration=cluster.configuration,

@@ -56,9 +56,9 @@ def find_scope(inputs: UpgradeInputs, options: UpgradeOptions, cluster: KubeadmC
         raise downgrade_error(cluster.current, wanted)
 
     scope = _read_offered_scope(inputs, options, cluster, wanted)
-    if options.trial is TrialPhase.BEGIN:
+    if options.trial_phase is TrialPhase.BEGIN:
         scope = _for_trial(scope)
-    elif options.trial is TrialPhase.FINISH and not scope.path:  # the emulation still has to end
+    elif options.trial_phase is TrialPhase.FINISH and not scope.path:  # the emulation still has to end
         scope = replace(scope, path=(Stage(cluster.current, workers=True),))
     elif scope.outdated_addons and not scope.path:
         scope = _for_addons_only(scope)
@@ -78,7 +78,9 @@ def _read_offered_scope(
 
     # If all nodes use packages, `--files` can only be meant for an etcd that runs as a systemd service.
     # Errors about the Kubernetes version must then not blame `--files`.
-    files_are_for_etcd = inputs.services.of(ETCD) and all(host.install_method != FILES.name for host in hosts)
+    files_are_for_etcd = inputs.services.units_by_host(ETCD) and all(
+        host.install_method != FILES.name for host in hosts
+    )
     kubernetes_options = replace(options, files=()) if files_are_for_etcd else options
     offers.check_files_given(hosts, kubernetes_options.files)
 
@@ -91,7 +93,7 @@ def _read_offered_scope(
 
     offered = OfferedPath()
     if cluster.selected:
-        offered = kubeadm_cluster.find_path(cluster, kubernetes_options, wanted, key_renewals.packages)
+        offered = kubeadm_cluster.find_path(cluster, kubernetes_options, wanted, key_renewals.packages_after_renewal)
     return UpgradeScope(
         cluster=cluster,
         path=offered.path,
@@ -99,7 +101,7 @@ def _read_offered_scope(
         files=files,
         key_renewals=key_renewals,
         etcd_service=etcd_service,
-        outdated_addons=None if options.trial else kubeadm_cluster.find_outdated_addons(app.reader, cluster),
+        outdated_addons=None if options.trial_phase else kubeadm_cluster.find_outdated_addons(app.reader, cluster),
     )
 
 
@@ -156,5 +158,5 @@ def _find_replacements(
     request = AddRequest(str(to), cluster.control_planes, accept=tuple(options.accept))
     suffix = version_suffix(to)
     return find_machines(
-        app, old_workers, options.machines, suffix, request, plan=options.name, nodes=cluster.nodes, files=files
+        app, old_workers, options.machines, suffix, request, plan_name=options.name, nodes=cluster.nodes, files=files
     )

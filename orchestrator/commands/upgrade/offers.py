@@ -9,7 +9,7 @@ from pathlib import Path
 
 from orchestrator.cluster.facts import kubeadm
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.packages import KUBERNETES, AvailablePackages, parse_available
+from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES, AvailablePackages, parse_available
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import OrchestratorError, Refused
@@ -87,7 +87,7 @@ def files_to_send(
     staged = {}
     for hop in path:
         installs_hop = upgraded and (host.control_plane or hop.workers)
-        binary_names = KUBERNETES if installs_hop else ()
+        binary_names = KUBERNETES_BINARIES if installs_hop else ()
         binaries = tuple(files.binary(name, hop.to, host.architecture) for name in binary_names)
         images = files.images_of_node(hop.to, host.architecture, control_plane=host.control_plane)
         if binaries or images:

@@ -44,10 +44,10 @@ class UpgradeOptions(MaintenanceOptions):
     renews_certificates: bool = True  # kubeadm renews certificates
     close_connections: bool = True  # close connections to an API server or etcd that is shutting down
     kubeadm_timeout_s: float = KUBEADM_S  # kubeadm is killed after this time
-    trial: TrialPhase = TrialPhase.NONE
+    trial_phase: TrialPhase = TrialPhase.NONE
     trusted_keys: tuple[str, ...] = ()  # fingerprints of new signing keys of the package repository
     detour: bool = True  # in a trial, redirect new connections while an API server restarts
-    typed: frozenset[str] = frozenset()  # the flags on the command line; a trial's options do not override these
+    explicit_flags: frozenset[str] = frozenset()  # on the command line; a trial's options do not override these
 
     @property
     def keeps_edits(self) -> bool:
@@ -55,7 +55,7 @@ class UpgradeOptions(MaintenanceOptions):
         return self.keep_edits or self.patches == KEPT_PATCHES
 
 
-def check(strategy: str, pause_after: str) -> None:
+def check_strategy_and_pause(strategy: str, pause_after: str) -> None:
     """Validate two options before the cluster is read."""
     check_strategy(strategy)
     if pause_after not in ("", *PAUSES):

@@ -17,7 +17,7 @@ from orchestrator.maintenance.host_updates import output as systems
 from orchestrator.maintenance.rolling.durations import Durations, last_duration
 from orchestrator.output.bodies import build
 from orchestrator.output.console import step_label
-from orchestrator.output.text import wrapped
+from orchestrator.output.text import wrap_to_terminal
 from orchestrator.text import elapsed, names
 
 
@@ -39,7 +39,7 @@ def document(upgrade: PreparedUpgrade, durations: Durations) -> schema.UpgradePl
             for step in lane.steps
         ],
         trial=trials.document(upgrade.trial),
-        hosts=systems.document(upgrade.host_updates) if upgrade.host_updates.targets else None,
+        hosts=systems.document(upgrade.host_updates) if upgrade.host_updates.tasks else None,
     )
 
 
@@ -51,7 +51,7 @@ def waves(plan: Plan, durations: Durations) -> list[str]:
         for lane in wave.lanes:
             groups[_describe_all(lane.steps, plan, durations)].append(lane.node)
         for steps, nodes in groups.items():
-            lines += wrapped(f"{number:>3}  {names(nodes)}: {steps}", indent=5)
+            lines += wrap_to_terminal(f"{number:>3}  {names(nodes)}: {steps}", indent=5)
     return lines
 
 

@@ -35,7 +35,7 @@ from orchestrator.kube.versions import (
     minor,
 )
 from orchestrator.maintenance.api_address.survey import find_address
-from orchestrator.maintenance.etcd.quorum import leading_nodes
+from orchestrator.maintenance.etcd.quorum import leader_member_names
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity, worst_first
 from orchestrator.maintenance.host_updates.command import HostWork, read_work, resolve_strategy
 from orchestrator.maintenance.host_updates.plan import HostTask
@@ -49,10 +49,10 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
     """Choose the versions, build the plan, and run the preflight checks."""
     app = inputs.app
     cluster = kubeadm_cluster.read_cluster(app, inputs.survey, selected, inputs.services)
-    known_hosts = dict.fromkeys([*(node.name for node in cluster.nodes), *inputs.services.of(ETCD)])
+    known_hosts = dict.fromkeys([*(node.name for node in cluster.nodes), *inputs.services.units_by_host(ETCD)])
     select_hosts(tuple(known_hosts), requested.nodes)  # refuses an unknown name
     running_trial = trials.find_trial(cluster.configuration, cluster.control_plane_hosts)
-    if running_trial and requested.trial is TrialPhase.NONE:
+    if running_trial and requested.trial_phase is TrialPhase.NONE:
         return _held_by_trial(cluster, running_trial, requested)
     options, strategy_why = _complete_options(inputs, requested, cluster, running_trial)
     scope = find_scope(inputs, options, cluster)
@@ -67,7 +67,7 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
         current=cluster.current,
         hops=scope.path,
         findings=findings,
-        blocking_findings=all_checks.blocking(findings, options.accept, upgrades=has_new_version),
+        blocking_findings=all_checks.blocking(findings, options.accept, has_new_version=has_new_version),
         accepted=all_checks.waived(findings, options.accept),
         strategy=options.strategy,
         strategy_reason=strategy_why,
@@ -77,7 +77,7 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
         services=scope.etcd_service.layout.services,
         etcd=scope.etcd_service.etcd_path,
         trial=running_trial,
-        phase=options.trial,
+        phase=options.trial_phase,
         api_address=options.api_address,
         addons=scope.outdated_addons,
         next_server_flags=next_server_flags(situation),
@@ -99,8 +99,8 @@ def _complete_options(
     if len(cluster.control_planes) > 1:
         address = find_address(app.reader, cluster.control_planes, app.session.server)
     to = options.to
-    if options.trial is not TrialPhase.NONE:
-        to = trials.target(options.trial, running_trial, cluster.control_plane_hosts, options.to)
+    if options.trial_phase is not TrialPhase.NONE:
+        to = trials.target(options.trial_phase, running_trial, cluster.control_plane_hosts, options.to)
     workers = [name for name in cluster.selected if name not in cluster.control_planes]
     resolved, why = resolve_strategy(options, cluster.nodes, len(workers))
     order = WorkerOrder.LAST if resolved.strategy == "replace" else resolved.workers
@@ -118,7 +118,7 @@ def _read_hosts(app: Connection, options: UpgradeOptions, scope: UpgradeScope) -
     if not options.host_updates:
         return edits, HostWork()
     return edits, read_work(
-        app.reader, nodes, options.host_updates, cluster.control_planes, leading_nodes(cluster.etcd)
+        app.reader, nodes, options.host_updates, cluster.control_planes, leader_member_names(cluster.etcd)
     )
 
 
@@ -134,7 +134,7 @@ def _build_plan(
         scope.key_renewals.add_steps(build)
         scope.etcd_service.add_steps(options, scope.path, build)
 
-    nodes = _upgrade_nodes(options, scope.cluster, scope.path, scope.files, work.targets)
+    nodes = _upgrade_nodes(options, scope.cluster, scope.path, scope.files, work.tasks)
     setup = KubeadmSetup(
         [with_edits(node, edits) for node in nodes] if options.keeps_edits else nodes,
         configuration=scope.cluster.configuration,
@@ -146,7 +146,7 @@ def _build_plan(
     )
     # All accepted checks are passed to kubeadm, which ignores the names of ours.
     accept = tuple(sorted(options.accept))
-    method_class = _METHODS[options.trial]
+    method_class = _METHODS[options.trial_phase]
     method = method_class(setup, replace(options, accept=accept))
     return planner.upgrade(method, scope.path)
 
@@ -155,8 +155,10 @@ def _upgrade_nodes(
     options: UpgradeOptions, cluster: KubeadmCluster, path: UpgradePath, files: ReleaseFiles, tasks: Sequence[HostTask]
 ) -> list[UpgradeNode]:
     # A trial leaves the workers alone. They are still checked, because `upgrade finish` will upgrade them.
-    concerned = [n for n in cluster.nodes if n.name in cluster.control_planes or options.trial is not TrialPhase.BEGIN]
-    leaders = leading_nodes(cluster.etcd)
+    concerned = [
+        n for n in cluster.nodes if n.name in cluster.control_planes or options.trial_phase is not TrialPhase.BEGIN
+    ]
+    leaders = leader_member_names(cluster.etcd)
     task_of = {task.name: task for task in tasks}
     nodes = []
     for name in (node.name for node in concerned):
@@ -205,7 +207,7 @@ def _held_by_trial(cluster: KubeadmCluster, running_trial: Trial, options: Upgra
 def _read_situation(
     inputs: UpgradeInputs, options: UpgradeOptions, scope: UpgradeScope, plan: Plan, edits: ClusterEdits
 ) -> Situation:
-    packages = scope.key_renewals.packages
+    packages = scope.key_renewals.packages_after_renewal
     situation = kubeadm_cluster.read_kubeadm_situation(
         inputs.app, plan, inputs.survey, scope.cluster, packages, scope.files, scope.path
     )
@@ -215,7 +217,7 @@ def _read_situation(
         missing_minor=scope.missing_minor,
         at_once=options.strategy == "all-at-once",
         renews_certificates=options.renews_certificates,
-        skips_etcd=options.trial is TrialPhase.BEGIN,
+        skips_etcd=options.trial_phase is TrialPhase.BEGIN,
         edits=edits,
         keeps_edits=options.keeps_edits,
     )
@@ -225,7 +227,7 @@ def _run_preflight(
     inputs: UpgradeInputs, options: UpgradeOptions, scope: UpgradeScope, plan: Plan, situation: Situation
 ) -> tuple[Finding, ...]:
     findings = all_checks.findings(situation)
-    if options.trial is not TrialPhase.NONE:
-        findings = worst_first(trials.findings(options.trial, situation, findings))
+    if options.trial_phase is not TrialPhase.NONE:
+        findings = worst_first(trials.findings(options.trial_phase, situation, findings))
     findings = worst_first([*findings, *scope.key_renewals.notes, *options.safeguards.findings_for(plan)])
     return scope.etcd_service.merge_findings(inputs.app.reader, plan, findings, inputs.log)

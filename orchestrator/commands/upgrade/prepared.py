@@ -71,9 +71,9 @@ class PreparedUpgrade:
         return any(self.plan.steps_of(RenewSigningKey.Params))
 
     @property
-    def idle(self) -> bool:
+    def has_nothing_to_do(self) -> bool:
         """Whether there is nothing to do."""
-        return not self.hops and not self.etcd and self.host_updates.idle and not self.renews_keys
+        return not self.hops and not self.etcd and self.host_updates.nothing_to_do and not self.renews_keys
 
     @property
     def blocked_by_trial(self) -> bool:

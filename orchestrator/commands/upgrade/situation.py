@@ -99,7 +99,7 @@ def read_situation(
         unreachable={name: (str(err), err.remedy) for name, err in survey.unreachable.items()},
         etcd=EtcdFacts(),
         api_problems=run_all(control_planes, partial(_api_problem, reader)),
-        available={},
+        available_packages={},
         kubeadm_checks={},
         pods=facts.pods,
         budgets=facts.budgets,
@@ -134,7 +134,7 @@ def _deprecated_apis(reader: ClusterReader, control_planes: Sequence[str]) -> tu
     """Return the deprecated APIs that clients requested from any API server; None if no API server reports them."""
 
     def ask(name: str) -> tuple[str, ...]:
-        answer = sections(reader.ask(name, queries.REQUESTED))["requested"]
+        answer = sections(reader.ask(name, queries.DEPRECATED_API_REQUESTS))["requested"]
         return requested_deprecated_apis("\n".join(section.text for section in answer))
 
     answers = [outcome.value for outcome in attempt_all(control_planes, ask) if outcome.value is not None]

@@ -50,7 +50,7 @@ RUN_KUBEADM = script(__file__, "run_kubeadm.sh")
 #: Runs a command while this node's API traffic is redirected to another API server.
 WITH_DETOUR = script(__file__, "with_detour.sh")
 #: Runs after an installation: restarts the kubelet, and closes stale connections.
-RESTART_KUBELET = str(Path(__file__).with_name("restart_kubelet.sh"))
+RESTART_KUBELET_PATH = str(Path(__file__).with_name("restart_kubelet.sh"))
 
 
 class UpgradeWithKubeadm(Converge):
@@ -139,10 +139,10 @@ class UpgradeWithKubeadm(Converge):
             if isinstance(err, CommandTimedOut):
                 err.add_note(f"kubeadm timed out after {elapsed(timeout_s)} (--kubeadm-timeout)")
             err.add_note(_describe_node_state(writer, step.node, "\n".join(lines)))
-            err.remedy = static_pods.recovery_commands(step, run.run, control_plane=control_plane)
+            err.remedy = static_pods.recovery_commands(step, run.run_id, control_plane=control_plane)
             raise
         if done.rc:
-            remedy = static_pods.recovery_commands(step, run.run, control_plane=control_plane)
+            remedy = static_pods.recovery_commands(step, run.run_id, control_plane=control_plane)
             raise CommandFailed(_describe_failure(writer, step, done), remedy=remedy, rc=done.rc)
 
 
@@ -204,7 +204,7 @@ def _wrapped_kubeadm(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Params
 def _check_data_directory(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Params]) -> None:
     """Raise Refused if kubeadm would start etcd on stale data. Somebody may have restored etcd since the preflight."""
     hosts = {name: packages.host_facts(reader, name) for name in step.params.control_planes}
-    misplaced = static_pods.find_misplaced_data(reader, hosts, reader.kubeadm_configuration())
+    misplaced = static_pods.data_dir_mismatches(reader, hosts, reader.kubeadm_configuration())
     if step.node in misplaced:
         text, remedy = misplaced[step.node]
         raise Refused(f"{step.node}: {text}", remedy=f"{remedy}\nthen resume")
@@ -414,8 +414,8 @@ class UpgradeKubelet(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         # Both scripts restart the kubelet after the installation. Only the first also closes stale connections.
-        restart_script = RESTART_KUBELET if step.params.close_connections else INSTALL_AND_RESTART
-        install_and_restart(writer, step, facts, run, command=packages.source_of(facts).install(restart_script))
+        restart_script = RESTART_KUBELET_PATH if step.params.close_connections else INSTALL_AND_RESTART
+        install_and_restart(writer, step, facts, run, command=packages.source_of(facts).install_script(restart_script))
 
 
 def kubelet_state(reader: ClusterReader, step: Step[Any]) -> KubeletFacts:
@@ -435,4 +435,4 @@ def install_and_restart(
         wait_for_quorum_without(writer, step, facts.job_state, run)
         announce_api_downtime(step, run)
     run.guard()
-    packages.install(writer, step, facts, run, command=command, remedy=remedy)
+    packages.install(writer, step, facts, run, install_script=command, remedy=remedy)

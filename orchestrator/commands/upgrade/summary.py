@@ -19,7 +19,7 @@ from orchestrator.commands.upgrade.preflight.all_checks import MAY_HIDE_NEWER_VE
 from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.services import output as services
 from orchestrator.commands.upgrade.trial.plan import previous_minor
-from orchestrator.maintenance.api_address.output import interrupting_holders
+from orchestrator.maintenance.api_address.output import holders_causing_downtime
 from orchestrator.maintenance.api_address.steps import HandOverAddress
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.edits.steps import VerifyEdits
@@ -36,7 +36,7 @@ from orchestrator.maintenance.host_updates import output as host_updates_output
 from orchestrator.maintenance.rolling import safeguards
 from orchestrator.maintenance.rolling.durations import estimated_duration, restarts_api
 from orchestrator.maintenance.verification.soak_steps import Soak
-from orchestrator.output.text import count, wrapped
+from orchestrator.output.text import count, wrap_to_terminal
 from orchestrator.text import elapsed, names
 
 if TYPE_CHECKING:
@@ -90,7 +90,7 @@ def plan_screen(
     blocks = [trial_status(upgrade, now), services.table(upgrade.services) if upgrade.services else []]
     if upgrade.blocked_by_trial:
         blocks.append([findings_text(upgrade.findings, accepted=())])
-    elif upgrade.idle:
+    elif upgrade.has_nothing_to_do:
         relevant = [f for f in upgrade.findings if f.check in (*MAY_HIDE_NEWER_VERSION, "RepositoryKey")]
         blocks += [findings_text(relevant, upgrade.accepted).splitlines(), [nothing_to_do(upgrade)]]
     else:
@@ -123,7 +123,7 @@ def rollback_confirmation(rollback: PreparedRollback, cluster: str, accepted: Co
     title = f"Roll back {names(plan.nodes(), _MAX_NAMES)} in {cluster} to {rollback.to}"
     no_measured_durations: Durations = {}
     lines = [
-        *wrapped(f"{title} ({estimated_duration(plan, no_measured_durations)})", _HANGING_INDENT),
+        *wrap_to_terminal(f"{title} ({estimated_duration(plan, no_measured_durations)})", _HANGING_INDENT),
         *outline(plan),
         *_labelled("API downtime", downtime),
         *_labelled("DATA LOSS" if rollback.losses else "Data loss", ". ".join(rollback.losses) or "none"),
@@ -137,7 +137,7 @@ def rollback_confirmation(rollback: PreparedRollback, cluster: str, accepted: Co
 
 def trial_status(upgrade: PreparedUpgrade, now: float) -> list[str]:
     """Return a line about the trial in progress, if there is one."""
-    return wrapped(f"Trial {trials.describe(upgrade.trial, now)}", _HANGING_INDENT) if upgrade.trial else []
+    return wrap_to_terminal(f"Trial {trials.describe(upgrade.trial, now)}", _HANGING_INDENT) if upgrade.trial else []
 
 
 def nothing_to_do(upgrade: PreparedUpgrade) -> str:
@@ -153,8 +153,10 @@ def nothing_to_do(upgrade: PreparedUpgrade) -> str:
 
 
 def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> list[str]:
-    lines = [host_updates_output.text(upgrade.host_updates, durations), ""] if upgrade.host_updates.targets else []
-    lines += wrapped(f"{_title(upgrade, cluster)} ({estimated_duration(upgrade.plan, durations)})", _HANGING_INDENT)
+    lines = [host_updates_output.text(upgrade.host_updates, durations), ""] if upgrade.host_updates.tasks else []
+    lines += wrap_to_terminal(
+        f"{_title(upgrade, cluster)} ({estimated_duration(upgrade.plan, durations)})", _HANGING_INDENT
+    )
     lines += [*outline(upgrade.plan), *services.etcd_line(upgrade.services, upgrade.etcd)]
     chosen_automatically = bool(upgrade.strategy_reason)
     if chosen_automatically or upgrade.strategy != "rolling":
@@ -226,7 +228,7 @@ def _verdict(upgrade: PreparedUpgrade, apply: Suggestion, *, verbose: bool) -> l
         warnings = group_findings(f for f in upgrade.findings if f.severity is Severity.WARNING)
         caveat = f", with {count(len(warnings), 'warning')}" if warnings else ""
         return [*lines, f"Ready to upgrade{caveat}.", f"Next: {apply}"]
-    lines += wrapped(
+    lines += wrap_to_terminal(
         f"Not ready to upgrade: blocked by {', '.join(_finding_names(upgrade.blocking_findings))}.", _HANGING_INDENT
     )
     if upgrade.loses_edits:
@@ -247,9 +249,9 @@ def _verbose_hint(findings: Iterable[Finding]) -> str:
 def _labelled(label: str, text: str) -> list[str]:
     """Return `label: text`, wrapped, with the text in the same column for all labels."""
     column = len("Workload downtime: ")
-    # `wrapped` treats spaces as word breaks, so one unbreakable word reserves the room for the padded label.
+    # `wrap_to_terminal` treats spaces as word breaks, so one unbreakable word reserves the room for the padded label.
     placeholder = "." * (column - 1)
-    first, *rest = wrapped(f"{placeholder} {text}", column)
+    first, *rest = wrap_to_terminal(f"{placeholder} {text}", column)
     return [f"{label}:".ljust(column) + first[column:], *rest]
 
 
@@ -269,7 +271,7 @@ def _api_downtime(upgrade: PreparedUpgrade) -> str:
         outages.append(f"15-45s{per_version} while {single_control_plane.where} is upgraded")
     elif restarts and "EtcdQuorum" in by_check:
         outages.append("up to a minute each time an etcd member restarts")
-    rebooting_nodes = upgrade.host_updates.outages  # only those whose reboot takes the API down
+    rebooting_nodes = upgrade.host_updates.api_downtime_nodes  # only those whose reboot takes the API down
     if rebooting_nodes:
         outages.append(f"while {names(list(rebooting_nodes), _MAX_NAMES)} reboots")
     outages += _address_outages(upgrade.api_address, upgrade.plan)
@@ -282,7 +284,7 @@ def _api_downtime(upgrade: PreparedUpgrade) -> str:
 def _address_outages(address: ApiAddress | None, plan: Plan) -> list[str]:
     """Describe the downtime of an address on the control plane nodes that cannot be handed over."""
     restarted = {step.node for step in plan.steps() if restarts_api(step)}
-    if address and (holders := interrupting_holders(address, restarted)):
+    if address and (holders := holders_causing_downtime(address, restarted)):
         return [f"for clients of {address.address} while the API server on {names(holders, _MAX_NAMES)} restarts"]
     return []
 

@@ -52,11 +52,11 @@ class HostAddresses:
 
     endpoints: Mapping[str, int]  # IP address of the API -> its port
     assigned: Mapping[str, str]  # each of its addresses -> the interface
-    managers: Mapping[str, str]  # address -> the program that would put it on this host
+    manager_by_address: Mapping[str, str]  # address -> the program that would put it on this host
     keepalived_addresses: frozenset[str]  # those in its configuration, even if it is stopped
     keepalived_runs: bool  # as a service
     keepalived_enabled: bool  # it starts at a boot
-    paused: bool  # this program has stopped keepalived, and a timer will start it
+    keepalived_paused: bool  # this program has stopped keepalived, and a timer will start it
     #: keepalived would take the address after a boot, whether or not the API server is up.
     preempts_without_health_check: bool
     priority: VrrpPriority | None  # None unless the priority alone decides whether keepalived takes the address
@@ -92,11 +92,11 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
     return HostAddresses(
         endpoints=_port_by_address(endpoints),
         assigned=_parse_assigned(parts.text("addresses")),
-        managers=manager_by_address,
+        manager_by_address=manager_by_address,
         keepalived_addresses=keepalived_addresses,
         keepalived_runs=keepalived_runs,
         keepalived_enabled=parts.text("enabled") == "enabled",
-        paused=keepalived_paused,
+        keepalived_paused=keepalived_paused,
         preempts_without_health_check=preempts and not has_health_check,
         priority=_priority(tokens),
         interfaces=frozenset(_INTERFACE_NAME.findall(parts.text("links"))),
@@ -198,18 +198,18 @@ class ApiAddress:
     address: str
     port: int
     holders: tuple[str, ...]  # the nodes that have it now
-    managers: Mapping[str, str]  # node -> the program that would put the address there
-    configured: tuple[str, ...] = ()  # the nodes whose keepalived has the address, even if it is stopped
+    manager_by_node: Mapping[str, str]  # node -> the program that would put the address there
+    configured_nodes: tuple[str, ...] = ()  # the nodes whose keepalived has the address, even if it is stopped
     #: The nodes whose keepalived may take the address before their API server is up.
     nodes_ignoring_api_health: tuple[str, ...] = ()
 
     def successors(self, node: str) -> tuple[str, ...]:
         """Return the other nodes that can hold the address."""
-        return tuple(other for other in self.managers if other != node)
+        return tuple(other for other in self.manager_by_node if other != node)
 
     def can_hand_over(self, node: str) -> bool:
         """Return whether the node can be made to pass the address on."""
-        return self.managers.get(node) in (KEEPALIVED, KUBE_VIP) and bool(self.successors(node))
+        return self.manager_by_node.get(node) in (KEEPALIVED, KUBE_VIP) and bool(self.successors(node))
 
 
 def find_api_address(hosts: Mapping[str, HostAddresses]) -> ApiAddress | None:
@@ -218,7 +218,7 @@ def find_api_address(hosts: Mapping[str, HostAddresses]) -> ApiAddress | None:
     for host in hosts.values():
         endpoints |= host.endpoints
     candidates = [_locate_address(address, port, hosts) for address, port in endpoints.items()]
-    managed = [candidate for candidate in candidates if candidate.managers]
+    managed = [candidate for candidate in candidates if candidate.manager_by_node]
     held = [candidate for candidate in candidates if candidate.holders and _is_shared(candidate.address, hosts)]
     return next(iter(managed or held), None)
 
@@ -230,15 +230,17 @@ def _is_shared(address: str, hosts: Mapping[str, HostAddresses]) -> bool:
 
 def _locate_address(address: str, port: int, hosts: Mapping[str, HostAddresses]) -> ApiAddress:
     """Return which nodes have an address, and which could take it."""
-    manager_by_node = {node: host.managers[address] for node, host in hosts.items() if address in host.managers}
+    manager_by_node = {
+        node: host.manager_by_address[address] for node, host in hosts.items() if address in host.manager_by_address
+    }
     configured_nodes = tuple(node for node, host in hosts.items() if address in host.keepalived_addresses)
     competing = {node: hosts[node] for node in configured_nodes if node in manager_by_node}
     return ApiAddress(
         address,
         port,
         holders=tuple(node for node, host in hosts.items() if address in host.assigned),
-        managers=manager_by_node,
-        configured=configured_nodes,
+        manager_by_node=manager_by_node,
+        configured_nodes=configured_nodes,
         nodes_ignoring_api_health=tuple(
             node
             for node, host in competing.items()

@@ -8,7 +8,7 @@ from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.text import names
 
 
-def interrupting_holders(address: ApiAddress, stopping: Collection[str]) -> list[str]:
+def holders_causing_downtime(address: ApiAddress, stopping: Collection[str]) -> list[str]:
     """Return those of these nodes that still have the address when their API server stops."""
     # An address that is on several nodes at once, as with BGP, is not handed over.
     is_shared = len(address.holders) > 1
@@ -38,7 +38,7 @@ def _describe_handover(address: ApiAddress, holder: str) -> str:
     if address.can_hand_over(holder):
         return (
             f"The API's address {address.address} moves away from {holder} first "
-            f"({address.managers[holder]}); its clients reconnect within seconds."
+            f"({address.manager_by_node[holder]}); its clients reconnect within seconds."
         )
     if address.successors(holder):
         return f"API downtime: until {address.address} moves away from {holder}, which cannot hand it over."

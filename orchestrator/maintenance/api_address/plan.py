@@ -21,7 +21,7 @@ def hand_over(
     params = HandOverAddress.Params(
         virtual_ip=address.address,
         port=address.port,
-        manager=address.managers[node],
+        manager=address.manager_by_node[node],
         successors=tuple(other for other in address.successors(node) if other not in leaving),
         required=bool(leaving),  # a removed node never comes back, so the run stops if no other can take over
     )
@@ -30,7 +30,7 @@ def hand_over(
 
 def take_back(build: PlanBuilder, node: str, address: ApiAddress | None) -> list[Step[Any]]:
     """Return the step that follows once the API server is ready again. kube-vip needs none: the kubelet restarts it."""
-    if address is None or not address.can_hand_over(node) or address.managers[node] != KEEPALIVED:
+    if address is None or not address.can_hand_over(node) or address.manager_by_node[node] != KEEPALIVED:
         return []
     return [build.step(node, StartKeepalived.Params(), TIMEOUT_S)]
 

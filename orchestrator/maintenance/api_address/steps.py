@@ -62,7 +62,9 @@ class HandOverAddress(Converge):
         if address not in assigned:
             return self.Facts()
         others = read_reachable(reader, step.params.successors, url)
-        candidates = [node for node, host in others.items() if address in host.managers and not host.paused]
+        candidates = [
+            node for node, host in others.items() if address in host.manager_by_address and not host.keepalived_paused
+        ]
         checks = attempt_all(candidates, lambda node: _api_server_works(reader, node))
         return self.Facts(
             holds=True,
@@ -122,7 +124,7 @@ class StartKeepalived(Converge):
             if not step.params.is_undo:
                 raise
             return self.Facts(unreachable=True)  # an undo must work for a host that did not come back
-        return self.Facts(stopped=host.paused or not host.keepalived_runs)
+        return self.Facts(stopped=host.keepalived_paused or not host.keepalived_runs)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.unreachable:
@@ -154,7 +156,7 @@ class DisableKeepalived(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = read_addresses(reader, step.node)
-        return self.Facts(would_run=host.keepalived_runs or host.paused or host.keepalived_enabled)
+        return self.Facts(would_run=host.keepalived_runs or host.keepalived_paused or host.keepalived_enabled)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Needed("stop and disable keepalived") if facts.would_run else Done("keepalived is disabled")

@@ -25,7 +25,7 @@ class StoredSnapshot:
 
     record: Record
     url: str
-    file: str  # the file name of its record there
+    record_file: str
     problem: str = ""  # a file is missing or has the wrong size, or the snapshot has no Kubernetes keys
 
     @property
@@ -38,7 +38,7 @@ class StoredSnapshot:
     @property
     def files(self) -> tuple[str, ...]:
         """All file names, the record last, so that a partly deleted snapshot is still listed and gets deleted later."""
-        return (*(part.file for part in self.record.files), self.file)
+        return (*(part.file for part in self.record.files), self.record_file)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,9 +62,9 @@ def all_copies(catalogues: Iterable[Catalogue]) -> Iterator[StoredSnapshot]:
 
 def read(store: ReadOnlyStore) -> Catalogue:
     """Read all records of a destination, and compare them with its files."""
-    files = store.names()
+    files = store.list_files()
     sizes = {file.name: file.size_bytes for file in files}
-    record_files = [name for name in sizes if name.endswith(records.RECORD)]
+    record_files = [name for name in sizes if name.endswith(records.RECORD_SUFFIX)]
     with ThreadPoolExecutor(MAX_PARALLEL_READS, "catalogue") as pool:
         results = list(pool.map(lambda name: _read_record(store, name), record_files))
     snapshots = []
@@ -90,7 +90,7 @@ def read(store: ReadOnlyStore) -> Catalogue:
 
 def _has_backup_suffix(name: str) -> bool:
     """Check for `.db` or `.recovery.tar`, which may be followed by more suffixes, as in `.db.zst.age`."""
-    return records.DATA in name or records.RECOVERY in name
+    return records.DATA_SUFFIX in name or records.RECOVERY_SUFFIX in name
 
 
 def _is_foreign_snapshot(name: str) -> bool:

@@ -19,9 +19,9 @@ from orchestrator.maintenance.snapshot_format.snapshot import Peer
 
 #: The version of the format. Records with a higher number are refused.
 FORMAT_VERSION = 1
-RECORD = ".json"
-DATA = ".db"
-RECOVERY = ".recovery.tar"
+RECORD_SUFFIX = ".json"
+DATA_SUFFIX = ".db"
+RECOVERY_SUFFIX = ".recovery.tar"
 #: The suffixes of stored files: plain, compressed, encrypted, both.
 ENDINGS = ("", ".zst", ".age", ".zst.age")
 #: Why a snapshot was taken. Those that begin with `pre-` are kept until their run has completed.
@@ -83,7 +83,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     sha256: str
     data: Part
     members: tuple[Peer, ...]
-    shape: int = FORMAT_VERSION
+    format_version: int = msgspec.field(name="shape", default=FORMAT_VERSION)
     run: str = ""  # the run that took it; "" if there was none
     storage: str = ""  # the version of its data; "" before etcd 3.6
     compact_revision: int = 0  # 0 if nothing was compacted
@@ -96,10 +96,10 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     tool: str = ""  # the version of orchestrator that wrote it
     pin: str = ""  # why it is pinned; "" if it is not
     drill: Drill | None = None  # the last test restore; None without one
-    hashed: KeyHash | None = None  # None if the member did not report the hash at this revision
+    key_hash: KeyHash | None = msgspec.field(name="hashed", default=None)  # None if unknown at this revision
     #: For a restore while the API is down. Empty for kubeadm's etcd, whose members are named after their nodes.
     hosts: tuple[RecordedHost, ...] = ()
-    verified: float = 0.0  # when this copy was last verified again after the backup; 0.0 if never
+    reverified_at: float = msgspec.field(name="verified", default=0.0)  # of this copy; 0.0 if never
 
     @property
     def encrypted(self) -> bool:
@@ -117,7 +117,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def verified_at(self) -> float:
         """When this copy was last verified: by the backup itself, or later."""
-        return max(self.at, self.verified)
+        return max(self.at, self.reverified_at)
 
     @property
     def files(self) -> tuple[Part, ...]:
@@ -137,7 +137,7 @@ def backup_name(cluster: str, at: float) -> str:
 
 def split_name(file: str) -> tuple[str, str]:
     """Split a file name at its last `.db`: `prod.db.zst` becomes `prod` and `.zst`."""
-    stem, separator, ending = file.rpartition(DATA)
+    stem, separator, ending = file.rpartition(DATA_SUFFIX)
     return (stem, ending) if separator else (file, "")
 
 
@@ -166,9 +166,9 @@ def decode(content: bytes, file: str, where: str) -> Record:
     """Decode a record. Its files must share its name, so that it cannot refer to unrelated files."""
     where = f"{where}/{file}"
     record = decode_as(Record, content, where, "a snapshot")
-    stem = file.removesuffix(RECORD)
-    owns_data = _is_valid_part(record.data, stem + DATA)
-    owns_recovery_set = record.recovery is None or _is_valid_part(record.recovery, stem + RECOVERY)
+    stem = file.removesuffix(RECORD_SUFFIX)
+    owns_data = _is_valid_part(record.data, stem + DATA_SUFFIX)
+    owns_recovery_set = record.recovery is None or _is_valid_part(record.recovery, stem + RECOVERY_SUFFIX)
     if not (_NAME.fullmatch(record.name) and owns_data and owns_recovery_set):
         raise SnapshotInvalid(f"{where} refers to files that do not belong to it", remedy=_REMEDY)
     return record

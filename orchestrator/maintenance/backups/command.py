@@ -41,7 +41,7 @@ from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd
-from orchestrator.maintenance.etcd.members import CORRUPT, STRAY, keys_differ, serves_reads_despite
+from orchestrator.maintenance.etcd.members import CORRUPT, STRAY_MESSAGE, keys_differ, serves_reads_despite
 
 #: Partial files older than this were left by killed runs.
 _LEFTOVER_S = 86400.0
@@ -156,7 +156,7 @@ def _read_etcd_offline(app: Connection, request: BackupRequest, log: Callable[[s
     # Records of earlier snapshots list the hosts. A FILE.db has no record, and NODE:/DIR is on one of those hosts.
     urls = [url for url in request.destinations if not parse_destination(url).file and not match_node_path(url)]
     repository = Repository(app, [*urls, str(default_directory())])
-    etcd = read_status_offline(app, repository, log, err, command="backup", named=requested_hosts)
+    etcd = read_status_offline(app, repository, log, err, command="backup", via_hosts=requested_hosts)
     if not etcd.hosts:
         raise HostUnreachable(
             f"cannot reach any control plane node: {'; '.join(etcd.unreached.values())}",
@@ -207,7 +207,7 @@ def _warnings(etcd: Etcd, node: str, request: BackupRequest) -> Iterator[str]:
 
 def _restore_tool_warnings(reader: ClusterReader, etcd: Etcd) -> Iterator[str]:
     """Warn about members that could not restore this snapshot, while there is still time to install the tool."""
-    members = [host for _, host in etcd.running if host.managed]  # static pods and systemd services
+    members = [host for _, host in etcd.running if host.is_static_pod_or_service]  # static pods and systemd services
     for outcome in attempt_all(members, lambda host: restore_tool.require_for_member(reader, host)):
         if isinstance(outcome.error, Refused):
             yield f"warning: {outcome.error}\nhint: {outcome.error.remedy}"
@@ -245,17 +245,17 @@ def _alarm_warning(etcd: Etcd, alarm: str) -> str:
     return f"{raised}, whose data differs, so the snapshot will not come from {node}\nto replace it: {replace_member}"
 
 
-def readable_nodes(etcd: Etcd, is_healthy: Callable[[str], bool]) -> tuple[str, ...]:
+def readable_nodes(etcd: Etcd, tolerates_problem: Callable[[str], bool]) -> tuple[str, ...]:
     """List the nodes of healthy members, followers before the leader. Learners cannot be read.
 
-    `is_healthy` gets a member's problem ("" if it has none), and decides whether that is acceptable.
+    `tolerates_problem` gets a member's problem ("" if it has none), and decides whether that is acceptable.
     """
     leaders = []
     followers = []
     for member in etcd.facts.members:
         status = etcd.facts.status_by_id.get(member.id)
         node = etcd.node_of(member)
-        if not status or not node or member.learner or not is_healthy(etcd.facts.problem_of(member)):
+        if not status or not node or member.learner or not tolerates_problem(etcd.facts.problem_of(member)):
             continue
         if etcd.hosts[node].service and "etcdctl" not in etcd.hosts[node].tools:
             continue  # a systemd service has no container that would provide etcdctl
@@ -292,7 +292,7 @@ def _choose_client_node(etcd: Etcd, requested_node: str, corrupt: Sequence[str])
 def _choose_member_node(etcd: Etcd, requested_node: str, corrupt: Sequence[str]) -> str:
     """Return the requested node, or else preferably a follower's. Refuse an unhealthy member."""
     # A member with a NOSPACE alarm counts as healthy: that is when a snapshot is needed most.
-    nodes = [node for node in readable_nodes(etcd, is_healthy=serves_reads_despite) if node not in corrupt]
+    nodes = [node for node in readable_nodes(etcd, tolerates_problem=serves_reads_despite) if node not in corrupt]
     if requested_node and requested_node not in nodes:
         known = ", ".join(sorted(nodes)) or "none"
         raise Refused(f"{requested_node} has no healthy etcd member", remedy=f"nodes with a healthy member: {known}")
@@ -324,7 +324,11 @@ def _refuse_lone_member(etcd: Etcd) -> None:
 def _check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> None:
     """Refuse if members have different keys at one revision, because no snapshot would represent the cluster."""
     revisions = [s.revision for s in etcd.facts.statuses if not s.learner]
-    running = [name for name, host in etcd.hosts.items() if host.runs and host.problem != STRAY and name not in corrupt]
+    running = [
+        name
+        for name, host in etcd.hosts.items()
+        if host.is_running and host.problem != STRAY_MESSAGE and name not in corrupt
+    ]
     if len(running) < 2 or not revisions:
         return
     revision = min(revisions)
@@ -372,14 +376,19 @@ class PruneResult(NamedTuple):
 
 
 def prune(
-    repository: Repository, policy: retention.RetentionPolicy, now: float, *, dry_run: bool, automatic: bool = False
+    repository: Repository,
+    policy: retention.RetentionPolicy,
+    now: float,
+    *,
+    dry_run: bool,
+    include_pre_change: bool = False,
 ) -> tuple[PruneResult, ...]:
     """Delete what the policy does not keep, at one destination after another. A dry run deletes nothing.
 
-    With `automatic`, also prune the snapshots that were taken before changes, which are in this user's directory.
+    With `include_pre_change`, also prune the snapshots taken before changes, which are in this user's directory.
     """
     local_url = str(default_directory())
-    prunes_pre_change = automatic and local_url not in repository.urls and default_directory().is_dir()
+    prunes_pre_change = include_pre_change and local_url not in repository.urls and default_directory().is_dir()
     results = []
     for url in repository.urls:
         store = repository.store(url)

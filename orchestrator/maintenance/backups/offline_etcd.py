@@ -35,13 +35,13 @@ if TYPE_CHECKING:
 _LOOPBACK = re.compile(r"127\.|localhost$|::1$|0\.0\.0\.0$|::$")
 
 
-def read_status(app: Connection, repository: Repository, named: Sequence[str], say: Callable[[str], None]) -> Etcd:
-    """Read etcd's status. Use only SSH if the API server does not respond, or if the user has `named` --via hosts."""
-    if named:
+def read_status(app: Connection, repository: Repository, via_hosts: Sequence[str], say: Callable[[str], None]) -> Etcd:
+    """Read etcd's status. Use only SSH if the API server does not respond, or if the user has named `via_hosts`."""
+    if via_hosts:
         reason = "not using the API server"
-        # `only_named` sets up an offline session, in which every API request raises this error.
+        # `only_via_hosts` sets up an offline session, in which every API request raises this error.
         error_for_api_requests = ApiError(reason, remedy="omit --via")
-        cluster = topology.only_named(app, error_for_api_requests, named)
+        cluster = topology.only_via_hosts(app, error_for_api_requests, via_hosts)
         return _read_from_hosts(cluster, record=None, reason=reason, say=say)
     try:
         return etcd_status.survey(app)
@@ -55,11 +55,11 @@ def read_status_offline(
     say: Callable[[str], None],
     err: ApiError,
     command: str,
-    named: Sequence[str] = (),
+    via_hosts: Sequence[str] = (),
 ) -> Etcd:
     """Read etcd's status without the API server. The result may contain no hosts.
 
-    `err` is the error of the API request, and `command` the `etcd` subcommand. `named` lists the hosts from its
+    `err` is the error of the API request, and `command` the `etcd` subcommand. `via_hosts` lists the hosts from its
     `--via`, which are queried too.
     """
     newest_record = cache(lambda: _newest_record(app, repository, say))
@@ -68,7 +68,7 @@ def read_status_offline(
         record = newest_record()
         return hosts_of_record(app, record) if record else None
 
-    cluster = topology.discover_offline(app, err, named, recorded_hosts)
+    cluster = topology.discover_offline(app, err, via_hosts, recorded_hosts)
     if not cluster.hosts:
         via = suggest.orchestrator(f"etcd {command}", "--via", "HOST")
         err.remedy += f"\nor connect to a control plane node over SSH: {via}"
@@ -91,7 +91,7 @@ def _read_from_hosts(cluster: Topology, record: Record | None, reason: str, say:
     cluster.connect()
 
     etcd = _query_hosts(cluster, hosts_to_query, record)
-    found_etcd = any(_has_member(host) or host.external for host in etcd.hosts.values())
+    found_etcd = any(_has_member(host) or host.uses_external_etcd for host in etcd.hosts.values())
     has_unqueried_hosts = len(hosts_to_query) < len(all_hosts)
     if etcd.hosts and not found_etcd and has_unqueried_hosts:
         etcd = _query_hosts(cluster, all_hosts, record)  # etcd may run on a worker node
@@ -139,7 +139,7 @@ def _query_hosts(cluster: Topology, names: Sequence[str], record: Record | None)
     """Query these hosts. One that has joined another cluster counts as unreachable, unless it is a --via host."""
     app = cluster.app
     hosts, unreached = etcd_status.read_hosts(app.reader, names, all_may_be_off=True)
-    only_via_hosts = cluster.source == topology.NAMED
+    only_via_hosts = cluster.source == topology.VIA
     if not only_via_hosts:
         hosts, unreached = etcd_status.add_service_hosts(cluster, hosts, unreached)
     known_cas = _known_cas(app, record)
@@ -151,7 +151,7 @@ def _query_hosts(cluster: Topology, names: Sequence[str], record: Record | None)
                 del hosts[name]
                 unreached[name] = f"{name}: it now belongs to a different cluster (its CA has changed)"
     cluster_name = record.cluster if record else ""
-    return etcd_status.with_members(app.reader, cluster_name, app.clock.wall(), hosts, unreached)
+    return etcd_status.read_etcd(app.reader, cluster_name, app.clock.wall(), hosts, unreached)
 
 
 def _known_cas(app: Connection, record: Record | None) -> set[str]:
@@ -168,11 +168,11 @@ def _known_cas(app: Connection, record: Record | None) -> set[str]:
 
 
 def ensure_address_known(
-    app: Connection, node: str, record: Record | None, say: Callable[[str], None], *, chosen: bool
+    app: Connection, node: str, record: Record | None, say: Callable[[str], None], *, from_via: bool
 ) -> None:
     """Make sure that the node's SSH address is known, even if the API server is down.
 
-    A snapshot's record contains the addresses of its members. If the user has `chosen` the node and no address is
+    A snapshot's record contains the addresses of its members. If the node is `from_via` and no address is
     known, its name is used. A host that belongs to a different cluster is refused.
     """
     try:
@@ -182,7 +182,7 @@ def ensure_address_known(
         if node not in service_hosts:
             raise
     except (ApiUnreachable, ApiUnauthorized) as err:
-        _add_address_offline(app, node, record, say, err, from_via=chosen)
+        _add_address_offline(app, node, record, say, err, from_via=from_via)
 
 
 def _add_address_offline(
@@ -195,7 +195,7 @@ def _add_address_offline(
     from_via: bool,
 ) -> None:
     """Take the node's address from the locally saved hosts, earlier runs or the record; or else raise `api_error`."""
-    cluster = topology.only_named(app, api_error, [node])
+    cluster = topology.only_via_hosts(app, api_error, [node])
     recorded_hosts = None
     if record:
         origin = _record_origin(app, record)

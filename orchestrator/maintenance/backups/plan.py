@@ -66,7 +66,7 @@ def _clean_up_failed_runs(build: PlanBuilder, request: BackupRequest) -> Iterato
         yield build.step(request.node, steps.SupersedeBackups.Params(plans=request.superseded), FILE_S)
     for node, failed_plan in request.leftovers_on_hosts:
         params = TidyHost.Params(plan=failed_plan)
-        step = build.step(node, params, FILE_S, mark=f"/{failed_plan}")
+        step = build.step(node, params, FILE_S, id_suffix=f"/{failed_plan}")
         yield replace(step, params=params)  # the builder has overwritten `plan` with the name of the new plan
 
 
@@ -118,7 +118,7 @@ def _backup_steps(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[A
     if request.recovery:
         yield on_snapshot_node(steps.CheckComplete.Params(file=staged_recovery_set), FILE_S)
     if request.drill:
-        yield on_snapshot_node(steps.CheckComplete.Params(file=staged_snapshot), FILE_S, mark="/drill")
+        yield on_snapshot_node(steps.CheckComplete.Params(file=staged_snapshot), FILE_S, id_suffix="/drill")
 
 
 def undo(run: str, plan: Plan, history: History) -> Plan:

@@ -171,10 +171,12 @@ def _path_in_set(name: str) -> str:
     return name if name == CONFIGMAPS or name.startswith("tools/") else f"/{name}"
 
 
-def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMember], aside: str) -> bytes:
+def pack_for_node(
+    source: RecoverySet, node: NewMember, members: Iterable[NewMember], parked_manifests_dir: str
+) -> bytes:
     """Pack the files of one control plane node as a tar archive.
 
-    Its manifests go into the directory `aside`, so that the kubelet does not start them before etcd's data is there.
+    Its manifests go into `parked_manifests_dir`, so that the kubelet does not start them before etcd's data is there.
     """
     members = tuple(members)
     archive = io.BytesIO()
@@ -185,7 +187,7 @@ def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMem
             if not is_host_file or is_recreated_by_kubeadm:
                 continue
             is_manifest = path.startswith(MANIFESTS)
-            target = f"{aside}/{posixpath.basename(path)}" if is_manifest else path
+            target = f"{parked_manifests_dir}/{posixpath.basename(path)}" if is_manifest else path
             content = file.content
             if is_manifest or path in source.info.kubelet_files:
                 content = recovery_set.file_for_node(path, content.decode(), source.info, node, members).encode()

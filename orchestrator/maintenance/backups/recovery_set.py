@@ -22,7 +22,7 @@ from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.maintenance.api_port import api_port
 
 #: A rebuild creates kubeadm's default layout. A set may have its certificates elsewhere: see `layout_of`.
-PKI = HostLayout().pki
+DEFAULT_PKI = HostLayout().pki
 MANIFESTS = "/etc/kubernetes/manifests"
 #: The paths of kubeadm's ConfigMaps, the restore tool and etcdctl in the set. All others are absolute host paths.
 CONFIGMAPS = "configmaps.yaml"
@@ -31,8 +31,8 @@ ETCDCTL_PATH = "tools/etcdctl"
 #: The host's `HostLayout` as JSON. Earlier releases ignore files in `tools`, and their sets do not have this one.
 LAYOUT = "tools/layout.json"
 #: Files that kubeadm cannot create again. Source: kubeadm's documentation, "Manual certificate distribution".
-SHARED = tuple(
-    f"{PKI}/{name}"
+SHARED_PKI_FILES = tuple(
+    f"{DEFAULT_PKI}/{name}"
     for name in (
         "ca.crt",
         "ca.key",
@@ -45,13 +45,13 @@ SHARED = tuple(
     )
 )
 #: Keys that may be kept elsewhere. Source: kubeadm's documentation, "External CA mode".
-_CA_KEYS = frozenset(path for path in SHARED if path.endswith("ca.key"))
+_CA_KEYS = frozenset(path for path in SHARED_PKI_FILES if path.endswith("ca.key"))
 #: Files that are missing if etcd is not a kubeadm static pod.
-_STACKED_ETCD_FILES = frozenset((f"{MANIFESTS}/etcd.yaml", f"{PKI}/etcd/ca.crt", f"{PKI}/etcd/ca.key"))
+_STACKED_ETCD_FILES = frozenset((f"{MANIFESTS}/etcd.yaml", f"{DEFAULT_PKI}/etcd/ca.crt", f"{DEFAULT_PKI}/etcd/ca.key"))
 #: Per-node certificates and keys, which kubeadm creates on each node. Source: `kubeadm init phase certs all`,
 #: 1.36.
 PER_NODE_CERTIFICATES = tuple(
-    f"{PKI}/{name}.{end}"
+    f"{DEFAULT_PKI}/{name}.{end}"
     for name in (
         "apiserver",
         "apiserver-kubelet-client",
@@ -66,7 +66,7 @@ PER_NODE_CERTIFICATES = tuple(
 _DEFAULT_KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
 #: The kubelet's files. A node's name and address may be in any of them. Source: "Configuring each kubelet in your
 #: cluster using kubeadm": user flags are in /etc/default with deb packages, in /etc/sysconfig with rpm packages.
-KUBELET = (
+KUBELET_FILES = (
     _DEFAULT_KUBELET_CONFIG,
     "/var/lib/kubelet/instance-config.yaml",
     "/var/lib/kubelet/kubeadm-flags.env",
@@ -89,7 +89,7 @@ class NewMember:
     """A control plane node: its name (also the member's name), the member's peer URL, and its address."""
 
     name: str
-    peer: str
+    peer_url: str
     address: str
 
 
@@ -97,16 +97,16 @@ class NewMember:
 class RecoverySetInfo:
     node: str  # the control plane node where the set was taken
     address: str
-    data: str  # the path of etcd's data directory on the host
+    etcd_data_dir: str  # on the host
     manifests: Mapping[str, Manifest]
     configuration: str  # kubeadm's ClusterConfiguration, in YAML
     api_version: str  # of that configuration
     port: str  # the port of API servers
-    runtime: str  # the socket of the container runtime; "" if no file specifies it
-    provider: str  # the node's provider id; "" without one
+    cri_socket: str  # "" if no file specifies it
+    provider_id: str  # "" without one
     hostname_override: bool  # the kubelet gets the node's name by a flag, not from the host
     restore_tool: str  # the path in the set of the binary that restores snapshots; "" if it has none
-    kubelet_files: tuple[str, ...] = KUBELET
+    kubelet_files: tuple[str, ...] = KUBELET_FILES
     kubelet_config: str = _DEFAULT_KUBELET_CONFIG  # the file that the kubelet of the set's node reads
 
 
@@ -127,7 +127,7 @@ def layout_of(text_by_path: Mapping[str, str]) -> HostLayout:
 
 def kubelet_files(layout: HostLayout) -> tuple[str, ...]:
     """Return the paths of the kubelet's settings: kubeadm's, and those that the host's kubelet reads."""
-    return tuple(dict.fromkeys((*KUBELET, layout.kubelet_config, *layout.kubelet_env_files)))
+    return tuple(dict.fromkeys((*KUBELET_FILES, layout.kubelet_config, *layout.kubelet_env_files)))
 
 
 def why_not_rebuildable(text_by_path: Mapping[str, str]) -> str:
@@ -136,10 +136,10 @@ def why_not_rebuildable(text_by_path: Mapping[str, str]) -> str:
     etcd = _manifests(text_by_path).get("etcd")
     # Another certificate directory indicates Kubespray or minikube. Those also need their own kubelet unit and names
     # in /etc/hosts, which a fresh machine lacks.
-    if host_pki != PKI:
+    if host_pki != DEFAULT_PKI:
         return f"has its certificates in {host_pki}"
     configured_pki = _configured_pki(text_by_path)
-    if configured_pki != PKI:
+    if configured_pki != DEFAULT_PKI:
         return f"has its certificates in {configured_pki}"
     if etcd and (etcd.flag("wal-dir") or re.search(r"runAsUser: *[1-9]", etcd.text)):
         return "has a separate WAL directory for etcd, or does not run etcd as root"
@@ -148,7 +148,9 @@ def why_not_rebuildable(text_by_path: Mapping[str, str]) -> str:
 
 def _configured_pki(text_by_path: Mapping[str, str]) -> str:
     """Return `certificatesDir` of kubeadm's configuration, or its default."""
-    return _cluster_configuration(text_by_path[CONFIGMAPS]).certificates_dir if CONFIGMAPS in text_by_path else PKI
+    return (
+        _cluster_configuration(text_by_path[CONFIGMAPS]).certificates_dir if CONFIGMAPS in text_by_path else DEFAULT_PKI
+    )
 
 
 def parse_set(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) -> RecoverySetInfo:
@@ -173,13 +175,13 @@ def parse_set(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) ->
     return RecoverySetInfo(
         node=etcd.flag("name"),
         address=server.flag("advertise-address"),
-        data=_data_directory(etcd),
+        etcd_data_dir=_data_directory(etcd),
         manifests=manifests,
         configuration=configuration.text,
         api_version=configuration.api_version,
         port=str(api_port(server.flags)),
-        runtime=_first_match(_RUNTIME_ENDPOINT, kubelet_settings),
-        provider=_first_match(_PROVIDER_ID_FLAG, kubelet_settings),
+        cri_socket=_first_match(_RUNTIME_ENDPOINT, kubelet_settings),
+        provider_id=_first_match(_PROVIDER_ID_FLAG, kubelet_settings),
         hostname_override="--hostname-override" in kubelet_settings,
         restore_tool=_restore_tool(etcd, paths_in_set),
         kubelet_files=kubelet_paths,
@@ -201,7 +203,9 @@ def missing_files(text_by_path: Mapping[str, str], paths_in_set: Collection[str]
     manifests = _manifests(text_by_path)
     missing = [f"{MANIFESTS}/{name}.yaml" for name in _COMPONENTS if name not in manifests]
     missing += [
-        path for path in (*_in_certificate_directory(SHARED, text_by_path), CONFIGMAPS) if path not in paths_in_set
+        path
+        for path in (*_in_certificate_directory(SHARED_PKI_FILES, text_by_path), CONFIGMAPS)
+        if path not in paths_in_set
     ]
     if server := manifests.get("kube-apiserver"):
         required = [path for flag, path in referenced_files(server.text) if _REQUIRED_FILE_FLAG.search(flag)]
@@ -211,7 +215,7 @@ def missing_files(text_by_path: Mapping[str, str], paths_in_set: Collection[str]
 
 def _in_certificate_directory(paths: Iterable[str], text_by_path: Mapping[str, str]) -> list[str]:
     """Move paths from the default certificate directory to that of the set's host."""
-    return [path.replace(PKI, layout_of(text_by_path).pki, 1) for path in paths]
+    return [path.replace(DEFAULT_PKI, layout_of(text_by_path).pki, 1) for path in paths]
 
 
 def referenced_files(text: str, component: str = "kube-apiserver") -> tuple[tuple[str, str], ...]:
@@ -286,7 +290,7 @@ def _cluster_configuration(text: str) -> _KubeadmConfiguration:
         configuration = next(i["data"]["ClusterConfiguration"] for i in items if "ClusterConfiguration" in i["data"])
         parsed = yaml.safe_load(configuration)
         version = str(parsed["apiVersion"])
-        directory = parsed.get("certificatesDir", PKI)
+        directory = parsed.get("certificatesDir", DEFAULT_PKI)
     except (yaml.YAMLError, StopIteration, KeyError, TypeError, AttributeError) as err:
         raise FactUnreadable(
             f"the recovery set has no kubeadm ClusterConfiguration ({type(err).__name__})", remedy="use another set"
@@ -319,7 +323,7 @@ def file_for_node(path: str, text: str, info: RecoverySetInfo, node: NewMember, 
         text = _NODE_NAME_FLAG.sub(lambda m: m["flag"] + _replace_whole(m["value"], info.node, node.name), text)
         text = _replace_whole(text, info.address, node.address)
     if path.endswith("/etcd.yaml"):
-        cluster = ",".join(f"{m.name}={m.peer}" for m in members)
+        cluster = ",".join(f"{m.name}={m.peer_url}" for m in members)
         text = _INITIAL_CLUSTER_FLAG.sub(lambda m: m["flag"] + cluster, text)
     return text
 
@@ -333,8 +337,8 @@ def _replace_whole(text: str, old: str, new: str) -> str:
 
 def provider_id_for(info: RecoverySetInfo, node: str) -> str:
     """Return the provider id of another control plane node; "" if it cannot be derived from the node's name."""
-    provider_id = _replace_whole(info.provider, info.node, node)
-    contains_node_name = provider_id != info.provider
+    provider_id = _replace_whole(info.provider_id, info.node, node)
+    contains_node_name = provider_id != info.provider_id
     return provider_id if node == info.node or contains_node_name else ""
 
 
@@ -342,8 +346,8 @@ def init_configuration(info: RecoverySetInfo, node: NewMember) -> str:
     """Return the configuration with which kubeadm creates certificates and kubeconfigs of `node`."""
     # Source: kubeadm's API, InitConfiguration.
     registration = {"name": node.name}
-    if info.runtime:
-        registration["criSocket"] = info.runtime
+    if info.cri_socket:
+        registration["criSocket"] = info.cri_socket
     init = {
         "apiVersion": info.api_version,
         "kind": "InitConfiguration",

@@ -40,10 +40,10 @@ from orchestrator.maintenance.backup_store import catalogue, encryption, foreign
 from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
 from orchestrator.maintenance.backup_store.destinations.url import (
     is_remote_file,
+    join_url,
     open_store,
     parse_destination,
     split_file,
-    subdirectory,
 )
 from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups import recovery_archive
@@ -99,7 +99,7 @@ class Repository:
         self.urls = unique_urls or (str(default_directory()),)
 
     def store(self, url: str) -> Store:
-        return open_store(url, host=self._host)
+        return open_store(url, resolve_host=self._host)
 
     def _host(self, name: str) -> Host:
         if name.startswith("sftp://"):
@@ -176,7 +176,7 @@ class Repository:
         failure: OrchestratorError | None = None
         for url in self.urls:
             try:
-                if any(file.name == name for file in self.store(url).names()):
+                if any(file.name == name for file in self.store(url).list_files()):
                     return url
             except DESTINATION_ERRORS as err:
                 failure = failure or err
@@ -200,10 +200,10 @@ class Repository:
     def rewrite_copy(self, copy: StoredSnapshot, **changes: object) -> None:
         """Change the record of one copy. The record is read again: it may have been pinned or deleted since."""
         store = self.store(copy.url)
-        current = records.decode(store.get_bytes(copy.file), copy.file, copy.url)
+        current = records.decode(store.get_bytes(copy.record_file), copy.record_file, copy.url)
         if current.sha256 != copy.record.sha256:
-            raise StoreError(f"{copy.url}: {copy.file} now describes a different snapshot", remedy="try again")
-        store.put_bytes(records.encode(msgspec.structs.replace(current, **changes)), copy.file)
+            raise StoreError(f"{copy.url}: {copy.record_file} now describes a different snapshot", remedy="try again")
+        store.put_bytes(records.encode(msgspec.structs.replace(current, **changes)), copy.record_file)
 
     def now(self) -> float:
         return self._app.clock.wall()
@@ -224,7 +224,7 @@ def ensure_destination_known(app: Connection, node: str) -> None:
         app.host(node)
     except ApiError as err:
         # Connect by the node's saved address instead, or else by its name.
-        offline_topology = topology.only_named(app, err, [node])
+        offline_topology = topology.only_via_hosts(app, err, [node])
         is_unknown_everywhere = isinstance(err, ApiNotFound) and node not in topology.known_hosts(app)
         if is_unknown_everywhere:
             raise
@@ -308,7 +308,7 @@ def _open_stored_file(repository: Repository, url: str, file: str) -> Iterator[V
         store.get(file, directory / file, limit_bytes=foreign_snapshots.LIMIT_BYTES)
         _fetch_record(store, directory / file)
         verified = _verify_file(repository, directory / file, f"{file} at {url}", directory)
-        yield replace(verified, location=subdirectory(store.url, file))
+        yield replace(verified, location=join_url(store.url, file))
 
 
 def _fetch_record(store: Store, snapshot: Path) -> None:
@@ -376,10 +376,11 @@ class Copy(Shape):
     """The copy of a snapshot at one destination."""
 
     url: str  # The destination.
-    there: bool = True  # Whether the destination has a copy.
-    wrong: str = ""  # Why the copy is damaged. Empty if it is intact, or does not exist.
+    exists: bool = msgspec.field(default=True, name="there")  # Whether the destination has a copy.
+    #: Why the copy is damaged. Empty if it is intact, or does not exist.
+    problem: str = msgspec.field(default="", name="wrong")
     #: Why no machine can be rebuilt from the recovery set. Empty if one can, null without a set.
-    recovery_set: str | None = None
+    recovery_problem: str | None = msgspec.field(default=None, name="recoverySet")
 
 
 @dataclass(frozen=True, slots=True)
@@ -421,13 +422,13 @@ def _verify_copies(repository: Repository, found: FoundCopies) -> VerifiedCopies
             with _open_recorded(repository, copy) as verified:
                 recovery_problem = _recovery_problem(repository, copy)
         except DESTINATION_ERRORS as err:
-            checked.append(Copy(copy.url, wrong=str(err)))
+            checked.append(Copy(copy.url, problem=str(err)))
             failures.append(err)
             continue
         intact.append(verified)
-        checked.append(Copy(copy.url, recovery_set=recovery_problem))
+        checked.append(Copy(copy.url, recovery_problem=recovery_problem))
         try:
-            repository.rewrite_copy(copy, verified=repository.now())
+            repository.rewrite_copy(copy, reverified_at=repository.now())
         except DESTINATION_ERRORS as err:
             failed_updates.append(DestinationFailure(copy.url, err))
     failures += [failure.error for failure in found.unreadable]
@@ -435,7 +436,7 @@ def _verify_copies(repository: Repository, found: FoundCopies) -> VerifiedCopies
         for other in failures[1:]:
             failures[0].add_note(str(other))
         raise failures[0]
-    checked += [Copy(url, there=False) for url in found.urls_without_copy]
+    checked += [Copy(url, exists=False) for url in found.urls_without_copy]
     return VerifiedCopies(intact[0], tuple(checked), tuple(failures), tuple(failed_updates))
 
 

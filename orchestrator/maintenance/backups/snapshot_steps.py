@@ -16,8 +16,7 @@ from orchestrator import __version__
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.kubeadm import CLUSTER as DEFAULT_CLUSTER_NAME
-from orchestrator.cluster.facts.kubeadm import cluster_name
+from orchestrator.cluster.facts.kubeadm import DEFAULT_CLUSTER_NAME, cluster_name
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.topology import saved_hosts
 from orchestrator.engine.actions import Converge, StepContext, Tools
@@ -57,7 +56,7 @@ _SPACE_FACTOR = 1.1
 def record_name(file: str) -> str:
     """Return the file name of a snapshot's record."""
     stem, _ = records.split_name(file)
-    return stem + records.RECORD
+    return stem + records.RECORD_SUFFIX
 
 
 def read_record(snapshot: Path | None) -> Record | None:
@@ -79,7 +78,7 @@ def staged_snapshot(reader: ClusterReader, file: str) -> tuple[Path, Record]:
 
 
 def write_record(path: Path, record: Record) -> None:
-    DirectoryStore(path.parent).put_bytes(records.encode(record), path.with_suffix(records.RECORD).name)
+    DirectoryStore(path.parent).put_bytes(records.encode(record), path.with_suffix(records.RECORD_SUFFIX).name)
 
 
 def encrypted_snapshot(reader: ClusterReader, file: str) -> Path | None:
@@ -169,7 +168,9 @@ class TakeSnapshot(Converge):
         taken_at = self.clock.wall()
 
         # The download is not compared with the host's file: `examine` verifies the snapshot's own checksum.
-        local_path = writer.download(step.node, remote_path, step.params.file, timeout_s=DOWNLOAD_S, compared=False)
+        local_path = writer.download(
+            step.node, remote_path, step.params.file, timeout_s=DOWNLOAD_S, verify_checksum=False
+        )
         try:
             snapshot = examine(local_path)
             api_server_host = _api_server_host(writer, etcd_host, step.params.control_planes)
@@ -179,7 +180,7 @@ class TakeSnapshot(Converge):
             raise
         self._verified[local_path] = _file_version(local_path)
 
-        record = _build_record(writer, step, etcd_host, api_server_host, snapshot, taken_at, run.run)
+        record = _build_record(writer, step, etcd_host, api_server_host, snapshot, taken_at, run.run_id)
         write_record(local_path, record)
         ssh.run(["rm", "-f", "--", remote_path], timeout_s=30.0, repeatable=True)
         run.emit(
@@ -197,7 +198,7 @@ def _save_on_host(writer: ClusterWriter, step: Step[TakeSnapshot.Params], etcd_h
         raise Refused(f"{step.node} has no etcdctl", remedy=etcd_host.install_hint("etcdctl"))
 
     # Any member of an external etcd may serve the snapshot, so allow for the largest.
-    statuses = read_external_members(writer, step.node).statuses if etcd_host.external else [etcd_host.status]
+    statuses = read_external_members(writer, step.node).statuses if etcd_host.uses_external_etcd else [etcd_host.status]
     largest_bytes = max((status.db_size_bytes for status in statuses if status), default=0)
     needed_bytes = int(_SPACE_FACTOR * largest_bytes)
 
@@ -250,7 +251,7 @@ def _api_server_host(reader: ClusterReader, etcd_host: EtcdHost, control_planes:
 def _check_keys(snapshot: Snapshot, node: str, api_server_host: EtcdHost, host: HostFacts) -> None:
     """Check that a snapshot has the keys of the API server. Source: kube-apiserver, `--etcd-prefix`."""
     manifest = host.manifests.get("kube-apiserver")
-    etcd_prefix = manifest.flag("etcd-prefix") if manifest else api_server_host.prefix
+    etcd_prefix = manifest.flag("etcd-prefix") if manifest else api_server_host.etcd_prefix
     root = f"/{(etcd_prefix or 'registry').strip('/')}/"
     if not any(_overlaps(f"{prefix}/", root) for prefix in snapshot.prefixes):
         raise FactUnreadable(
@@ -289,7 +290,9 @@ def _build_record(
 ) -> Record:
     host = host_facts(reader, step.node)
     cluster = _read_cluster_name(reader, host, without_api=step.params.without_api)
-    membership = read_external_members(reader, step.node) if etcd_host.external else read_members(reader, (step.node,))
+    membership = (
+        read_external_members(reader, step.node) if etcd_host.uses_external_etcd else read_members(reader, (step.node,))
+    )
     cluster_id = next((s.cluster for s in membership.statuses), 0)
     api_server_version = host.api_server_version or api_server_host.api_server_version
     return Record(
@@ -320,7 +323,7 @@ def _build_record(
         ),
         hosts=step.params.hosts,
         tool=__version__,
-        hashed=_key_hash(reader, step.node, snapshot.revision),
+        key_hash=_key_hash(reader, step.node, snapshot.revision),
     )
 
 

@@ -269,7 +269,9 @@ class StoreSnapshot(Converge):
             source = path
             data = msgspec.structs.replace(record.data, file=destination.file)
             stored_record = msgspec.structs.replace(record, data=data, pin=step.params.pin)
-            record_stem = destination.file.removesuffix(records.DATA) or record.name  # the file may be just `.db`
+            record_stem = (
+                destination.file.removesuffix(records.DATA_SUFFIX) or record.name
+            )  # the file may be just `.db`
         else:
             source, data = self._pack(step, path, record)
             recovery_part = _upload_recovery_set(writer, store, step.params.recovery, record.name)
@@ -278,7 +280,7 @@ class StoreSnapshot(Converge):
             )
             record_stem = record.name
         store.put(source, data.file, data.sha256)
-        store.put_bytes(records.encode(stored_record), record_stem + records.RECORD)
+        store.put_bytes(records.encode(stored_record), record_stem + records.RECORD_SUFFIX)
         run.emit("etcd.stored", destination=store.url, file=data.file, size_bytes=data.size_bytes)
 
     def _pack(self, step: Step[Params], path: Path, record: Record) -> tuple[Path, Part]:
@@ -294,7 +296,7 @@ class StoreSnapshot(Converge):
             if target != path:
                 target.unlink(missing_ok=True)
                 part = pack(path, target, level=level, recipients=recipients, sha256=record.sha256)
-            file = f"{record.name}{records.DATA}{suffix}"
+            file = f"{record.name}{records.DATA_SUFFIX}{suffix}"
             self._packed[step.id] = target, msgspec.structs.replace(part, file=file)
         return self._packed[step.id]
 
@@ -314,7 +316,7 @@ def _upload_recovery_set(reader: ClusterReader, store: Store, staged_file: str, 
     path = reader.local_file(staged_file) if staged_file else None
     if path is None:
         return None
-    part = msgspec.structs.replace(measure(path), file=f"{snapshot_name}{records.RECOVERY}.zst.age")
+    part = msgspec.structs.replace(measure(path), file=f"{snapshot_name}{records.RECOVERY_SUFFIX}.zst.age")
     store.put(path, part.file, part.sha256)
     return part
 

@@ -32,7 +32,7 @@ from orchestrator.shell import invocation, script
 
 #: Reads the control plane's static pods and etcd's data during a restore. Its arguments are the name of the restore's
 #: plan, etcd's data directory, the new data directory if any, and the units of components that are services.
-RESTORE = define("restore", script(__file__, "static_pod_facts.sh"), 30.0)
+STATIC_POD_FACTS = define("restore", script(__file__, "static_pod_facts.sh"), 30.0)
 #: These stop before etcd does, and start after it. Source: Kubernetes, "Restoring an etcd cluster".
 KUBE_COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 RELEASE_LEASES = script(__file__, "release_leases.sh")
@@ -46,15 +46,15 @@ class ControlPlane:
 
     name: str  # the node's name
     member: str  # the member's name
-    peer: str  # the member's peer URL
-    data: str  # the data directory on the host, with symlinks resolved
+    peer_url: str
+    data_dir: str  # the data directory on the host, with symlinks resolved
     address: str = ""  # where the host is, for a resume while the API server is down
-    provider: str = ""
+    provider_id: str = ""
     #: This host's API server is up. So the kubelet has read its pods, and stops static pods itself.
-    api_serves: bool = False
-    components: tuple[str, ...] = ("etcd", *KUBE_COMPONENTS)  # without etcd, `member`, `peer` and `data` are ""
+    api_server_up: bool = False
+    components: tuple[str, ...] = ("etcd", *KUBE_COMPONENTS)  # without etcd, `member`, `peer_url` and `data_dir` are ""
     units: tuple[str, ...] = ()  # as in `HostParams`
-    link: str = ""  # the data directory in etcd.yaml, if it leads to `data` through a symlink
+    data_dir_symlink: str = ""  # the data directory in etcd.yaml, if it leads to `data_dir` through a symlink
 
 
 class HostParams(StepParams, frozen=True, kw_only=True):
@@ -71,10 +71,11 @@ class StaticPodFacts(StepFacts, frozen=True, kw_only=True):
     """The control plane components of a host, and etcd's data directories there."""
 
     #: Components that are allowed to run: static pods with a manifest in place, and services that systemd may start.
-    manifests: list[str] = []
+    enabled_components: list[str] = msgspec.field(default_factory=list, name="manifests")
     #: Components that the run has stopped, and can start again.
     stopped_by_run: list[str] = msgspec.field(default_factory=list, name="aside")
-    kept_down: list[str] = []  # systemd services that the run has stopped; they are also in `stopped_by_run`
+    #: systemd services that the run has stopped; they are also in `stopped_by_run`.
+    stopped_services: list[str] = msgspec.field(default_factory=list, name="kept_down")
     processes: list[str] = []  # components that are running
     kubelet_stopped: bool = msgspec.field(name="halted", default=False)  # the run has stopped the kubelet
     has_staging_dir: bool = msgspec.field(name="beside", default=False)  # a directory for the restored data exists
@@ -131,7 +132,7 @@ class HostStep(ScriptStep):
     """A step that changes static pods or etcd's data. Its script sources etcd_data.sh."""
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> StaticPodFacts:
-        output = sections(reader.ask(step.node, RESTORE, *query_args(step.params)))
+        output = sections(reader.ask(step.node, STATIC_POD_FACTS, *query_args(step.params)))
         if "end" not in output:
             raise FactUnreadable(
                 f"{step.node}: the host's response is incomplete", remedy=f"check {step.node}, then resume"
@@ -149,17 +150,19 @@ def query_args(params: HostParams) -> tuple[str, ...]:
 
 
 def needed_unless_running(
-    facts: StaticPodFacts, step: Step[Any], why: str, *names: str, stopped: str = ""
+    facts: StaticPodFacts, step: Step[Any], why: str, *names: str, stop_step_id: str = ""
 ) -> Needed | Blocked:
     """Return Blocked if one of these static pods runs on the host. Otherwise return `Needed(why)`.
 
-    `stopped` is the ID of the step that stops the pod. While that is still to come, a preview shows this one as needed.
+    `stop_step_id` is the step that stops the pod. While that is still to come, a preview shows this one as needed.
     """
     running = [name for name in names if name in facts.processes]
     if not running:
         return Needed(why)
-    remedy = "resume the run, which stops it first" if stopped else "stop it, then resume"
-    return Blocked(f"{step.node}: {', '.join(running)} is running", remedy, unblocked_by=stopped, preview_reason=why)
+    remedy = "resume the run, which stops it first" if stop_step_id else "stop it, then resume"
+    return Blocked(
+        f"{step.node}: {', '.join(running)} is running", remedy, unblocked_by=stop_step_id, preview_reason=why
+    )
 
 
 def parse_static_pods(output: Sections) -> StaticPodFacts:
@@ -176,9 +179,9 @@ def parse_static_pods(output: Sections) -> StaticPodFacts:
     some_manifest_matches = "pointed" in output
     some_manifest_differs = "elsewhere" in output
     return StaticPodFacts(
-        manifests=manifest_names(output.text("manifests")) + startable_services,
+        enabled_components=manifest_names(output.text("manifests")) + startable_services,
         stopped_by_run=manifest_names(output.text("aside")) + stopped_services,
-        kept_down=stopped_services,
+        stopped_services=stopped_services,
         processes=sorted(set(components_in("process"))),
         kubelet_stopped="halted" in output,
         has_staging_dir="beside" in output,
@@ -205,7 +208,7 @@ class StopStaticPods(HostStep):
 
     name = "restore.stop"
     label = "stop"
-    label_has_mark = True  # the end of the step's ID completes the label
+    label_shows_id_suffix = True
     shell = script(__file__, "stop_static_pods.sh")
     #: Seconds until SIGKILL. A graceful shutdown is pointless: a restore discards what requests in flight write, and no
     #: member is left to take over from etcd's leader. One second lets the kubelet notice the missing manifest, and
@@ -224,7 +227,7 @@ class StopStaticPods(HostStep):
         """Done when there is neither a manifest nor a process."""
         if step.params.only_if_old_data_saved and not facts.old_data_saved:
             return Done("the old data is in place, so nothing has to stop")
-        remaining = [name for name in step.params.names if name in facts.manifests or name in facts.processes]
+        remaining = [name for name in step.params.names if name in facts.enabled_components or name in facts.processes]
         return Needed(f"stop {', '.join(remaining)}") if remaining else Done(f"stopped: {', '.join(step.params.names)}")
 
     def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:
@@ -237,7 +240,7 @@ class StartStaticPods(HostStep):
 
     name = "restore.start"
     label = "start"
-    label_has_mark = True  # the end of the step's ID completes the label
+    label_shows_id_suffix = True
     shell = script(__file__, "start_static_pods.sh")
     releases_leases = True  # first release this host's leader Leases, so that nobody waits for them to expire
 
@@ -274,8 +277,8 @@ class StartStaticPods(HostStep):
 
 
 def _is_started(name: str, facts: StaticPodFacts) -> bool:
-    return name in facts.manifests and name in facts.processes and name not in facts.kept_down
+    return name in facts.enabled_components and name in facts.processes and name not in facts.stopped_services
 
 
 def _startable_components(step: Step[StartStaticPods.Params], facts: StaticPodFacts) -> list[str]:
-    return [name for name in step.params.names if name in facts.manifests or name in facts.stopped_by_run]
+    return [name for name in step.params.names if name in facts.enabled_components or name in facts.stopped_by_run]

@@ -9,14 +9,14 @@ import msgspec
 
 from orchestrator import suggest
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.host import HostFacts, parse_static_pods
+from orchestrator.cluster.facts.host import HostFacts, parse_outdated_static_pods
 from orchestrator.cluster.facts.kubeadm import (
     BACKUPS,
-    STATIC,
+    STATIC_PODS,
     DataDirMismatch,
     data_dir,
     keep_data_instructions,
-    parse_other_data,
+    parse_data_dir_mismatch,
 )
 from orchestrator.cluster.protocols import ClusterReader, JobStatus
 from orchestrator.engine.parallel import run_all
@@ -42,8 +42,8 @@ class StaticPodVersions(StepFacts, frozen=True, kw_only=True):
 def static_pod_versions(host: HostFacts, job: JobStatus) -> StaticPodVersions:
     """Return the versions of static pods, by manifest and by process."""
     return StaticPodVersions(
-        manifests={name: str(m.version) for name, m in host.manifests.items() if name in STATIC},
-        components={name: str(v) for name, v in host.components.items() if name in STATIC},
+        manifests={name: str(m.version) for name, m in host.manifests.items() if name in STATIC_PODS},
+        components={name: str(v) for name, v in host.components.items() if name in STATIC_PODS},
         job_state=job.state,
         rc=job.rc,
     )
@@ -51,10 +51,10 @@ def static_pod_versions(host: HostFacts, job: JobStatus) -> StaticPodVersions:
 
 def outdated_static_pods(reader: ClusterReader, node: str, *, mirrors_may_lag: bool = False) -> tuple[str, ...]:
     """Return the components whose pod, or mirror pod in the API, does not match the manifest."""
-    return parse_static_pods(reader.ask(node, queries.STATIC_PODS, node), mirrors_may_lag=mirrors_may_lag)
+    return parse_outdated_static_pods(reader.ask(node, queries.STATIC_PODS, node), mirrors_may_lag=mirrors_may_lag)
 
 
-def find_other_data(reader: ClusterReader, host: HostFacts, new_dir: str) -> DataDirMismatch | None:
+def data_dir_mismatch(reader: ClusterReader, host: HostFacts, new_dir: str) -> DataDirMismatch | None:
     """Return a mismatch if a new manifest would start etcd on different data than it uses now.
 
     `new_dir` is the data directory in the new manifest.
@@ -62,10 +62,10 @@ def find_other_data(reader: ClusterReader, host: HostFacts, new_dir: str) -> Dat
     current_dir = host.manifests["etcd"].data_dir if "etcd" in host.manifests else ""
     if not current_dir or not new_dir or current_dir == new_dir:
         return None
-    return parse_other_data(reader.ask(host.node, queries.OTHER_DATA, current_dir, new_dir), current_dir)
+    return parse_data_dir_mismatch(reader.ask(host.node, queries.ETCD_DATA_MISMATCH, current_dir, new_dir), current_dir)
 
 
-def find_misplaced_data(
+def data_dir_mismatches(
     reader: ClusterReader, hosts: Mapping[str, HostFacts], configuration: str
 ) -> dict[str, tuple[str, str]]:
     """Find the nodes on which kubeadm would start etcd with a different data directory than it uses now.
@@ -74,7 +74,7 @@ def find_misplaced_data(
     `hosts` has all control plane nodes, and `configuration` is kubeadm's ClusterConfiguration.
     """
     new_dir = data_dir(configuration)
-    mismatches = run_all(tuple(hosts), lambda name: find_other_data(reader, hosts[name], new_dir))
+    mismatches = run_all(tuple(hosts), lambda name: data_dir_mismatch(reader, hosts[name], new_dir))
     directories = [host.manifests["etcd"].data_dir for host in hosts.values() if "etcd" in host.manifests]
     return {
         name: (str(mismatch), keep_data_instructions(name, mismatch, configuration, directories))
@@ -93,7 +93,7 @@ def describe_static_pods(reader: ClusterReader, node: str) -> str:
     manifests = versions.manifests
     components = versions.components
     pods = []
-    for name in STATIC:
+    for name in STATIC_PODS:
         if name in manifests or name in components:
             manifest_version = manifests.get(name, "none")
             running_version = components.get(name, "not running")

@@ -97,7 +97,7 @@ def evaluate(check: HealthCheck, listed: WebAnswer, status: WebAnswer) -> CheckR
     if check.needs_watchdog and not has_watchdog and not just_started:
         problems[f"no {WATCHDOG}"] = NO_WATCHDOG
     return CheckResult(
-        check, problems, incomplete=incomplete, fingerprints=subject_by_fingerprint, has_watchdog=has_watchdog
+        check, problems, why_incomplete=incomplete, fingerprints=subject_by_fingerprint, has_watchdog=has_watchdog
     )
 
 

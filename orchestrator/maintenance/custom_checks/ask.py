@@ -37,7 +37,7 @@ _KUBECTL_ERROR = re.compile(
 )
 
 
-def first_results(
+def validate_and_run(
     source: CheckSource, checks: Iterable[HealthCheck], wall: Callable[[], float] = time.time
 ) -> list[CheckResult]:
     """Run the checks that apply to this cluster. Their results carry the checks with their API `path` filled in.
@@ -137,7 +137,7 @@ class _ValidatingRunner:
         return self._documents[version].schema_of(resource.group, resource.kind)
 
 
-def ask_all(source: CheckSource, checks: Sequence[HealthCheck], now: float | None = None) -> list[CheckResult]:
+def run_checks(source: CheckSource, checks: Sequence[HealthCheck], now: float | None = None) -> list[CheckResult]:
     """Run checks at the same time. With `now`, also check the age of Ceph's status."""
     return list(run_all(checks, partial(_run_check, source, now)).values())
 

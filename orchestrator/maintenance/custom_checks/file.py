@@ -203,7 +203,7 @@ class CheckReader:
                 by_name[check.name] = check
         return tuple(by_name.values())
 
-    def value(self, name: str, key: CheckKey, node: yaml.Node) -> Any:
+    def read_value(self, name: str, key: CheckKey, node: yaml.Node) -> Any:
         """Read the value of a key. After a mistake, a scalar is None, and a list lacks the invalid items."""
         if key.type != "list":
             return self._read_or_report(name, key, node)
@@ -252,7 +252,7 @@ class CheckReader:
             elif len(kinds) == 1 and key.kind not in (_ANY_KIND, *kinds):
                 self._report(value, f"`{name}` only applies to a check with `{key.kind}`")
             else:
-                fields[key.field] = self.value(name, key, value)
+                fields[key.field] = self.read_value(name, key, value)
         return fields
 
     def _report_missing_keys(

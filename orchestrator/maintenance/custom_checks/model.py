@@ -52,7 +52,8 @@ class HealthCheck(msgspec.Struct, frozen=True, omit_defaults=True):
 
     #: The subjects that were failing before the run, and are not required.
     preexisting_subjects: tuple[str, ...] = msgspec.field(default=(), name="known")
-    known_numbers: tuple[tuple[str, float], ...] = ()  # `CheckResult.numbers` before the run
+    #: `CheckResult.severity_counts` before the run.
+    preexisting_counts: tuple[tuple[str, float], ...] = msgspec.field(default=(), name="known_numbers")
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,11 +65,11 @@ class CheckResult:
     error: str = ""  # why there is no result
     is_misconfigured: bool = False  # the error is a mistake in the check
     status_times: Mapping[str, str] = field(default_factory=dict)  # object -> its value of `updated`
-    incomplete: str = ""  # why problems may still be missing
+    why_incomplete: str = ""  # why problems may still be missing
     #: Like `problems`, for objects in a normal transition.
     transient_problems: Mapping[str, str] = field(default_factory=dict)
     #: How bad the problems are, such as `{"rook-ceph/main OSD_DOWN osds": 2}`.
-    numbers: Mapping[str, float] = field(default_factory=dict)
+    severity_counts: Mapping[str, float] = field(default_factory=dict)
     fingerprints: Mapping[str, str] = field(default_factory=dict)  # an alert's fingerprint -> its subject
     has_watchdog: bool = False  # Alertmanager lists Watchdog, the alert that always fires
 
@@ -80,9 +81,9 @@ class CheckResult:
         return self._describe_new(self.problems)
 
     @property
-    def undecided(self) -> str:
+    def why_undecided(self) -> str:
         """Why it is too early to take a node down, even if nothing fails; "" if it is not."""
-        return self.incomplete or self._describe_new(self.transient_problems)
+        return self.why_incomplete or self._describe_new(self.transient_problems)
 
     def _describe_new(self, problems: Mapping[str, str]) -> str:
         preexisting = set(self.check.preexisting_subjects)
@@ -106,7 +107,7 @@ def old_problems(results: Iterable[CheckResult]) -> OldProblems:
     remaining = {}
     resolved = []
     for result in results:
-        if result.error or result.incomplete:
+        if result.error or result.why_incomplete:
             continue
         name = result.check.name
         problems = {**result.problems, **result.transient_problems}

@@ -66,7 +66,9 @@ def _evaluate_conditions(check: HealthCheck, manifests: Sequence[Mapping[str, An
         # A run tolerates the problems that Ceph had before it began, but only while they do not get worse.
         numbers, worse = _compare_numbers(check, manifests)
         problems |= worse
-    return CheckResult(check, problems, status_times=status_times, transient_problems=transient, numbers=numbers)
+    return CheckResult(
+        check, problems, status_times=status_times, transient_problems=transient, severity_counts=numbers
+    )
 
 
 def _why_ceph_is_stale(check: HealthCheck, ceph_clusters: Iterable[Mapping[str, Any]], now: float | None) -> str:
@@ -91,7 +93,7 @@ def _compare_numbers(
     check: HealthCheck, ceph_clusters: Iterable[Mapping[str, Any]]
 ) -> tuple[dict[str, float], dict[str, str]]:
     """Return the numbers in Ceph's warnings, and a problem for each that has grown since the run began."""
-    before = dict(check.known_numbers)
+    before = dict(check.preexisting_counts)
     numbers = {}
     worse = {}
     for ceph in ceph_clusters:

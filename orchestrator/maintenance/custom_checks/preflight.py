@@ -11,11 +11,11 @@ from orchestrator.maintenance.custom_checks.model import CheckResult, HealthChec
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
 STORAGE_DEGRADED = "StorageDegraded"
-UNAVAILABLE = "HealthCheckUnavailable"
+HEALTH_CHECK_UNAVAILABLE = "HealthCheckUnavailable"
 FAILING = "HealthCheckFailing"
 BROKEN_SINCE_EARLIER_RUN = "BrokenSinceEarlierRun"
 #: A run that starts with one of these findings goes past a check that does not pass.
-NOT_PASSING = (FAILING, STORAGE_DEGRADED, UNAVAILABLE, BROKEN_SINCE_EARLIER_RUN)
+NOT_PASSING = (FAILING, STORAGE_DEGRADED, HEALTH_CHECK_UNAVAILABLE, BROKEN_SINCE_EARLIER_RUN)
 #: Source: kube-prometheus, `alertmanager-networkPolicy.yaml`: only Prometheus may connect to the web port.
 _POLICY_HINT = "if a NetworkPolicy blocks the API server, as kube-prometheus's does, allow it or use Alertmanager's URL"
 
@@ -30,7 +30,7 @@ def required_checks(results: Iterable[CheckResult]) -> tuple[HealthCheck, ...]:
         msgspec.structs.replace(
             result.check,
             preexisting_subjects=(*result.problems, *result.transient_problems),
-            known_numbers=tuple(result.numbers.items()),
+            preexisting_counts=tuple(result.severity_counts.items()),
             needs_watchdog=result.has_watchdog,
         )
         for result in usable
@@ -46,7 +46,7 @@ def findings(results: Iterable[CheckResult]) -> Iterator[Finding]:
             remedy = f"fix that, or the check ({check.source}); if you accept this, the run skips the check"
             if proxied_service(check.alertmanager):
                 remedy += f"\n{_POLICY_HINT}"
-            yield Finding(UNAVAILABLE, Severity.ERROR, CLUSTER, text, remedy)
+            yield Finding(HEALTH_CHECK_UNAVAILABLE, Severity.ERROR, CLUSTER, text, remedy)
         elif result.problems and check.storage:
             text = f"storage is not healthy, so taking a node down may lose data. {check.name}: {result.failure}"
             remedy = "wait until it has recovered; if you accept this, the run only waits for new problems"

@@ -71,7 +71,7 @@ def read(
     pairs = root.value if isinstance(root, yaml.MappingNode) else ()
     nodes = {str(key.value).strip(): value for key, value in pairs}
     reader = CheckReader(path, text)
-    scalars = {key.field: reader.value(name, key, nodes[name]) for name, key in _SCALARS.items() if name in nodes}
+    scalars = {key.field: reader.read_value(name, key, nodes[name]) for name, key in _SCALARS.items() if name in nodes}
     checks = reader.checks(nodes[CHECKS]) if CHECKS in nodes else ()
     return RollSettings(checks, **scalars), reader.mistakes
 

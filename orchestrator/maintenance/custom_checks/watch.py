@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from orchestrator.cluster.protocols import CheckSource
 from orchestrator.engine.clock import Clock
-from orchestrator.maintenance.custom_checks.ask import ask_all
+from orchestrator.maintenance.custom_checks.ask import run_checks
 from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck, OldProblems, old_problems
 from orchestrator.text import elapsed, names
 
@@ -33,7 +33,7 @@ class _WaitState:
         self.problems = []
         for result in results:
             name = result.check.name
-            problem = result.failure or result.undecided
+            problem = result.failure or result.why_undecided
             if disrupted and not result.error:
                 self.first_status_times.setdefault(name, result.status_times)
                 problem = problem or self._why_outdated(result)
@@ -68,7 +68,7 @@ class CheckWatch:
         wait = self._waits.setdefault(step, _WaitState())
         has_just_failed = bool(wait.problems) and self._clock.now() - wait.checked_at < PAUSE_S
         if not has_just_failed:
-            results = ask_all(source, checks)
+            results = run_checks(source, checks)
             wait.record(results, self._clock.now(), disrupted=disrupted)
         return wait.problems
 

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
 from orchestrator.kube.workloads import ApplicationKey, replicated_application
-from orchestrator.maintenance.drain.waits import POD_LIST, waiting_for_new_pod
-from orchestrator.maintenance.drain_rules.budgets import explained
+from orchestrator.maintenance.drain.waits import WAITING_FOR_POD_LIST, waiting_for_new_pod
+from orchestrator.maintenance.drain_rules.budgets import describe_wait
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Budget, Pod
@@ -58,8 +58,8 @@ class PdbAllowance:
     def why(self) -> str:
         """Why no eviction is allowed."""
         if self.budget.allowed > 0 and not self.has_refused:
-            return f"{explained(self.budget)}; evictions in progress use that up"
-        return explained(self.budget)
+            return f"{describe_wait(self.budget)}; evictions in progress use that up"
+        return describe_wait(self.budget)
 
     def allows_eviction(self) -> bool:
         """Return whether another pod may be evicted."""
@@ -129,7 +129,7 @@ class WorkloadAllowance:
     def why(self) -> str:
         """What pods wait for while no eviction is allowed."""
         if self.others is None:
-            return POD_LIST
+            return WAITING_FOR_POD_LIST
         return waiting_for_new_pod([self.identity.name], "the last one")
 
     @property

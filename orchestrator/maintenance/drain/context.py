@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from orchestrator.maintenance.drain_rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
-from orchestrator.maintenance.drain_rules.moved_pods import serves
+from orchestrator.maintenance.drain_rules.moved_pods import is_serving
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -53,7 +53,7 @@ class DrainContext:
     @property
     def pods_to_relabel(self) -> list[Pod]:
         """The pods that leave their ReplicaSets or Services before their eviction."""
-        return [pod for pod in self.pods if self.strategy(pod).relabels and serves(pod)]
+        return [pod for pod in self.pods if self.strategy(pod).relabels and is_serving(pod)]
 
     @property
     def kept(self) -> KeptPods:

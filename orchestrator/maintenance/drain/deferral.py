@@ -36,7 +36,7 @@ def held_back_pods(drain: DrainContext) -> dict[str, State]:
 def announce_moves(drain: DrainContext, queue: QueueView) -> None:
     """Tell the drains of other nodes whether this one has moves left."""
     # The only backend of an admission webhook moves alone and first, so the node's other pods are still to come.
-    more_phases_follow = any(drain.strategy(pod).moves_alone for pod in drain.pods)
+    more_phases_follow = any(drain.strategy(pod).is_sole_webhook_backend for pod in drain.pods)
     if more_phases_follow or queue.pods_in(State.MOVING):
         drain.shared.moving.add(drain.node)
     else:

@@ -23,7 +23,7 @@ from orchestrator.maintenance.drain.accounts import ReplacementWaits
 from orchestrator.maintenance.drain.context import DrainContext
 from orchestrator.maintenance.drain.eviction_queue import EvictionQueue
 from orchestrator.maintenance.drain.eviction_requests import Requester, withdraw
-from orchestrator.maintenance.drain.moves.give_back import give_back
+from orchestrator.maintenance.drain.moves.give_back import finish_or_revert_moves
 from orchestrator.maintenance.drain.moves.mover import Mover
 from orchestrator.maintenance.drain.reporter import REPORT_S, Reporter, denial_error
 from orchestrator.maintenance.drain.watches import Watches
@@ -50,7 +50,9 @@ class NodeDrain:
         self._queue = _create_queue(drain, budgets)
         self._mover = Mover(drain, self._queue, self._handle_event)
         self._disconnector = self._mover.disconnector
-        self._requester = Requester(drain, self._queue, self._handle_event) if classified.by_requests else None
+        self._requester = (
+            Requester(drain, self._queue, self._handle_event) if classified.uses_eviction_requests else None
+        )
         self._reporter = Reporter(drain, self._queue)
         self._watches = Watches(drain, classified.pods)
         if any(budget.covers(pod) for budget in budgets for pod in drain.pods):
@@ -152,7 +154,7 @@ class NodeDrain:
             self._reporter.warn_unreplaced(workload)
 
     def _must_wait_for_kube_proxy(self, pod: Pod) -> bool:
-        may_exit_immediately = self._drain.strategy(pod).abrupt
+        may_exit_immediately = self._drain.strategy(pod).exits_immediately
         return may_exit_immediately and self._queue.waited_for_replacement(pod)
 
     def _evict_disconnected(self, now: float) -> None:
@@ -218,7 +220,7 @@ class NodeDrain:
             case events.Answered(pod, answer):
                 self._on_answer(pod, answer, now)
             case events.RequestCreated(pod):
-                self._queue.request_sent(pod.uid, now)
+                self._queue.eviction_request_created(pod.uid, now)
             case events.RequestPending(pod, why):
                 self._queue.explain(pod.uid, why)
             case events.NamespaceRead(namespace, pods):
@@ -258,7 +260,7 @@ class NodeDrain:
             raise denial_error(drain.node, progress.denied)
         if drain.kept.failed:
             self._await_in_flight_calls()
-            evicted = give_back(drain.writer, drain.node, drain.strategies, drain.run)
+            evicted = finish_or_revert_moves(drain.writer, drain.node, drain.strategies, drain.run)
             drain.kept.forget_recovered(evicted)
 
     def _clean_up(self) -> None:
@@ -272,7 +274,7 @@ class NodeDrain:
                 withdraw(drain.writer, drain.node, drain.run)
         finally:
             if self._mover.has_relabeled:
-                give_back(drain.writer, drain.node, drain.strategies, drain.run)
+                finish_or_revert_moves(drain.writer, drain.node, drain.strategies, drain.run)
 
     def _await_in_flight_calls(self) -> None:
         """Wait for the answers to label changes and evictions, and evict the pods that have left their Services."""
@@ -309,8 +311,10 @@ def _replacement_waits(drain: DrainContext) -> ReplacementWaits:
     wait_limit_s = drain.params.replacement_timeout_s
     if not wait_limit_s or drain.params.disable_eviction:
         return ReplacementWaits(replaceable_uids=())
-    # A pod can be replaced if another node can run the new pod, and admission control will not reject it (`futile`).
+    # A pod can be replaced if another node can run the new pod, and admission control will not reject it.
     replaceable = {
-        pod.uid for pod in drain.pods if drain.strategy(pod).fits_elsewhere and not drain.strategy(pod).futile
+        pod.uid
+        for pod in drain.pods
+        if drain.strategy(pod).fits_elsewhere and not drain.strategy(pod).replacement_rejected
     }
     return ReplacementWaits(replaceable, wait_limit_s, drain.waits_end_at, drain.shared.evicted)

@@ -33,7 +33,7 @@ from orchestrator.maintenance.drain.accounts import (
 from orchestrator.maintenance.drain.waits import MOVES_FIRST, RESPONSE, TURN, WAITING_FOR, waiting_for_new_pod
 from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S
 from orchestrator.maintenance.drain_rules.filters import describe_finalizers, is_overdue, is_stuck_on_finalizers
-from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, original_labels, serves
+from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, is_serving, original_labels
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Budget, Pod, PodChange
@@ -90,7 +90,7 @@ class _Item:
         """Return what `limited_by` should be for the latest version of the pod."""
         # Source: `eviction.go`: pending, finished and terminating pods bypass PDBs; pods that are not ready go when the
         # PDB is met, whatever it allows.
-        return self.counted_by if serves(self.pod) else ()
+        return self.counted_by if is_serving(self.pod) else ()
 
     def update_allowance(self) -> None:
         """Tell the workload whether this pod is ready and stays."""
@@ -270,7 +270,7 @@ class EvictionQueue:
         if self._items[uid].state is State.EVICTING:
             self._set_state(self._items[uid], State.DISCONNECTED)
 
-    def request_sent(self, uid: str, now: float) -> None:
+    def eviction_request_created(self, uid: str, now: float) -> None:
         """Record that a pod has an EvictionRequest. Its allowances count it as evicted, unless `answered` says no."""
         item = self._items[uid]
         if item.state in (State.EVICTING, State.DISCONNECTED):

@@ -36,7 +36,7 @@ class Expectations(StepFacts, frozen=True, kw_only=True):
     without_room: list[str] = []  # the workloads with a Ready pod that no other node can run
     notes: list[str] = []
     #: What the drain has to do without, such as `another node for 2 pods` -> why.
-    unavailable: dict[str, str] = msgspec.field(default_factory=dict, name="without")
+    degradations: dict[str, str] = msgspec.field(default_factory=dict, name="without")
 
 
 def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Sequence[Pod]) -> Expectations:
@@ -60,7 +60,7 @@ def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Seque
         unmovable=_unmovable(strategies),
         without_room=_serving_workloads(unschedulable),
         notes=_blocking_budgets(survey, node, evicted_directly),
-        unavailable=degradations,
+        degradations=degradations,
     )
 
 
@@ -96,7 +96,7 @@ def _downtime(survey: DrainSurvey, node: str, strategies: Mapping[str, EvictionS
     for workload, impact in _impacts_on(survey, node):
         obstacle = strategies.get(impact.name, PLAIN_EVICTION).obstacle
         is_schedulable = not impact.pending
-        if obstacle and impact.verdict is Verdict.DOWN and is_schedulable:
+        if obstacle and impact.verdict is Verdict.DOWNTIME and is_schedulable:
             reasons[workload] = obstacle.why
     return reasons
 
@@ -118,7 +118,7 @@ def _serving_workloads(pods: Iterable[Pod]) -> list[str]:
 def _blocking_budgets(survey: DrainSurvey, node: str, pods: Iterable[Pod]) -> list[str]:
     """Describe the PDBs that will never allow the eviction of one of these pods."""
     verdicts = {impact.name: impact.verdict for _, impact in _impacts_on(survey, node)}
-    blocked = [pod for pod in pods if verdicts.get(pod.key) is Verdict.NEVER]
+    blocked = [pod for pod in pods if verdicts.get(pod.key) is Verdict.BLOCKED]
     if not blocked:
         return []
     notes = []

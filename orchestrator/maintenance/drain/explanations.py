@@ -13,9 +13,13 @@ from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.maintenance.drain.context import DrainContext
 from orchestrator.maintenance.drain.eviction_queue import Progress, QueueView, Waiting
-from orchestrator.maintenance.drain_rules.budgets import opening_on_demand, why_closed, with_missing_pods
+from orchestrator.maintenance.drain_rules.budgets import (
+    reword_for_missing_pods,
+    reword_for_opening_on_demand,
+    why_closed,
+)
 from orchestrator.maintenance.drain_rules.placement import obstacles, why_no_node
-from orchestrator.text import NAMES, elapsed, names
+from orchestrator.text import MAX_NAMES, elapsed, names
 
 #: After this time without an eviction, the unready pods of a PDB are reported, and again at this interval.
 EXPLAIN_AFTER_S = 2.0
@@ -128,14 +132,14 @@ class Explanations:
 
     def _operator_will_open_pdb(self, waiting: Waiting) -> bool:
         """Return whether the PDB blocks evictions on purpose, until its operator has reacted to the drain."""
-        return all(self._drain.strategy(self._pods[key]).opens_on_demand for key in waiting.pods)
+        return all(self._drain.strategy(self._pods[key]).operator_releases_pdb for key in waiting.pods)
 
     def why(self, waiting: Waiting) -> str:
         """Describe what pods wait for, with the unready pods of their PDB or workload."""
         found = self.of(waiting)
-        why = with_missing_pods(waiting.why) if self._lacks_pods(waiting) else waiting.why
+        why = reword_for_missing_pods(waiting.why) if self._lacks_pods(waiting) else waiting.why
         if self._operator_will_open_pdb(waiting):
-            why = opening_on_demand(why)
+            why = reword_for_opening_on_demand(why)
         parts = [why, describe_unready(found.unready or waiting.unready, self._clock.wall())]
         if found.no_node:
             parts.append(f"no other node can run them ({found.no_node})")
@@ -174,7 +178,7 @@ def describe_unready(pods: tuple[Pod, ...], wall: float) -> str:
     """Describe which pods are not ready, for how long and why; "" if all are ready."""
     unready = [pod for pod in pods if not pod.ready and not pod.finished]
     parts = []
-    for pod in unready[:NAMES]:  # as many as a message lists
+    for pod in unready[:MAX_NAMES]:  # as many as a message lists
         since = "" if pod.ready_since is None else f" for {elapsed(wall - pod.ready_since)}"
         why = "terminating" if pod.deleting_since is not None else pod.waiting_reason
         where = f" on {pod.node}" if pod.node else ""

@@ -40,7 +40,7 @@ class AwaitInterrupted(Wait):
             ready[name] = sum(pod.ready for pod in pods)
             for pod in pods:
                 if not pod.ready:
-                    why[name] = pod.waiting_why
+                    why[name] = pod.waiting_reason_and_message
         return self.Facts(ready=ready, why=why)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:

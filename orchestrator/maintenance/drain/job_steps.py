@@ -22,7 +22,7 @@ from orchestrator.errors import GoalNotReached
 from orchestrator.maintenance.drain_rules.classification import runs_job
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.poll import problem_after_polling
-from orchestrator.output.text import ago, count
+from orchestrator.output.text import count, short_duration
 from orchestrator.text import elapsed, names
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ def describe_jobs(pods: Iterable[Pod], now: float) -> list[str]:
 
 def _details(pods: Sequence[Pod], now: float) -> str:
     oldest = pods[0]
-    details = [f"running for {ago(now - oldest.created)}"]
+    details = [f"running for {short_duration(now - oldest.created)}"]
     if len(pods) > 1:
         details.insert(0, count(len(pods), "pod"))
     if oldest.waiting_reason:
@@ -57,7 +57,7 @@ class AwaitJobs(Wait):
 
     name = "node.wait_for_jobs"
     label = "wait for Jobs"
-    doing = "waiting for the Jobs on"
+    progress_label = "waiting for the Jobs on"
 
     class Params(StepParams, frozen=True):
         """Which Jobs are waited for. The timeout of the step says how long."""

@@ -33,7 +33,7 @@ def webhooks_first(pods: Sequence[Pod], handlings: Mapping[str, EvictionStrategy
     `handlings` has the strategies by pod key.
     """
     # Source: hashicorp/vault-k8s#141: two injectors overwrite each other's CA, and pods then start without secrets.
-    backends = {workload_key_of(pod) for pod in pods if handlings.get(pod.key, PLAIN_EVICTION).moves_alone}
+    backends = {workload_key_of(pod) for pod in pods if handlings.get(pod.key, PLAIN_EVICTION).is_sole_webhook_backend}
     phases = [_pods_of(workload, pods) for workload in sorted(backends)]
     others = tuple(pod for pod in pods if workload_key_of(pod) not in backends)
     return [*phases, others] if others else phases

@@ -16,7 +16,7 @@ from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain.moves.delays import FAILURES, delay_of_pod
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes
-from orchestrator.maintenance.drain_rules.moved_pods import serves, workload_key_of
+from orchestrator.maintenance.drain_rules.moved_pods import is_serving, workload_key_of
 from orchestrator.output.text import count
 from orchestrator.text import shorten
 
@@ -80,7 +80,7 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
     """Report each workload of the `evicted` pods that is down, or has fewer ready pods or zones than `before`."""
     evicted_by_workload = {workload_key_of(pod): pod for pod in evicted if _expects_replacement(pod)}
     pods_before = in_namespaces(before.pods, (key.namespace for key in evicted_by_workload))
-    ready_before = _group_by_workload(filter(serves, pods_before))
+    ready_before = _group_by_workload(filter(is_serving, pods_before))
     try:
         workloads = _read_workloads(reader, evicted_by_workload, ready_before, run)
     except ApiError:  # this report must not change the result of the drain
@@ -168,7 +168,7 @@ def _why(reader: KubeReader, workload: _WorkloadPods, stuck: Sequence[Pod]) -> s
     else:
         what = f"{count(len(stuck), 'pod')} cannot be scheduled"
     causes = find_causes(reader, stuck, [workload.evicted])
-    return f"{what}: {shorten(causes[0].says, MAX_MESSAGE_LENGTH)}" if causes else what
+    return f"{what}: {shorten(causes[0].message, MAX_MESSAGE_LENGTH)}" if causes else what
 
 
 def _lost_zones(workload: _WorkloadPods, zones: Mapping[str, str]) -> str | None:

@@ -18,7 +18,7 @@ from orchestrator.maintenance.drain.moves.steps import EndMoves
 from orchestrator.maintenance.drain.request_steps import WithdrawRequests
 from orchestrator.maintenance.drain.steps import Drain
 from orchestrator.maintenance.drain_rules.balancer_steps import LeaveBalancers, RejoinBalancers
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreScheduling, Uncordon, was_unschedulable
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, Uncordon, UndoCordon, was_unschedulable
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 
@@ -135,7 +135,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     lanes = []
     for step in plan.steps_of(Cordon.Params):
         if step.id in history:
-            params = RestoreScheduling.Params(found_unschedulable=was_unschedulable(history, step.id))
+            params = UndoCordon.Params(found_unschedulable=was_unschedulable(history, step.id))
             lanes.append([build.step(step.node, params, PATCH_TIMEOUT_S)])
     if lanes:
         build.wave(*lanes)
@@ -150,7 +150,7 @@ def end_drains(build: PlanBuilder, plan: Plan, history: History) -> None:
         facts = recorded(history, drain_step.id, Drain.Facts)
         if facts is None:  # the run did not reach this drain
             continue
-        uses_eviction_requests = facts.requests is not None
+        uses_eviction_requests = facts.eviction_request_count is not None
         if uses_eviction_requests:
             with_requests.append(drain_step.node)
         if facts.moves or facts.relabels:

@@ -13,8 +13,7 @@ from orchestrator.maintenance.drain.eviction_queue import Denial, Progress, Queu
 from orchestrator.maintenance.drain.explanations import Explanation, Explanations, describe_unready
 from orchestrator.maintenance.drain.waits import PASSING, WAITING_FOR
 from orchestrator.output.text import count
-from orchestrator.text import NAMES as MAX_NAMES
-from orchestrator.text import elapsed
+from orchestrator.text import MAX_NAMES, elapsed
 
 #: The shortest time between two reports of progress, and the longest while nothing changes.
 REPORT_S = 1.0
@@ -68,7 +67,7 @@ class Reporter:
             "pods": list(waiting.pods[:MAX_NAMES]),
             "count": len(waiting.pods),
             "for_s": round(self._drain.run.clock.now() - waiting.since),
-            "causes": [{"of": cause.of, "says": cause.says} for cause in self._explanations.of(waiting).causes],
+            "causes": [{"of": cause.subject, "says": cause.message} for cause in self._explanations.of(waiting).causes],
         }
         if why.startswith(WAITING_FOR):
             fields["waiting_for"] = why.removeprefix(WAITING_FOR)

@@ -25,7 +25,7 @@ from orchestrator.maintenance.drain.context import DrainContext
 from orchestrator.maintenance.drain.eviction_loop import NodeDrain
 from orchestrator.maintenance.drain.eviction_requests import withdraw
 from orchestrator.maintenance.drain.expectations import Expectations, expectations
-from orchestrator.maintenance.drain.moves.mover import MOVES
+from orchestrator.maintenance.drain.moves.mover import MOVES_DESCRIPTION
 from orchestrator.maintenance.drain.order import groups, webhooks_first
 from orchestrator.maintenance.drain.outcome import report_outcome
 from orchestrator.maintenance.drain.refusal import refusal
@@ -33,7 +33,7 @@ from orchestrator.maintenance.drain.shared_state import SharedState
 from orchestrator.maintenance.drain.stranded import stranded_workloads
 from orchestrator.maintenance.drain_rules.classification import ClassifiedPods, classify_pods
 from orchestrator.maintenance.drain_rules.conditions import DrainConditions
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreScheduling, Uncordon
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, Uncordon, UndoCordon
 from orchestrator.maintenance.drain_rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
 from orchestrator.maintenance.drain_rules.filters import (
     PodAction,
@@ -59,7 +59,7 @@ def server_dry_run(
         match step.params:
             case Cordon.Params():
                 dry_run.would_cordon(dry_run.node(step.node))
-            case Uncordon.Params() | RestoreScheduling.Params():
+            case Uncordon.Params() | UndoCordon.Params():
                 dry_run.would_uncordon(dry_run.node(step.node))
             case DrainParams() as params:
                 for verdict in classify_pods(dry_run, step.node, params, now).having(PodAction.EVICT):
@@ -88,12 +88,12 @@ class Drain(Converge):
 
     name = DrainParams.ACTION
     label = "drain"
-    doing = "draining"
+    progress_label = "draining"
     Params = DrainParams
 
     class Facts(Expectations, frozen=True, kw_only=True):
         unschedulable: bool = False
-        evict: list[str] = []  # the pods that have to go
+        pods_to_evict: list[str] = msgspec.field(default_factory=list, name="evict")
         refused: dict[str, list[str]] = {}  # pod -> why it blocks the drain
         #: The same, for reasons that somebody can remove while the drain waits.
         fixable_blockers: dict[str, list[str]] = msgspec.field(default_factory=dict, name="waits")
@@ -103,9 +103,11 @@ class Drain(Converge):
         ignoring_cordon: dict[str, str] = msgspec.field(default_factory=dict, name="returning")
         pinned: list[str] = []  # the pods with `spec.nodeName`
         conditions_missing: bool = False  # the node's conditions do not report the drain yet
-        requests: int | None = None  # the number of the node's EvictionRequests; None if the drain makes none
+        #: The number of the node's EvictionRequests; None if the drain makes none.
+        eviction_request_count: int | None = msgspec.field(default=None, name="requests")
         responders: list[str] = []  # who responds to these requests
-        jobs: list[str] = []  # the pods that finish before the drain, by `--wait-for-jobs`
+        #: The pods that finish before the drain, by `--wait-for-jobs`.
+        job_pods: list[str] = msgspec.field(default_factory=list, name="jobs")
         #: The size of each group of `--evict-last`.
         evict_last_sizes: list[int] = msgspec.field(default_factory=list, name="last")
         interrupted: dict[str, int] = {}  # workload of `--interrupt` with a pod on the node -> its Ready pods
@@ -122,7 +124,7 @@ class Drain(Converge):
         with self._shared.probing(step.node, step.id, self.clock):
             return self._probe(reader, step, lambda: survey_node(reader, step.node, step.params, self.clock.wall()))
 
-    def probe_in_plan(self, reader: KubeReader, step: Step[DrainParams], plan: Plan) -> Facts:
+    def probe_for_preview(self, reader: KubeReader, step: Step[DrainParams], plan: Plan) -> Facts:
         """Probe with the forecast of the whole plan, which knows about the other nodes."""
         return self._probe(reader, step, lambda: survey_plan(reader, plan, self.clock.wall()))
 
@@ -147,7 +149,7 @@ class Drain(Converge):
         return self.Facts(
             **msgspec.structs.asdict(expected),
             unschedulable=node.unschedulable,
-            evict=[pod.key for pod in to_evict],
+            pods_to_evict=[pod.key for pod in to_evict],
             refused=refused,
             fixable_blockers=fixable,
             flags=sorted({reason.flag for reason in reasons if reason.flag}),
@@ -155,9 +157,9 @@ class Drain(Converge):
             ignoring_cordon=_ignoring_cordon(to_evict),
             pinned=[pod.key for pod in to_evict if pod.pinned],
             conditions_missing=step.params.node_conditions and self._conditions.missing(node),
-            requests=requests,
+            eviction_request_count=requests,
             responders=sorted({name for pod in to_evict for name in pod.responders}),
-            jobs=list(classified.jobs),
+            job_pods=list(classified.jobs),
             has_storage_pods=any(map(serves_volumes, to_evict)),
             evict_last_sizes=[len(group) for group in last_groups],
             interrupted=interruption.ready_pods(reader, _workload_names(interrupted)),
@@ -174,7 +176,7 @@ class Drain(Converge):
             return refusal(step.node, facts.unmovable, remedies=[remedy])
         recreated = _recreated_on_node(facts.ignoring_cordon, recorded(history, step.id, self.Facts))
         awaited_job_pods = facts.refused  # any other refused pod has blocked the drain above
-        pods_left = len(facts.evict) + len(facts.fixable_blockers) + len(awaited_job_pods) - len(recreated)
+        pods_left = len(facts.pods_to_evict) + len(facts.fixable_blockers) + len(awaited_job_pods) - len(recreated)
         what = "; ".join(_describe(facts, step.params, pods_left, recreated))
         if not facts.unschedulable:
             return Blocked(
@@ -183,11 +185,11 @@ class Drain(Converge):
                 unblocked_by=step.params.cordon,
                 preview_reason=what,
             )
-        unfinished = pods_left or facts.conditions_missing or facts.requests
+        unfinished = pods_left or facts.conditions_missing or facts.eviction_request_count
         return Needed(what, again=True) if unfinished else Done(what)
 
     def apply(self, writer: KubeWriter, step: Step[DrainParams], facts: Facts, run: StepContext) -> None:
-        for what, why in facts.unavailable.items():
+        for what, why in facts.degradations.items():
             run.emit("drain.degraded", level="warning", what=what, why=why)
         sets_conditions = step.params.node_conditions
         conditions = self._conditions.around_drain(writer, step.node, run) if sets_conditions else nullcontext()
@@ -196,7 +198,7 @@ class Drain(Converge):
                 self._evict_storage_pods_last(writer, step, run, facts)
             else:
                 self._evict_groups(writer, step, run, facts)
-            if facts.requests is not None:
+            if facts.eviction_request_count is not None:
                 withdraw(writer, step.node, run)
 
     def _evict_storage_pods_last(
@@ -233,7 +235,11 @@ class Drain(Converge):
                 run.emit("drain.group", selector=selector, pods=len(pods))
             try:
                 self._evict_and_report(
-                    writer, step, run, replace(classified, by_requests=facts.requests is not None), pods
+                    writer,
+                    step,
+                    run,
+                    replace(classified, uses_eviction_requests=facts.eviction_request_count is not None),
+                    pods,
                 )
             except (GoalNotReached, Refused) as err:
                 if waiting := [pod.key for group in pod_groups[index + 1 :] for pod in group]:
@@ -275,7 +281,7 @@ class Drain(Converge):
         move_denials = {obstacle.why for obstacle in obstacles if obstacle and obstacle.access_denied}
         for why in sorted(move_denials - self._warned):
             self._warned.add(why)
-            run.emit("drain.degraded", level="warning", what=MOVES, why=why)
+            run.emit("drain.degraded", level="warning", what=MOVES_DESCRIPTION, why=why)
         try:
             self._run_eviction_loops(writer, step, run, classified, pods, strategies)
         except (GoalNotReached, Refused):  # some pods may still have been evicted
@@ -330,10 +336,10 @@ def _with_degradations(expected: Expectations, node: Node, requests_error: ApiFo
     degradations = {}
     if node.lost:
         degradations["its kubelet"] = "pods cannot terminate until it is back"
-    degradations.update(expected.unavailable)
+    degradations.update(expected.degradations)
     if requests_error is not None:
         degradations["EvictionRequests"] = str(requests_error)
-    return msgspec.structs.replace(expected, unavailable=degradations)
+    return msgspec.structs.replace(expected, degradations=degradations)
 
 
 def _without_other_node(pods: Iterable[Pod], survey: DrainSurvey, node: str) -> list[Pod]:
@@ -353,7 +359,7 @@ def _blocking_pods(facts: Drain.Facts, *, cordon_has_run: bool) -> dict[str, lis
         return facts.refused
     blocking = facts.refused | facts.fixable_blockers
     # Jobs finish before the drain, so they need no flag, and no PDB blocks them.
-    for key in facts.jobs:
+    for key in facts.job_pods:
         blocking.pop(key, None)
     return blocking
 
@@ -404,18 +410,18 @@ def _describe(facts: Drain.Facts, params: DrainParams, pods_left: int, recreated
     if pods_left and facts.evict_last_sizes:
         sizes = zip(params.evict_last, facts.evict_last_sizes, strict=True)
         yield "evicted last: " + ", then ".join(f"{count(size, 'pod')} with {selector}" for selector, size in sizes)
-    if pods_left and facts.requests is not None:
+    if pods_left and facts.eviction_request_count is not None:
         responders = f" (responders: {names(facts.responders)})" if facts.responders else ""
         yield f"using EvictionRequests{responders}"
     if facts.interrupted:
         yield f"deleted last: {names(list(facts.interrupted))}"
     if facts.moves:
-        share = "" if facts.moves == len(facts.evict) else f" for {facts.moves} of them"
+        share = "" if facts.moves == len(facts.pods_to_evict) else f" for {facts.moves} of them"
         yield f"replacements start first{share}"
     for workload, why in sorted(facts.downtime.items()):
         yield f"{workload} is down until its new pod is Ready: {why}"
     yield from _describe_ignoring_cordon(facts, recreated)
-    for what, why in facts.unavailable.items():
+    for what, why in facts.degradations.items():
         yield f"without {what}: {why}"
     yield from facts.notes
 

@@ -11,9 +11,9 @@ WAITING_FOR = "waiting for "
 TURN = f"{WAITING_FOR}its turn"
 RESPONSE = f"{WAITING_FOR}the API server to respond"
 MOVES_FIRST = f"{WAITING_FOR}other pods to move first"
-POD_LIST = f"{WAITING_FOR}the list of the workload's other pods"
+WAITING_FOR_POD_LIST = f"{WAITING_FOR}the list of the workload's other pods"
 #: Reasons that last only a moment, or follow from another one, and are not worth a line in a log.
-PASSING = frozenset({TURN, RESPONSE, MOVES_FIRST, POD_LIST})
+PASSING = frozenset({TURN, RESPONSE, MOVES_FIRST, WAITING_FOR_POD_LIST})
 
 
 def waiting_for_new_pod(workloads: Sequence[str], old_pod: str) -> str:

@@ -80,7 +80,7 @@ class LeaveBalancers(Converge):
             local=any(step.node in (each.nodes or ()) for each in balancers),
         )
 
-    def probe_in_plan(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Facts:
+    def probe_for_preview(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Facts:
         """Read only the node: which others serve will have changed by the time of this step."""
         return self.Facts(labeled=EXCLUDE_FROM_BALANCERS in reader.node(step.node).labels)
 

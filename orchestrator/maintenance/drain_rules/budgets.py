@@ -15,7 +15,7 @@ OVERLAP_S = 60.0
 #: The hint for pods that their PDB protects although they are not ready. Source: policy/v1
 #: `unhealthyPodEvictionPolicy`: by default, such pods may only go while enough others are healthy.
 ALLOW_UNHEALTHY = "set `unhealthyPodEvictionPolicy: AlwaysAllow` to let unready pods be evicted"
-#: What a PDB that needs all its pods says; `with_missing_pods` corrects it.
+#: What a PDB that needs all its pods says; `reword_for_missing_pods` corrects it.
 _NEVER = "it can never allow an eviction"
 #: The hint for overlapping PDBs.
 ONE_BUDGET = "change the selectors so that only one PDB matches each pod"
@@ -72,12 +72,12 @@ def _explain_numbers(budget: Budget) -> ClosedBudget:
     return ClosedBudget(f"{numbers}, but it still counts recent evictions")
 
 
-def with_missing_pods(why: str) -> str:
+def reword_for_missing_pods(why: str) -> str:
     """Correct the explanation of a PDB whose workload lacks pods: it allows an eviction once they exist."""
     return _replace_never(why, "pods are missing")
 
 
-def opening_on_demand(why: str) -> str:
+def reword_for_opening_on_demand(why: str) -> str:
     """Correct the explanation of a PDB that is closed on purpose, until an operator or a Job is done."""
     return _replace_never(why, "its operator or Job has not released it yet")
 
@@ -90,7 +90,7 @@ def _replace_never(why: str, cause: str) -> str:
     return why.replace(f"{_NEVER} (", f"{cause} (")
 
 
-def explained(budget: Budget) -> str:
+def describe_wait(budget: Budget) -> str:
     """Explain why a pod waits for `budget`."""
     blocker = why_closed(budget)
     state = f"allows {budget.allowed} at a time" if budget.allowed else "blocks eviction"

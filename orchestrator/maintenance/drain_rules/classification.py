@@ -35,7 +35,7 @@ class ClassifiedPods:
     verdicts: tuple[PodVerdict, ...]  # one for each pod
     budgets: tuple[Budget, ...]  # all PDBs of the cluster; empty if no pod is evicted
     jobs: tuple[str, ...] = ()  # the keys of the pods that finish before the drain, by `--wait-for-jobs`
-    by_requests: bool = False  # the pods get EvictionRequests
+    uses_eviction_requests: bool = False
 
     def having(self, outcome: PodAction) -> tuple[PodVerdict, ...]:
         """Return the verdicts with that outcome."""
@@ -46,12 +46,12 @@ def classify_pods(reader: KubeReader, node: str, params: DrainParams, now: float
     """Read the pods of `node`, and decide about each of them. `now` is wall-clock time."""
     pods = reader.pods_on(node, params.pod_selector)
     rules = params.rules()
-    missing = {key: reader.daemon_set_missing(*key) for key in daemon_sets(pods.pods)}
+    missing = {key: reader.why_daemon_set_missing(*key) for key in daemon_sets(pods.pods)}
 
     def classify(pod: Pod, budgets: tuple[Budget, ...]) -> PodVerdict:
         if is_interrupted(pod, params.interrupt):
             budgets = ()  # `--interrupt` deletes the pod, which bypasses its PDBs
-        return classify_pod(pod, rules, missing=missing, budgets=budgets, now=now)
+        return classify_pod(pod, rules, daemon_set_errors=missing, budgets=budgets, now=now)
 
     verdicts = tuple(classify(pod, budgets=()) for pod in pods.pods)
     if all(verdict.outcome is PodAction.LEAVE for verdict in verdicts):  # no need to read the PDBs

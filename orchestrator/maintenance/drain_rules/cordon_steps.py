@@ -88,7 +88,7 @@ class Cordon(Converge):
 
     name = "node.cordon"
     label = "cordon"
-    doing = "cordoning"
+    progress_label = "cordoning"
     quick = True
 
     class Params(StepParams, frozen=True):
@@ -107,7 +107,7 @@ class Cordon(Converge):
         return Needed("mark the node unschedulable")
 
     def apply(self, writer: KubeWriter, step: Step[Params], facts: CordonFacts, run: StepContext) -> None:
-        record = CordonRecord(step.params.owner, step.params.reason, run.run, run.clock.wall())
+        record = CordonRecord(step.params.owner, step.params.reason, run.run_id, run.clock.wall())
         writer.cordon(writer.node(step.node), record)
 
 
@@ -116,7 +116,7 @@ class Uncordon(_UncordonStep):
 
     name = "node.uncordon"
     label = "uncordon"
-    doing = "uncordoning"
+    progress_label = "uncordoning"
     quick = True
 
     class Params(StepParams, frozen=True):
@@ -140,7 +140,7 @@ class Uncordon(_UncordonStep):
         return Needed(describe_cordon(facts))
 
 
-class RestoreScheduling(_UncordonStep):
+class UndoCordon(_UncordonStep):
     """Undo a run's cordon. Other cordons stay, including one that somebody has taken over since."""
 
     name = "node.restore_scheduling"
@@ -165,7 +165,7 @@ class RestoreScheduling(_UncordonStep):
         return Needed("cordoned by that run")
 
 
-class RestoreCordonState(_UncordonStep):
+class UncordonAfterMaintenance(_UncordonStep):
     """Uncordon the node at the end of its maintenance, if this run cordoned it."""
 
     name = "node.return"

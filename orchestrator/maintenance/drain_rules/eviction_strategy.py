@@ -23,7 +23,8 @@ class EvictionStrategy:
 
     # Its replacement
     fits_elsewhere: bool = True  # another node can run its replacement, or an autoscaler may add one
-    futile: bool = False  # its replacement will not be admitted, and the user accepts that: nothing is waited for
+    #: Its replacement will not be admitted, and the user accepts that: nothing is waited for.
+    replacement_rejected: bool = False
 
     # Its move
     moves_first: bool = False  # its replacement starts before the eviction
@@ -31,20 +32,22 @@ class EvictionStrategy:
     obstacle: Obstacle | None = None  # why it does not move first although that would help
     deployment: Deployment | None = None  # its Deployment; None without one, or if relabeling is disabled
     autoscaled: bool = False  # an autoscaler adds nodes for pending pods
-    start_s: float | None = None  # how long a pod of its workload took to become ready
-    moves_alone: bool = False  # it is the only backend of a webhook that admits pods, so no others start meanwhile
+    startup_s: float | None = None  # how long a pod of its workload took to become ready
+    #: It is the only backend of a webhook that admits pods, so no others start meanwhile.
+    is_sole_webhook_backend: bool = False
 
     # Its Services
     in_service: bool = False  # a Service selects it
     headless: bool = False  # a headless Service selects it
     #: The labels that take it out of its Services before the eviction; none if it keeps all its labels.
     service_labels: Mapping[str, str] = field(default_factory=dict)
-    abrupt: bool = False  # it may exit immediately while it is in a Service, so its eviction may need a pause
+    #: It may exit immediately while it is in a Service, so its eviction may need a pause.
+    exits_immediately: bool = False
 
     # Its availability
     goes_down: bool = False  # its eviction leaves its workload without a Ready pod
     accepts_outage: bool = False  # the user accepts the eviction even if its replacement fails
-    opens_on_demand: bool = False  # its PDB is closed on purpose, and opens during the drain
+    operator_releases_pdb: bool = False  # its PDB is closed on purpose, and opens during the drain
 
     @property
     def relabels(self) -> bool:

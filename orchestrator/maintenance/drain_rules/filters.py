@@ -84,11 +84,11 @@ def daemon_sets(pods: Iterable[Pod]) -> tuple[tuple[str, str], ...]:
 
 
 def classify_pod(
-    pod: Pod, rules: Rules, *, missing: Mapping[tuple[str, str], str], budgets: Iterable[Budget], now: float
+    pod: Pod, rules: Rules, *, daemon_set_errors: Mapping[tuple[str, str], str], budgets: Iterable[Budget], now: float
 ) -> PodVerdict:
     """Decide what a drain by `rules` does with `pod`.
 
-    `missing` has the API server's error for each of `daemon_sets`; "" if the DaemonSet exists.
+    `daemon_set_errors` has the API server's error for each of `daemon_sets`; "" if the DaemonSet exists.
     """
     # Source: k8s.io/kubectl `pkg/drain/filters.go` 1.37: the filters run in this order, and the first one that does not
     # delete the pod ends the chain. Here, refusals are collected instead, so that the user sees all of them at once.
@@ -99,7 +99,7 @@ def classify_pod(
     refusals: list[Reason] = []
     notes: list[Reason] = []
     if _is_active_daemon_set_pod(pod) and pod.controller:
-        lookup_error = missing[pod.namespace, pod.controller.name]
+        lookup_error = daemon_set_errors[pod.namespace, pod.controller.name]
         if not lookup_error:
             return _daemon_set_verdict(pod, rules)
         orphaned = f"its DaemonSet does not exist ({lookup_error})"

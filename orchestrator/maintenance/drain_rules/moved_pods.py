@@ -44,7 +44,7 @@ def deployment_of(pod: Pod) -> str:
     return owner.name.removesuffix(f"-{label}") if owner.name.endswith(f"-{label}") else ""
 
 
-def workload_of(pod: Pod) -> str:
+def deployment_key_of(pod: Pod) -> str:
     """Return `namespace/name` of the pod's Deployment."""
     return f"{pod.namespace}/{deployment_of(pod)}"
 
@@ -56,7 +56,7 @@ def replica_set_of(pod: Pod) -> str:
     return f"{deployment_of(pod)}-{pod.labels[HASH_LABEL]}"
 
 
-def serves(pod: Pod) -> bool:
+def is_serving(pod: Pod) -> bool:
     """Return whether the pod answers requests, so that its eviction can be noticed."""
     return pod.ready and not pod.finished and pod.deleting_since is None
 

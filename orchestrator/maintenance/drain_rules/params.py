@@ -60,7 +60,7 @@ class DrainParams(StepParams, frozen=True):
         return Rules(**{rule.name: getattr(self, rule.name) for rule in fields(Rules)})
 
 
-def parse_exceptions(texts: Iterable[str]) -> dict[str, MoveFirst]:
+def parse_move_first_overrides(texts: Iterable[str]) -> dict[str, MoveFirst]:
     """Read values of `--move-first-of`, such as `shop/db=never`, by the key of the Deployment.
 
     Raises:

@@ -98,7 +98,7 @@ def is_recreated(pod: Pod) -> bool:
     return pod.controller is not None and pod.controller.kind != "DaemonSet" and pod.deleting_since is None
 
 
-def may_return(pod: Pod) -> bool:
+def tolerates_cordon(pod: Pod) -> bool:
     """Return whether the pod's replacement tolerates the taint of a cordon.
 
     Source: kube-scheduler, `plugins/nodeunschedulable`: a cordoned node takes pods that tolerate its taint. Operators
@@ -112,7 +112,7 @@ def ignores_cordon(pod: Pod) -> bool:
 
     Source: Kubernetes documentation, "Assigning Pods to Nodes", nodeName: the scheduler ignores such a pod.
     """
-    return may_return(pod) or (pod.pinned and is_recreated(pod))
+    return tolerates_cordon(pod) or (pod.pinned and is_recreated(pod))
 
 
 def why_no_node(others: Sequence[Node]) -> str:

@@ -11,7 +11,7 @@ from enum import StrEnum
 
 from orchestrator.kube.model import Budget, Pod, Workload
 from orchestrator.kube.products import Trait, has_trait
-from orchestrator.kube.workloads import LISTED, Owners
+from orchestrator.kube.workloads import KNOWN_CONTROLLER_KINDS, Owners
 from orchestrator.maintenance.drain_rules.filters import PodAction, Reason, Rules, classify_pod
 from orchestrator.maintenance.drain_rules.moved_pods import reattach_command
 
@@ -55,7 +55,7 @@ class Unmanaged:
     why: str  # the reason, for messages
     drain: Consequence  # the effect of `drain --ignore-daemonsets`
     forced: Consequence  # the effect of `drain --ignore-daemonsets --force`
-    lost: Consequence  # the effect of the loss of its node
+    on_node_loss: Consequence
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,7 @@ def unmanaged(
             _why(kind, pod),
             drain=_after_drain(pod, kind, usual, all_budgets, now),
             forced=_after_drain(pod, kind, forced, all_budgets, now),
-            lost=_after_node_loss(pod, kind),
+            on_node_loss=_after_node_loss(pod, kind),
         )
         for pod in pods
         if not pod.finished and (kind := _kind(pod, owners)) is not None
@@ -101,7 +101,7 @@ def _kind(pod: Pod, owners: Owners) -> UnmanagedKind | None:
     if owners.is_missing(pod.controller):
         return UnmanagedKind.ORPHAN
     group, _, _ = pod.controller.api_version.rpartition("/")
-    is_known_workload_kind = (pod.controller.kind, group) in LISTED
+    is_known_workload_kind = (pod.controller.kind, group) in KNOWN_CONTROLLER_KINDS
     return None if is_known_workload_kind or has_trait(pod, Trait.RECREATED) else UnmanagedKind.CUSTOM
 
 
@@ -123,7 +123,7 @@ def _after_drain(pod: Pod, kind: UnmanagedKind, rules: Rules, budgets: Sequence[
     owner = pod.controller
     # `classify_pod` looks up only DaemonSets in `missing`, and a DaemonSet's pod only gets here as an orphan.
     missing = {(pod.namespace, owner.name): "not found"} if owner else {}
-    verdict = classify_pod(pod, rules, missing=missing, budgets=budgets, now=now)
+    verdict = classify_pod(pod, rules, daemon_set_errors=missing, budgets=budgets, now=now)
     if verdict.outcome is PodAction.LEAVE:
         return Consequence(PodOutcome.STAYS, "stays: only its kubelet can remove it")
     if verdict.outcome is PodAction.REFUSE:

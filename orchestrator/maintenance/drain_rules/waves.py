@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from orchestrator.errors import BadUsage
 from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import ApplicationKey, replicated_application
-from orchestrator.maintenance.drain_rules.moved_pods import serves
+from orchestrator.maintenance.drain_rules.moved_pods import is_serving
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ def _workloads_at_risk(drained: set[str], max_nodes: int, pods: Iterable[Pod]) -
     """Return for each node the workloads that a single wave could take down, with their numbers of nodes."""
     nodes_by_workload: dict[ApplicationKey, set[str]] = defaultdict(set)
     for pod in pods:
-        if serves(pod) and (workload := replicated_application(pod)):
+        if is_serving(pod) and (workload := replicated_application(pod)):
             nodes_by_workload[workload].add(pod.node)
     at_risk: dict[str, dict[ApplicationKey, int]] = {node: {} for node in drained}
     for workload, nodes in nodes_by_workload.items():

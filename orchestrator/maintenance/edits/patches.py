@@ -100,7 +100,7 @@ def _json_patch(edits: Iterable[Edit], planned: Document) -> list[Operation]:
     document = copy.deepcopy(planned)
     patch: list[Operation] = []
     for edit in edits:
-        if edit.holds_in(document) or not _is_patchable(edit):
+        if edit.is_present_in(document) or not _is_patchable(edit):
             continue
         operations = list(_set_flag(edit, document) if edit.flag else _set_field(edit, document))
         document = apply_json_patch(document, operations)

@@ -17,7 +17,7 @@ from typing import Any
 import yaml
 
 from orchestrator.cluster.facts.host_manifests import KUBELET_DIRECTORY
-from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, NO_MESSAGE, STATIC, load_configuration
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, NO_MESSAGE, STATIC_PODS, load_configuration
 from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
 from orchestrator.cluster.facts.sections import Query, Sections, define, sections
 from orchestrator.cluster.protocols import ClusterReader
@@ -36,7 +36,7 @@ DRY_RUN = define("dry-run", script(__file__, "dry_run.sh"), 60.0)
 
 #: The file that kubeadm rewrites in each upgrade. A kubelet may read another one, which then stays as it is.
 KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
-_MANIFESTS = {name: f"{KUBELET_DIRECTORY}/{name}.yaml" for name in STATIC}
+_MANIFESTS = {name: f"{KUBELET_DIRECTORY}/{name}.yaml" for name in STATIC_PODS}
 #: Source: kubeadm 1.34, `GetAPIEndpoint`: an upgrade takes the node's address from this annotation.
 _ENDPOINT = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint"
 #: klog's info and warning lines, and kubeadm's hint about stack traces.

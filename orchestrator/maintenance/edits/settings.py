@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from orchestrator.cluster.facts import emulation
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.cluster.facts.manifest import Manifest, parse_flags
 from orchestrator.kube.durations import parse_duration
 from orchestrator.kube.wire import quantity
@@ -25,7 +25,7 @@ Document = Mapping[str, Any]
 #: The keys that lead to a setting. An item of a list is `[NAME]`. A flag has a one-element path: `("--v",)`.
 SettingPath = tuple[str, ...]
 
-#: The targets of edits are the static pods in `STATIC`, and these.
+#: The targets of edits are the static pods in `STATIC_PODS`, and these.
 KUBELET = "kubelet"
 COREDNS = "coredns"
 KUBE_PROXY = "kube-proxy"
@@ -43,7 +43,7 @@ _SYSTEMD_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
 #: Such as `[HTTP_PROXY]`, which kubeadm passes on from its own environment. Source: kubeadm 1.34, `GetProxyEnvVars`.
 _PROXY_VARIABLE = re.compile(r"\[\w+_proxy]", re.IGNORECASE)
 #: Left by `kubectl rollout restart`, and by this tool's trial of an upgrade with an emulated version.
-_NOT_SETTINGS = {"kubectl.kubernetes.io/restartedAt", f"--{emulation.FLAG}", f"[{emulation.SINCE}]"}
+_NOT_SETTINGS = {"kubectl.kubernetes.io/restartedAt", f"--{emulation.FLAG}", f"[{emulation.TRIAL_START_VARIABLE}]"}
 #: kubeadm leaves these fields out if they are false. Source: Kubernetes' API, core/v1: booleans that are not pointers.
 _FALSE_BY_DEFAULT = {"readOnly", "hostNetwork", "hostPID", "hostIPC", "stdin", "stdinOnce", "tty"}
 #: In these mappings, an empty text is a value.
@@ -80,7 +80,7 @@ class Edit:
         """The setting as people write it."""
         return setting_name(self.target, self.path)
 
-    def holds_in(self, document: Document) -> bool:
+    def is_present_in(self, document: Document) -> bool:
         """Return whether a manifest, a kubelet configuration or an addon has this setting."""
         return setting_in(self.target, self.path, document).digest == self.digest
 
@@ -146,7 +146,7 @@ def _settings(target: str, document: Document) -> Document:
     """Return the parts of a document that an upgrade replaces."""
     if target == KUBELET:
         return _kubelet_settings(document)
-    if target in STATIC:
+    if target in STATIC_PODS:
         return _static_pod_settings(target, document)
     return _addon_settings(document)
 

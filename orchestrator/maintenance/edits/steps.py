@@ -174,7 +174,7 @@ class VerifyEdits(Wait):
 
     name = "kubeadm.edits"
     label = "verify manual edits"
-    doing = "verifying the manual edits on"
+    progress_label = "verifying the manual edits on"
 
     class Params(StepParams, frozen=True):
         """The edits of the node, and of the addons."""

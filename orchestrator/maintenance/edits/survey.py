@@ -117,7 +117,7 @@ def render_with_patches(
     """Have kubeadm apply patches. Return its documents, and the edits that they lack."""
     rendered = kubeadm.render(dict.fromkeys(edit.target for edit in edits), files)
     checkable = [edit for edit in edits if edit.target != KUBELET]  # `render` leaves out the kubelet
-    return rendered, [edit for edit in checkable if not edit.holds_in(rendered[edit.target])]
+    return rendered, [edit for edit in checkable if not edit.is_present_in(rendered[edit.target])]
 
 
 def read_documents(reader: ClusterReader, node: str, files: NodeFiles, targets: Iterable[str]) -> dict[str, Document]:

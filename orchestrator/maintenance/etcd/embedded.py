@@ -13,7 +13,7 @@ from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import HostError, Refused
 from orchestrator.maintenance.etcd.members import NO_LEADER, EtcdFacts, Member, MemberStatus
-from orchestrator.maintenance.etcd.membership import quorum_problem_without
+from orchestrator.maintenance.etcd.membership import why_restart_loses_quorum
 from orchestrator.shell import script
 
 #: The name, health and role of the member on this host, and its list of all members. Empty without a member.
@@ -64,11 +64,11 @@ def read_embedded(reader: ClusterReader, servers: Iterable[str]) -> EtcdFacts:
     return _combine_reports(hosts)
 
 
-def why_not_stop(etcd: EtcdFacts, node: str) -> str:
+def why_embedded_must_not_stop(etcd: EtcdFacts, node: str) -> str:
     """Return why a node's member must not stop; "" if the others keep quorum, or are too few to ever keep it."""
     if not etcd.members:
         return "no etcd member responds"
-    return quorum_problem_without(etcd, [member.id for member in etcd.members if member.name == node])
+    return why_restart_loses_quorum(etcd, [member.id for member in etcd.members if member.name == node])
 
 
 def _combine_reports(reports: Mapping[str, Sections]) -> EtcdFacts:

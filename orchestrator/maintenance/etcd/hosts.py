@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from orchestrator import suggest
-from orchestrator.cluster.facts.emulation import Trial, running_trial
+from orchestrator.cluster.facts.emulation import Trial, trial_in_manifests
 from orchestrator.cluster.facts.host import Disk
 from orchestrator.cluster.facts.host_manifests import KUBELET_DIRECTORY
 from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
@@ -44,7 +44,7 @@ class DataDirectory:
     path: str  # the path on the host, not the one in the container, with symlinks resolved
     owner: str  # `uid:gid`
     mode: str  # octal digits
-    mount: bool  # the directory is a mount point, so it cannot be renamed
+    is_mount_point: bool  # the directory is a mount point, so it cannot be renamed
     disk: Disk
     size_bytes: int
     entries: tuple[str, ...] = ()  # the names in it, except hidden ones
@@ -97,13 +97,13 @@ class EtcdHost:
     # The member's health
     status: MemberStatus | None = None  # the member's own status; None if it does not respond
     problem: str = "not checked"  # "" if the member is healthy, else the reason
-    took_s: float | None = None  # how long the health check took
+    health_check_s: float | None = None  # how long the health check took
     #: Mean WAL fsync time and mean commit time since etcd started; None if unknown.
     sync_s: float | None = None
     commit_s: float | None = None
     #: When this tool last defragmented the member, in seconds since the epoch; None if never.
     defragmented_at: float | None = None
-    defragmented: int = 0  # how often the member was defragmented since it started, by anybody
+    defrag_count: int = 0  # how often the member was defragmented since it started, by anybody
 
     # Addresses and certificates
     addresses: tuple[str, ...] = ()  # all addresses of the host, with loopback; empty if unknown
@@ -115,7 +115,7 @@ class EtcdHost:
     # The API server on this host
     api_server_etcd_urls: str = ""  # `--etcd-servers` of this host's API server
     api_server_version: Version | None = None  # the version of the API server in its manifest; None if there is none
-    prefix: str = ""  # `--etcd-prefix` of this host's API server
+    etcd_prefix: str = ""  # `--etcd-prefix` of this host's API server
     trial: Trial | None = None  # the upgrade trial in the API server's manifest
 
     # How the control plane components are started
@@ -162,7 +162,7 @@ class EtcdHost:
         return bool(self.start_method)
 
     @property
-    def runs(self) -> bool:
+    def is_running(self) -> bool:
         return self.start_method not in ("", "stopped")
 
     @property
@@ -188,12 +188,12 @@ class EtcdHost:
         return tuple(filter(None, self.flags.get("initial-advertise-peer-urls", "").split(",")))
 
     @property
-    def managed(self) -> bool:
+    def is_static_pod_or_service(self) -> bool:
         """Whether this tool can stop and start the member: it is a static pod or a service."""
         return self.manifest is not None or self.service is not None
 
     @property
-    def data(self) -> str:
+    def data_path(self) -> str:
         """The data directory on the host; "" if it is unknown, or if a static pod's directory does not exist."""
         if self.service:
             return self.service.data
@@ -205,7 +205,7 @@ class EtcdHost:
         return self.manifest is not None and bool(self.api_server_etcd_urls)
 
     @property
-    def settings(self) -> str:
+    def config_source(self) -> str:
         """Where etcd's flags are configured, for messages."""
         return self.service.unit if self.service else "etcd.yaml"
 
@@ -226,7 +226,7 @@ class EtcdHost:
         return are_both_known and self.ca_sha256 not in known_cas
 
     @property
-    def external(self) -> bool:
+    def uses_external_etcd(self) -> bool:
         """Whether the API server uses an etcd on other machines."""
         return (
             bool(self.api_server_etcd_urls)
@@ -273,7 +273,7 @@ class Etcd:
         for name, host in self.hosts.items():
             if host.certificate_mismatch and has_several_members:
                 yield f"{host.certificate_mismatch}: {host.renewal_hint}"
-            if host.service and host.runs and "etcdctl" not in host.tools:
+            if host.service and host.is_running and "etcdctl" not in host.tools:
                 yield f"{name} has no etcdctl to query its member: {host.install_hint('etcdctl')}"
             if host.stop_drop_ins:
                 status = suggest.orchestrator("status")
@@ -287,13 +287,13 @@ class Etcd:
         for name, host in self.running:
             yield f"{name}: etcd is running, but: {host.problem or 'it lists no members'}"
         for name, host in self.hosts.items():
-            should_have_etcd = not self.external and not host.external
+            should_have_etcd = not self.external and not host.uses_external_etcd
             if should_have_etcd and not host.has_etcd:
                 yield f"{name}: no etcd process or manifest found"
 
     @property
     def running(self) -> tuple[tuple[str, EtcdHost], ...]:
-        return tuple((name, host) for name, host in self.hosts.items() if host.runs)
+        return tuple((name, host) for name, host in self.hosts.items() if host.is_running)
 
 
 def parse_host(node: str, output: str) -> EtcdHost:
@@ -312,7 +312,7 @@ def parse_host(node: str, output: str) -> EtcdHost:
         version=parse_etcd_version(text("version")),
         flags=_effective_flags(parts, manifest),
         tools=tools,
-        prefix=text("prefix"),
+        etcd_prefix=text("prefix"),
         units=units,
         stop_drop_ins=tuple(file for section in parts.get("unit", ()) for file in section.text.split()),
         unmanaged_components=tuple(section.fields[0] for section in parts.get("loose", ())),
@@ -327,7 +327,7 @@ def parse_host(node: str, output: str) -> EtcdHost:
         moved_manifests={section.fields[0]: _moved_manifests(section) for section in parts.get("absent", ())},
         certificate_expires=of_certificate(text("certificate").encode()),
         certificate_names=_certificate_names(text("certificate")),
-        trial=running_trial(manifests.values()),
+        trial=trial_in_manifests(manifests.values()),
         addresses=tuple(_INTERFACE_ADDRESS.findall(text("addresses"))),
     )
     if "process" not in parts:
@@ -356,11 +356,11 @@ def _with_process_facts(host: EtcdHost, parts: Sections) -> EtcdHost:
         start_method=_start_method(text("cgroup"), host.manifest),
         status=statuses[0] if statuses else None,
         problem=problem,
-        took_s=took_s,
+        health_check_s=took_s,
         sync_s=_mean(metrics, "etcd_disk_wal_fsync_duration_seconds"),
         commit_s=_mean(metrics, "etcd_disk_backend_commit_duration_seconds"),
         defragmented_at=float(stamp) if stamp.isdigit() else None,
-        defragmented=int(metrics.get("etcd_disk_backend_defrag_duration_seconds_count", 0)),
+        defrag_count=int(metrics.get("etcd_disk_backend_defrag_duration_seconds_count", 0)),
     )
 
 
@@ -425,11 +425,11 @@ def refuse_foreign_data(host: EtcdHost) -> None:
         raise Refused(
             f"{host.node}: {host.data_directory.path} does not look like etcd's data directory: it contains "
             f"{names(entries, 3)}, but no member directory",
-            remedy=f"correct the data directory in {host.settings} on {host.node}, or move these files out of it",
+            remedy=f"correct the data directory in {host.config_source} on {host.node}, or move these files out of it",
         )
 
 
-def refuse_services(host: EtcdHost) -> None:
+def require_restartable_services(host: EtcdHost) -> None:
     """Refuse a host whose services cannot be stopped, or would not start with new data."""
     node = host.node
     service = host.service
@@ -513,7 +513,7 @@ def _parse_data_directory(section: Section, entries: str) -> DataDirectory | Non
         path=" ".join(section.fields),
         owner=f"{uid}:{gid}",
         mode=mode,
-        mount=is_mount_point == "yes",
+        is_mount_point=is_mount_point == "yes",
         disk=Disk(mount, int(size), int(free)),
         size_bytes=int(used_bytes),
         entries=tuple(entries.splitlines()),

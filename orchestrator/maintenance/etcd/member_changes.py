@@ -18,7 +18,7 @@ from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.components import static_pod_steps as static_pods
 from orchestrator.maintenance.etcd.membership import initial_cluster, members_of_node, obstacles_to_new_member
-from orchestrator.maintenance.etcd.quorum import ask_members
+from orchestrator.maintenance.etcd.quorum import first_responding_member_list
 from orchestrator.shell import invocation, script
 
 #: Runs etcdctl for the member on a host. Takes a timeout, such as `5s`, and etcdctl's arguments.
@@ -34,17 +34,19 @@ class MemberListFacts(StepFacts, frozen=True, kw_only=True):
     #: The IDs of the node's old members that are still listed.
     old_ids: list[str] = msgspec.field(default_factory=list, name="old")
     new_id: str = msgspec.field(default="", name="new")  # the ID of its new member
-    votes: bool = False  # the new member is not a learner
-    behind: int | None = None  # by how many entries it lags; None if it does not respond
+    is_voter: bool = msgspec.field(default=False, name="votes")  # the new member is not a learner
+    lag_entries: int | None = msgspec.field(
+        default=None, name="behind"
+    )  # by how many entries it lags; None if it does not respond
     #: Messages that say why etcd would refuse a new member.
-    unhealthy: list[str] = msgspec.field(default_factory=list, name="lacking")
-    cluster: str = ""  # all members, as for `--initial-cluster`
+    obstacles: list[str] = msgspec.field(default_factory=list, name="lacking")
+    initial_cluster: str = msgspec.field(default="", name="cluster")  # all members, as for `--initial-cluster`
 
 
 def read_member_list(reader: ClusterReader, step: Step[Any]) -> MemberListFacts:
     """Ask the other members, one after another. The step's parameters are `MemberParams`."""
     params = step.params
-    responding_node, etcd = ask_members(reader, params.others)
+    responding_node, etcd = first_responding_member_list(reader, params.others)
     node_members = members_of_node(etcd.members, params.member, params.peers)
     new = next((member for member in node_members if member.hex_id not in params.old_ids), None)
     status = etcd.status_by_id.get(new.id) if new else None
@@ -53,10 +55,10 @@ def read_member_list(reader: ClusterReader, step: Step[Any]) -> MemberListFacts:
         responding_node=responding_node,
         old_ids=[member.hex_id for member in etcd.members if member.hex_id in params.old_ids],
         new_id=new.hex_id if new else "",
-        votes=bool(new and not new.learner),
-        behind=max_raft_index - status.raft_applied if status else None,
-        unhealthy=list(obstacles_to_new_member(etcd, [member.hex_id for member in node_members])),
-        cluster=initial_cluster(etcd.members, params.member, params.peers),
+        is_voter=bool(new and not new.learner),
+        lag_entries=max_raft_index - status.raft_applied if status else None,
+        obstacles=list(obstacles_to_new_member(etcd, [member.hex_id for member in node_members])),
+        initial_cluster=initial_cluster(etcd.members, params.member, params.peers),
     )
 
 
@@ -79,7 +81,7 @@ class MemberParams(static_pods.HostParams, frozen=True, kw_only=True):
     old_ids: tuple[str, ...] = msgspec.field(default=(), name="old")
 
 
-def without_quorum(facts: MemberListFacts) -> Blocked | None:
+def blocked_if_no_quorum(facts: MemberListFacts) -> Blocked | None:
     """Return Blocked if none of the other members can list the members."""
     if facts.responding_node:
         return None

@@ -38,7 +38,7 @@ CORRUPT = "CORRUPT"
 #: The health of an etcd that responds at a member's address with another cluster ID: a stray. Source: seen on etcd 3.5
 #: and 3.6: a member that lost its data starts a new cluster, unless it has `--initial-cluster-state=existing`. It is
 #: healthy as far as etcdctl is concerned, and may even have the ID of the lost member.
-STRAY = "it serves a different etcd cluster"
+STRAY_MESSAGE = "it serves a different etcd cluster"
 #: etcdctl's output if no endpoint responds. Seen on 3.6, on a member whose cluster was restored without it.
 _NO_ENDPOINTS = "null"
 #: Why Go rejects a certificate, in a line of etcdctl's log.
@@ -117,7 +117,7 @@ class EtcdFacts:
     @property
     def strays(self) -> tuple[Member, ...]:
         """The members at whose address a different cluster responds. They have no status."""
-        return tuple(member for member in self.members if self.problem_of(member) == STRAY)
+        return tuple(member for member in self.members if self.problem_of(member) == STRAY_MESSAGE)
 
     @property
     def status_by_id(self) -> dict[int, MemberStatus]:
@@ -239,7 +239,7 @@ def _under_advertised_url(facts: EtcdFacts) -> EtcdFacts:
 
 def _with_strays_marked(facts: EtcdFacts, cluster_id: int) -> EtcdFacts:
     """Drop the statuses that come from another cluster, and mark their endpoints as unhealthy."""
-    strays = {status.endpoint: STRAY for status in facts.statuses if is_stray(status, cluster_id)}
+    strays = {status.endpoint: STRAY_MESSAGE for status in facts.statuses if is_stray(status, cluster_id)}
     statuses = tuple(status for status in facts.statuses if not is_stray(status, cluster_id))
     return replace(facts, health={**facts.health, **strays}, statuses=statuses)
 

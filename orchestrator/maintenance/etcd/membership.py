@@ -20,7 +20,7 @@ from orchestrator.maintenance.etcd.members import (
 )
 
 #: A flag that makes etcd start a new cluster with its data. Some people leave it in the manifest after a disaster.
-FORCED = "force-new-cluster"
+FORCE_NEW_CLUSTER = "force-new-cluster"
 _EXISTING = "existing"
 _STATE_VARIABLE = "ETCD_INITIAL_CLUSTER_STATE"
 
@@ -67,7 +67,7 @@ def _predates_quorum_check(version: Version) -> bool:
     return version.major_minor < (3, 5) or version.patch < first_patch
 
 
-def quorum_problem_without(facts: EtcdFacts, member_ids: Iterable[int]) -> str:
+def why_restart_loses_quorum(facts: EtcdFacts, member_ids: Iterable[int]) -> str:
     """Return why a node's member must not restart, or "" if the other members keep quorum.
 
     Also return "" for fewer than three members, which can never keep quorum without one, and if the member does not
@@ -91,7 +91,7 @@ def quorum_problem_without(facts: EtcdFacts, member_ids: Iterable[int]) -> str:
     return f"{why}: {remaining} of {len(voters)} etcd members would be left, but quorum needs {needed}"
 
 
-def quorum_problem_after(facts: EtcdFacts, removed: Iterable[str]) -> str:
+def why_removal_loses_quorum(facts: EtcdFacts, removed: Iterable[str]) -> str:
     """Return why members must not be removed: the rest would have no healthy majority. Otherwise ""."""
     remaining = [m for m in facts.members if m.hex_id not in set(removed) and not m.learner]
     problems = _problems(remaining, facts)
@@ -138,7 +138,7 @@ def initial_cluster(members: Iterable[Member], name: str, peers: Sequence[str]) 
     return ",".join(f"{member}={url}" for member, url in sorted(pairs))
 
 
-def joins(manifest: str, initial_cluster_value: str) -> bool:
+def manifest_joins_cluster(manifest: str, initial_cluster_value: str) -> bool:
     """Whether a manifest makes its member join the cluster with this `--initial-cluster`."""
     return manifest_for_join(manifest, initial_cluster_value) == manifest
 

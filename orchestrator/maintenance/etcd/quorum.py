@@ -13,10 +13,10 @@ from orchestrator.engine.actions import StepContext
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import Step
 from orchestrator.errors import FactUnreadable, HostError, Refused
-from orchestrator.maintenance.etcd.embedded import read_embedded, why_not_stop
+from orchestrator.maintenance.etcd.embedded import read_embedded, why_embedded_must_not_stop
 from orchestrator.maintenance.etcd.hosts import parse_host
 from orchestrator.maintenance.etcd.members import EtcdFacts, parse_etcd, quota_of, with_quota
-from orchestrator.maintenance.etcd.membership import members_of_node, quorum_problem_without
+from orchestrator.maintenance.etcd.membership import members_of_node, why_restart_loses_quorum
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HOST
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.maintenance.poll import problem_after_polling
@@ -71,7 +71,7 @@ def _revision(facts: EtcdFacts) -> int:
     return max((status.revision for status in facts.statuses), default=0)
 
 
-def ask_members(reader: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdFacts]:
+def first_responding_member_list(reader: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdFacts]:
     """Return the first of these nodes whose member lists all members, and that list; "" if none does.
 
     Unlike `read_members`, skip hosts that fail. Their first error is only raised if no other host lists a member.
@@ -96,7 +96,7 @@ def ask_members(reader: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdF
     return "", EtcdFacts()
 
 
-def leading_nodes(etcd: EtcdFacts) -> frozenset[str]:
+def leader_member_names(etcd: EtcdFacts) -> frozenset[str]:
     """Return the names of the leaders: one, or none during an election."""
     leaders = {status.leader for status in etcd.statuses}
     return frozenset(member.name for member in etcd.members if member.id in leaders)
@@ -105,7 +105,7 @@ def leading_nodes(etcd: EtcdFacts) -> frozenset[str]:
 def leading_hosts(reader: ClusterReader, hosts: Iterable[str], etcd: EtcdFacts) -> frozenset[str]:
     """Return the hosts whose member is the leader. Member names may differ from node names, such as `etcd1`."""
     hosts = tuple(hosts)
-    leaders = leading_nodes(etcd)
+    leaders = leader_member_names(etcd)
     if leaders <= set(hosts):
         return leaders
     outcomes = attempt_all(hosts, lambda name: parse_host(name, reader.ask(name, ETCD_HOST)))
@@ -141,7 +141,7 @@ def why_not_restart(reader: ClusterReader, node: str, control_planes: Sequence[s
         peer_urls = manifest.flag("initial-advertise-peer-urls").split(",")
         return _why_quorum_needs(reader, node, control_planes, manifest.flag("name"), peer_urls)
     if "embedded" in sections(reader.ask(node, ETCD)):  # k3s or RKE2
-        return why_not_stop(read_embedded(reader, control_planes), node)
+        return why_embedded_must_not_stop(read_embedded(reader, control_planes), node)
     host = parse_host(node, reader.ask(node, ETCD_HOST))
     if host.has_etcd:
         return _why_quorum_needs(reader, node, control_planes, host.member_name, host.peer_urls)
@@ -154,10 +154,10 @@ def _why_quorum_needs(
     # Query the other hosts first, because the node's own member may be down.
     other_nodes = [each for each in control_planes if each != node]
     try:
-        responding_node, facts = ask_members(reader, (*other_nodes, node))
+        responding_node, facts = first_responding_member_list(reader, (*other_nodes, node))
     except (FactUnreadable, HostError) as err:
         return f"no etcd member responds; {err}"
     if not responding_node:
         return "no etcd member responds"
     member_ids = [m.id for m in members_of_node(facts.members, member_name or node, peer_urls)]
-    return quorum_problem_without(facts, member_ids)
+    return why_restart_loses_quorum(facts, member_ids)

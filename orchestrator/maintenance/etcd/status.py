@@ -21,7 +21,7 @@ from orchestrator.kube import rancher
 from orchestrator.kube.managed import managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost, parse_hash, parse_host
-from orchestrator.maintenance.etcd.members import STRAY, MemberHash, is_stray, main_cluster, quorum
+from orchestrator.maintenance.etcd.members import STRAY_MESSAGE, MemberHash, is_stray, main_cluster, quorum
 from orchestrator.maintenance.etcd.queries import ETCD_HASH, ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_external_members, read_members
 from orchestrator.transport.locate import destination_of
@@ -43,12 +43,12 @@ def survey(app: Connection) -> Etcd:
     hosts, unreached = read_hosts(reader, control_planes)
     hosts, unreached = add_service_hosts(topology, hosts, unreached)
     if not hosts:
-        raise no_control_plane(unreached)
+        raise no_control_plane_error(unreached)
     if not any(host.has_etcd for host in hosts.values()):
         workers, unreached_workers = read_hosts(reader, [n.name for n in nodes if n.name not in (*hosts, *unreached)])
         hosts |= {name: host for name, host in workers.items() if host.has_etcd}
         unreached |= unreached_workers
-    return with_members(reader, cluster_name(reader.kubeadm_configuration()), app.clock.wall(), hosts, unreached)
+    return read_etcd(reader, cluster_name(reader.kubeadm_configuration()), app.clock.wall(), hosts, unreached)
 
 
 def read_nodes(app: Connection) -> tuple[Node, ...]:
@@ -76,7 +76,7 @@ def refuse_embedded(nodes: Sequence[Node]) -> None:
         )
 
 
-def no_control_plane(unreached: Mapping[str, str]) -> Refused:
+def no_control_plane_error(unreached: Mapping[str, str]) -> Refused:
     """Return the error for a cluster in which no API server host or etcd host is found."""
     export = suggest.orchestrator("resources export DIR")
     error = Refused(
@@ -138,18 +138,18 @@ def read_hosts(
 
 
 def mark_strays(hosts: Mapping[str, EtcdHost]) -> dict[str, EtcdHost]:
-    """Group the hosts by the ID of their etcd cluster, and set the health of those outside the main one to `STRAY`."""
-    statuses = {name: host.status for name, host in hosts.items() if host.status and host.managed}
+    """Group the hosts by the ID of their etcd cluster, and mark those outside the main one as stray."""
+    statuses = {name: host.status for name, host in hosts.items() if host.status and host.is_static_pod_or_service}
     cluster = main_cluster(statuses.values())
     strays = {name for name, status in statuses.items() if is_stray(status, cluster)}
-    return {name: replace(host, problem=STRAY) if name in strays else host for name, host in hosts.items()}
+    return {name: replace(host, problem=STRAY_MESSAGE) if name in strays else host for name, host in hosts.items()}
 
 
 def stray_nodes(etcd: Etcd) -> tuple[str, ...]:
     """Return the nodes that should have a member, but serve a different etcd cluster."""
     reported_by_peers = {etcd.node_of(member) for member in etcd.facts.strays}
     # Without an entry in the member list, only a stacked control plane node is known to need a member of this cluster.
-    self_reported = {name for name, host in etcd.hosts.items() if host.stacked and host.problem == STRAY}
+    self_reported = {name for name, host in etcd.hosts.items() if host.stacked and host.problem == STRAY_MESSAGE}
     return tuple(name for name in etcd.hosts if name in reported_by_peers or name in self_reported)
 
 
@@ -177,14 +177,16 @@ def describe_stray(etcd: Etcd, node: str) -> str:
     )
 
 
-def with_members(
+def read_etcd(
     reader: ClusterReader, cluster: str, at: float, hosts: dict[str, EtcdHost], unreached: dict[str, str]
 ) -> Etcd:
     """Add the members that these hosts report. If none lists any, use the API servers' etcd endpoints."""
     hosts = mark_strays(hosts)
     clients = _external_etcd_clients(hosts)
     endpoints = hosts[clients[0]].api_server_etcd_urls if clients else ""
-    facts = read_members(reader, [name for name, host in hosts.items() if host.runs and host.problem != STRAY])
+    facts = read_members(
+        reader, [name for name, host in hosts.items() if host.is_running and host.problem != STRAY_MESSAGE]
+    )
     etcd = Etcd(cluster, at, hosts, facts, external=endpoints, unreached=unreached)
     if facts.members:
         return etcd
@@ -199,7 +201,7 @@ def _external_etcd_clients(hosts: Mapping[str, EtcdHost]) -> list[str]:
     """Return the hosts whose API server uses an external etcd; none if any API server has etcd on its own host."""
     if any(host.api_server_etcd_urls and host.has_etcd for host in hosts.values()):
         return []
-    return [name for name, host in hosts.items() if host.external]
+    return [name for name, host in hosts.items() if host.uses_external_etcd]
 
 
 def hashes(reader: ClusterReader, names: Sequence[str], revision: int) -> dict[str, MemberHash | None]:

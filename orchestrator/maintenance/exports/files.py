@@ -24,7 +24,7 @@ from orchestrator.output.manifests import as_yaml
 from orchestrator.paths import refuse_special_file
 
 #: The ending of an archive.
-ARCHIVE = ".tar.zst"
+ARCHIVE_SUFFIX = ".tar.zst"
 #: A comment with metadata that a restore needs; see `orchestrator.kube.manifests`.
 _METADATA_COMMENT = re.compile(
     r"^# (finished|lastApplied|managedFields|ownerReferences|reclaimPolicy): (.*)$", re.MULTILINE
@@ -35,9 +35,9 @@ _LEADING_FIELDS = ("apiVersion", "kind", "metadata")
 _LEADING_METADATA = ("name", "namespace", "labels", "annotations")
 
 
-def as_file(manifest: Mapping[str, Any], facts: Mapping[str, Any]) -> bytes:
-    """Format an object. `facts` is what a restore needs but a manifest has no field for; it goes into comments."""
-    comments = {name: f"# {name}: {json.dumps(value)}\n" for name, value in facts.items()}
+def as_file(manifest: Mapping[str, Any], restore_metadata: Mapping[str, Any]) -> bytes:
+    """Format an object. `restore_metadata` goes into comments, because a manifest has no fields for it."""
+    comments = {name: f"# {name}: {json.dumps(value)}\n" for name, value in restore_metadata.items()}
     header = "".join(comment for name, comment in comments.items() if name not in _TRAILING_COMMENTS)
     footer = "".join(comment for name, comment in comments.items() if name in _TRAILING_COMMENTS)
     text = header + as_yaml(_in_stable_order(manifest)) + footer
@@ -76,7 +76,7 @@ class ExportWriter:
         """
         self.previous_index: Mapping[str, Any] = {}  # the index of the export that the directory already has
         self._target = target
-        self._is_archive = target.name.endswith(ARCHIVE)
+        self._is_archive = target.name.endswith(ARCHIVE_SUFFIX)
         self._private = private
         self._written: set[str] = set()
         self._started = False
@@ -116,7 +116,7 @@ class ExportWriter:
         if not self._target.exists():
             return
         if not self._target.is_dir():
-            raise BadUsage(f"{self._target} is a file", remedy=f"use a directory, or an archive: FILE{ARCHIVE}")
+            raise BadUsage(f"{self._target} is a file", remedy=f"use a directory, or an archive: FILE{ARCHIVE_SUFFIX}")
         mode = stat.S_IMODE(self._target.stat().st_mode)
         if self._private and mode & 0o077:
             raise BadUsage(
@@ -131,7 +131,7 @@ class ExportWriter:
                 remedy="use a new directory",
             )
 
-    def prepare_path_and_read_previous(self, path: str) -> bytes | None:
+    def read_previous(self, path: str) -> bytes | None:
         """Return a file of the previous export, or None."""
         if _directory_of(path) in self._new_directories:
             return None
@@ -151,10 +151,10 @@ class ExportWriter:
         except OSError as err:
             raise _unwritable(self._target, err) from err
 
-    def finish(self, index: Mapping[str, Any], *, keeps: Callable[[ObjectPath], bool]) -> None:
+    def finish(self, index: Mapping[str, Any], *, should_keep: Callable[[ObjectPath], bool]) -> None:
         """Delete the files of objects that are gone, and write the index.
 
-        `keeps` decides whether to keep an object's file although it was not written.
+        `should_keep` decides whether to keep an object's file although it was not written.
         """
         try:
             self._ensure_started()
@@ -162,7 +162,7 @@ class ExportWriter:
             for path in self._old_files():
                 ref = parse_path(path)
                 # The user's own files may have similar names, such as apps/base/kustomization.yaml.
-                if ref and (ref.resource, ref.group) in exported_resources and not keeps(ref):
+                if ref and (ref.resource, ref.group) in exported_resources and not should_keep(ref):
                     self._delete(path)
             self._write_if_changed(INDEX, _index_file(index))
             if self._is_archive:
@@ -193,7 +193,7 @@ class ExportWriter:
 
     def _write_if_changed(self, path: str, content: bytes) -> None:
         self._ensure_directory(_directory_of(path))
-        if self.prepare_path_and_read_previous(path) != content:
+        if self.read_previous(path) != content:
             self._write(path, content)
 
     def _write(self, path: str, content: bytes) -> None:
@@ -224,7 +224,7 @@ class ExportWriter:
 
     def _pack(self) -> None:
         """Pack the files by name, without times and owners, so that the same files give the same archive."""
-        packed = self._directory / f"packed{ARCHIVE}"
+        packed = self._directory / f"packed{ARCHIVE_SUFFIX}"
         mode = 0o600 if self._private else 0o644
 
         def normalize(entry: tarfile.TarInfo) -> tarfile.TarInfo:

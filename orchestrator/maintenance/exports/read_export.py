@@ -17,7 +17,7 @@ import yaml
 
 from orchestrator.compression import import_zstd
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.exports.files import ARCHIVE, parse_index, read_restore_metadata
+from orchestrator.maintenance.exports.files import ARCHIVE_SUFFIX, parse_index, read_restore_metadata
 from orchestrator.maintenance.exports.layout import ENCRYPTED_SECRET_SUFFIX, INDEX
 from orchestrator.maintenance.exports.read_content import as_text, read_file, read_stream
 from orchestrator.maintenance.exports.read_manifests import TOO_DEEP, read_documents
@@ -33,7 +33,7 @@ class ExportedObject(NamedTuple):
 
     path: str
     manifest: dict[str, Any]
-    facts: dict[str, Any]  # what the export noted about the object, in comments of the file
+    restore_metadata: dict[str, Any]  # what the export noted about the object, in comments of the file
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,30 +44,30 @@ class Export:
     index: Mapping[str, Any]  # empty without an index
     #: The files that contain no Kubernetes objects. It is filled while they are read.
     skipped_files: set[str] = field(default_factory=set)
-    content: bytes | None = field(default=None, repr=False)  # of a single file: a pipe can be read only once
+    single_file_content: bytes | None = field(default=None, repr=False)  # a pipe can be read only once
 
     @property
     def title(self) -> str:
         """The source as shown in messages. An archive's path is omitted, because it may be a temporary copy."""
-        return self.source.name if self.source.name.endswith(ARCHIVE) else str(self.source)
+        return self.source.name if self.source.name.endswith(ARCHIVE_SUFFIX) else str(self.source)
 
     @property
     def is_single_file(self) -> bool:
         """Whether the source is neither a directory nor an archive."""
-        return self.content is not None
+        return self.single_file_content is not None
 
     def files(self, wanted: Callable[[str], bool] = lambda _: True) -> Iterator[tuple[str, bytes]]:
         """Yield the path and the contents of each wanted file, except for the index and hidden files.
 
         A single file is always yielded, because the user named it.
         """
-        if self.content is None:
+        if self.single_file_content is None:
             yield from _files(self.source, lambda path: path != INDEX and wanted(path))
         else:
             name = self.source.name
             # Add a suffix if needed, because `objects_of` skips files with an unknown one.
             path = name if name.endswith(MANIFEST_SUFFIXES) else f"{name}.yaml"
-            yield path, self.content
+            yield path, self.single_file_content
 
     def name_of(self, path: str) -> str:
         """Return the name of one of `files` for messages."""
@@ -112,9 +112,9 @@ class Export:
 def read_export(source: Path) -> Export:
     """Open an export, a directory of manifests, or one file with manifests."""
     try:
-        has_many_files = source.name.endswith(ARCHIVE) or source.is_dir()
+        has_many_files = source.name.endswith(ARCHIVE_SUFFIX) or source.is_dir()
         if not has_many_files:
-            return Export(source, index={}, content=read_file(source))
+            return Export(source, index={}, single_file_content=read_file(source))
     except OSError as err:
         raise _unreadable(source, err) from err
     index_file = next(_files(source, lambda path: path == INDEX), None)
@@ -127,7 +127,7 @@ def read_export(source: Path) -> Export:
 def _files(source: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str, bytes]]:
     """Yield the path and the contents of each wanted file below the source, by name."""
     try:
-        if source.name.endswith(ARCHIVE):
+        if source.name.endswith(ARCHIVE_SUFFIX):
             yield from _unpack(source, wanted)
         else:
             for directory, subdirectories, file_names in os.walk(source, onerror=_raise):

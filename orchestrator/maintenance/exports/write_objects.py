@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from orchestrator.errors import BadUsage
-from orchestrator.kube.manifests import applicable, is_recreated_by_kubernetes
+from orchestrator.kube.manifests import is_recreated_by_kubernetes, prepare_for_apply
 from orchestrator.maintenance.exports.files import ExportWriter, as_file
 from orchestrator.maintenance.exports.layout import ObjectPath, path_of
 
@@ -27,12 +27,12 @@ def write_objects(
     *,
     namespace: str,
     raw: bool,
-    unread: str,
+    why_incomplete: str,
 ) -> int:
     """Write the objects, including Secrets, and return how many have a file.
 
     `resources` maps apiVersion and kind to a name such as `deployments`. With `raw`, all objects are written with all
-    fields. The index records the `namespace` that the objects came from, and `unread`: why some are missing, or "".
+    fields. The index records the `namespace` that the objects came from, and `why_incomplete`: why some are missing, or "".
     """
     kinds = {}
     # Leave out what a controller or the API server recreates.
@@ -46,7 +46,7 @@ def write_objects(
         if raw:
             content = as_file(stored, {})
         else:
-            cleaned = applicable(stored)  # without the fields that only the server writes
+            cleaned = prepare_for_apply(stored)  # without the fields that only the server writes
             content = as_file(cleaned.manifest, cleaned.restore_metadata)
         group = api_version.rpartition("/")[0]
         writer.add(path_of(ObjectPath(object_namespace, resource, group, metadata["name"])), content)
@@ -54,13 +54,13 @@ def write_objects(
             "apiVersion": api_version, "kind": kind, "resource": resource, "namespaced": bool(object_namespace),
         }  # fmt: skip
     index = {
-        "complete": not unread,
+        "complete": not why_incomplete,
         "raw": raw,
         "secrets": "plain",
         "selection": {"namespaces": [namespace]},
         "kinds": [kinds[key] for key in sorted(kinds)],
-        "unread": {"objects": unread} if unread else {},
+        "unread": {"objects": why_incomplete} if why_incomplete else {},
         "encrypted": {},
     }
-    writer.finish(index, keeps=lambda _: False)  # a new export has no earlier files to keep
+    writer.finish(index, should_keep=lambda _: False)  # a new export has no earlier files to keep
     return len(to_write)

@@ -106,7 +106,7 @@ class _FleetReader:
                 window.check(window_text)
         except BadUsage as err:
             self._report(fields["window"], str(err))
-        if secret and not pod.NAME.fullmatch(secret):  # never quote the value: it may be a credential
+        if secret and not pod.DNS_SUBDOMAIN.fullmatch(secret):  # never quote the value: it may be a credential
             self._report(fields["secret"], "`secret` must be the name of a Secret")
         return FleetCluster(
             name=name,
@@ -181,7 +181,7 @@ class _FleetReader:
 
     def _jobs(self, node: yaml.Node | None) -> JobSettings:
         fields = self._mapping(node, "`jobs`", JOB_KEYS)
-        patterns = {"image": pod.IMAGE, "namespace": pod.LABEL, "storage-class": pod.NAME}
+        patterns = {"image": pod.IMAGE, "namespace": pod.DNS_LABEL, "storage-class": pod.DNS_SUBDOMAIN}
         values = {key: self._text(value) for key, value in fields.items() if key in patterns}
         for key, value in values.items():
             if not patterns[key].fullmatch(value):
@@ -191,7 +191,7 @@ class _FleetReader:
 
     def _env_secrets(self, node: yaml.Node | None) -> tuple[str, ...]:
         names = tuple(map(self._text, _as_list(node)))
-        if not all(map(pod.NAME.fullmatch, names)):  # never quote the value: it may be a credential
+        if not all(map(pod.DNS_SUBDOMAIN.fullmatch, names)):  # never quote the value: it may be a credential
             self._report(node, "`env-secrets` must list the names of Secrets")
         return names
 

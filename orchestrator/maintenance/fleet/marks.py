@@ -12,7 +12,7 @@ import msgspec
 
 from orchestrator.decoding import decoder
 from orchestrator.kube.records import CAPACITY_BYTES, Records
-from orchestrator.maintenance.holds.model import HoldState, hold_of
+from orchestrator.maintenance.holds.model import HoldState, decision_for
 
 _PREFIX = "rollout."
 
@@ -21,14 +21,16 @@ class RolloutMark(msgspec.Struct, frozen=True, kw_only=True):
     """A rollout in one cluster. It contains no values of variables. Never rename a field."""
 
     key: str  # the rollout's ID, computed from the paths of its playbook and fleet file, `--var` and `--rollout`
-    request: str  # a second ID that does not depend on where these files are, so that other machines can match it
-    identity: str  # the cluster's ID: the UID of its kube-system namespace
+    portable_key: str = msgspec.field(
+        name="request"
+    )  # a second ID that does not depend on where these files are, so that other machines can match it
+    cluster_uid: str = msgspec.field(name="identity")  # the cluster's ID: the UID of its kube-system namespace
     at: float  # when the mark was written
     rollout_state: str  # the state of the rollout as a whole
     state: str  # the `RunState` in this cluster, such as `pending`, `running` or `paused`
     why: str  # the reason for `state`
     approved_by: str
-    record: bytes  # the rollout's whole record of this cluster, compressed
+    packed_record: bytes = msgspec.field(name="record")  # the rollout's whole record of this cluster, compressed
 
 
 def marks_in(records: Records) -> list[RolloutMark]:
@@ -43,7 +45,7 @@ def marks_in(records: Records) -> list[RolloutMark]:
 
 def is_open(mark: RolloutMark, records: Records) -> bool:
     """Return whether the rollout may still change a cluster."""
-    hold = hold_of(records, mark.key)
+    hold = decision_for(records, mark.key)
     return mark.rollout_state != "finished" and not (hold and hold.state is HoldState.ABANDONED)
 
 
@@ -63,4 +65,4 @@ def with_mark(mark: RolloutMark, records: Records) -> Records:
 
 
 def _name(mark: RolloutMark) -> str:
-    return _PREFIX + hashlib.sha256(f"{mark.key} {mark.identity}".encode()).hexdigest()[:16]
+    return _PREFIX + hashlib.sha256(f"{mark.key} {mark.cluster_uid}".encode()).hexdigest()[:16]

@@ -54,7 +54,7 @@ def displaced_workloads(app: Connection, plan: Plan) -> tuple[str, ...]:
     if not any(stage.removed for stage in stages_of(plan)):
         return ()
     applications = _read_and_forecast(app, plan).applications
-    return tuple(each.name for each in applications if each.impact.verdict.is_worse_than(Verdict.MOVES))
+    return tuple(each.name for each in applications if each.worst_impact.verdict.is_worse_than(Verdict.RESCHEDULED))
 
 
 def precheck_node_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
@@ -69,7 +69,9 @@ def precheck_node_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
 
 def _needs_warning(workload: ApplicationForecast) -> bool:
     # Running with fewer replicas counts as harmless, but users still notice it.
-    is_noticeable = not workload.impact.is_harmless or workload.impact.is_degraded or workload.has_side_effects
+    is_noticeable = (
+        not workload.worst_impact.has_mild_verdict or workload.worst_impact.is_degraded or workload.has_side_effects
+    )
     is_reported_as_error = workload.blocks_command or not workload.is_evictable
     return is_noticeable and not is_reported_as_error
 
@@ -79,7 +81,7 @@ def _report(app: Connection, forecast: NodeForecast) -> None:
     noticed = [each for each in forecast.applications if _needs_warning(each)]
     noticed.sort(key=lambda each: not each.data_paths)  # those that lose data come first
     for each in noticed[:SHOWN]:
-        impact = each.impact
+        impact = each.worst_impact
         app.sink.emit(
             Event(
                 "forecast.application",

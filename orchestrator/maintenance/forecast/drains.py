@@ -35,7 +35,7 @@ from orchestrator.maintenance.forecast.impacts import ImpactRules
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MoveRules
 from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate, with_new_nodes
-from orchestrator.output.text import ago
+from orchestrator.output.text import short_duration
 
 #: Fields of `ClusterFacts` -> what the forecast misses without them.
 _FIELD_DESCRIPTIONS = {
@@ -121,10 +121,10 @@ def _staying_impact(pod: Pod) -> PodImpact:
 
 
 def _stuck_impact(pod: Pod, now: float) -> PodImpact:
-    why = f"{pod.name} has been terminating for {ago(now - (pod.deleting_since or 0.0))}"
+    why = f"{pod.name} has been terminating for {short_duration(now - (pod.deleting_since or 0.0))}"
     skip = suggest.orchestrator("drain", pod.node, "--ignore-daemonsets", "--skip-wait-for-delete-timeout", 60)
     remedy = f"check the kubelet, or drain without waiting for the pod: {skip.keeping_options()}"
-    return PodImpact(pod.key, pod.node, Verdict.WAITS, why, remedy)
+    return PodImpact(pod.key, pod.node, Verdict.DELAYED, why, remedy)
 
 
 def unread_notes(facts: ClusterFacts) -> list[str]:
@@ -138,7 +138,7 @@ def _classify(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
     all_daemon_sets_exist: Mapping[tuple[str, str], str] = defaultdict(str)  # the error is "" for every DaemonSet
     rules = replace(flags.rules(), ignore_daemonsets=True)
     budgets = () if is_interrupted(pod, flags.interrupt) else lookup.budgets_of(pod)
-    return classify_pod(pod, rules, missing=all_daemon_sets_exist, budgets=budgets, now=lookup.facts.now)
+    return classify_pod(pod, rules, daemon_set_errors=all_daemon_sets_exist, budgets=budgets, now=lookup.facts.now)
 
 
 def _stuck_terminating(lookup: Lookup, nodes: set[str], flags: DrainParams) -> Iterator[Pod]:
@@ -204,7 +204,7 @@ def _with_refusals(impact: PodImpact, verdict: PodVerdict) -> PodImpact:
     must_be_fixed = [reason for reason in verdict.reasons if reason.remedy]
     if must_be_fixed:
         blocker = must_be_fixed[0]
-        return replace(impact, verdict=Verdict.NEVER, why=blocker.text, remedy=blocker.remedy, verdict_to_accept=None)
+        return replace(impact, verdict=Verdict.BLOCKED, why=blocker.text, remedy=blocker.remedy, verdict_to_accept=None)
     return impact
 
 
@@ -245,7 +245,7 @@ def _node_with_data(lookup: Lookup, volume: PersistentVolume, mounting_pod: Pod 
 def _lost_volume_impact(name: str, node: str, *, pvc_description: str) -> PodImpact:
     why = f"the data of {pvc_description} is on a local disk of {node}, which is being removed"
     remedy = "copy the data to a volume on another node first"
-    return PodImpact(name, node, Verdict.LOST, why, remedy, verdict_to_accept=Verdict.LOST)
+    return PodImpact(name, node, Verdict.DATA_LOSS, why, remedy, verdict_to_accept=Verdict.DATA_LOSS)
 
 
 def _workload_forecast(

@@ -57,24 +57,24 @@ class NodeStage:
     replaced: tuple[str, ...] = ()  # a new node like each of these joins
     cordoned: tuple[str, ...] = ()
     drained: tuple[str, ...] = ()
-    back: tuple[str, ...] = ()  # uncordoned
+    uncordoned: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
 
     def among(self, nodes: Container[str]) -> NodeStage:
         """Return the stage, restricted to these nodes."""
-        lists = (self.replaced, self.cordoned, self.drained, self.back, self.removed)
+        lists = (self.replaced, self.cordoned, self.drained, self.uncordoned, self.removed)
         return NodeStage(*(tuple(node for node in names if node in nodes) for names in lists))
 
 
 class Verdict(StrEnum):
     """What happens to a workload, the worst first."""
 
-    LOST = "lost"
-    NEVER = "never"  # the pod cannot be evicted, or its new pod cannot start
+    DATA_LOSS = "lost"
+    BLOCKED = "never"  # the pod cannot be evicted, or its new pod cannot start
     UNKNOWN = "unknown"
-    WAITS = "waits"
-    DOWN = "down meanwhile"
-    MOVES = "moves"
+    DELAYED = "waits"
+    DOWNTIME = "down meanwhile"
+    RESCHEDULED = "moves"
     STAYS = "stays"
 
     @property
@@ -94,12 +94,12 @@ class Verdict(StrEnum):
 
 _RANKS = {verdict: rank for rank, verdict in enumerate(Verdict)}
 _SHOWN = {
-    Verdict.LOST: "data loss",
-    Verdict.NEVER: "blocked",
+    Verdict.DATA_LOSS: "data loss",
+    Verdict.BLOCKED: "blocked",
     Verdict.UNKNOWN: "unknown",
-    Verdict.WAITS: "delayed",
-    Verdict.DOWN: "downtime",
-    Verdict.MOVES: "rescheduled",
+    Verdict.DELAYED: "delayed",
+    Verdict.DOWNTIME: "downtime",
+    Verdict.RESCHEDULED: "rescheduled",
     Verdict.STAYS: "stays",
 }
 
@@ -123,17 +123,19 @@ class PodImpact:
 
     # Availability:
     gap_s: float | None = None  # about how long the pod is missing; 0 if not at all, None if not known
-    rounds: int = 0  # how many rounds of evictions its PDB requires on this node; 0 without a PDB
+    eviction_rounds: int = 0  # how many rounds of evictions its PDB requires on this node; 0 without a PDB
     others_serve: bool = False  # while it waits for a node, its workload has Ready pods elsewhere
     drops_requests: bool = False  # it cannot leave its Services before its eviction
 
     # Scheduling of its new pod:
     pending: bool = False  # it cannot be scheduled, at least for a while
-    blocking_taints: bool = False  # cordons, taints and node selectors alone keep it off all nodes
-    lacks: tuple[str, ...] = ()  # why otherwise suitable nodes have no room, such as `insufficient cpu`
+    excluded_from_all_nodes: bool = False  # cordons, taints and node selectors alone keep it off all nodes
+    insufficient_resources: tuple[
+        str, ...
+    ] = ()  # why otherwise suitable nodes have no room, such as `insufficient cpu`
 
     # How its new pod differs:
-    leaves_data: bool = False  # it starts without the data in the old pod's hostPath volume
+    leaves_host_path_data: bool = False  # it starts without the data in the old pod's hostPath volume
     data_paths: tuple[str, ...] = ()  # the mount paths of emptyDir volumes that seem to hold data
     scratch_paths: tuple[str, ...] = ()  # the mount paths of the other emptyDir volumes
     changes_revision: bool = False  # it has a newer template
@@ -147,13 +149,13 @@ class PodImpact:
     @property
     def is_degraded(self) -> bool:
         """Whether the workload only has fewer replicas for a while."""
-        return self.verdict is Verdict.DOWN and self.others_serve
+        return self.verdict is Verdict.DOWNTIME and self.others_serve
 
     @property
-    def is_harmless(self) -> bool:
+    def has_mild_verdict(self) -> bool:
         """Whether the verdict is mild. Side effects, such as lost emptyDir data, are not part of the verdict."""
-        is_expected_wait = self.verdict is Verdict.WAITS and self.is_expected
-        moves_or_stays = self.verdict in (Verdict.MOVES, Verdict.STAYS)
+        is_expected_wait = self.verdict is Verdict.DELAYED and self.is_expected
+        moves_or_stays = self.verdict in (Verdict.RESCHEDULED, Verdict.STAYS)
         return moves_or_stays or self.is_degraded or is_expected_wait
 
     @property
@@ -173,11 +175,11 @@ def worst(impacts: Iterable[F]) -> F:
 def _worst_first(impact: PodImpact) -> tuple[int, ...]:
     return (
         0 if impact.verdict_to_accept else 1,  # what stops the command comes first
-        1 if impact.is_harmless else 0,  # then what does harm
+        1 if impact.has_mild_verdict else 0,  # then what does harm
         impact.verdict.rank,
         0 if impact.pending else 1,  # within a verdict: a pod without a node,
         1 if impact.gap_s == 0 else 0,  # then one that is missing for a while,
-        -impact.rounds,  # then the slowest eviction
+        -impact.eviction_rounds,  # then the slowest eviction
     )
 
 
@@ -195,7 +197,7 @@ class ApplicationForecast:
         return f"{self.identity.namespace}/{self.identity.name}"
 
     @property
-    def impact(self) -> PodImpact:
+    def worst_impact(self) -> PodImpact:
         """The most important impact of its pods."""
         return worst(self.impacts)
 
@@ -237,18 +239,26 @@ class ApplicationForecast:
     @property
     def has_side_effects(self) -> bool:
         """Whether its new pods need a manual step, or differ from the old ones in their data or template."""
-        return bool(self.data_paths or self.manual_step) or self.changes_revision or self.impact.leaves_data
+        return (
+            bool(self.data_paths or self.manual_step)
+            or self.changes_revision
+            or self.worst_impact.leaves_host_path_data
+        )
 
     @property
     def label(self) -> str:
         """Its word on screens. Losing emptyDir data outweighs any verdict that does not block the command."""
-        return Verdict.LOST.shown if self.data_paths and not self.impact.verdict_to_accept else self.impact.label
+        return (
+            Verdict.DATA_LOSS.shown
+            if self.data_paths and not self.worst_impact.verdict_to_accept
+            else self.worst_impact.label
+        )
 
     @property
     def why(self) -> str:
         """The reason for its verdict, with what else happens to any of its pods."""
         parts = [f"its emptyDir data in {', '.join(self.data_paths)} is deleted"] if self.data_paths else []
-        parts.append(self.impact.why)
+        parts.append(self.worst_impact.why)
         if self.manual_step:
             parts.append(f"manual step after its restart: {self.manual_step}")
         if self.changes_revision:
@@ -279,7 +289,7 @@ class NodeForecast:
         cls, nodes: Iterable[str], applications: Iterable[ApplicationForecast], notes: Iterable[str] = ()
     ) -> NodeForecast:
         """Return the forecast, with its workloads in order."""
-        worst_first = sorted(applications, key=lambda each: (each.impact.verdict.rank, each.identity))
+        worst_first = sorted(applications, key=lambda each: (each.worst_impact.verdict.rank, each.identity))
         return cls(tuple(nodes), tuple(worst_first), tuple(notes))
 
     @property

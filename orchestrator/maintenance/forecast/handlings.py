@@ -39,9 +39,9 @@ def eviction_strategies(
         first = departures[0]
         by_node[node][key] = replace(
             strategy,
-            moves_alone=strategy.moves_first and _is_last_webhook_backend(lookup, first),
+            is_sole_webhook_backend=strategy.moves_first and _is_last_webhook_backend(lookup, first),
             goes_down=_goes_down(first, strategy),
-            opens_on_demand=_waits_for_pdb_to_open(lookup, first),
+            operator_releases_pdb=_waits_for_pdb_to_open(lookup, first),
         )
     return dict(by_node)
 
@@ -95,10 +95,10 @@ def _strategy(
     moves_first = any(each.tries_move and _extra_pod_fits(each, autoscaled=autoscaled) for each in departures)
     eviction = EvictionStrategy(
         fits_elsewhere=any(_replacement_fits(each, autoscaled=autoscaled) for each in departures),
-        futile=rules.accepts_rejected_replacement(pod),
+        replacement_rejected=rules.accepts_rejected_replacement(pod),
         move_required=mode is MoveFirst.ALWAYS,
         obstacle=None if moves_first else obstacle_to_moving_first(rules, first),
-        abrupt=rules.may_drop_requests_on_exit(pod),
+        exits_immediately=rules.may_drop_requests_on_exit(pod),
     )
     # These pods keep their labels, so the drain needs no details about their Services.
     if mode is MoveFirst.NEVER or first.removal in (
@@ -115,7 +115,7 @@ def _strategy(
         in_service=bool(services),
         headless=any(service.headless for service in services),
         deployment=lookup.deployment(pod),
-        start_s=lookup.startup_time_s(workload_key_of(pod)),
+        startup_s=lookup.startup_time_s(workload_key_of(pod)),
         autoscaled=autoscaled,
         accepts_outage=rules.accepts_outage(pod),
     )

@@ -19,7 +19,7 @@ from orchestrator.maintenance.drain_rules.classification import runs_job
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes, workload_name
 from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.drain_rules.placement import may_return
+from orchestrator.maintenance.drain_rules.placement import tolerates_cordon
 from orchestrator.maintenance.forecast import scheduler
 from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add_node
 from orchestrator.maintenance.forecast.facts import PodImpact, Verdict
@@ -29,7 +29,7 @@ from orchestrator.maintenance.forecast.moves import MAX_MESSAGE_LENGTH, MoveRule
 from orchestrator.maintenance.forecast.on_demand import opening_condition, opens_on_demand, operator_of
 from orchestrator.maintenance.forecast.scheduler import Unfit
 from orchestrator.maintenance.forecast.simulations import Departure, Removal
-from orchestrator.output.text import ago, count
+from orchestrator.output.text import count, short_duration
 from orchestrator.text import names, shorten
 
 #: A Job waits at least this long before it replaces a pod. Source: `pkg/controller/job`, `DefaultJobPodFailureBackOff`.
@@ -133,7 +133,7 @@ def _describe_failed_requests(why_in_service: str) -> str:
 
 def _describe_gap(seconds: float | None) -> str:
     """Describe for how long a pod is missing."""
-    return "until its new pod is Ready" if seconds is None else f"for about {ago(max(1.0, seconds))}"
+    return "until its new pod is Ready" if seconds is None else f"for about {short_duration(max(1.0, seconds))}"
 
 
 def _describe_pdb(budget: Budget) -> str:
@@ -146,10 +146,13 @@ def _interrupt_hint(pod: Pod) -> str:
 
 def _base_impact(departure: Departure) -> PodImpact:
     """Return what every rule starts from: the pod is rescheduled. The rule adds `why`, and may change the verdict."""
-    impact = PodImpact(departure.pod.key, departure.node, Verdict.MOVES, why="")
+    impact = PodImpact(departure.pod.key, departure.node, Verdict.RESCHEDULED, why="")
     if unfit := departure.scheduling_failure:
         return replace(
-            impact, pending=True, lacks=unfit.capacity_reasons, blocking_taints=unfit.excluded_from_all_nodes
+            impact,
+            pending=True,
+            insufficient_resources=unfit.capacity_reasons,
+            excluded_from_all_nodes=unfit.excluded_from_all_nodes,
         )
     return impact
 
@@ -174,11 +177,11 @@ def _may_intercept(lookup: Lookup, webhook: Webhook, pod: Pod) -> bool:
 
 def _as_blocked(impact: PodImpact, why: str, remedy: str) -> PodImpact:
     """Return the impact with the verdict "blocked", which the user must accept before the command starts."""
-    return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, verdict_to_accept=Verdict.NEVER)
+    return replace(impact, verdict=Verdict.BLOCKED, why=why, remedy=remedy, verdict_to_accept=Verdict.BLOCKED)
 
 
 def _as_delayed(impact: PodImpact, why: str) -> PodImpact:
-    return replace(impact, verdict=Verdict.WAITS, why=why)
+    return replace(impact, verdict=Verdict.DELAYED, why=why)
 
 
 class ImpactRules:
@@ -215,11 +218,11 @@ class ImpactRules:
             if job_impact:
                 return job_impact
         pinned = departure.removal is Removal.RECREATED_ON_SAME_NODE
-        if pinned or may_return(pod):
+        if pinned or tolerates_cordon(pod):
             why = "its template sets spec.nodeName" if pinned else "it tolerates the cordon"
             return replace(base, verdict=Verdict.STAYS, why=f"{why}, so its new pod may start on the same node")
         if departure.removal is Removal.NOT_RECREATED:
-            return replace(base, verdict=Verdict.LOST, why="it has no controller, so nothing would recreate it")
+            return replace(base, verdict=Verdict.DATA_LOSS, why="it has no controller, so nothing would recreate it")
         if why := why_unpredictable(self._lookup, pod, departure.scheduling_failure):
             impact = replace(base, verdict=Verdict.UNKNOWN, why=why)
         else:
@@ -239,7 +242,7 @@ class ImpactRules:
 
     def _with_failed_requests(self, impact: PodImpact, departure: Departure) -> PodImpact:
         """Add that requests may fail while the workload's other pods keep serving."""
-        keeps_serving = impact.is_degraded or (impact.verdict is Verdict.MOVES and impact.is_expected)
+        keeps_serving = impact.is_degraded or (impact.verdict is Verdict.RESCHEDULED and impact.is_expected)
         if departure.moved_first or not keeps_serving:
             return impact
         why = self._move_rules.why_requests_fail(
@@ -272,7 +275,9 @@ class ImpactRules:
         notes += [f"the data in {path} stays on {departure.node}" for path in paths]
         if not notes:
             return impact
-        return replace(impact, why="; ".join([impact.why, *notes]), leaves_data=bool(paths), is_expected=False)
+        return replace(
+            impact, why="; ".join([impact.why, *notes]), leaves_host_path_data=bool(paths), is_expected=False
+        )
 
     def _impact_if_moved_first(self, impact: PodImpact, pod: Pod) -> PodImpact:
         why_labels_stay = self._move_rules.why_requests_fail(pod, moves_first=True, no_other_backend=False)
@@ -290,10 +295,11 @@ class ImpactRules:
 
     def _job_impact(self, impact: PodImpact, departure: Departure, pod_count: int) -> PodImpact | None:
         """Return the impact on a pod that runs to completion; None if its Job simply retries it."""
-        age = ago(self._lookup.facts.now - departure.pod.created)
+        age = short_duration(self._lookup.facts.now - departure.pod.created)
         kind = workload_key_of(departure.pod).kind
         if departure.removal is Removal.FINISHES:
-            why = f"the drain waits up to {ago(self._flags.wait_for_jobs_s)} for the {kind}, which has run for {age}"
+            limit = short_duration(self._flags.wait_for_jobs_s)
+            why = f"the drain waits up to {limit} for the {kind}, which has run for {age}"
             return _as_delayed(impact, why)
         if kind != "Job":
             why = f"it is interrupted after running for {age}, and its {kind} may not restart it"
@@ -302,7 +308,9 @@ class ImpactRules:
             return replace(impact, verdict=Verdict.UNKNOWN, why="its Job could not be read, and may not allow a retry")
         if rule := why_job_fails(self._lookup, departure.pod, pod_count, evicted=not self._flags.disable_eviction):
             why = f"the Job has run for {age}, and fails if this pod is evicted ({rule})"
-            return replace(impact, verdict=Verdict.LOST, why=why, remedy=_LET_FINISH, verdict_to_accept=Verdict.LOST)
+            return replace(
+                impact, verdict=Verdict.DATA_LOSS, why=why, remedy=_LET_FINISH, verdict_to_accept=Verdict.DATA_LOSS
+            )
         return None
 
     def _causes_outage(self, departure: Departure) -> bool:
@@ -334,12 +342,12 @@ class ImpactRules:
         if departure.moved_first:
             return self._impact_if_moved_first(impact, pod)
         if workload_key_of(pod).kind == "Job":
-            age = ago(self._lookup.facts.now - pod.created)
+            age = short_duration(self._lookup.facts.now - pod.created)
             gap_s = None if start_s is None else start_s + _JOB_BACKOFF_S
             return replace(impact, why=f"the Job restarts on another node after running for {age}", gap_s=gap_s)
         if not pod.ready:
             return replace(impact, why="no impact: it is already not Ready", gap_s=0.0)
-        impact = replace(impact, gap_s=start_s, rounds=departure.rounds)
+        impact = replace(impact, gap_s=start_s, eviction_rounds=departure.rounds)
         if self._causes_outage(departure):
             how = "deleted (--interrupt)" if departure.removal is Removal.INTERRUPTED else "evicted"
             which = (
@@ -347,7 +355,7 @@ class ImpactRules:
             )
             return replace(
                 impact,
-                verdict=Verdict.DOWN,
+                verdict=Verdict.DOWNTIME,
                 why=f"{which}, so it is down {_describe_gap(start_s)}{self._obstacle_suffix(departure)}",
             )
         rounds = f"; its PDB requires {departure.rounds} rounds" if departure.rounds > 1 else ""
@@ -366,7 +374,7 @@ class ImpactRules:
 
         def downtime(why: str, remedy: str = "") -> PodImpact:
             suffix = "; its other pods keep serving" if others_serve else ""
-            return replace(impact, verdict=Verdict.DOWN, why=why + suffix, remedy=remedy, others_serve=others_serve)
+            return replace(impact, verdict=Verdict.DOWNTIME, why=why + suffix, remedy=remedy, others_serve=others_serve)
 
         if why_bound := self._why_bound_to_node(pod, node):
             return downtime(why_bound)
@@ -409,7 +417,7 @@ class ImpactRules:
         if not operator or self._flags.disable_eviction:
             return False
         budgets = [budget for budget in lookup.budgets_of(pod) if budget.needed > 0]
-        covered = (other for budget in budgets for other in lookup.selected(budget.selector, budget.namespace))
+        covered = (other for budget in budgets for other in lookup.selected_pods(budget.selector, budget.namespace))
         peers = (
             other for other in covered if workload_key_of(other) != workload_key_of(pod) and other.node != pod.node
         )
@@ -494,7 +502,7 @@ class ImpactRules:
         pod = departure.pod
         pdb = _describe_pdb(budget)
         blockage = why_closed(budget)
-        covered = self._lookup.selected(budget.selector, budget.namespace)
+        covered = self._lookup.selected_pods(budget.selector, budget.namespace)
         missing_pods = _missing_pod_count(self._lookup.workload(pod), len(covered))
         is_satisfiable = 0 < budget.needed <= budget.expected and not budget.failed
         # If the replacement starts first, even a PDB that needs all pods has one to spare.

@@ -27,7 +27,7 @@ from orchestrator.kube.model import (
 )
 from orchestrator.kube.scheduling import NODE_NAME, PodTerm
 from orchestrator.kube.selectors import Selector
-from orchestrator.kube.workloads import LISTED, ApplicationKey
+from orchestrator.kube.workloads import KNOWN_CONTROLLER_KINDS, ApplicationKey
 from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, original_labels, workload_key_of
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.selector_index import ANY_NAMESPACE, BySelector, possible_matches
@@ -40,7 +40,7 @@ NAMESPACE_NAME = "kubernetes.io/metadata.name"
 #: A pod that became ready later than this after its creation was restarted, or failed its probe in the meantime.
 _LONGEST_START_S = 1800.0
 #: The kind and API group of Kubernetes' own controllers of pods.
-_BUILT_IN_CONTROLLERS = frozenset({*LISTED, ("CronJob", "batch")})
+_BUILT_IN_CONTROLLERS = frozenset({*KNOWN_CONTROLLER_KINDS, ("CronJob", "batch")})
 #: Checking this many pods is cheaper than indexing the whole cluster by a label.
 _FEW_PODS = 100
 
@@ -255,7 +255,7 @@ class Lookup:
     # ---- pods --------------------------------------------------------------------------------------------------------
 
     @cached_property
-    def pods(self) -> list[Pod]:
+    def active_pods(self) -> list[Pod]:
         """The pods that have not finished and are not terminating."""
         return [*filter(_is_active, self.facts.pods)]
 
@@ -268,7 +268,7 @@ class Lookup:
     def _in_namespace(self) -> Mapping[str, Collection[Pod]]:
         return by_namespace(self.facts.pods)
 
-    def selected(self, selector: Selector | None, namespace: str = "") -> list[Pod]:
+    def selected_pods(self, selector: Selector | None, namespace: str = "") -> list[Pod]:
         """Return the pods that a selector selects in a namespace; "" for all."""
         if selector is None:
             return []
@@ -299,7 +299,7 @@ class Lookup:
         cache_key = topology_key, repr(terms), declaring_pod.namespace
         if cache_key not in self._groups:
             namespaces = _term_namespaces(terms[0], declaring_pod)
-            candidates = (pod for namespace in namespaces for pod in self.selected(terms[0].selector, namespace))
+            candidates = (pod for namespace in namespaces for pod in self.selected_pods(terms[0].selector, namespace))
             pods = [pod for pod in candidates if all(self.term_selects(term, declaring_pod, pod) for term in terms)]
             self._groups[cache_key] = PodGroup(topology_key, pods)
         return self._groups[cache_key]
@@ -361,7 +361,7 @@ class Lookup:
         index: dict[ApplicationKey, list[Webhook]] = {}
         for webhook in self.facts.webhooks:
             for service in services.get((webhook.namespace, webhook.service), ()):
-                pods = self.selected(Selector(service.selector), webhook.namespace)
+                pods = self.selected_pods(Selector(service.selector), webhook.namespace)
                 if len(serving := {workload_key_of(pod) for pod in pods if pod.ready}) == 1:
                     index.setdefault(serving.pop(), []).append(webhook)
         return index

@@ -24,14 +24,14 @@ from orchestrator.maintenance.drain_rules.moved_pods import (
     DISCONNECTED_VALUE,
     HASH_LABEL,
     deployment_of,
+    is_serving,
     lost_service_labels,
     original_labels,
-    serves,
     without_hash,
     workload_key_of,
 )
-from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst, parse_exceptions
-from orchestrator.maintenance.drain_rules.placement import may_return
+from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst, parse_move_first_overrides
+from orchestrator.maintenance.drain_rules.placement import tolerates_cordon
 from orchestrator.maintenance.forecast.facts import Verdict
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.text import shorten
@@ -60,13 +60,13 @@ class MoveRules:
         self._lookup = lookup
         self._facts = lookup.facts
         self._flags = flags
-        self._mode_by_deployment = parse_exceptions(flags.move_first_of)
+        self._mode_by_deployment = parse_move_first_overrides(flags.move_first_of)
         self._obstacles: dict[str, Obstacle | None] = {}  # by the key of the pod
 
     def mode(self, pod: Pod) -> MoveFirst:
         """Return what the flags ask for. A pod that an earlier run began to move continues in any case."""
         deployment = deployment_of(pod)
-        if not deployment or not serves(pod):
+        if not deployment or not is_serving(pod):
             return MoveFirst.NEVER
         mode = self._requested_mode(f"{pod.namespace}/{deployment}")
         must_finish_move = pod.move and mode is MoveFirst.NEVER
@@ -144,7 +144,7 @@ class MoveRules:
             yield "it uses a host port"
         if pod.pinned:
             yield "its template sets spec.nodeName"
-        if may_return(pod):
+        if tolerates_cordon(pod):
             yield "it tolerates the cordon"
 
     def _selector_obstacles(self, pod: Pod) -> Iterator[str]:
@@ -210,7 +210,7 @@ class MoveRules:
     def accepts_outage(self, pod: Pod) -> bool:
         """Return whether the user accepts that the pod's workload does not come back."""
         accepted = self._flags.accepted_risks  # verdicts and workloads, from `--accept ApplicationsAtRisk=`
-        return Verdict.NEVER in accepted or f"{pod.namespace}/{workload_key_of(pod).name}" in accepted
+        return Verdict.BLOCKED in accepted or f"{pod.namespace}/{workload_key_of(pod).name}" in accepted
 
     # ---- the labels of Services --------------------------------------------------------------------------------------
 

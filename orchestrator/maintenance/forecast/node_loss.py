@@ -34,7 +34,7 @@ from orchestrator.maintenance.forecast.impacts import (
 )
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate
-from orchestrator.output.text import ago
+from orchestrator.output.text import short_duration
 
 #: Until an unreachable node counts as not ready. Source: `--node-monitor-grace-period`: 50 s since Kubernetes 1.32.
 NODE_MONITOR_GRACE_S = 50.0
@@ -152,15 +152,15 @@ class _Loss:
             return self._impact_until_node_returns(pod, Verdict.STAYS, f"{what}: restarts when the node is back")
         if self._deleted_after_s(pod) is None or (workload and workload.node):
             why = "it is bound to the node, and restarts when the node is back"
-            return self._impact_until_node_returns(pod, Verdict.DOWN, why)
+            return self._impact_until_node_returns(pod, Verdict.DOWNTIME, why)
         if identity.kind == "Pod":
-            return self._impact(pod, Verdict.LOST, "it has no controller, so nothing would recreate it")
+            return self._impact(pod, Verdict.DATA_LOSS, "it has no controller, so nothing would recreate it")
         lost_pods = sum(other.node in self._lost for other in lookup.pods_of(identity))
         if rule := why_job_fails(lookup, pod, lost_pods, evicted=True):
-            return self._impact(pod, Verdict.LOST, f"the Job fails without this pod ({rule})")
+            return self._impact(pod, Verdict.DATA_LOSS, f"the Job fails without this pod ({rule})")
         if any(lookup.node_storing(volume) == pod.node for volume in lookup.volumes_of(pod)):
             return self._impact_until_node_returns(
-                pod, Verdict.DOWN, f"its volume is on {pod.node}: this pod is down until the node is back"
+                pod, Verdict.DOWNTIME, f"its volume is on {pod.node}: this pod is down until the node is back"
             )
         return None if self._fenced else self._impact_if_stuck(pod)
 
@@ -168,7 +168,7 @@ class _Loss:
         why = self._why_stuck(pod)
         if not why:
             return None
-        verdict = Verdict.WAITS if self._serves_elsewhere(pod) else Verdict.DOWN
+        verdict = Verdict.DELAYED if self._serves_elsewhere(pod) else Verdict.DOWNTIME
         fence = suggest.orchestrator("node lost", pod.node, "--fenced")
         impact = self._impact(pod, verdict, f"stuck: {why}", f"power off the node, then run: {fence}")
         return replace(impact, hangs=True)
@@ -195,14 +195,14 @@ class _Loss:
             return self._impact(pod, Verdict.UNKNOWN, why)
         if departure.scheduling_failure:
             why, remedy = explain_unschedulable(departure.scheduling_failure)
-            return replace(self._impact_until_node_returns(pod, Verdict.NEVER, why, remedy), pending=True)
+            return replace(self._impact_until_node_returns(pod, Verdict.BLOCKED, why, remedy), pending=True)
         gap_s = (self._deleted_after_s(pod) or 0.0) + (self._lookup.startup_time_s(workload_key_of(pod)) or 0.0)
         rounded_s = round(gap_s / 60) * 60 if gap_s > 120 else gap_s
-        when = "immediately" if self._fenced else f"after about {ago(rounded_s)}"
+        when = "immediately" if self._fenced else f"after about {short_duration(rounded_s)}"
         known_gap_s = None if pod.manual_step else gap_s
         if self._serves_elsewhere(pod) or not pod.ready or workload_key_of(pod).kind == "Job":
             return replace(
-                self._impact(pod, Verdict.MOVES, f"a new pod starts on another node {when}"), gap_s=known_gap_s
+                self._impact(pod, Verdict.RESCHEDULED, f"a new pod starts on another node {when}"), gap_s=known_gap_s
             )
         why = f"it has no Ready pod on another node; a new one starts {when}"
-        return replace(self._impact(pod, Verdict.DOWN, why), gap_s=known_gap_s)
+        return replace(self._impact(pod, Verdict.DOWNTIME, why), gap_s=known_gap_s)

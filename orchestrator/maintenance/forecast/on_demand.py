@@ -7,7 +7,7 @@ from orchestrator.kube.products import Trait, has_trait
 from orchestrator.kube.workloads import replicated_application
 from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.forecast.lookup import Lookup
-from orchestrator.output.text import ago
+from orchestrator.output.text import short_duration
 from orchestrator.text import names
 
 
@@ -22,7 +22,7 @@ def opening_condition(lookup: Lookup, pod: Pod, budget: Budget) -> str:
     identity = workload_key_of(pod)
     others = [other for other in lookup.pods_of(identity) if other.key != pod.key]
     if identity.kind == "Job":
-        return f"the Job finishes; it has run for {ago(lookup.facts.now - pod.created)}"
+        return f"the Job finishes; it has run for {short_duration(lookup.facts.now - pod.created)}"
     # Source: CloudNativePG, `docs/src/kubernetes_upgrade.md`: the operator reacts to the cordon by promoting a replica,
     # and a single instance blocks the drain.
     # Source: Rook, `design/ceph/ceph-managed-disruptionbudgets.md`: Rook deletes the OSD PDB once an OSD is down.
@@ -44,7 +44,7 @@ def opens_on_demand(lookup: Lookup, budget: Budget) -> bool:
 
     This is stricter than `opening_condition`, which only says what a drain would wait for.
     """
-    pods = lookup.selected(budget.selector, budget.namespace)
+    pods = lookup.selected_pods(budget.selector, budget.namespace)
     is_healthy = not budget.failed and budget.healthy >= max(budget.expected, budget.needed)
     if not pods or not is_healthy:
         return False

@@ -13,7 +13,7 @@ from orchestrator.maintenance.drain_rules.filters import EMPTY_DIR
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.forecast.facts import ApplicationForecast, NodeForecast, Verdict
 from orchestrator.maintenance.forecast.node_loss import NODE_MONITOR_GRACE_S
-from orchestrator.output.text import columns, count, wrapped
+from orchestrator.output.text import columns, count, wrap_to_terminal
 from orchestrator.suggest import Suggestion
 from orchestrator.text import elapsed, names
 
@@ -47,12 +47,12 @@ class _Row(NamedTuple):
 
 def _why(application: ApplicationForecast, *, brief: bool = False) -> str:
     """Return the reason for the verdict, and any further reasons why a drain refuses the workload's pods."""
-    impact = application.impact
+    impact = application.worst_impact
     details = []
     for reason in application.refusals:
         if not reason.flag:
             continue  # a refusal that no flag overrides has become the pod's verdict
-        if reason.flag == "--force" and impact.verdict is Verdict.LOST:
+        if reason.flag == "--force" and impact.verdict is Verdict.DATA_LOSS:
             continue  # the verdict already says that the pod has no controller
         if reason.text == EMPTY_DIR.text and (application.data_paths or impact.scratch_paths):
             continue  # the paths are more specific
@@ -63,7 +63,12 @@ def _why(application: ApplicationForecast, *, brief: bool = False) -> str:
 
 
 def _is_fine(each: ApplicationForecast) -> bool:
-    return each.impact.is_expected and each.impact.is_harmless and each.is_evictable and not each.has_side_effects
+    return (
+        each.worst_impact.is_expected
+        and each.worst_impact.has_mild_verdict
+        and each.is_evictable
+        and not each.has_side_effects
+    )
 
 
 def _summary_of_fine(fine: Sequence[ApplicationForecast], width: int | None) -> list[str]:
@@ -90,8 +95,8 @@ def _remedies(applications: Sequence[ApplicationForecast]) -> list[str]:
     """Return each hint once, with the workloads that it applies to."""
     by_remedy: dict[str, list[str]] = defaultdict(list)
     for each in applications:
-        if each.impact.remedy:
-            by_remedy[each.impact.remedy].append(each.name)
+        if each.worst_impact.remedy:
+            by_remedy[each.worst_impact.remedy].append(each.name)
     return [f"{names(workloads, 2)}: {remedy}" for remedy, workloads in by_remedy.items()][:_MAX_LISTED]
 
 
@@ -101,10 +106,12 @@ def blocked(forecast: NodeForecast) -> Blocked:
     verdicts = {impact.verdict_to_accept for each in blocking for impact in each.impacts}
     at_risk = f"{count(len(blocking), 'workload')} {'is' if len(blocking) == 1 else 'are'} at risk"
     lines = [f"cannot drain {names(forecast.nodes, 3)}: {at_risk}"]
-    lines += [f"  {each.name} ({each.impact.verdict.shown}): {each.impact.why}" for each in blocking[:_MAX_LISTED]]
+    lines += [
+        f"  {each.name} ({each.worst_impact.verdict.shown}): {each.worst_impact.why}" for each in blocking[:_MAX_LISTED]
+    ]
     if len(blocking) > _MAX_LISTED:
         lines.append(f"  and {len(blocking) - _MAX_LISTED} more")
-    risks = {Verdict.NEVER: "the drain may hang or leave pods down", Verdict.LOST: "data is lost"}
+    risks = {Verdict.BLOCKED: "the drain may hang or leave pods down", Verdict.DATA_LOSS: "data is lost"}
     effect = ", and ".join(risk for verdict, risk in risks.items() if verdict in verdicts)
     hints = [*_remedies(blocking), f"--accept starts anyway, but {effect}"]
     return Blocked("\n".join(lines), "\n".join(hints), with_flags=tuple(_accept_flags(blocking)))
@@ -118,17 +125,18 @@ def refusal(forecast: NodeForecast) -> tuple[str, str]:
 
 
 def text(
-    forecast: NodeForecast, event: str, *, pods: bool, width: int | None = None, command: Suggestion | None = None
+    forecast: NodeForecast, event: str, *, show_pods: bool, width: int | None = None, command: Suggestion | None = None
 ) -> str:
     """Return a summary, a line for each workload, and what to do. With a `width` of None, no line is wrapped.
 
-    With `pods`, each pod gets a line too. `command` would carry out what was forecast.
+    With `show_pods`, each pod gets a line too. `command` would carry out what was forecast.
     """
     # Data loss comes first, and harmless impacts last.
     ordered = sorted(
-        forecast.applications, key=lambda each: (each.label != Verdict.LOST.shown, each.impact.is_harmless)
+        forecast.applications,
+        key=lambda each: (each.label != Verdict.DATA_LOSS.shown, each.worst_impact.has_mild_verdict),
     )
-    brief = not pods and len(ordered) > _MAX_ROWS
+    brief = not show_pods and len(ordered) > _MAX_ROWS
     listed = ordered
     fine = []
     if brief:
@@ -140,7 +148,7 @@ def text(
     headline = f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}"
     parts = [
         _wrap(headline, indent=2, width=width),
-        _table([*_rows(listed, show_pods=pods, brief=brief)], width) if listed else [],
+        _table([*_rows(listed, show_pods=show_pods, brief=brief)], width) if listed else [],
         _summary_of_fine(fine, width) if fine else [],
         _timeline(forecast, width) if event == "lost" else [],
         _labeled_lines("hint", _remedies(forecast.applications), width),
@@ -172,7 +180,7 @@ def _table(rows: Sequence[_Row], width: int | None) -> list[str]:
 def _wrap(text: str, indent: int, width: int | None) -> list[str]:
     """Wrap a text like all other messages, unless the output is a pipe, which has no `width`."""
     is_terminal = bool(width)
-    return wrapped(text, indent) if is_terminal else [text]
+    return wrap_to_terminal(text, indent) if is_terminal else [text]
 
 
 def _rows(listed: Sequence[ApplicationForecast], *, show_pods: bool, brief: bool) -> Iterator[_Row]:
@@ -244,7 +252,7 @@ def document(forecast: NodeForecast, event: str) -> dict[str, Any]:
 
 
 def _application(each: ApplicationForecast) -> dict[str, Any]:
-    impact = each.impact
+    impact = each.worst_impact
     return {
         "namespace": each.identity.namespace,
         "kind": each.identity.kind,
@@ -253,7 +261,7 @@ def _application(each: ApplicationForecast) -> dict[str, Any]:
         "why": _why(each),
         "remedy": impact.remedy or None,
         "gapSeconds": impact.gap_s,
-        "rounds": impact.rounds or None,
+        "rounds": impact.eviction_rounds or None,
         "stops": each.blocks_command or bool(each.refusals),
         "flags": list(each.flags),
         "degraded": impact.is_degraded,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from orchestrator.engine.plan import Plan, Wave
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, UncordonAfterMaintenance
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.forecast.facts import NodeStage
 
@@ -33,20 +33,22 @@ def _stage(wave: Wave, *, plan_joins_node: bool) -> NodeStage:
         replaced=removed if plan_joins_node else (),
         cordoned=nodes_with(Cordon.Params.ACTION),
         drained=nodes_with(DrainParams.ACTION),
-        back=nodes_with(RestoreCordonState.Params.ACTION),
+        uncordoned=nodes_with(UncordonAfterMaintenance.Params.ACTION),
         removed=removed,
     )
 
 
-def drained(waves: Iterable[Sequence[str]], *, removed: bool = False) -> tuple[NodeStage, ...]:
+def drain_stages(waves: Iterable[Sequence[str]], *, removed: bool = False) -> tuple[NodeStage, ...]:
     """Return the stages of `drain` or `node remove`: all nodes are cordoned first."""
     stages = [NodeStage(drained=tuple(wave), removed=tuple(wave) if removed else ()) for wave in waves]
     cordon_all = NodeStage(cordoned=tuple(node for stage in stages for node in stage.drained))
     return (cordon_all, *stages)
 
 
-def rebooted(workers: Sequence[str], at_once: int = 1, control_planes: Iterable[str] = ()) -> tuple[NodeStage, ...]:
+def reboot_stages(
+    workers: Sequence[str], at_once: int = 1, control_planes: Iterable[str] = ()
+) -> tuple[NodeStage, ...]:
     """Return the stages of `reboot`: `at_once` workers at a time, then each control plane node."""
     worker_waves = [tuple(workers[first : first + at_once]) for first in range(0, len(workers), at_once)]
     control_plane_waves: list[tuple[str, ...]] = [(node,) for node in control_planes]
-    return tuple(NodeStage(cordoned=wave, drained=wave, back=wave) for wave in worker_waves + control_plane_waves)
+    return tuple(NodeStage(cordoned=wave, drained=wave, uncordoned=wave) for wave in worker_waves + control_plane_waves)

@@ -77,7 +77,7 @@ def forecast(facts: ClusterFacts, *, rollout: bool) -> ReplacementForecast:
     lookup = Lookup(facts)
     owners = Owners(facts.workloads)
     risks: list[Risk] = []
-    for pod in lookup.pods:
+    for pod in lookup.active_pods:
         risks += _owner_risks(facts, owners, pod)
         if not pod.node:  # it has no data yet, and serves nobody
             continue
@@ -86,7 +86,7 @@ def forecast(facts: ClusterFacts, *, rollout: bool) -> ReplacementForecast:
         risks += _scheduling_risks(lookup, pod)
         if not rollout:
             risks += _start_order_risks(lookup, pod)
-    bound = frozenset(pod.key for pod in lookup.pods if pod.node and _is_node_bound(lookup, pod))
+    bound = frozenset(pod.key for pod in lookup.active_pods if pod.node and _is_node_bound(lookup, pod))
     return ReplacementForecast(tuple(risks), _notes(facts), bound)
 
 

@@ -103,7 +103,7 @@ class Scheduler:
         self._moved: dict[str, str] = {}  # key of a pod -> its node now; "" for none
         self._pods: dict[str, dict[str, Pod]] = {}  # of the nodes that were looked at
         self._free: dict[str, dict[str, float]] = {}
-        # The failures of `find`, until a node changes. Evictions free room only on nodes that are out of service.
+        # The failures of `feasible_nodes`, until a node changes. Evictions free room only on out-of-service nodes.
         self._unfit_cache: dict[object, Unfit] = {}
         self._node_tallies: dict[object, Tally] = {}  # for topology spread
         self._pod_tallies: dict[tuple[PodGroup, object], Tally] = {}
@@ -185,7 +185,7 @@ class Scheduler:
         free = self._free_on(node)
         return sum(free[name] / total[name] for name in ("cpu", "memory") if total.get(name)) / 2
 
-    def find(self, pod: Pod) -> list[str] | Unfit:
+    def feasible_nodes(self, pod: Pod) -> list[str] | Unfit:
         """Return some of the nodes that can run a new pod like this one, or why none can."""
         if "nodes" in self._lookup.facts.unread:  # nothing is known that would keep the pod off a node
             return [self.node_of(pod) or pod.node]

@@ -133,7 +133,7 @@ def _fit_in_any_order(lookup: Lookup, stages: Sequence[NodeStage], removals: Map
 
     def has_node_with_room_for_all(pod: Pod) -> bool:
         as_large_as_all = replace(pod, requests=total)
-        return not isinstance(scheduler.find(as_large_as_all), Unfit)
+        return not isinstance(scheduler.feasible_nodes(as_large_as_all), Unfit)
 
     return all(has_node_with_room_for_all(pod) for pod in pods)
 
@@ -196,7 +196,7 @@ class _Simulation:
             for node in stage.cordoned:
                 self._scheduler.set_cordoned(node, cordoned=True)
             departures += self._drain(stage.drained)
-            for node in stage.back:
+            for node in stage.uncordoned:
                 self._scheduler.set_cordoned(node, cordoned=False)
             for node in stage.removed:
                 self._scheduler.set_present(node, present=False)
@@ -377,7 +377,7 @@ class _Simulation:
 
     def _try_to_schedule(self, departure: Departure) -> bool:
         pod = departure.pod
-        nodes = self._scheduler.find(pod)
+        nodes = self._scheduler.feasible_nodes(pod)
         if isinstance(nodes, Unfit):
             departure.scheduling_failure = nodes
             return False

@@ -37,9 +37,9 @@ from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrat
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes
 from orchestrator.maintenance.drain_rules.moved_pods import (
     HASH_LABEL,
+    is_serving,
     record_of_move,
     replica_set_of,
-    serves,
     workload_key_of,
 )
 from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst
@@ -47,8 +47,7 @@ from orchestrator.maintenance.forecast import drains, replacements
 from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeForecast, NodeStage
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MoveRules
-from orchestrator.maintenance.forecast.plan import drained as stages_of_drain
-from orchestrator.maintenance.forecast.plan import stages_of
+from orchestrator.maintenance.forecast.plan import drain_stages, stages_of
 from orchestrator.maintenance.forecast.replacements import ReplacementForecast
 
 #: At most this many workloads get dry runs, the smallest first. The others get theirs when their node is drained.
@@ -138,7 +137,7 @@ def _serves_eviction_requests(source: FactSource) -> bool:
 
 def survey_node(source: FactSource, node: str, flags: DrainParams, now: float) -> DrainSurvey:
     """Forecast the drain of one node."""
-    return survey(source, stages_of_drain([[node]]), flags, now)
+    return survey(source, drain_stages([[node]]), flags, now)
 
 
 class _CachedSurvey(NamedTuple):
@@ -179,7 +178,9 @@ def survey_replacements(
     )
     if any(pod.claims for pod in facts.pods):
         facts = _read_optional_fields(facts, cache, volumes=source.volumes)
-    checked = [pod for pod in Lookup(facts).pods if pod.node and (replicated_application(pod) or of_daemon_set(pod))]
+    checked = [
+        pod for pod in Lookup(facts).active_pods if pod.node and (replicated_application(pod) or of_daemon_set(pod))
+    ]
     refused = _refusals(checked, partial(_check_new_pod, source), max_workloads=None)
     return replacements.forecast(replace(facts, refused_pods=refused), rollout=rollout)
 
@@ -252,7 +253,7 @@ def _with_policies_and_dry_runs(
     source: FactSource, cache: RecentReads, facts: ClusterFacts, drained_nodes: Collection[str], flags: DrainParams
 ) -> ClusterFacts:
     """Add the network policies and the results of dry runs, as far as the pods on the drained nodes need them."""
-    pods = [pod for pod in on_nodes(facts.pods, drained_nodes) if serves(pod) and _is_replaced_by_controller(pod)]
+    pods = [pod for pod in on_nodes(facts.pods, drained_nodes) if is_serving(pod) and _is_replaced_by_controller(pod)]
     rules = MoveRules(Lookup(facts), flags)
     movable = [pod for pod in pods if rules.mode(pod) is not MoveFirst.NEVER and not rules.obstacle(pod)]
     if movable:

@@ -134,7 +134,7 @@ def unready_daemons(reader: ClusterReader, node: str) -> list[tuple[str, str]]:
     for pod in reader.pods_on(node).pods:
         owner = pod.controller
         if owner and owner.kind == "DaemonSet" and pod.deleting_since is None and not pod.ready:
-            reason = f" ({pod.waiting_why})" if pod.waiting_why else ""
+            reason = f" ({pod.waiting_reason_and_message})" if pod.waiting_reason_and_message else ""
             unready.append((f"DaemonSet {pod.namespace}/{owner.name}", f"{pod.key} is not Ready{reason}"))
     return unready
 

@@ -28,7 +28,7 @@ from orchestrator.maintenance.health.reachability import (
 )
 from orchestrator.output.text import count
 
-KUBELETS_UNASKED = "cannot check that the API server reaches kubelets without permission to `get nodes/proxy`"
+KUBELET_CHECK_FORBIDDEN = "cannot check that the API server reaches kubelets without permission to `get nodes/proxy`"
 
 
 class NoteBaseline(RunOnce):
@@ -54,7 +54,7 @@ class NoteBaseline(RunOnce):
         current = reader.as_of_now()
         return self._probe(reader, step, by_namespace(current.workloads()), by_namespace(current.budgets()))
 
-    def probe_in_plan(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Baseline:
+    def probe_for_preview(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Baseline:
         """In a preview, list workloads and PDBs once for all nodes. Stale numbers of Ready pods do no harm there."""
         workloads = reader.recent_reads().get("workloads by namespace", lambda: by_namespace(reader.workloads()))
         budgets = reader.recent_reads().get("PDBs by namespace", lambda: by_namespace(reader.budgets()))
@@ -117,7 +117,7 @@ class NoteBaseline(RunOnce):
                 self._no_access_step_id = step.id
 
     def decide(self, facts: Baseline, step: Step[Params], history: History) -> Decision:
-        note = f"; {KUBELETS_UNASKED}" if facts.reports_no_access else ""
+        note = f"; {KUBELET_CHECK_FORBIDDEN}" if facts.reports_no_access else ""
         return Needed(f"record the health of {count(len(facts.ready_by_owner), 'workload')}{note}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Baseline, run: StepContext) -> None:

@@ -33,7 +33,7 @@ from orchestrator.maintenance.health.baseline import (
     unready_daemons,
 )
 from orchestrator.maintenance.health.etcd import etcd_problems, find_absent_members
-from orchestrator.maintenance.health.leases import LEADER_LEASE_S, LeaseAge, node_problem
+from orchestrator.maintenance.health.leases import MAX_LEADER_LEASE_AGE_S, LeaseTracker, node_problem
 from orchestrator.maintenance.health.reachability import (
     KubeletReach,
     PodConnections,
@@ -86,7 +86,7 @@ class HealthCondition:
 
 def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
     """Return the conditions by name, in the order in which regressions are reported. Plans store these names."""
-    leases = LeaseAge(tools.clock)
+    leases = LeaseTracker(tools.clock)
     connections = tools.shared(PodConnections)  # so that an unreachable host causes only one timeout
     custom_checks = tools.shared(CheckWatch, tools.clock)
     return {
@@ -176,7 +176,7 @@ def _custom_check_problems(watch: CheckWatch, reader: ClusterReader, scope: Scop
     return watch.poll(reader, scope.step_id, scope.custom_checks, disrupted=scope.disrupted)
 
 
-def _node_problems(leases: LeaseAge, reader: ClusterReader, scope: Scope) -> list[str]:
+def _node_problems(leases: LeaseTracker, reader: ClusterReader, scope: Scope) -> list[str]:
     problem = node_problem(leases, reader, scope.node, str(scope.version or ""))
     return [problem] if problem else []
 
@@ -225,7 +225,7 @@ def api_server_problems(reader: ClusterReader, duration_s: float, node: str) -> 
     return [f"API server on {node}: {problem}"] if problem else []
 
 
-def _leader_problems(leases: LeaseAge, reader: ClusterReader, _: Scope) -> list[str]:
+def _leader_problems(leases: LeaseTracker, reader: ClusterReader, _: Scope) -> list[str]:
     """Report stale leader Leases. Without leaders, nothing recreates pods or removes them from their Services."""
     # Seen: 55 requests of 3,026 went to deleted pods, in a drain that began before a controller manager was elected.
     # A missing Lease means that leader election is off. Source: k3s, `pkg/cluster/cluster.go`:
@@ -233,7 +233,7 @@ def _leader_problems(leases: LeaseAge, reader: ClusterReader, _: Scope) -> list[
     renewals = {name: lease for name in LEADERS if (lease := reader.leader_lease(name))}
     problems = []
     for name, lease in renewals.items():
-        age_s = leases.observe_age_s(name, lease, LEADER_LEASE_S)
-        if age_s > LEADER_LEASE_S:
+        age_s = leases.observe_age_s(name, lease, MAX_LEADER_LEASE_AGE_S)
+        if age_s > MAX_LEADER_LEASE_AGE_S:
             problems.append(f"{name} has no leader: its lease is {elapsed(age_s)} old")
     return problems

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from orchestrator.cluster.facts.emulation import running_trial
+from orchestrator.cluster.facts.emulation import trial_in_manifests
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
@@ -65,7 +65,7 @@ def _are_all_upgraded(hosts: Iterable[HostFacts], wanted: Version) -> bool:
     api_server_manifests = [manifest for host in hosts if (manifest := host.manifests.get("kube-apiserver"))]
     have_new_version = all(manifest.version == wanted for manifest in api_server_manifests)
     # In a trial (the new binaries emulate the old version), a node has the new API server but still the old etcd.
-    return have_new_version and not running_trial(api_server_manifests)
+    return have_new_version and not trial_in_manifests(api_server_manifests)
 
 
 def _versions_match(manifest: Version | None, running: Version | None) -> bool:

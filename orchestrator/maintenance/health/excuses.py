@@ -21,7 +21,7 @@ class AcceptedSubjects(StepFacts, frozen=True, kw_only=True):
     subjects: tuple[str, ...] = ()
 
 
-class FirstRevisions(StepFacts, frozen=True, kw_only=True):
+class InitialRevisions(StepFacts, frozen=True, kw_only=True):
     """A journal note with each workload's fingerprint at the start of the run."""
 
     NAME: ClassVar[str] = "revisions"
@@ -31,7 +31,7 @@ class FirstRevisions(StepFacts, frozen=True, kw_only=True):
 
 def changed_workloads(history: History, current: Mapping[str, str]) -> set[str]:
     """Return the workloads that were created or redeployed during the run, given their current fingerprints."""
-    initial = recorded(history, FirstRevisions.NAME, FirstRevisions)
+    initial = recorded(history, InitialRevisions.NAME, InitialRevisions)
     if initial is None:
         return set()
     return {key for key, fingerprint in current.items() if fingerprint != initial.revisions.get(key)}
@@ -53,7 +53,7 @@ def subject_of(key: str) -> str:
     return key.partition(" ")[2]
 
 
-def revisions(workloads: Iterable[Workload]) -> dict[str, str]:
+def rollout_fingerprints(workloads: Iterable[Workload]) -> dict[str, str]:
     """Return a fingerprint of each workload. A rollout changes it, but scaling does not.
 
     Pod templates cannot be compared, because a new API server adds defaults to them.

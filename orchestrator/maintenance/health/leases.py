@@ -13,10 +13,10 @@ from orchestrator.text import elapsed
 #: Two renewal intervals. Source: a kubelet renews its lease every 10 s; the node counts as lost after 40 s.
 MAX_NODE_LEASE_AGE_S = 20.0
 #: Source: leader election renews a lease every 2 s, and gives up after 10 s.
-LEADER_LEASE_S = 10.0
+MAX_LEADER_LEASE_AGE_S = 10.0
 
 
-class LeaseAge:
+class LeaseTracker:
     """Tracks how long ago leases were renewed.
 
     If the holder's clock is skewed, renewTime is misleading. So a lease also counts as fresh if it was recently seen to
@@ -47,7 +47,7 @@ class LeaseAge:
             return name in self._changed_at and now - self._changed_at[name] <= duration_s
 
 
-def node_problem(leases: LeaseAge, reader: ClusterReader, name: str, version: str = "") -> str:
+def node_problem(leases: LeaseTracker, reader: ClusterReader, name: str, version: str = "") -> str:
     """Return why the node is not Ready with this version of the kubelet, according to fresh reports; "" if it is."""
     node = reader.node(name)
     if not node.ready:

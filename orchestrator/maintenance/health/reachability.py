@@ -205,7 +205,7 @@ def _all_failed(results: Results) -> bool:
 
 
 def _peer_nodes(reader: ClusterReader, node: str) -> list[str]:
-    return [other.name for other in reader.schedulable(MAX_CANDIDATE_NODES) if other.ready and other.name != node]
+    return [other.name for other in reader.schedulable_nodes(MAX_CANDIDATE_NODES) if other.ready and other.name != node]
 
 
 def _endpoints_by_peer(reader: ClusterReader, node: str, source_host: str) -> dict[str, Endpoints]:

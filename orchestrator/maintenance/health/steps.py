@@ -39,8 +39,8 @@ from orchestrator.maintenance.health.conditions import (
     api_server_problems,
     conditions,
 )
-from orchestrator.maintenance.health.excuses import accepted_in, changed_workloads, revisions
-from orchestrator.maintenance.packages.steps import wanted_version
+from orchestrator.maintenance.health.excuses import accepted_in, changed_workloads, rollout_fingerprints
+from orchestrator.maintenance.packages.steps import optional_target_version
 from orchestrator.text import elapsed
 
 #: Between two checks.
@@ -87,7 +87,7 @@ class HealthGate(Wait):
 
     name = "cluster.gate"
     label = "health check"
-    doing = "checking the health of"
+    progress_label = "checking the health of"
 
     class Params(StepParams, frozen=True):
         """What must be true before the plan continues."""
@@ -136,7 +136,7 @@ class HealthGate(Wait):
         current_revisions = {}
         try:
             if self._may_excuse_redeployed_workloads(step):
-                current_revisions = revisions(reader.workloads())
+                current_revisions = rollout_fingerprints(reader.workloads())
             for name, condition in chosen.items():
                 if condition.comparison:
                     observed[name] = condition.comparison.read(reader, scope)
@@ -201,7 +201,7 @@ class HealthGate(Wait):
         raise GoalNotReached(
             f"{step.node}: not healthy after {elapsed(step.timeout_s or 0)}: {why}\n"
             + describe_static_pods(reader, step.node),
-            remedy=recovery_commands(step, run.run, control_plane=True),
+            remedy=recovery_commands(step, run.run_id, control_plane=True),
         )
 
     def _choose_conditions(self, reader: ClusterReader, step: Step[Params]) -> dict[str, HealthCondition]:
@@ -258,7 +258,7 @@ def _scope(step: Step[HealthGate.Params]) -> Scope:
     return Scope(
         node=step.node,
         control_planes=params.control_planes,
-        version=wanted_version(step),
+        version=optional_target_version(step),
         reachability_nodes=params.serving,
         step_id=step.id,
         custom_checks=params.custom,

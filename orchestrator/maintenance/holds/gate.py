@@ -1,6 +1,7 @@
 """Keep a run from starting further work while an operator holds it.
 
-The commands `hold`, `continue` and `abandon` each store a decision (`Hold`) about a run, a rollout or the cluster.
+The commands `hold`, `continue` and `abandon` each store a decision (`OperatorDecision`) about a run, a rollout or the
+cluster.
 
 Each kind of run has a policy, `Holding`. `NEVER` ignores holds. `BY_NAME` pauses if it is the run that was held.
 `WITH_CLUSTER` also pauses if it starts while the cluster is held.
@@ -21,7 +22,7 @@ from orchestrator.errors import Abandoned, ApiError, ApiForbidden, BadUsage, Fac
 from orchestrator.features import Holding, run_kind
 from orchestrator.kube.records import Records
 from orchestrator.maintenance.holds.local import local_hold
-from orchestrator.maintenance.holds.model import CLUSTER, Hold, HoldState, hold_of, latest, with_hold
+from orchestrator.maintenance.holds.model import CLUSTER, HoldState, OperatorDecision, decision_for, latest, with_hold
 
 #: The commands of a playbook that start a run with `Holding.WITH_CLUSTER`.
 _NODE_MAINTENANCE_COMMANDS = (
@@ -55,7 +56,9 @@ class HoldGate:
         hold = self._active_hold()
         if hold is None:
             return
-        if hold.state is HoldState.HELD:  # a single run is held through the cluster's decision, in `Hold.run`
+        if (
+            hold.state is HoldState.HELD
+        ):  # a single run is held through the cluster's decision, in `OperatorDecision.run`
             what = "maintenance of this cluster" if hold.subject == CLUSTER else f"rollout {hold.subject}"
             raise Paused(f"{what} was {hold!s}", remedy=f"to lift the hold: {hold.continue_command}")
         undo = suggest.orchestrator("undo", self._run, "--abandon")
@@ -73,7 +76,7 @@ class HoldGate:
         if self._holding is Holding.WITH_CLUSTER or not has_begun:
             self.check()
 
-    def _active_hold(self) -> Hold | None:
+    def _active_hold(self) -> OperatorDecision | None:
         """Return the decision that stops the run, if there is one."""
         if self._holding is Holding.NEVER:
             return None
@@ -81,19 +84,19 @@ class HoldGate:
         if not run_ids and not self._obeys_cluster_hold():
             return None  # no decision can apply, so save the request
         records = self._read()
-        decisions = [hold_of(records, run) for run in run_ids]
+        decisions = [decision_for(records, run) for run in run_ids]
         decisions += [self._rollout_decision(records), self._cluster_decision(records, run_ids)]
         return next((decision for decision in decisions if decision and decision.blocks_work), None)
 
-    def _rollout_decision(self, records: Records) -> Hold | None:
+    def _rollout_decision(self, records: Records) -> OperatorDecision | None:
         """Return the decision about the run's rollout, which may be stored in the cluster or on this machine."""
         if not self._rollout_key:
             return None
-        return latest([hold_of(records, self._rollout_key), local_hold(self._rollout_key)])
+        return latest([decision_for(records, self._rollout_key), local_hold(self._rollout_key)])
 
-    def _cluster_decision(self, records: Records, run_ids: list[str]) -> Hold | None:
+    def _cluster_decision(self, records: Records, run_ids: list[str]) -> OperatorDecision | None:
         """Return the decision about the cluster, if it applies to this run."""
-        decision = hold_of(records, CLUSTER)
+        decision = decision_for(records, CLUSTER)
         if decision and (self._obeys_cluster_hold() or decision.run in run_ids):
             return decision
         return None
@@ -157,7 +160,7 @@ def announce_undo(app: Connection, run: str) -> None:
     if not rollout or not journal.read(runs.directory(top_run)).ended:
         return
     try:
-        decision = Hold(top_run, HoldState.UNDONE, by=app.owner, at=app.clock.wall())
+        decision = OperatorDecision(top_run, HoldState.UNDONE, by=app.owner, at=app.clock.wall())
         app.records.update(partial(with_hold, decision))
     except ApiError as err:
         why = f"other machines that call rollout {rollout} will not know about this undo: {err}"

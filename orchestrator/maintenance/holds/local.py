@@ -9,7 +9,7 @@ import msgspec
 from orchestrator.decoding import decoder
 from orchestrator.engine import runs
 from orchestrator.errors import FactUnreadable, Refused
-from orchestrator.maintenance.holds.model import Hold
+from orchestrator.maintenance.holds.model import OperatorDecision
 from orchestrator.paths import replace_file
 
 
@@ -17,17 +17,17 @@ def _path(key: str) -> Path:
     return runs.rollouts() / key / "hold.json"
 
 
-def local_hold(key: str) -> Hold | None:
+def local_hold(key: str) -> OperatorDecision | None:
     """Return the decision that was made on this machine."""
     try:
-        return decoder(Hold).decode(_path(key).read_bytes())
+        return decoder(OperatorDecision).decode(_path(key).read_bytes())
     except FileNotFoundError:
         return None
     except (OSError, msgspec.DecodeError) as err:
         raise FactUnreadable(f"cannot read {_path(key)}: {err}", remedy="restore or delete the file") from err
 
 
-def save_local_hold(hold: Hold) -> None:
+def save_local_hold(hold: OperatorDecision) -> None:
     """Keep the decision about a rollout that this machine knows."""
     try:
         replace_file(_path(hold.subject), msgspec.json.encode(hold))

@@ -27,7 +27,7 @@ class HoldState(StrEnum):
     UNDONE = "undone"  # a rollout's finished run was undone later
 
 
-class Hold(msgspec.Struct, frozen=True):
+class OperatorDecision(msgspec.Struct, frozen=True):
     """The latest decision about a subject. Never rename a field."""
 
     subject: str
@@ -55,28 +55,28 @@ class Hold(msgspec.Struct, frozen=True):
         return printable_line(f"{text}: {self.reason}" if self.reason else text)
 
 
-def hold_of(records: Records, subject: str) -> Hold | None:
+def decision_for(records: Records, subject: str) -> OperatorDecision | None:
     """Return the decision about a subject. One that cannot be read counts as HELD."""
     if (text := records.get(f"hold.{subject}")) is None:
         return None
     try:
-        return decoder(Hold).decode(text)
+        return decoder(OperatorDecision).decode(text)
     except msgspec.DecodeError:
-        return Hold(subject, HoldState.HELD, by="somebody", at=0.0, reason="the record cannot be read")
+        return OperatorDecision(subject, HoldState.HELD, by="somebody", at=0.0, reason="the record cannot be read")
 
 
-def blocking_decision(records: Records, subject: str) -> Hold | None:
+def blocking_decision(records: Records, subject: str) -> OperatorDecision | None:
     """Return the decision about a subject if it stops the work."""
-    hold = hold_of(records, subject)
+    hold = decision_for(records, subject)
     return hold if hold and hold.blocks_work else None
 
 
-def latest(holds: Iterable[Hold | None]) -> Hold | None:
+def latest(holds: Iterable[OperatorDecision | None]) -> OperatorDecision | None:
     """Return the newest of several decisions about one subject. Abandoning is final, so it always wins."""
     return max(filter(None, holds), key=lambda hold: (hold.state is HoldState.ABANDONED, hold.at), default=None)
 
 
-def dated_after(hold: Hold, earlier: Hold | None) -> Hold:
+def superseding(hold: OperatorDecision, earlier: OperatorDecision | None) -> OperatorDecision:
     """Date a decision after the one that it replaces, whose author may have had a faster clock.
 
     Repeating a decision without a reason keeps the earlier reason.
@@ -88,15 +88,15 @@ def dated_after(hold: Hold, earlier: Hold | None) -> Hold:
     return msgspec.structs.replace(hold, at=max(hold.at, earlier.at + 0.001))
 
 
-def with_hold(hold: Hold, records: Records) -> Records:
+def with_hold(hold: OperatorDecision, records: Records) -> Records:
     """Add a decision, unless there is a later one."""
-    effective = latest([hold_of(records, hold.subject), hold])
+    effective = latest([decision_for(records, hold.subject), hold])
     return {**records, f"hold.{hold.subject}": msgspec.json.encode(effective).decode()}
 
 
-def abandoned_playbook(records: Records, since: float) -> Hold | None:
+def abandoned_playbook(records: Records, since: float) -> OperatorDecision | None:
     """Return the decision to abandon a playbook's run after `since`, for callers that cannot know its ID."""
     # The ID of a playbook's run is `play-DATE-TIME-SUFFIX`.
     subjects = (name.removeprefix("hold.") for name in records if re.fullmatch(r"hold\.play-\d{8}-\d{4}-\w{4}", name))
-    hold = latest(hold_of(records, subject) for subject in subjects)
+    hold = latest(decision_for(records, subject) for subject in subjects)
     return hold if hold and hold.state is HoldState.ABANDONED and hold.at > since else None

@@ -53,7 +53,7 @@ from orchestrator.maintenance.host_updates.readiness import (
     host_findings,
 )
 from orchestrator.maintenance.host_updates.servers import indispensable_servers, quorum_findings
-from orchestrator.maintenance.node_membership.add.command import read_version
+from orchestrator.maintenance.node_membership.add.command import joinable_version
 from orchestrator.maintenance.node_membership.add.plan import AddRequest
 from orchestrator.maintenance.node_membership.add.steps import PrepareMachine
 from orchestrator.maintenance.node_membership.remove.steps import DeleteNode
@@ -75,17 +75,17 @@ POLL_S = 5.0
 class HostWork:
     """The pending updates of each host, and what the run does about them."""
 
-    hosts: Mapping[str, HostUpdates] = field(default_factory=dict)
-    targets: tuple[HostTask, ...] = ()
+    updates_by_host: Mapping[str, HostUpdates] = field(default_factory=dict)
+    tasks: tuple[HostTask, ...] = ()
     #: The control plane nodes whose reboot causes API downtime, and the reason.
-    outages: tuple[str, ...] = ()
+    api_downtime_nodes: tuple[str, ...] = ()
     outage_reason: str = ""
     replaced: Mapping[str, str] = field(default_factory=dict)  # old worker -> its replacement
 
     @property
-    def idle(self) -> bool:
+    def nothing_to_do(self) -> bool:
         """Whether there is nothing to do on any host."""
-        return all(task.idle for task in self.targets)
+        return all(task.idle for task in self.tasks)
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +95,7 @@ class PreparedMaintenance:
     plan: Plan
     work: HostWork
     strategy: str
-    why: str  # why `auto` chose this strategy
+    strategy_reason: str  # why `auto` chose this strategy
     findings: tuple[Finding, ...] = ()  # problems of the hosts and the cluster
     api_address: ApiAddress | None = None
 
@@ -132,7 +132,7 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
         work = replace(work, replaced={each.old: each.new.name for each in new_workers.replacements})
     plan_options = _with_safeguards(app, options, cluster, work, worker_count)
 
-    plan = planner.system(work.targets, cluster.control_planes, plan_options, new_workers)
+    plan = planner.build_plan(work.tasks, cluster.control_planes, plan_options, new_workers)
     findings = _run_checks(app, plan_options, work, cluster, plan=plan, say=say)
     return PreparedMaintenance(plan, work, options.strategy, strategy_reason, findings, plan_options.api_address)
 
@@ -166,7 +166,7 @@ def _with_safeguards(
         app.reader, options.settings, cluster.nodes.values(), max_unavailable=at_once, unfinished=unfinished
     )
     address = None
-    if len(cluster.control_planes) > 1 and any(task.control_plane and not task.idle for task in work.targets):
+    if len(cluster.control_planes) > 1 and any(task.control_plane and not task.idle for task in work.tasks):
         address = find_address(app.reader, cluster.control_planes, app.session.server)
     return replace(options, safeguards=safeguards, api_address=address)
 
@@ -174,8 +174,8 @@ def _with_safeguards(
 def _with_rancher_outages(work: HostWork, nodes: Mapping[str, Node], etcd: EtcdFacts) -> HostWork:
     """Recompute the API downtime for k3s or RKE2, whose servers may run only etcd or only the API server."""
     needed = indispensable_servers(nodes.values(), etcd)
-    outages = tuple(task.name for task in work.targets if task.name in needed and task.may_reboot)
-    return replace(work, outages=outages, outage_reason="no other server can take over")
+    outages = tuple(task.name for task in work.tasks if task.name in needed and task.may_reboot)
+    return replace(work, api_downtime_nodes=outages, outage_reason="no other server can take over")
 
 
 def _run_checks(
@@ -189,7 +189,7 @@ def _run_checks(
 ) -> tuple[Finding, ...]:
     """Run the safety checks for the hosts that are changed in place."""
     nodes = cluster.nodes
-    tasks = [task for task in work.targets if not task.idle and task.name not in work.replaced]
+    tasks = [task for task in work.tasks if not task.idle and task.name not in work.replaced]
     rebooting = [task.name for task in tasks if task.may_reboot]
     stopping = [nodes[task.name] for task in tasks if task.restarts_node_services or task.may_reboot]
 
@@ -235,7 +235,7 @@ def work_of(plan: Plan) -> HostWork:
     # Old nodes are deleted in the order in which their replacements are prepared.
     old = [step.node for step in plan.steps_of(DeleteNode.Params)]
     new = [step.node for step in plan.steps_of(PrepareMachine.Params)]
-    return HostWork(targets=tasks, replaced=dict(zip(old, new, strict=True)))
+    return HostWork(tasks=tasks, replaced=dict(zip(old, new, strict=True)))
 
 
 def _refuse_unreachable(reader: ClusterReader, selected: Sequence[Node]) -> None:
@@ -287,9 +287,9 @@ def resolve_strategy(options: Options, nodes: Iterable[Node], workers: int) -> t
     schedulable = sum(1 for node in nodes if not node.unschedulable and not node.taints)
     strategy, why = choose_strategy(options.strategy, workers, schedulable, machines=bool(options.machines))
     all_at_once = strategy == "all-at-once"  # all workers are drained together, ignoring PDBs
-    flags = msgspec.structs.replace(options.flags, disable_eviction=all_at_once)
+    flags = msgspec.structs.replace(options.drain_params, disable_eviction=all_at_once)
     size = max(1, workers) if all_at_once else options.max_unavailable
-    return replace(options, strategy=strategy, flags=flags, max_unavailable=size), why
+    return replace(options, strategy=strategy, drain_params=flags, max_unavailable=size), why
 
 
 def check_hosts(
@@ -339,13 +339,13 @@ def _read_findings(
 def _new_workers(
     app: Connection, options: SystemOptions, work: HostWork, nodes: Mapping[str, Node], files: ReleaseFiles
 ) -> NewWorkers:
-    old = [nodes[task.name] for task in work.targets if not task.control_plane and not task.idle]
+    old = [nodes[task.name] for task in work.tasks if not task.control_plane and not task.idle]
     suffix = f"{datetime.fromtimestamp(app.clock.wall(), UTC):%Y%m%d-%H%M}"
     control_planes = tuple(node.name for node in nodes.values() if node.control_plane and node.ready)
-    version = read_version(app.reader, control_planes) if old else ""
+    version = joinable_version(app.reader, control_planes) if old else ""
     request = AddRequest(version, control_planes, accept=options.accept)
     replacements = find_machines(
-        app, old, options.machines, suffix, request, plan=options.name, nodes=tuple(nodes.values()), files=files
+        app, old, options.machines, suffix, request, plan_name=options.name, nodes=tuple(nodes.values()), files=files
     )
     may_reboot = False
     if options.hosts.policy is not RebootPolicy.NEVER:

@@ -30,12 +30,12 @@ from orchestrator.shell import invocation, script
 from orchestrator.text import names, printable_line, without_passwords
 from orchestrator.transport.detached import Unit
 
-WORKING_DIRECTORY = define("working-directory", script(__file__, "working_directory.sh"), 120.0)
-SHUTDOWN = define("shutdown", script(__file__, "shutdown_pending.sh"), 30.0)
+READ_WORKING_DIRECTORY = define("working-directory", script(__file__, "working_directory.sh"), 120.0)
+READ_PENDING_SHUTDOWN = define("shutdown", script(__file__, "shutdown_pending.sh"), 30.0)
 RUN_USER_COMMAND = script(__file__, "run_user_command.sh")
 #: The state of a job that the host has no trace of.
 _NOT_STARTED = "absent"
-#: The program for `WORKING_DIRECTORY` to look up if only the files matter.
+#: The program for `READ_WORKING_DIRECTORY` to look up if only the files matter.
 _ANY_PROGRAM = "true"
 #: Timeouts in seconds.
 SEND_S = 1800.0
@@ -72,7 +72,7 @@ class CopyCommandFiles(Converge):
         has_program: bool = False
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        parts = sections(reader.ask(step.node, WORKING_DIRECTORY, _directory(step), step.params.program))
+        parts = sections(reader.ask(step.node, READ_WORKING_DIRECTORY, _directory(step), step.params.program))
         checksum_lines = parts.text("files").splitlines()
         missing = [file for file in step.params.files if _sha256sum_line(file, step) not in checksum_lines]
         program_is_copied_file = any(step.params.program == f"./{file.name}" for file in step.params.files)
@@ -171,7 +171,7 @@ class RunHostCommand(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         try:
             job = job_status(reader, step)
-            going_down = job.succeeded and "shutdown" in sections(reader.ask(step.node, SHUTDOWN))
+            going_down = job.succeeded and "shutdown" in sections(reader.ask(step.node, READ_PENDING_SHUTDOWN))
         except OtherMachine:  # a different machine has answered, so waiting does not help
             raise
         except HostError as err:
@@ -220,7 +220,7 @@ def _run_once(writer: ClusterWriter, step: Step[Any], run: StepContext, what: st
         content = exports(step.params.variables)
         writer.host(step.node).write(file, content, mode=0o600, owner="root:root", timeout_s=_QUICK_S)
         command = with_variables(command, file)
-    argv = invocation(RUN_USER_COMMAND, directory=_directory(step), node=step.node, run=run.run, command=command)
+    argv = invocation(RUN_USER_COMMAND, directory=_directory(step), node=step.node, run=run.run_id, command=command)
     try:
         done = run_job(writer, step, argv, run, timeout_s=step.params.run_timeout_s, once=True)
     except (CommandTimedOut, CommandVanished) as err:
@@ -293,7 +293,7 @@ class RemoveCommandFiles(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         try:
             job = reader.job_status(step.node, JobId(step.params.plan, step.params.step))
-            parts = sections(reader.ask(step.node, WORKING_DIRECTORY, _directory(step), _ANY_PROGRAM))
+            parts = sections(reader.ask(step.node, READ_WORKING_DIRECTORY, _directory(step), _ANY_PROGRAM))
         except HostError as err:
             return self.Facts(connection_error=str(err))
         return self.Facts(running=job.state == "running", has_files=job.state != _NOT_STARTED or "files" in parts)

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from orchestrator.cluster.facts.packages import DEPENDENCIES, KUBERNETES, parse_installed
+from orchestrator.cluster.facts.packages import DEPENDENCIES, KUBERNETES_BINARIES, parse_installed
 from orchestrator.cluster.facts.reboot import parse_reboot
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.engine.plan import StepFacts
@@ -30,7 +30,7 @@ RUNTIME = (
 #: The packages of k3s and RKE2. Source: their `install.sh`: the repositories stay enabled, and exclude nothing.
 RANCHER = ("rke2-server", "rke2-agent", "rke2-common", "rke2-selinux", "k3s-selinux")
 #: Packages that are only updated if `--packages` lists them.
-KEPT_BACK = (*KUBERNETES, *DEPENDENCIES, *RUNTIME, *RANCHER)
+KEPT_BACK = (*KUBERNETES_BINARIES, *DEPENDENCIES, *RUNTIME, *RANCHER)
 #: Packages that provide the kubelet or a runtime daemon. `runc` exits once a container has started.
 _SERVICES = frozenset(
     {"kubelet", *RUNTIME, *RANCHER} - {"runc", "crun", "cri-o-runc", "conmon", "docker-ce-cli", "moby-runc"}
@@ -153,7 +153,7 @@ def query_arguments(selection: UpdateSelection) -> tuple[str, ...]:
     return "names", *exclusions, *selection.packages
 
 
-def needs_reboot(names: Iterable[str]) -> tuple[str, ...]:
+def those_requiring_reboot(names: Iterable[str]) -> tuple[str, ...]:
     """Return the packages whose update only takes effect after a reboot."""
     return tuple(name for name in names if _NEEDS_REBOOT.fullmatch(name))
 
@@ -192,7 +192,9 @@ def parse_updates(node: str, output: str) -> HostUpdates:
         kept,
         release=parts.text("release"),
         reboot_pending=parse_reboot(output).required,
-        packages_requiring_reboot=tuple(name for name in names if name in requesting_reboot or needs_reboot([name])),
+        packages_requiring_reboot=tuple(
+            name for name in names if name in requesting_reboot or those_requiring_reboot([name])
+        ),
         disruptive_packages=tuple(name for name in names if name in restarting or name in _SERVICES | _NETWORK),
     )
 
@@ -288,7 +290,7 @@ def no_longer_offered(output: str) -> list[str]:
     return gone
 
 
-def explain(output: str) -> str:
+def summarize_failure(output: str) -> str:
     """Summarize a failure of apt, dpkg or dnf in one line: a failed maintainer script's last lines, then the errors.
 
     Without errors, return the last line.

@@ -13,7 +13,7 @@ from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.transport.local import shares_kernel
 
 #: How long every API server must respond without interruption before the next node is touched.
-LASTS_S = 5.0
+API_STABLE_S = 5.0
 
 
 class RebootPolicy(StrEnum):
@@ -39,7 +39,7 @@ class HostOptions:
 class SystemOptions(MaintenanceOptions):
     """The options of `os-upgrade`, `reboot` and `node run`."""
 
-    lasts_s: float = LASTS_S
+    api_stable_s: float = API_STABLE_S
     kind: str = "os-upgrade"  # or `reboot`, or `node-run`
     reason: str = "operating system updates"  # recorded on the cordons
     hosts: HostOptions = HostOptions()

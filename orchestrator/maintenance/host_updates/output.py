@@ -16,7 +16,7 @@ from orchestrator.maintenance.host_updates.plan import REBOOT_IF_REQUIRED, in_or
 from orchestrator.maintenance.rolling import safeguards
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import HostUpdatesShape, UpdateShape
-from orchestrator.output.text import columns, count, wrapped
+from orchestrator.output.text import columns, count, wrap_to_terminal
 from orchestrator.text import elapsed, names, size, without_passwords
 
 if TYPE_CHECKING:
@@ -34,11 +34,11 @@ _MAX_NAMES = 3
 
 def document(work: HostWork) -> list[HostUpdatesShape]:
     """Return the hosts for the JSON document."""
-    return [_host_document(work, task) for task in work.targets]
+    return [_host_document(work, task) for task in work.tasks]
 
 
 def _host_document(work: HostWork, task: HostTask) -> HostUpdatesShape:
-    host = work.hosts[task.name]
+    host = work.updates_by_host[task.name]
     is_replaced = task.name in work.replaced
     return build(
         HostUpdatesShape,
@@ -58,15 +58,15 @@ def text(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> s
     `last_durations_s` has the last duration of each step, by step and node.
     """
     groups: dict[tuple[object, ...], list[HostTask]] = {}
-    for task in work.targets:
+    for task in work.tasks:
         if task.name in work.replaced:
             continue
-        host_without_os_name = replace(work.hosts[task.name], system="")
+        host_without_os_name = replace(work.updates_by_host[task.name], system="")
         key = (host_without_os_name, task.needs_drain, task.reboot)
         groups.setdefault(key, []).append(task)
     lines = []
     for tasks in groups.values():
-        lines += _host_details(work.hosts[tasks[0].name], tasks)
+        lines += _host_details(work.updates_by_host[tasks[0].name], tasks)
     lines += [f"{old}: replace with {new}" for old, new in work.replaced.items()]
     return "\n".join([*lines, *_reboot_downtime_lines(work, last_durations_s)])
 
@@ -74,7 +74,7 @@ def text(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> s
 def release_warnings(work: HostWork) -> list[str]:
     """Warn about hosts that miss updates because they are locked to an older OS release."""
     locked: dict[str, list[str]] = {}
-    for name, host in work.hosts.items():
+    for name, host in work.updates_by_host.items():
         if newer_release := host.release:
             locked.setdefault(newer_release, []).append(name)
     return [f"{names(nodes)}: {_newer_release(release)}" for release, nodes in locked.items()]
@@ -89,18 +89,18 @@ def confirmation(
 ) -> str:
     """Return the screen before the question: which nodes, in which order, the downtime, and what was accepted."""
     work = prepared.work
-    todo = in_order(task for task in work.targets if not task.idle)
+    todo = in_order(task for task in work.tasks if not task.idle)
     verb = {"reboot": "Reboot", "os-upgrade": "Update the OS on"}.get(options.kind, "Run a command on")
     lines = [f"{verb} {count(len(todo), 'node')} of {cluster} ({estimate})"]
     lines += _numbered_groups(work, todo)
-    if idle := [task.name for task in work.targets if task.idle]:
+    if idle := [task.name for task in work.tasks if task.idle]:
         lines.append(f"Nothing to do on {names(idle, _MAX_NAMES)}.")
     lines += _pace(todo, options, prepared.strategy)
     for label, description in safeguards.describe(prepared.plan).items():
-        lines += wrapped(f"{label}: {description}", indent=2)
+        lines += wrap_to_terminal(f"{label}: {description}", indent=2)
     if options.hosts.command:
         lines += _command_lines(options.hosts.command)
-    if work.outages:
+    if work.api_downtime_nodes:
         lines += _reboot_downtime_lines(work, last_durations_s)
     else:
         lines += _api_impact_lines(prepared)
@@ -108,7 +108,7 @@ def confirmation(
         lines.append("Package updates cannot be undone. To list them, add -v.")
     # A run only starts if the user has accepted all errors.
     accepted = _finding_names(prepared, Severity.ERROR)
-    accepted_workload_risks = options.flags.accepted_risks
+    accepted_workload_risks = options.drain_params.accepted_risks
     if accepted_workload_risks:
         accepted.append(AT_RISK)
     if accepted:
@@ -133,7 +133,7 @@ def _numbered_groups(work: HostWork, todo: Sequence[HostTask]) -> list[str]:
 
 def result(work: HostWork, rebooted: Collection[str], took_s: float | None) -> str:
     """Return the last lines of a finished run: a line for each node, then the total. `took_s` is None if unknown."""
-    todo = in_order(task for task in work.targets if not task.idle)
+    todo = in_order(task for task in work.tasks if not task.idle)
     lines = []
     for task in todo:
         done = []
@@ -158,12 +158,14 @@ def result(work: HostWork, rebooted: Collection[str], took_s: float | None) -> s
 
 
 def _command_lines(command: HostCommand) -> list[str]:
-    lines = wrapped(f"Command, as root: {format_command([*map(without_passwords, command.argv)], most=300)}", indent=2)
+    lines = wrap_to_terminal(
+        f"Command, as root: {format_command([*map(without_passwords, command.argv)], most=300)}", indent=2
+    )
     if command.prepare:
         preparation = format_command([*map(without_passwords, command.prepare)])
-        lines += wrapped(f"On all hosts, before the first drain: {preparation}", indent=2)
+        lines += wrap_to_terminal(f"On all hosts, before the first drain: {preparation}", indent=2)
     if command.files:
-        lines += wrapped(f"Copied from this machine: {names([file.name for file in command.files])}", indent=2)
+        lines += wrap_to_terminal(f"Copied from this machine: {names([file.name for file in command.files])}", indent=2)
     return [*lines, "What the command does cannot be undone."]
 
 
@@ -171,12 +173,12 @@ def _api_impact_lines(prepared: PreparedMaintenance) -> list[str]:
     """Say what clients of the API may notice in a run whose reboots cause no API downtime."""
     control_planes = prepared.plan.control_planes
     quorum_needs_all = len(control_planes) < 3
-    if quorum_needs_all and any(task.command and task.control_plane for task in prepared.work.targets):
+    if quorum_needs_all and any(task.command and task.control_plane for task in prepared.work.tasks):
         return [f"The API may be down if the command restarts Kubernetes on {names(control_planes)}."]
-    stopping = [task for task in prepared.work.targets if task.command or task.may_reboot]
+    stopping = [task for task in prepared.work.tasks if task.command or task.may_reboot]
     reboots = any(task.control_plane and task.may_reboot for task in stopping)
     notes = api_address.describe(prepared.api_address, [task.name for task in stopping], reboots=reboots)
-    lines = [line for note in notes for line in wrapped(note, indent=2)]
+    lines = [line for note in notes for line in wrap_to_terminal(note, indent=2)]
     if not lines:
         return ["No API downtime is expected."]
     return lines
@@ -204,10 +206,10 @@ def _pace(todo: Sequence[HostTask], options: SystemOptions, strategy: str) -> li
 
 def _reboot_downtime_lines(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> list[str]:
     lines = []
-    for name in work.outages:
+    for name in work.api_downtime_nodes:
         last_s = last_durations_s.get(("system.reboot", name))
         duration = f"about {elapsed(last_s)}" if last_s else USUAL_DOWNTIME
-        is_certain = any(task.name == name and task.reboot for task in work.targets)
+        is_certain = any(task.name == name and task.reboot for task in work.tasks)
         when = "while" if is_certain else "if"
         lines.append(f"API downtime: {duration} {when} {name} reboots ({work.outage_reason}).")
     return lines
@@ -239,7 +241,7 @@ def _summary(work: HostWork, task: HostTask) -> str:
     """Describe the work on one node in a few words."""
     if task.name in work.replaced:
         return "replace with a new machine"
-    effect = _effect(work.hosts[task.name], task, max_causes=1)
+    effect = _effect(work.updates_by_host[task.name], task, max_causes=1)
     return f"{count(len(task.updates), 'package')}; {effect}" if task.updates else effect
 
 

@@ -24,12 +24,12 @@ from orchestrator.maintenance.host_updates.facts import (
     HostUpdates,
     UpdateFacts,
     UpdateSelection,
-    explain,
-    needs_reboot,
     no_longer_offered,
     parse_installed_updates,
     parse_updates,
     query_arguments,
+    summarize_failure,
+    those_requiring_reboot,
 )
 from orchestrator.maintenance.packages.steps import job_status, run_installation, run_job
 from orchestrator.maintenance.poll import problem_after_polling
@@ -118,7 +118,7 @@ class InstallUpdates(Converge):
         packages = (update.partition("=")[0] for update in step.params.updates)
         outdated_services = facts.outdated_services
         # They are not worth listing if the updates require a reboot, which restarts them all.
-        if not outdated_services or needs_reboot(packages):
+        if not outdated_services or those_requiring_reboot(packages):
             return Done("installed")
         listed = names(outdated_services, _MAX_NAMES)
         return Done(f"installed; these services use old files until they restart: {listed}")
@@ -131,7 +131,7 @@ class InstallUpdates(Converge):
             facts = self.probe(writer, step)
             if isinstance(self._decide(facts, before, step), Done):
                 return
-        packages_requiring_reboot = needs_reboot(facts.missing)
+        packages_requiring_reboot = those_requiring_reboot(facts.missing)
         argv = invocation(
             self._install_script,
             held=" ".join(before.held),
@@ -227,4 +227,4 @@ def _raise_if_failed(step: Step[Any], done: Completed, remedy: str) -> None:
             remedy="undo this run, then start a new one to get the current versions",
         )
     if done.rc:
-        raise CommandFailed(f"{step.node}: {explain(output)}", remedy=remedy, rc=done.rc)
+        raise CommandFailed(f"{step.node}: {summarize_failure(output)}", remedy=remedy, rc=done.rc)

@@ -102,7 +102,7 @@ def needs_reboot(host: HostUpdates, policy: RebootPolicy) -> bool | None:
     return REBOOT_IF_REQUIRED if host.updates else False
 
 
-def system(
+def build_plan(
     hosts: Sequence[HostTask],
     control_planes: Sequence[str],
     options: SystemOptions,
@@ -117,11 +117,11 @@ def system(
     last_node = order[-1].name if order else ""
     updated_in_place = [host for host in todo if not _is_replaced(host, new_workers)]
     first_phase = canaries or others
-    download(steps, updated_in_place, order=first_phase)
-    maintain(steps, canaries, last_node, new_workers)
+    add_download_wave(steps, updated_in_place, order=first_phase)
+    add_maintenance_waves(steps, canaries, last_node, new_workers)
     if canaries and others and options.soak_s:
         _add_soak_wave(steps, canaries, new_workers)
-    maintain(steps, others, last_node, new_workers)
+    add_maintenance_waves(steps, others, last_node, new_workers)
     return steps.build.plan(options.kind, _title(order, options))
 
 
@@ -154,7 +154,7 @@ def in_order(hosts: Iterable[HostTask]) -> list[HostTask]:
     return sorted(hosts, key=sort_key)
 
 
-def download(steps: MaintenanceSteps, hosts: Sequence[HostTask], order: Sequence[HostTask]) -> None:
+def add_download_wave(steps: MaintenanceSteps, hosts: Sequence[HostTask], order: Sequence[HostTask]) -> None:
     """Bring all packages and files to the hosts while they are in service. The first nodes of `order` install, too."""
     if not any(host.updates or host.command for host in hosts):
         return
@@ -162,14 +162,14 @@ def download(steps: MaintenanceSteps, hosts: Sequence[HostTask], order: Sequence
     first_batch = () if steps.options.hooks.before else _next_batch(steps, order)
 
     def lane(host: HostTask) -> Iterator[Step[Any]]:
-        yield from fetch(steps, host)
+        yield from fetch_steps(steps, host)
         if host in first_batch:
             yield from install_in_service(steps, host)
 
     steps.build.wave(*(lane(host) for host in hosts))
 
 
-def maintain(
+def add_maintenance_waves(
     steps: MaintenanceSteps, hosts: Sequence[HostTask], last_node: str = "", new_workers: NewWorkers | None = None
 ) -> None:
     """Add workers in batches, and control plane nodes one by one. `last_node` is the last one that is drained.
@@ -253,7 +253,7 @@ def _finish_with_drain_if_required(
 
 
 def _pods_settled_gate(steps: MaintenanceSteps, node: str, last_node: str) -> Step[Any]:
-    return steps.gate(node, "settled", *steps.pod_checks(node, last=(node == last_node)))
+    return steps.gate(node, "settled", *steps.recovery_checks(node, last=(node == last_node)))
 
 
 def _only_if(reboot_check_id: str, step: Step[Any]) -> Step[Any]:
@@ -266,7 +266,7 @@ def _out_of_service(steps: MaintenanceSteps, host: HostTask, last_node: str) -> 
     node = host.name
 
     def work(_drain: Step[Any]) -> Iterator[Step[Any]]:
-        yield from steps.hand_over(node)  # the API's virtual IP, if there is one
+        yield from steps.release_virtual_ip(node)  # the API's virtual IP, if there is one
         if host.command:
             params = RunHostCommand.Params(
                 argv=host.command.argv,
@@ -275,19 +275,19 @@ def _out_of_service(steps: MaintenanceSteps, host: HostTask, last_node: str) -> 
                 control_planes=steps.control_planes,
             )
             yield steps.build.step(node, params, host.command.timeout_s + steps.options.reboot_timeout_s)
-        yield from install(steps, host)
-        yield from reboot(steps, host)
+        yield from install_steps(steps, host)
+        yield from reboot_steps(steps, host)
         if host.command and host.command.kubelet_version:
             yield steps.build.step(node, AwaitKubeletVersion.Params(version=str(host.command.kubelet_version)), GATE_S)
         # The next drain needs a stable API.
         api_must_stay_up = node in steps.control_planes and node != last_node
-        yield steps.gate(node, "back", *steps.node_checks(node), lasting=api_must_stay_up)
-        yield from steps.take_back(node)
+        yield steps.gate(node, "back", *steps.node_checks(node), require_stable_api=api_must_stay_up)
+        yield from steps.restore_virtual_ip(node)
 
     return steps.out_of_service(node, work)
 
 
-def fetch(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
+def fetch_steps(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Download the updates of a host, or send it the command's files and prepare it."""
     if host.command:
         yield steps.build.step(
@@ -307,10 +307,10 @@ def fetch(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
 def install_in_service(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Install the updates of a host before its drain, if they do not disrupt pods."""
     if not host.restarts_node_services:
-        yield from install(steps, host)
+        yield from install_steps(steps, host)
 
 
-def install(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
+def install_steps(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Install the updates of a host, unless an earlier step does. Then check whether it needs a reboot."""
     node = host.name
     build = steps.build
@@ -323,7 +323,7 @@ def install(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
         yield build.step(node, CheckReboot.Params(), PATCH_S)
 
 
-def reboot(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
+def reboot_steps(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Reboot a host, if it has to."""
     if host.may_reboot:
         params = Reboot.Params(

@@ -31,7 +31,7 @@ from orchestrator.engine.plan import (
 from orchestrator.errors import HostConnectionLost, HostError, OrchestratorError, OtherMachine, Refused
 from orchestrator.maintenance.drain_rules.cordon_steps import uncordoned_meanwhile
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
-from orchestrator.maintenance.health.leases import LeaseAge, node_problem
+from orchestrator.maintenance.health.leases import LeaseTracker, node_problem
 from orchestrator.maintenance.health.steps import MAX_PROBLEMS
 from orchestrator.maintenance.host_updates.readiness import ACTIVITY, BUSY_WAIT_S, TRANSIENT, other_activity
 from orchestrator.maintenance.poll import problem_after_polling
@@ -110,7 +110,7 @@ class Reboot(Converge):
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
-        self._leases = LeaseAge(self.clock)
+        self._leases = LeaseTracker(self.clock)
         self._last_seen: dict[str, float] = {}  # node -> when its host last responded
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from orchestrator import suggest
 from orchestrator.kube import rancher
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.etcd.embedded import why_not_stop
+from orchestrator.maintenance.etcd.embedded import why_embedded_must_not_stop
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.findings import Finding, Severity
 
@@ -20,7 +20,7 @@ def quorum_findings(stopping: Iterable[Node], etcd: EtcdFacts) -> Iterator[Findi
         runs_etcd = rancher.ETCD_ROLE in node.roles or any(member.name == node.name for member in etcd.members)
         if not distribution or not runs_etcd:
             continue
-        if why := why_not_stop(etcd, node.name):
+        if why := why_embedded_must_not_stop(etcd, node.name):
             remedy = (
                 f"on that member's server: systemctl status {distribution.server_unit}\n"
                 f"if that server is permanently gone: {suggest.kubectl('delete node NAME')}"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from orchestrator.maintenance.in_cluster.pod import FILES, KUBECONFIG
+from orchestrator.maintenance.in_cluster.pod import FILES_DIRECTORY, KUBECONFIG
 from orchestrator.suggest import ORCHESTRATOR
 
 #: The pod's `--kubeconfig`, and a `--context` after it, without any punctuation that follows.
@@ -13,7 +13,7 @@ _CONNECTION = re.compile(rf"--kubeconfig {re.escape(KUBECONFIG)}(?: --context (?
 _ARGUMENTS = r"(?: (?:'[^']*'|[^\s`;,)]+))*"
 _RESUME = re.compile(rf"{ORCHESTRATOR} resume{_ARGUMENTS}")
 #: Commands that read a journal or the playbook, which only the pod has.
-_NEEDS_POD = re.compile(rf"{ORCHESTRATOR} (?:undo |runs (?:show|follow) |play {re.escape(FILES)}/)")
+_NEEDS_POD = re.compile(rf"{ORCHESTRATOR} (?:undo |runs (?:show|follow) |play {re.escape(FILES_DIRECTORY)}/)")
 
 
 def for_operator(line: str, connection: str) -> str:

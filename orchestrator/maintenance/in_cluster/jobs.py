@@ -78,17 +78,17 @@ class Jobs:
     def __init__(self, cluster: Connection, namespace: str) -> None:
         self.namespace = namespace
         self.objects = ApiObjects(cluster.session, cluster.clock, cluster.sink)
-        self.core = f"/api/v1/namespaces/{quote(namespace, safe='')}"
-        self.path = f"/apis/batch/v1/namespaces/{quote(namespace, safe='')}/jobs"
+        self.core_api_path = f"/api/v1/namespaces/{quote(namespace, safe='')}"
+        self.jobs_path = f"/apis/batch/v1/namespaces/{quote(namespace, safe='')}/jobs"
         self._cluster = cluster
 
     def read(self, name: str) -> dict[str, Any] | None:
         """Return a Job; None if there is none."""
-        return self.objects.get_or_none(f"{self.path}/{quote(name, safe='')}")
+        return self.objects.get_or_none(f"{self.jobs_path}/{quote(name, safe='')}")
 
     def remove(self, job: Mapping[str, Any]) -> None:
         """Delete a Job and its pods."""
-        self.objects.remove(f"{self.path}/{job['metadata']['name']}", job["metadata"]["uid"])
+        self.objects.remove(f"{self.jobs_path}/{job['metadata']['name']}", job["metadata"]["uid"])
 
     def follow(self, name: str, show: Callable[[str], None], stopped: Callable[[], bool]) -> JobResult | None:
         """Show the lines of a Job's pods until it has ended. Return None if `stopped` came first."""
@@ -123,7 +123,7 @@ class Jobs:
 
     def _pods_of(self, job: Mapping[str, Any]) -> Sequence[Mapping[str, Any]]:
         selector = f"batch.kubernetes.io/controller-uid={job['metadata']['uid']}"
-        return self.objects.list_objects(f"{self.core}/pods", selector)
+        return self.objects.list_objects(f"{self.core_api_path}/pods", selector)
 
 
 class _PodLogs:
@@ -158,7 +158,7 @@ class _PodLogs:
         query = {"container": CONTAINER, "timestamps": "true"}
         if last_shown:
             query["sinceTime"] = last_shown  # truncated to seconds, so some lines repeat and are filtered below
-        for line in self._jobs.objects.text(f"{self._jobs.core}/pods/{pod}/log", query).splitlines():
+        for line in self._jobs.objects.text(f"{self._jobs.core_api_path}/pods/{pod}/log", query).splitlines():
             timestamp, _, text = line.partition(" ")
             has_timestamp = timestamp[:1].isdigit()
             if has_timestamp and timestamp > last_shown:

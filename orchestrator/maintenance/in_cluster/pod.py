@@ -11,7 +11,7 @@ CONTAINER = "orchestrator"
 #: The user of the image; see the Dockerfile in this directory.
 USER = 10001
 #: Where `PlaybookPod.config_map` and `PodSettings.secret` are mounted.
-FILES = "/etc/orchestrator"
+FILES_DIRECTORY = "/etc/orchestrator"
 #: Where `PlaybookPod.ssh_secret` is mounted.
 SSH_DIRECTORY = "/home/orchestrator/.ssh"
 #: The key `kubeconfig` of the SSH Secret, for the Jobs of a rollout.
@@ -23,8 +23,8 @@ CACHE = "/var/cache"
 #: Where the built-in playbooks put backups by default.
 BACKUPS = "/var/backups"
 #: Source: Kubernetes, "Object Names and IDs": RFC 1123 labels and subdomains.
-LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
-NAME = re.compile(rf"{LABEL.pattern}(\.{LABEL.pattern})*")
+DNS_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
+DNS_SUBDOMAIN = re.compile(rf"{DNS_LABEL.pattern}(\.{DNS_LABEL.pattern})*")
 IMAGE = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9._:/@-]*")
 
 
@@ -32,7 +32,7 @@ IMAGE = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9._:/@-]*")
 class PodSettings:
     """The user's settings for a pod."""
 
-    files: Mapping[str, str] = field(default_factory=dict)  # the contents of each, by its name in `FILES`
+    files: Mapping[str, str] = field(default_factory=dict)  # the contents of each, by its name in `FILES_DIRECTORY`
     variables: Mapping[str, str] = field(default_factory=dict)
     secret: str = ""  # the Secret with the files and variables; without one, the files are in the ConfigMap
 
@@ -43,12 +43,12 @@ class PlaybookPod:
 
     image: str
     arguments: Sequence[str]  # the command line, without the program
-    config_map: str  # mounted at `FILES`
+    config_map: str  # mounted at `FILES_DIRECTORY`
     claim: str  # the name of the PVC
     environment: Mapping[str, str] = field(default_factory=dict)
     ssh_secret: str = ""  # mounted at `SSH_DIRECTORY`; "" for none
-    secrets: Sequence[str] = ()  # Secrets whose keys become environment variables
-    waits_for_secrets: bool = False  # the pod does not start while one of `secrets` is missing
+    env_secrets: Sequence[str] = ()  # Secrets whose keys become environment variables
+    waits_for_secrets: bool = False  # the pod does not start while one of `env_secrets` is missing
     settings: PodSettings = field(default_factory=PodSettings)
 
 
@@ -63,7 +63,7 @@ def claim_spec(storage_class: str) -> dict[str, Any]:
 def pod_spec(pod: PlaybookPod) -> dict[str, Any]:
     """Return the spec of the pod. It meets the restricted Pod Security Standard."""
     mounts, volumes = _volumes(pod)
-    secrets = [{"secretRef": {"name": name, "optional": not pod.waits_for_secrets}} for name in pod.secrets]
+    secrets = [{"secretRef": {"name": name, "optional": not pod.waits_for_secrets}} for name in pod.env_secrets]
     env_from = {"envFrom": secrets} if secrets else {}
     return {
         "restartPolicy": "Never",
@@ -103,7 +103,7 @@ def _variables(pod: PlaybookPod) -> list[dict[str, Any]]:
     settings = pod.settings
     values = {"XDG_STATE_HOME": _STATE, "XDG_CACHE_HOME": CACHE, "ORCHESTRATOR_SSH": "true", **pod.environment}
     if SETTINGS_FILE in settings.files:
-        values["ORCHESTRATOR_CONFIG"] = f"{FILES}/{SETTINGS_FILE}"
+        values["ORCHESTRATOR_CONFIG"] = f"{FILES_DIRECTORY}/{SETTINGS_FILE}"
     variables: list[dict[str, Any]] = [
         {"name": name, "value": _escape_dollars(value)} for name, value in values.items()
     ]
@@ -130,7 +130,7 @@ def _files_source(pod: PlaybookPod) -> dict[str, Any]:
 def _volumes(pod: PlaybookPod) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
     """Return where the container has its volumes, and the volumes."""
     mounts: list[dict[str, Any]] = [
-        {"name": "files", "mountPath": FILES, "readOnly": True},
+        {"name": "files", "mountPath": FILES_DIRECTORY, "readOnly": True},
         {"name": "runs", "mountPath": f"{_STATE}/orchestrator", "subPath": "runs"},
         {"name": "runs", "mountPath": BACKUPS, "subPath": "backups"},
         {"name": "runs", "mountPath": CACHE, "subPath": "cache"},

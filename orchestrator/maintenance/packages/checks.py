@@ -7,7 +7,12 @@ from collections.abc import Iterator, Mapping
 
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.limits import CERTIFICATE_EXPIRY_WARNING_S
-from orchestrator.cluster.facts.packages import CHANGE_REPOSITORY, SWITCHED_OFF, TRUSTED, AvailablePackages
+from orchestrator.cluster.facts.packages import (
+    CHANGE_REPOSITORY,
+    GLOBAL_KEYRING_PREFIX,
+    SWITCHED_OFF,
+    AvailablePackages,
+)
 from orchestrator.maintenance.findings import Finding, Severity
 
 REPOSITORY = "https://pkgs.k8s.io/core:/stable:/v"
@@ -31,17 +36,17 @@ def unusable_repository(
         key_file = next(iter(available.key_expiry_by_file), KEYRING)
         remedy = (
             "check the network and the signing key; to replace an expired key:\n"
-            f"{key_renewal(host, minor_version, key_file)}"
+            f"{key_renewal_hint(host, minor_version, key_file)}"
         )
     return Finding("Repository", severity, host.node, text, remedy)
 
 
-def key_renewal(host: HostFacts, minor_version: str, path: str) -> str:
+def key_renewal_hint(host: HostFacts, minor_version: str, path: str) -> str:
     """Return a hint on how to replace the key in `path`: a command, if the file contains nothing else."""
     # Fetch the key from the target minor's repository: its expiry date is extended while its ID stays, and older
     # minors may not publish the extension. Source: kubernetes/release#3818.
     url = _repository_url(host, minor_version)
-    if path.endswith(".sources") or path == TRUSTED:  # these files contain more than this key
+    if path.endswith(".sources") or path == GLOBAL_KEYRING_PREFIX:  # these files contain more than this key
         return f"replace the key in {path} with {url}/Release.key"
     download = f"curl -fsSL {url}/Release.key"
     # Source: apt-secure(8), sources.list(5): the name of a file with ASCII armor ends with `.asc`.
@@ -61,4 +66,6 @@ def expiring_keys(host: HostFacts, expires: Mapping[str, float], minor_version: 
     for path, expires_at in sorted(expires.items()):
         if 0 < expires_at - now < CERTIFICATE_EXPIRY_WARNING_S:
             text = f"the package repository's signing key expires in {(expires_at - now) / 86400:.0f} days: {path}"
-            yield Finding("RepositoryKey", Severity.WARNING, host.node, text, key_renewal(host, minor_version, path))
+            yield Finding(
+                "RepositoryKey", Severity.WARNING, host.node, text, key_renewal_hint(host, minor_version, path)
+            )

@@ -84,7 +84,7 @@ def hold_again(run: str, plan: Plan, history: History) -> tuple[Wave, ...]:
         before = read_facts(history[step.id], _Holds)  # other kinds of steps record no holds
         if before.held and before.source == "apt":  # only apt lifts holds
             # A new machine may not be a node yet: then only the plan knows where it is.
-            location = step.read(StepParams).params
+            location = step.with_typed_params(StepParams).params
             params = HoldPackages.Params(held=tuple(before.held), address=location.address, provider=location.provider)
             lanes.append([build.step(node, params, _HOLD_S)])
     if lanes:

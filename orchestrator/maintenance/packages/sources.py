@@ -30,8 +30,8 @@ class BinarySource:
     """One way to get binaries onto a host."""
 
     name: str  # as `HostFacts.install_method`, and the directory of the scripts
-    checks: str  # commands that show why an installation fails, for hints
-    versions: str  # a command that lists the versions that a host can get
+    diagnostic_commands: str  # commands that show why an installation fails, for hints
+    list_versions_command: str  # a command that lists the versions that a host can get
 
     @property
     def offers(self) -> Query:
@@ -47,26 +47,26 @@ class BinarySource:
         """Return a script of the source, such as `prefetch`."""
         return script(__file__, f"{self.name}/{name}.sh")
 
-    def install(self, main_script: str = _INSTALL_ONLY, *, older: bool = False) -> str:
+    def install_script(self, main_script: str = _INSTALL_ONLY, *, allow_downgrades: bool = False) -> str:
         """Return a script's text: this source's `install_packages` function, then `main_script`, which calls it."""
-        preamble = ("allow_downgrades.sh",) if older else ()
+        preamble = ("allow_downgrades.sh",) if allow_downgrades else ()
         function_definition = f"{self.name}/install.sh"
         return script(__file__, *preamble, function_definition, main_script)
 
 
 APT = BinarySource(
     name="apt",
-    checks="`dpkg --audit`, `df -h` and `apt-get update`",
-    versions="apt-cache madison kubeadm",
+    diagnostic_commands="`dpkg --audit`, `df -h` and `apt-get update`",
+    list_versions_command="apt-cache madison kubeadm",
 )
 DNF = BinarySource(
     name="dnf",
-    checks="`dnf check`, `df -h` and `dnf makecache`",
-    versions="dnf repoquery --setopt='disable_excludes=all,*' kubeadm",
+    diagnostic_commands="`dnf check`, `df -h` and `dnf makecache`",
+    list_versions_command="dnf repoquery --setopt='disable_excludes=all,*' kubeadm",
 )
 FILES = BinarySource(
     name="files",
-    checks="`df -h`",
-    versions="ls $(dirname $(which kubelet))/.orchestrator",
+    diagnostic_commands="`df -h`",
+    list_versions_command="ls $(dirname $(which kubelet))/.orchestrator",
 )
 SOURCES = {source.name: source for source in (APT, DNF, FILES)}

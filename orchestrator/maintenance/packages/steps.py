@@ -41,7 +41,7 @@ def target_version(step: Step[Any]) -> Version:
     return version
 
 
-def wanted_version(step: Step[Any]) -> Version | None:
+def optional_target_version(step: Step[Any]) -> Version | None:
     """Like `target_version`, but return None if the step accepts any version."""
     return target_version(step) if step.params.version else None
 
@@ -139,7 +139,14 @@ def run_job(
     job = JobId(step.params.plan, step.id)
     limit_s = timeout_s or step.timeout_s or 0.0
     return writer.run_to_completion(
-        step.node, argv, job, timeout_s=limit_s, restart=restart, once=once, on_line=on_line, waiting=report_retry
+        step.node,
+        argv,
+        job,
+        timeout_s=limit_s,
+        restart=restart,
+        report_earlier_failure=once,
+        on_line=on_line,
+        on_unreachable=report_retry,
     )
 
 
@@ -225,7 +232,7 @@ class SetPackageRepository(Converge):
         run.guard()
         source = source_of(facts)
         argv = invocation(source.script("repository"), minor=step.params.minor)
-        remedy = f"check {source.checks} on {step.node}, then resume"
+        remedy = f"check {source.diagnostic_commands} on {step.node}, then resume"
         run_command(writer, step.node, argv, timeout_s=REPOSITORY_TIMEOUT_S, remedy=remedy)
 
 
@@ -257,17 +264,19 @@ def install(
     facts: PackageFacts,
     run: StepContext,
     *,
-    command: str = "",
+    install_script: str = "",
     remedy: str = "",
 ) -> None:
-    """Install the step's packages with the script `command`; by default with the source's plain install script."""
+    """Install the step's packages with `install_script`; by default with the source's plain install script."""
     # An interrupted attempt may have lifted the holds, so use those from before the first one.
     held = " ".join(run.first_facts(facts).held)
     source = source_of(facts)
     repository_files = " ".join(facts.repository_files)
-    argv = invocation(command or source.install(), held=held, sources=repository_files, packages=_with_versions(step))
+    argv = invocation(
+        install_script or source.install_script(), held=held, sources=repository_files, packages=_with_versions(step)
+    )
     result = run_installation(writer, step, argv, facts.job_state, run)
-    remedy = remedy or f"check {source.checks} on {step.node}, then resume"
+    remedy = remedy or f"check {source.diagnostic_commands} on {step.node}, then resume"
     check_result(writer.host(step.node), result, remedy=remedy)
 
 

@@ -36,7 +36,7 @@ class PlaybookLease(KubeLeases):
         return super().replace(record)
 
 
-class PlaybookLock:
+class ChildCommandLeaseStore:
     """The `LeaseStore` of a child command. It lets the command work as long as the playbook's run holds the lock."""
 
     def __init__(self, store: LeaseStore, run: str) -> None:

@@ -80,9 +80,9 @@ class _Task(RunOnce):
 
         Hidden output is still shown if the program fails.
         """
-        variables = run_variables(step.params.variables, outcome="ok", run=run.run, reads_report=save_report)
-        variables[runs.PLAYBOOK_RUN] = run.run
-        variables[runs.PLAYBOOK_STEP] = f"{step.params.plan} {step.id}"
+        variables = run_variables(step.params.variables, outcome="ok", run=run.run_id, save_report=save_report)
+        variables[runs.PLAYBOOK_RUN_ENV] = run.run_id
+        variables[runs.PLAYBOOK_STEP_ENV] = f"{step.params.plan} {step.id}"
         with (
             local_environment(writer.chosen_context(), variables) as env,
             program_output(quiet=hide_output) as output,
@@ -99,7 +99,7 @@ class PlayCommand(_Task):
 
     name = "playbook.command"
     label = "run"
-    doing = "running"
+    progress_label = "running"
 
     class Params(TaskParams, frozen=True):
         """A command of this program, as it would be typed, without the program's name."""
@@ -146,7 +146,7 @@ class RunShell(_Task):
 
     name = "playbook.shell"
     label = "run"
-    doing = "running"
+    progress_label = "running"
 
     class Params(TaskParams, frozen=True):
         """A shell script for this machine."""
@@ -172,7 +172,7 @@ class UndoCommand(Converge):
 
     name = "playbook.release"
     label = "undo"
-    doing = "undoing"
+    progress_label = "undoing"
 
     class Params(StepParams, frozen=True):
         """The step of a playbook whose command is undone."""
@@ -207,7 +207,7 @@ class UndoCommand(Converge):
         # `--abandon` closes the run even if nothing is left to undo, because somebody has reverted its changes by hand.
         argv = own_command("undo", facts.resumable_run, "--yes", "--abandon")
         # The `on-end` hook runs once for the whole playbook, so the child must not inherit it.
-        with local_environment(writer.chosen_context(), {ON_END: "", runs.PLAYBOOK_RUN: run.run}) as env:
+        with local_environment(writer.chosen_context(), {ON_END: "", runs.PLAYBOOK_RUN_ENV: run.run_id}) as env:
             code = _run_program(self.tools, argv, env, run, {"stdout": sys.stderr})
         check_exit(code, f"undoing {facts.resumable_run}", run)
 
@@ -224,15 +224,15 @@ def playbook_variables(plan: Plan) -> dict[str, str]:
 
 
 def run_variables(
-    variables: Mapping[str, str], outcome: str, *, run: str, error: str = "", reads_report: bool = True
+    variables: Mapping[str, str], outcome: str, *, run: str, error: str = "", save_report: bool = True
 ) -> dict[str, str]:
     """Return the variables of a program that a run starts here, or of the `on-end` hook.
 
-    `outcome` is the run's result so far. With `reads_report`, the run's report is saved for the program to read.
+    `outcome` is the run's result so far. With `save_report`, the run's report is saved for the program to read.
     """
     result = {"ORCHESTRATOR_RUN": run, "ORCHESTRATOR_OUTCOME": outcome, "ORCHESTRATOR_ERROR": error}
-    not_inherited = {ON_END: "", runs.ROLLOUT_MEMBER: ""}
-    report_path = save(run) if reads_report else ""
+    not_inherited = {ON_END: "", runs.ROLLOUT_MEMBER_ENV: ""}
+    report_path = save(run) if save_report else ""
     return {**variables, **result, "ORCHESTRATOR_REPORT": report_path, **not_inherited}
 
 

@@ -152,10 +152,10 @@ class Prober:
             if pod.ready:
                 return ProbeResult(passed=(START,))
             if pod.waiting_reason.startswith(_NOT_THE_NODES_FAULT):
-                return ProbeResult(not_checked=pod.waiting_why)
+                return ProbeResult(not_checked=pod.waiting_reason_and_message)
             waited_s = self.clock.now() - began
             if pod.finished or waited_s >= self.start_s:
-                why = newest_warning(self.writer, pod.namespace, uid) or pod.waiting_why
+                why = newest_warning(self.writer, pod.namespace, uid) or pod.waiting_reason_and_message
                 return ProbeResult(failed={START: why or f"its kubelet has not started it in {elapsed(waited_s)}"})
             self.guard()
             self.clock.sleep(min(2.0, max(0.2, waited_s / 10)))  # poll less often as the wait gets longer

@@ -26,7 +26,7 @@ from orchestrator.text import elapsed, names
 #: How many pods a line lists.
 _MAX_PODS = 3
 #: How many workloads the text and Markdown reports list.
-SHORTAGES = 20
+MAX_SHORTAGES = 20
 #: How many characters of a command a line shows.
 _MAX_COMMAND_LENGTH = 100
 SHORTAGE_COLUMNS = ("LOWEST", "BELOW FOR", "KIND", "NAME")
@@ -34,7 +34,7 @@ SHORTAGE_COLUMNS = ("LOWEST", "BELOW FOR", "KIND", "NAME")
 _RESUMABLE_STATES = ("stopped", "failed")
 
 
-def span(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration, such as `0.2s`, `41s`, `3m12s` or `2h5m`."""
     return f"{seconds:.1f}s" if seconds < 10 else elapsed(seconds)
 
@@ -61,9 +61,9 @@ def facts(run: RunDetails) -> list[tuple[str, str]]:
         ("process ID", process_id(run.id, run.state)),
         ("exit code", "" if run.exit_code is None else str(run.exit_code)),
         ("started", started),
-        ("took", "" if run.took_s is None else span(run.took_s)),
+        ("took", "" if run.took_s is None else format_duration(run.took_s)),
         ("interrupted", "; ".join(map(_describe_interruption, run.interruptions))),
-        ("workloads", available(run)),
+        ("workloads", availability_summary(run)),
         ("by", by),
         ("cluster", f"{run.server} (context {run.context})" if run.context else run.server),
     ]
@@ -76,7 +76,7 @@ def _describe_interruption(interruption: RunInterruption) -> str:
     return f"{stopped:%H:%M} to {resumed:%H:%M}, {interruption.why}"
 
 
-def available(run: RunDetails) -> str:
+def availability_summary(run: RunDetails) -> str:
     """Summarize whether the workloads kept their replicas during the run; "" if they were not watched."""
     if run.availability is None or run.unwatched_s is None:
         return ""
@@ -85,7 +85,7 @@ def available(run: RunDetails) -> str:
     numbers = ((len(kinds) - pdbs, "workload"), (pdbs, "PDB"))
     subjects = " and ".join(count(number, noun) for number, noun in numbers if number)
     text = f"{subjects} had too few Ready pods" if subjects else "no workload dropped below its replica count"
-    return text + (f" (not watched for {span(run.unwatched_s)})" if run.unwatched_s >= 1 else "")
+    return text + (f" (not watched for {format_duration(run.unwatched_s)})" if run.unwatched_s >= 1 else "")
 
 
 def shortage(row: RunShortage) -> tuple[str, str, str, str, str]:
@@ -93,7 +93,7 @@ def shortage(row: RunShortage) -> tuple[str, str, str, str, str]:
     notes = [f"PDB {row.budget}" if row.budget else "", "already low before the run" if row.before else ""]
     return (
         f"{row.lowest} of {row.wanted}",
-        span(row.below_s),
+        format_duration(row.below_s),
         "PDB" if row.kind == BUDGET else row.kind,
         row.name,
         ", ".join(note for note in notes if note),
@@ -104,7 +104,7 @@ def shortages(all_shortages: Sequence[RunShortage]) -> tuple[list[tuple[str, str
     """Return rows for the first shortages, with notes after the names, and a line that counts the rest."""
     rows = [
         (lowest, took, kind, f"{name} ({notes})" if notes else name)
-        for lowest, took, kind, name, notes in map(shortage, all_shortages[:SHORTAGES])
+        for lowest, took, kind, name, notes in map(shortage, all_shortages[:MAX_SHORTAGES])
     ]
     omitted = len(all_shortages) - len(rows)
     footer = f"… and {omitted} more (`-o json` lists all)" if omitted else ""
@@ -133,7 +133,7 @@ def step_name(step: RunStep) -> str:
 def step_notes(run: RunDetails, step: RunStep) -> list[str]:
     """Return a step's result and waits, and its error unless the run's error already contains it."""
     notes = [step.result] if step.result else []
-    notes += map(wait, step.waits)
+    notes += map(describe_wait, step.waits)
     if step.error and step.error not in run.error:
         notes.append(step.error)
     return notes
@@ -148,14 +148,14 @@ def step_times(run: RunDetails, step: RunStep) -> tuple[str, str]:
     """Return when a step started and how long it took; "" for what is not known."""
     return (
         "" if step.start_s is None else time_of_day(run, step.start_s),
-        "" if step.took_s is None else span(step.took_s),
+        "" if step.took_s is None else format_duration(step.took_s),
     )
 
 
-def wait(waited: RunWait) -> str:
+def describe_wait(waited: RunWait) -> str:
     """Describe what a step waited for: `waited 2m3s for PDB shop/web to allow an eviction (shop/web-1)`."""
     pods = names(waited.pods, _MAX_PODS, waited.count)
-    text = f"waited {span(waited.took_s)}{_reason(waited.why)}"
+    text = f"waited {format_duration(waited.took_s)}{_reason(waited.why)}"
     return f"{text} ({pods})" if pods else text
 
 
@@ -170,10 +170,13 @@ def wait_summary(waits: Sequence[RunWait]) -> list[str]:
         return []
     longest = max(waits, key=lambda each: each.took_s)
     why, _, _details = longest.why.partition(";")
-    line = f"{span(longest.took_s)}{_reason(why)}"
+    line = f"{format_duration(longest.took_s)}{_reason(why)}"
     if len(waits) == 1:
         return [f"waited {line}"]
-    return [f"waited {span(_waited_s(waits))} in total ({len(waits)} waits; -v lists them)", f"longest: {line}"]
+    return [
+        f"waited {format_duration(_waited_s(waits))} in total ({len(waits)} waits; -v lists them)",
+        f"longest: {line}",
+    ]
 
 
 def _waited_s(waits: Sequence[RunWait]) -> float:
@@ -202,7 +205,7 @@ def command(executed: RunCommand) -> str:
 def command_outcome(executed: RunCommand) -> str:
     """Describe how a command exited."""
     end = "did not exit" if executed.exit_code is None else f"exit code {executed.exit_code}"
-    return f"{end}, {span(executed.took_s)}"
+    return f"{end}, {format_duration(executed.took_s)}"
 
 
 def failed_commands(run: RunDetails) -> list[RunCommand]:

@@ -91,7 +91,7 @@ def _bar(step: RunStep, total_s: float) -> str:
     start = min(100 - _MIN_PERCENT, 100 * (step.start_s or 0.0) / total_s)
     end = 100.0 if step.took_s is None else min(100.0, 100 * _end(step) / total_s)
     width = max(_MIN_PERCENT, end - start)
-    took = "" if step.took_s is None else f", {formatting.span(step.took_s)}"
+    took = "" if step.took_s is None else f", {formatting.format_duration(step.took_s)}"
     title = escape(f"{formatting.step_name(step)}: {step.state}{took}")
     return f'<i class="{step.state}" style="left:{start:.2f}%;width:{width:.2f}%" title="{title}"></i>'
 
@@ -100,7 +100,7 @@ def _shortages(run: RunDetails) -> Iterator[str]:
     """Yield a table of the workloads that had too few Ready pods."""
     if not run.availability:
         return
-    is_short_list = len(run.availability) <= formatting.SHORTAGES
+    is_short_list = len(run.availability) <= formatting.MAX_SHORTAGES
     open_attribute = " open" if is_short_list else ""
     yield f"<details{open_attribute}>\n<summary>too few Ready pods: {len(run.availability)}</summary>"
     yield "<table>\n<thead><tr><th>lowest</th><th>below for</th><th>kind</th><th>name</th></tr></thead>\n<tbody>"

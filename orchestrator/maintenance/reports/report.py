@@ -283,7 +283,7 @@ def collect_waits(events: Iterable[Mapping[str, Any]], started: float) -> list[R
     for event in events:
         name = event["event"]
         elapsed_s = _timestamp(event["at"]) - started
-        blockers = event_log.waits(name, event) if event_log.is_wait(name) else []
+        blockers = event_log.parse_waits(name, event) if event_log.is_wait(name) else []
         if name == "step.started":  # again, after a stop
             tracker.ongoing.clear()
         elif blockers or name in ("drain.progress", "step.finished", "step.failed"):

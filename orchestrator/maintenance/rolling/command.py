@@ -10,7 +10,7 @@ from orchestrator.engine.journal import Contents
 from orchestrator.errors import ApiForbidden, BadUsage
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.custom_checks import preflight
-from orchestrator.maintenance.custom_checks.ask import first_results
+from orchestrator.maintenance.custom_checks.ask import validate_and_run
 from orchestrator.maintenance.custom_checks.model import check_names
 from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
@@ -31,7 +31,7 @@ def read_safeguards(
     Raise BadUsage, with the check's line, if the cluster does not know its resource type. `unfinished` is an earlier
     run of the same command.
     """
-    results = first_results(reader, settings.enabled_checks)
+    results = validate_and_run(reader, settings.enabled_checks)
     if mistakes := [f"{each.check.source}: {each.error}" for each in results if each.is_misconfigured]:
         remedy = "if only some of your clusters have it, add `optional: true`"
         remedy += f"\nto list the types: {suggest.kubectl('api-resources')}"

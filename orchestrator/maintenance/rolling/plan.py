@@ -21,7 +21,7 @@ from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.maintenance.drain.plan import await_interrupted, empty_node
 from orchestrator.maintenance.drain_rules.balancer_steps import LeaveBalancers, RejoinBalancers
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, UncordonAfterMaintenance
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.health.baseline_steps import NoteBaseline
 from orchestrator.maintenance.health.conditions import CUSTOM
@@ -38,7 +38,7 @@ GATE_S = 600.0
 PATCH_S = 60.0  # for short steps, such as patching a Node
 #: How long every API server must respond without interruption after a minor upgrade of the kubelet. The new kubelet
 #: restarts static pods 2 to 5 s after its first start: this time has to be well above that.
-LASTS_S = 15.0
+API_STABLE_S = 15.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ class MaintenanceOptions:
 
     name: str  # the name of the plan, also in files on hosts
     owner: str  # the owner of the cordons
-    flags: DrainParams  # the parameters of drains
+    drain_params: DrainParams
     drain_timeout_s: float | None
     max_unavailable: int = 1  # workers out of service at once
     canary: int = 0  # how many nodes go first; the rest follow once the cluster has been healthy for `soak_s`
@@ -58,7 +58,7 @@ class MaintenanceOptions:
     accept: tuple[str, ...] = ()  # names of checks that may fail, including kubeadm's
     reboot_timeout_s: float = REBOOT_S
     gate_s: float = GATE_S
-    lasts_s: float = LASTS_S  # how long API servers must respond before the next node is touched
+    api_stable_s: float = API_STABLE_S  # how long API servers must respond before the next node is touched
     hooks: NodeHooks = NO_HOOKS
     settings: RollSettings = field(default_factory=RollSettings)  # what the user has configured
     safeguards: Safeguards = NO_SAFEGUARDS  # what follows from that for this cluster
@@ -97,12 +97,12 @@ class MaintenanceSteps:
         # Before the uncordon, so that balancers already use the node when pods are scheduled on it.
         if delay_s := self.options.safeguards.balancer_delay_s:
             steps.append(self.build.step(node, RejoinBalancers.Params(delay_s=delay_s), delay_s + PATCH_S))
-        uncordon = RestoreCordonState.Params(cordon=cordon.id, owner=owner)
+        uncordon = UncordonAfterMaintenance.Params(cordon=cordon.id, owner=owner)
         return [*steps, self.build.step(node, uncordon, PATCH_S)]
 
     def drain_steps(self, node: str) -> list[Step[Any]]:
         """Drain a cordoned node, and take it out of load balancers."""
-        *await_jobs, drain = empty_node(self.build, node, self.options.flags, self.options.drain_timeout_s)
+        *await_jobs, drain = empty_node(self.build, node, self.options.drain_params, self.options.drain_timeout_s)
         delay_s = self.options.safeguards.balancer_delay_s
         if not delay_s:
             return [*await_jobs, drain]
@@ -110,15 +110,15 @@ class MaintenanceSteps:
         # of the delay. It also labels a node that was a balancer's last backend until its pods moved.
         before = self.build.step(node, LeaveBalancers.Params(delay_s=delay_s), delay_s + PATCH_S)
         after = self.build.step(
-            node, LeaveBalancers.Params(delay_s=delay_s, drained=True), delay_s + PATCH_S, mark=":drained"
+            node, LeaveBalancers.Params(delay_s=delay_s, drained=True), delay_s + PATCH_S, id_suffix=":drained"
         )
         return [*await_jobs, before, drain, after]
 
-    def hand_over(self, node: str) -> list[Step[Any]]:
+    def release_virtual_ip(self, node: str) -> list[Step[Any]]:
         """Move the API's virtual IP away from a node whose API server is about to stop."""
         return handover.hand_over(self.build, node, self.options.api_address)
 
-    def take_back(self, node: str) -> list[Step[Any]]:
+    def restore_virtual_ip(self, node: str) -> list[Step[Any]]:
         """Let the node hold the API's virtual IP again. Its API server must be ready."""
         return handover.take_back(self.build, node, self.options.api_address)
 
@@ -141,7 +141,7 @@ class MaintenanceSteps:
         steps: list[Step[Any]] = [*self.options.hooks.after_steps(self.build, node)]
         if recovery_gates:
             # The workloads that the drain took down with `--interrupt` are part of that recovery.
-            steps += await_interrupted(self.build, node, self.options.flags, cordoned=False)
+            steps += await_interrupted(self.build, node, self.options.drain_params, cordoned=False)
             steps += recovery_gates
         return [*steps, *self.custom_checks(node, "checks-after", disrupted=disrupted)]
 
@@ -159,12 +159,12 @@ class MaintenanceSteps:
         return [replace(gate, timeout_s=safeguards.timeout_s)]
 
     def gate(
-        self, node: str, name: str, *checks: str, version: str = "", lasting: bool = False, **more: Any
+        self, node: str, name: str, *checks: str, version: str = "", require_stable_api: bool = False, **more: Any
     ) -> Step[HealthGate.Params]:
         """Wait until the cluster is healthy. Without a `version`, components may have any.
 
-        With `lasting`, every API server must respond for some time without interruption. A Ready node may still be
-        unreachable, so the health checks of nodes and workloads also test connections.
+        With `require_stable_api`, every API server must respond for some time without interruption. A Ready node may
+        still be unreachable, so the health checks of nodes and workloads also test connections.
         """
         if "node" in checks:
             checks += ("kubelet",)
@@ -174,7 +174,7 @@ class MaintenanceSteps:
             checks=checks,
             version=version,
             control_planes=self.control_planes,
-            lasts_s=self.options.lasts_s if lasting else 0.0,
+            lasts_s=self.options.api_stable_s if require_stable_api else 0.0,
             baseline_step_id=self.build.latest(node, NoteBaseline.Params),
             **more,
         )
@@ -210,7 +210,7 @@ class MaintenanceSteps:
         """Return the health checks that follow the work on a node."""
         return ("node", "components", "daemons", "api", "etcd") if node in self.control_planes else ("node", "daemons")
 
-    def pod_checks(self, node: str, *, last: bool = False) -> tuple[str, ...]:
+    def recovery_checks(self, node: str, *, last: bool = False) -> tuple[str, ...]:
         """Return the health checks for a node that is back in service. `last`: no other node is drained after it."""
         if node not in self.control_planes:
             return ("owners", "budgets")

@@ -6,7 +6,11 @@ from dataclasses import dataclass, replace
 
 from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.custom_checks.model import HealthCheck, check_names
-from orchestrator.maintenance.custom_checks.preflight import BROKEN_SINCE_EARLIER_RUN, STORAGE_DEGRADED, UNAVAILABLE
+from orchestrator.maintenance.custom_checks.preflight import (
+    BROKEN_SINCE_EARLIER_RUN,
+    HEALTH_CHECK_UNAVAILABLE,
+    STORAGE_DEGRADED,
+)
 from orchestrator.maintenance.drain_rules.balancer_steps import LeaveBalancers
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.findings import Finding, Severity
@@ -15,7 +19,7 @@ from orchestrator.maintenance.rolling.volume_steps import VOLUMES_ATTACHED
 from orchestrator.text import elapsed
 
 #: The names for `--accept`.
-ACCEPTABLE = (STORAGE_DEGRADED, UNAVAILABLE, BROKEN_SINCE_EARLIER_RUN, VOLUMES_ATTACHED)
+ACCEPTABLE = (STORAGE_DEGRADED, HEALTH_CHECK_UNAVAILABLE, BROKEN_SINCE_EARLIER_RUN, VOLUMES_ATTACHED)
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,7 +32,7 @@ class PauseRun(RunOnce):
         return Needed(f"pause here: {step.params.why}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:
-        raise Paused(f"run {run.run}: {step.params.why}", remedy="resume the run when you are ready")
+        raise Paused(f"run {run.run_id}: {step.params.why}", remedy="resume the run when you are ready")
 
 
 class TidyHost(Converge):

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from orchestrator import suggest
-from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC
+from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC_PODS
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.errors import FactUnreadable
@@ -21,11 +21,11 @@ from orchestrator.shell import script
 #: The arguments are paths on the host.
 PATHS = define("site-paths", script(__file__, "describe_paths.sh"), 60.0)
 
-KUBERNETES = "/etc/kubernetes"
+KUBERNETES_DIRECTORY = "/etc/kubernetes"
 ENCRYPTION_FLAG = "encryption-provider-config"
 #: What kubeadm writes on each node. Source: its documentation, "Implementation details".
 _KUBECONFIG = re.compile(r"/etc/kubernetes/(admin|super-admin|(bootstrap-)?kubelet|controller-manager|scheduler)\.conf")
-_KUBEADM_DIRECTORIES = (f"{KUBERNETES}/manifests", BACKUPS)
+_KUBEADM_DIRECTORIES = (f"{KUBERNETES_DIRECTORY}/manifests", BACKUPS)
 #: kubeadm's certificates and keys, relative to the certificate directory.
 _CERTIFICATE = re.compile(
     r"(ca|ca-signer|sa|apiserver(-kubelet-client|-etcd-client)?|front-proxy-(ca|client)"
@@ -56,42 +56,42 @@ class SiteInventory:
 
     pods: tuple[Manifest, ...] = ()
     #: Files and directories that configure the control plane, such as the encryption keys and the audit policy.
-    settings: tuple[str, ...] = ()
-    pod_settings: tuple[str, ...] = ()  # what the site's pods mount from elsewhere in /etc
+    config_paths: tuple[str, ...] = ()
+    pod_mount_paths: tuple[str, ...] = ()  # what the site's pods mount from elsewhere in /etc
     directories: tuple[str, ...] = ()  # other mounts of kubeadm's components, such as the audit log's directory
-    encryption: str = ""  # the file with the keys for encryption at rest
+    encryption_config_path: str = ""  # the file with the keys for encryption at rest
 
 
 def take_inventory(manifests: Sequence[Manifest], pki: str) -> SiteInventory:
     """Return what is the site's own among a host's manifests. `pki` is kubeadm's certificate directory."""
     pods = site_pods(manifests)
-    settings: set[str] = set()
+    config_paths: set[str] = set()
     directories: set[str] = set()
-    pod_settings: set[str] = set()
+    pod_mount_paths: set[str] = set()
     encryption = ""
-    kubeadm_manifests = [each for each in manifests if each.name in STATIC and each.path.endswith(".yaml")]
+    kubeadm_manifests = [each for each in manifests if each.name in STATIC_PODS and each.path.endswith(".yaml")]
     for manifest in kubeadm_manifests:
         flag_paths = (manifest.host_path(value) for flag, value in manifest.flags if _FILE_FLAG.fullmatch(flag))
         encryption = encryption or manifest.host_path(manifest.flag(ENCRYPTION_FLAG))
-        settings.update(path for path in flag_paths if path)
+        config_paths.update(path for path in flag_paths if path)
         for path in manifest.host_volumes.values():
             if is_below(path, "/etc"):
-                settings.add(path)
+                config_paths.add(path)
             elif manifest.name != "etcd":  # its data directory is kubeadm's concern
                 directories.add(path)
     pod_mounts = [path for pod in pods for path in pod.host_volumes.values()]
     for path in pod_mounts:
-        if is_below(path, KUBERNETES):
-            settings.add(path)
+        if is_below(path, KUBERNETES_DIRECTORY):
+            config_paths.add(path)
         elif is_below(path, "/etc"):
-            pod_settings.add(path)
+            pod_mount_paths.add(path)
 
     return SiteInventory(
         pods=pods,
-        settings=_site_paths(settings, pki),
-        pod_settings=_site_paths(pod_settings, pki),
-        directories=_site_paths(directories - settings, pki),
-        encryption=encryption,
+        config_paths=_site_paths(config_paths, pki),
+        pod_mount_paths=_site_paths(pod_mount_paths, pki),
+        directories=_site_paths(directories - config_paths, pki),
+        encryption_config_path=encryption,
     )
 
 
@@ -104,12 +104,14 @@ def _site_paths(paths: Iterable[str], pki: str) -> tuple[str, ...]:
 def site_pods(manifests: Iterable[Manifest]) -> tuple[Manifest, ...]:
     """Return the static pods that are not kubeadm's. A stray copy of one of kubeadm's manifests is not the site's."""
     return tuple(
-        each for each in manifests if each.pod_name and each.pod_name not in STATIC and each.name not in STATIC
+        each
+        for each in manifests
+        if each.pod_name and each.pod_name not in STATIC_PODS and each.name not in STATIC_PODS
     )
 
 
 def _is_site_path(path: str, pki: str) -> bool:
-    contains_etc_kubernetes = is_below(KUBERNETES, directory=path)
+    contains_etc_kubernetes = is_below(KUBERNETES_DIRECTORY, directory=path)
     if contains_etc_kubernetes or _KUBECONFIG.fullmatch(path):
         return False
     if is_below(path, pki):
@@ -148,8 +150,12 @@ def certificate_readers(manifests: Iterable[Manifest], pki: str) -> tuple[Manife
     """Return the site's pods that use one of kubeadm's kubeconfigs or certificates, as kube-vip does."""
 
     def is_credential(path: str) -> bool:
-        in_pki = is_below(path, pki) or is_below(path, f"{KUBERNETES}/pki")
-        return in_pki or path.rstrip("/") == KUBERNETES or (is_below(path, KUBERNETES) and path.endswith(".conf"))
+        in_pki = is_below(path, pki) or is_below(path, f"{KUBERNETES_DIRECTORY}/pki")
+        return (
+            in_pki
+            or path.rstrip("/") == KUBERNETES_DIRECTORY
+            or (is_below(path, KUBERNETES_DIRECTORY) and path.endswith(".conf"))
+        )
 
     return tuple(pod for pod in site_pods(manifests) if any(map(is_credential, paths_in(pod))))
 

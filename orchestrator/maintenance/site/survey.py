@@ -12,7 +12,7 @@ from orchestrator.maintenance.site.facts import PATHS, Listing, SiteInventory, p
 
 def read_pods(reader: ClusterReader, node: str) -> tuple[Manifest, ...]:
     """Return all manifests that the kubelet of a host reads."""
-    return parse_host_manifests(reader.ask(node, HOST_MANIFESTS)).pods
+    return parse_host_manifests(reader.ask(node, HOST_MANIFESTS)).active
 
 
 def read_inventory(reader: ClusterReader, node: str) -> SiteInventory:

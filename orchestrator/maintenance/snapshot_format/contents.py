@@ -177,7 +177,7 @@ class Cipher(msgspec.Struct, frozen=True, order=True):
 
     provider: str  # `aescbc`, `aesgcm`, `secretbox` or `kms`; `OTHER` after `MAX_CIPHERS`
     version: str = ""  # `v1`; for KMS also `v2`
-    key: str = ""  # the name of the key in the API server's EncryptionConfiguration; for KMS the name of the plugin
+    key_name: str = msgspec.field(default="", name="key")  # as in the EncryptionConfiguration; for KMS the plugin's
 
 
 def parse_cipher(value: bytes) -> Cipher | None:

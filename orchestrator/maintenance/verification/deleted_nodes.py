@@ -19,7 +19,7 @@ def why_obsolete(reader: ClusterReader, plan: Plan, journal: Journal, lane: Lane
     """
     history = journal.history
     node = lane.node
-    only_verifies = all(step.params.VERIFIES for step in lane.steps)
+    only_verifies = all(step.params.ONLY_VERIFIES for step in lane.steps)
     if only_verifies or node in plan.control_planes:
         return ""
     baseline = notes.baseline_of(history)

@@ -59,7 +59,7 @@ def unfinished_upgrade(rollback: Plan, server: str) -> Contents | None:
 def inherited_baseline(run: Contents) -> RunBaseline | None:
     """Return a run's baseline, with all nodes that the run has begun to change."""
     baseline = notes.baseline_of(run.history)
-    begun = (step.read(StepParams) for step in run.plan.steps() if step.id in run.history)
+    begun = (step.with_typed_params(StepParams) for step in run.plan.steps() if step.id in run.history)
     changed = notes.changed_nodes(run.history).union(
         step.node for step in begun if step.params.takes_node_out_of_service
     )

@@ -10,7 +10,7 @@ import msgspec
 
 from orchestrator.kube.indexes import by_namespace, having
 from orchestrator.kube.model import CRASH_LOOP_S, Node, OwnerRef, Pod, Workload
-from orchestrator.maintenance.health.excuses import revisions, subject_of, workload_key
+from orchestrator.maintenance.health.excuses import rollout_fingerprints, subject_of, workload_key
 
 #: A reboot or an outage of the API may restart a container once. More often than that is a crash loop.
 _HARMLESS_RESTARTS = 1
@@ -67,7 +67,7 @@ def _workload_health(
         if not pod.mirror and (owner := pod.controller):
             pods_by_workload.setdefault(_owner_key(owner, pod.namespace, key_by_uid), []).append(pod)
 
-    revision_of = revisions(workloads)
+    revision_of = rollout_fingerprints(workloads)
     failures = {key_by_uid[workload.uid]: workload.failure for workload in workloads if workload.failure}
     health = {}
     for key, workload_pods in pods_by_workload.items():
@@ -164,7 +164,7 @@ def _is_being_removed(node: Node) -> bool:
 
 def _pod_problem(pod: Pod, restarting: Collection[str]) -> str:
     if not pod.ready:
-        return f"{pod.name} is not Ready: {pod.waiting_why}".removesuffix(": ")
+        return f"{pod.name} is not Ready: {pod.waiting_reason_and_message}".removesuffix(": ")
     return f"{pod.name} keeps restarting: {pod.restarts} restarts" if pod.uid in restarting else ""
 
 
@@ -285,7 +285,7 @@ def _spec_change_excuse(key: str, before: ClusterHealth, after: ClusterHealth, s
     return "its spec has changed" if changed and scope.excuses_spec_changes else ""
 
 
-def with_earlier(current: ClusterHealth, earlier: ClusterHealth) -> ClusterHealth:
+def merge_baselines(current: ClusterHealth, earlier: ClusterHealth) -> ClusterHealth:
     """Merge an unfinished run's baseline into a new one, so that what broke since is still reported as a regression."""
     workloads = dict(current.workloads)
     for key, previous in earlier.workloads.items():

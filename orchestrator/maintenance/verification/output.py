@@ -11,7 +11,7 @@ from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.verification import notes
 from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe
 from orchestrator.output.run_result import VerificationShape
-from orchestrator.output.text import count, wrapped
+from orchestrator.output.text import count, wrap_to_terminal
 from orchestrator.text import names
 
 _MAX_LINES = 5
@@ -68,4 +68,4 @@ def verification_lines(result: VerificationShape) -> Iterator[str]:
             shown.append(f"and {len(items) - _MAX_LINES} more")
         for number, item in enumerate(shown):
             prefix = label if number == 0 else ""
-            yield from wrapped(prefix.ljust(_LABEL_WIDTH) + item, _LABEL_WIDTH + 2)
+            yield from wrap_to_terminal(prefix.ljust(_LABEL_WIDTH) + item, _LABEL_WIDTH + 2)

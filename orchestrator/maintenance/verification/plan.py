@@ -17,7 +17,7 @@ from orchestrator.engine.plan import Lane, Plan, Step, StepParams, Wave
 from orchestrator.features import Verification
 from orchestrator.maintenance.custom_checks.model import HealthCheck
 from orchestrator.maintenance.drain_rules.balancer_steps import RejoinBalancers
-from orchestrator.maintenance.drain_rules.cordon_steps import RestoreCordonState
+from orchestrator.maintenance.drain_rules.cordon_steps import UncordonAfterMaintenance
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.probe.prober import SAMPLE_SIZE
 from orchestrator.maintenance.verification.notes import RunBaseline
@@ -29,7 +29,7 @@ REMOVE_NODE = "remove.node"
 _PAUSE = "run.pause"
 _CHANGE_COMPONENTS = frozenset({"kubeadm.upgrade", "kubeadm.rollback", "kubelet.upgrade", "service.switch"})
 #: The first of these sends requests or pods to a node again.
-_BACK_IN_SERVICE = (RejoinBalancers.name, RestoreCordonState.name)
+_BACK_IN_SERVICE = (RejoinBalancers.name, UncordonAfterMaintenance.name)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

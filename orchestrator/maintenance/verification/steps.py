@@ -16,13 +16,13 @@ from orchestrator.engine.actions import RunOnce, StepContext
 from orchestrator.engine.plan import Decision, History, Needed, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import ApiError, ApiForbidden
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.custom_checks.ask import first_results
+from orchestrator.maintenance.custom_checks.ask import validate_and_run
 from orchestrator.maintenance.custom_checks.model import HealthCheck
-from orchestrator.maintenance.health.excuses import FirstRevisions
+from orchestrator.maintenance.health.excuses import InitialRevisions
 from orchestrator.maintenance.probe.facts import ALL_CHECKS, START, ProbeResult, nodes_to_retry
 from orchestrator.maintenance.probe.prober import sample_of
 from orchestrator.maintenance.verification import notes
-from orchestrator.maintenance.verification.facts import Regression, crash_looping, with_earlier
+from orchestrator.maintenance.verification.facts import Regression, crash_looping, merge_baselines
 from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe, RunBaseline
 from orchestrator.maintenance.verification.reading import check_problems, read_health
 from orchestrator.maintenance.verification.verifier import Verifier, run_probes
@@ -34,7 +34,7 @@ _FIRST_NODES = 10
 class VerifyingParams(StepParams, frozen=True):
     """The base of these steps' parameters."""
 
-    VERIFIES = True  # a plan whose other steps have nothing to do does not need these
+    ONLY_VERIFIES = True  # a plan whose other steps have nothing to do does not need these
 
 
 class ChangedNodes(StepFacts, frozen=True, kw_only=True):
@@ -76,7 +76,7 @@ class RecordBaseline(RunOnce):
             run.note(notes.BASELINE, _baseline_without_api(params, why))
             return
 
-        results = [result for result in first_results(writer, params.checks, self.clock.wall) if not result.error]
+        results = [result for result in validate_and_run(writer, params.checks, self.clock.wall) if not result.error]
         health = replace(health, checks=check_problems(results))
         # If Prometheus' Watchdog alert fires now, later checks require it, as proof that alerting still works.
         checks = tuple(replace(result.check, needs_watchdog=result.has_watchdog) for result in results)
@@ -84,11 +84,11 @@ class RecordBaseline(RunOnce):
 
         changed_nodes: tuple[str, ...] = ()
         if params.earlier and params.earlier.health:
-            health = with_earlier(health, params.earlier.health)
+            health = merge_baselines(health, params.earlier.health)
             changed_nodes = params.earlier.changed_nodes
 
         revisions = {key: workload.revision for key, workload in health.workloads.items()}
-        run.note(FirstRevisions.NAME, FirstRevisions(revisions=revisions))
+        run.note(InitialRevisions.NAME, InitialRevisions(revisions=revisions))
         baseline = RunBaseline(
             health=health,
             checks=checks,
@@ -150,7 +150,7 @@ class ProbeNode(RunOnce):
 
     name = "node.probe"
     label = "try a probe pod"
-    doing = "trying a probe pod on"
+    progress_label = "trying a probe pod on"
 
     class Params(VerifyingParams, frozen=True):
         """No parameters."""
@@ -170,7 +170,7 @@ class ProbeNode(RunOnce):
 
 
 def _another_takes_pods(reader: ClusterReader, probed: Node) -> bool:
-    first_nodes = reader.schedulable(_FIRST_NODES)
+    first_nodes = reader.schedulable_nodes(_FIRST_NODES)
     if any(_takes_pods_of(node, probed) for node in first_nodes):
         return True
     return any(_takes_pods_of(node, probed) for node in reader.nodes())
@@ -234,7 +234,7 @@ def _why_unreadable(reader: ClusterReader, baseline: RunBaseline) -> str:
     That can be normal: repairs also work without a kubeconfig, and an old kubeconfig fails once the CA is replaced.
     """
     try:
-        reader.schedulable(1)  # lists one node, only to test the access
+        reader.schedulable_nodes(1)  # lists one node, only to test the access
     except ApiError as err:
         is_new_outage = baseline.health is not None and err.retryable
         if not is_new_outage:

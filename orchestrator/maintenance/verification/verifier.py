@@ -15,7 +15,7 @@ from orchestrator.cluster.protocols import ClusterWriter
 from orchestrator.engine.actions import StepContext, Tools
 from orchestrator.errors import ApiForbidden, GoalNotReached, OrchestratorError
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.custom_checks.ask import ask_all
+from orchestrator.maintenance.custom_checks.ask import run_checks
 from orchestrator.maintenance.health.baseline import problems_if_temporary
 from orchestrator.maintenance.health.excuses import UNHEALTHY, accepted_in
 from orchestrator.maintenance.health.steps import MAX_PROBLEMS
@@ -45,7 +45,7 @@ def run_probes(
     writer: ClusterWriter, run: StepContext, nodes: Sequence[Node], checks: Mapping[str, Collection[str]]
 ) -> dict[str, ProbeResult]:
     """Probe nodes once, with a note in the journal for as long as the objects may exist."""
-    owner = probe_owner(run.run, run.step.id)
+    owner = probe_owner(run.run_id, run.step.id)
     if not nodes and not may_have_objects(run.history(), owner):
         return {}
     run.note(owner, ProbeMark(objects_may_exist=True))
@@ -99,7 +99,7 @@ class Verifier:
         except ApiForbidden as err:  # another user has resumed the run
             self.summary = HealthSummary(not_compared=str(err))
             return []
-        results = ask_all(self._writer, self.baseline.checks)
+        results = run_checks(self._writer, self.baseline.checks)
         check_errors = {f"{r.check.name}: error": f"{r.check.name} {r.failure}" for r in results if r.error}
         current = replace(current, checks=check_problems(results) | check_errors)
         regressions = facts.compare(before, current, self._scope)
@@ -215,5 +215,5 @@ class Verifier:
         remedy = "fix that, then resume the run"
         if subjects := dict.fromkeys(each.subject for each in problems[:MAX_PROBLEMS] if each.subject):
             flags = [arg for subject in subjects for arg in ("--accept", f"{UNHEALTHY}={subject}")]
-            remedy += f"\nif the run did not cause it: {suggest.orchestrator('resume', self._run.run, *flags)}"
+            remedy += f"\nif the run did not cause it: {suggest.orchestrator('resume', self._run.run_id, *flags)}"
         return GoalNotReached("\n".join(lines), remedy=remedy)

@@ -168,7 +168,7 @@ def test_ten_seconds_are_shared_by_all_requests(server, connection, clock, failu
 
     for _ in range(3):
         with pytest.raises(ApiUnreachable):
-            connection.read_only.node("n1")
+            connection.read_client.node("n1")
 
     assert FIRST_CONTACT_S - 2 <= clock.now() <= FIRST_CONTACT_S
 
@@ -177,7 +177,7 @@ def test_ten_seconds_are_shared_by_all_requests(server, connection, clock, failu
 def test_server_that_has_responded_gets_the_full_retry_period(server, connection, clock, first):
     server.on("GET", NODE, first, lambda _: ok(wire.node()) if clock.now() > 45 else HangUp())
 
-    assert connection.read_only.node("n1").name == "n1"
+    assert connection.read_client.node("n1").name == "n1"
 
 
 def test_run_waits_for_a_server_that_has_never_responded(server, connection, clock, tmp_path):

@@ -13,7 +13,7 @@ from orchestrator.cluster.facts.host import parse_connections, parse_host
 from orchestrator.cluster.facts.kubeadm import (
     DataDirMismatch,
     keep_data_instructions,
-    parse_other_data,
+    parse_data_dir_mismatch,
     parse_preflight,
 )
 from orchestrator.cluster.facts.packages import parse_available
@@ -70,7 +70,8 @@ def test_other_etcd_data_directory_is_reported_with_its_date(host):
     (host.root / "same").symlink_to(now)
 
     answers = [
-        parse_other_data(host.do(queries.OTHER_DATA.script, now, new), now) for new in (then, "/same", "/none", now)
+        parse_data_dir_mismatch(host.do(queries.ETCD_DATA_MISMATCH.script, now, new), now)
+        for new in (then, "/same", "/none", now)
     ]
 
     told = DataDirMismatch(now, then, "2026-05-28 20:26 UTC")
@@ -101,7 +102,7 @@ def test_files_that_the_kubelet_reads_next_to_the_manifests_are_found(host):
     (host.manifests / "old").mkdir()
     (host.manifests / "old/etcd.yaml").write_text(copy)
 
-    found = parse_host("cp-1", host.do(queries.EXAMINE.script)).second_manifests
+    found = parse_host("cp-1", host.do(queries.EXAMINE.script)).stray_manifests
 
     assert found == tuple(f"{MANIFESTS}/{name}" for name in ("etcd.json", "etcd.yaml.backup", "my copy"))
 
@@ -123,7 +124,7 @@ def test_cluster_api_machines_are_detected_on_a_control_plane_node(host):
     host.program("kubeadm")
     host.program("kubectl", "printf 'cp-1 dev-cp-x7\\nnode-1 \\n'")
 
-    assert parse_host("cp-1", host.do(queries.EXAMINE.script)).machines == {"cp-1": "dev-cp-x7"}
+    assert parse_host("cp-1", host.do(queries.EXAMINE.script)).capi_machines == {"cp-1": "dev-cp-x7"}
 
 
 def test_kubeadm_that_shadows_the_packaged_one_is_detected(host):

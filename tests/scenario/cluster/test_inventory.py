@@ -163,8 +163,8 @@ def test_single_host_is_located_through_the_saved_list(desk):
     record = desk.world.hold(desk.world.destination("a"), 60.0, members=desk.peers("cp-1", "cp-2"))
     desk.app.host = lambda name: desk.app.machines.machine(desk.app.reader, name)
 
-    offline.ensure_address_known(desk.app, "cp-1", record, desk.said.append, chosen=False)
-    offline.ensure_address_known(desk.app, "cp-2", record, desk.said.append, chosen=False)
+    offline.ensure_address_known(desk.app, "cp-1", record, desk.said.append, from_via=False)
+    offline.ensure_address_known(desk.app, "cp-2", record, desk.said.append, from_via=False)
 
     assert desk.app.machines.locations()["cp-1"] == (desk.site.machines["cp-1"].address, "")
     assert [line.rpartition(" from ")[2] for line in desk.said] == [inventory.SAVED, f"snapshot {record.name}"]
@@ -183,7 +183,7 @@ def test_only_control_plane_node_is_found_in_the_saved_list_without_any_run(desk
     cluster = cached(desk, "cp-1")
 
     assert [(node.name, node.kubelet_version) for node in cluster.nodes] == [("cp-1", ""), ("node-1", "v1.36.3")]
-    assert cluster.no_upgrade_in_progress
+    assert cluster.node_list_may_be_stale
 
 
 @pytest.mark.parametrize(

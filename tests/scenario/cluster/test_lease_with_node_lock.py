@@ -8,7 +8,7 @@ import pytest
 from orchestrator.cluster import node_lock
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.commands.etcd.rebuild import plan as rebuild
-from orchestrator.commands.etcd.rebuild.steps import BringFiles, RestoreMemberData
+from orchestrator.commands.etcd.rebuild.steps import RestoreMemberData, UploadFiles
 from orchestrator.commands.etcd.restore import plan as restore
 from orchestrator.engine import runs
 from orchestrator.engine.events import Event
@@ -31,8 +31,14 @@ PLANES = [ControlPlane("cp-1", "cp-1", "https://198.18.0.11:2380", "/var/lib/etc
 RESTORE = restore_plan(PLANES)
 REBUILD = rebuild.rebuild(
     PLANES,
-    BringFiles.Params(
-        plan="rebuild-1", cluster_name="prod", snapshot="f", set="r", identities=(), members=(), size_bytes=1
+    UploadFiles.Params(
+        plan="rebuild-1",
+        cluster_name="prod",
+        snapshot="f",
+        recovery_set_file="r",
+        identities=(),
+        members=(),
+        size_bytes=1,
     ),
     RestoreMemberData.Params(cluster="", token="t", bump=1, trailer=True),
     snapshot="s",
@@ -173,7 +179,7 @@ def test_failed_renewal_is_not_reported_during_planned_downtime():
     [
         (RESTORE, True),
         (restore.undo("run-1", RESTORE, {s.id: {} for s in RESTORE.steps()}), True),
-        (restore.confirm("run-1", RESTORE), True),
+        (restore.cleanup("run-1", RESTORE), True),
         (REBUILD, False),  # there is no API
         (Plan("disarm", "", ()), False),  # it takes no writes
         (nodes.cordon(["n1"], owner="ann", reason=""), False),  # its lock is that lease

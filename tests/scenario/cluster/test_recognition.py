@@ -131,11 +131,11 @@ def app(*nodes, ca_sha256=CA_SHA256):
         return nodes
 
     session = SimpleNamespace(server="https://cluster:6443", ca_sha256=ca_sha256)
-    return SimpleNamespace(read_only=SimpleNamespace(nodes=listed), session=session)
+    return SimpleNamespace(read_client=SimpleNamespace(nodes=listed), session=session)
 
 
 def recognize_in(app, machine, boot_id):
-    recognize(app.session, lambda: app.read_only.nodes(), machine, boot_id)  # noqa: PLW0108
+    recognize(app.session, lambda: app.read_client.nodes(), machine, boot_id)  # noqa: PLW0108
 
 
 def host(name, ca_sha256=CA_SHA256, place="ssh 198.18.3.13"):
@@ -223,7 +223,7 @@ def test_host_with_an_unreadable_ca_is_accepted_while_the_api_is_down(tmp_path, 
 def test_a_resumed_run_recognizes_the_hosts_that_it_noted(server, cluster):
     cluster("another")
     app = App(ConnectionSettings(), Recorder())
-    app.read_only.nodes()
+    app.read_client.nodes()
     step = Step("1/node-1/hold", "packages.hold", "node-1", StepParams(address="198.18.0.11"), 60.0)
     plan = Plan("release", "release run-1", (Wave((Lane("node-1", (step,)),)),))
 

@@ -142,7 +142,7 @@ def test_a_pause_that_the_server_asked_for_and_that_ends_after_the_deadline_is_n
 def test_each_retry_is_reported_with_its_pause(clock):
     reported = []
 
-    retry.call(API_READ, failing(2), clock=clock, scheduled=lambda err, pause: reported.append((str(err), pause)))
+    retry.call(API_READ, failing(2), clock=clock, on_retry=lambda err, pause: reported.append((str(err), pause)))
 
     assert reported == [("no answer", pause) for pause in clock.slept]
     assert len(reported) == 2
@@ -153,7 +153,7 @@ def test_final_error_is_not_reported_as_a_retry(clock):
 
     with pytest.raises(ApiUnreachable):
         retry.call(
-            API_READ, failing(math.inf), clock=clock, deadline=0.01, scheduled=lambda *what: reported.append(what)
+            API_READ, failing(math.inf), clock=clock, deadline=0.01, on_retry=lambda *what: reported.append(what)
         )
 
     assert reported == []

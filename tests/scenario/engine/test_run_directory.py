@@ -175,12 +175,12 @@ def test_last_prefers_an_unfinished_run():
     a_run("drain-1", "ended", at=10.0)
     a_run("release-2", "ended", at=20.0)
 
-    assert (runs.last().id, runs.last(releases=False).id) == ("drain-1", "drain-1")
+    assert (runs.last().id, runs.last(include_undos=False).id) == ("drain-1", "drain-1")
 
     a_run("drain-3", "stopped", at=5.0)
     a_run("release-4", "stopped", at=6.0)
 
-    assert (runs.last().id, runs.last(releases=False).id) == ("release-4", "drain-3")
+    assert (runs.last().id, runs.last(include_undos=False).id) == ("release-4", "drain-3")
 
 
 def test_exact_id_wins_over_a_prefix():

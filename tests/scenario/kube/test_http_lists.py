@@ -178,13 +178,13 @@ def test_controllers_are_read_kind_by_kind_and_carry_their_kind(server, reading)
 def test_a_daemon_set_that_is_there_is_not_missing(server, reading):
     server.on("GET", DAEMON_SET, ok({"metadata": {"name": "agent"}}))
 
-    assert reading().daemon_set_missing("kube-system", "agent") == ""
+    assert reading().why_daemon_set_missing("kube-system", "agent") == ""
 
 
 def test_missing_daemon_set_is_reported_with_the_servers_message(server, reading):
     server.on("GET", DAEMON_SET, said(404, 'daemonsets.apps "agent" not found', kind="daemonsets"))
 
-    assert reading().daemon_set_missing("kube-system", "agent") == 'daemonsets.apps "agent" not found'
+    assert reading().why_daemon_set_missing("kube-system", "agent") == 'daemonsets.apps "agent" not found'
 
 
 def test_a_daemon_set_that_may_not_be_read_is_not_mistaken_for_a_missing_one(server, reading):
@@ -192,7 +192,7 @@ def test_a_daemon_set_that_may_not_be_read_is_not_mistaken_for_a_missing_one(ser
     server.on("GET", "/readyz", page(200, "ok", "text/plain"))
 
     with pytest.raises(ApiForbidden):
-        reading().daemon_set_missing("kube-system", "agent")
+        reading().why_daemon_set_missing("kube-system", "agent")
 
 
 def test_the_pods_of_a_pdb_are_selected_by_the_server(server, reading):

@@ -8,7 +8,7 @@ from orchestrator.kube.causes import pods_in
 from orchestrator.kube.change_feed import BOOKMARK_S
 from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.indexes import grouped
-from orchestrator.kube.view import MAX_FAILURES, ViewLimits
+from orchestrator.kube.view import MAX_FAILURES, WatchThresholds
 from tests.fakes import wire
 from tests.fakes.server import ApiServer, HangUp, Stream, ok, said
 from tests.fakes.time import FakeClock
@@ -50,7 +50,7 @@ def cluster(tmp_path):
 
 @pytest.fixture
 def watched(cluster):
-    with cluster.reader.viewing(ViewLimits(0, 0, 0)):
+    with cluster.reader.viewing(WatchThresholds(0, 0, 0)):
         cluster.read()
         cluster.server.wait_for("WATCH", PODS)
         yield cluster
@@ -61,7 +61,7 @@ def bookmark(version):
 
 
 def test_small_cluster_is_only_listed(cluster):
-    with cluster.reader.viewing(ViewLimits()):
+    with cluster.reader.viewing(WatchThresholds()):
         cluster.read()
         cluster.reader.as_of_now().pods()
 
@@ -71,7 +71,7 @@ def test_small_cluster_is_only_listed(cluster):
 def test_long_list_before_the_run_turns_the_view_on(cluster):
     cluster.read()
 
-    with cluster.reader.viewing(ViewLimits(1, 1, 1)):
+    with cluster.reader.viewing(WatchThresholds(1, 1, 1)):
         reads = [cluster.read() for _ in range(3)]
 
     assert (reads, cluster.lists) == ([["old"]] * 3, 2)

@@ -59,7 +59,7 @@ def new_run(earlier_runs):
     [new] = [
         each.run
         for each in runs.journals()
-        if each.run not in earlier_runs | commands and each.plan.of_run not in commands
+        if each.run not in earlier_runs | commands and each.plan.undone_run not in commands
     ]
     return new
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from orchestrator.cli.context import event_notice, sink
+from orchestrator.cli.context import event_notice, progress_sink
 from orchestrator.cli.main import explain
 from orchestrator.cli.options import LogFormat
 from orchestrator.engine.json_lines import JsonLines
@@ -79,8 +79,8 @@ def test_invalid_label_selector_is_refused(selector):
 
 
 def test_progress_is_lines_or_json_without_a_terminal():
-    assert isinstance(sink(LogFormat.TEXT), Lines)
-    assert isinstance(sink(LogFormat.JSON), JsonLines)
+    assert isinstance(progress_sink(LogFormat.TEXT), Lines)
+    assert isinstance(progress_sink(LogFormat.JSON), JsonLines)
 
 
 def test_a_notice_for_programs_is_an_event(capfd):

@@ -57,12 +57,12 @@ def run(tmp_path, monkeypatch, capsys):
 
 def refused(path):
     with pytest.raises(BadUsage) as caught:
-        settings_file.settings(path)
+        settings_file.read_settings(path)
     return str(caught.value).removeprefix(str(path))
 
 
 def test_each_key_maps_to_the_variable_of_its_flag(file):
-    assert settings_file.settings(file(WHOLE)) == {
+    assert settings_file.read_settings(file(WHOLE)) == {
         "ORCHESTRATOR_SSH": True,
         "ORCHESTRATOR_OWNER": "platform",
         "ORCHESTRATOR_BACKUP_TO": ["s3://backups/prod", "sftp://store/srv/etcd", "cp-1:/var/backups", "/srv/etcd"],
@@ -79,7 +79,7 @@ def test_each_key_maps_to_the_variable_of_its_flag(file):
 
 @pytest.mark.parametrize("text", ["", "# nothing yet\n", "{}\n", "backup: {}\n"])
 def test_omitted_settings_are_left_to_the_flags(file, text):
-    assert settings_file.settings(file(text)) == {}
+    assert settings_file.read_settings(file(text)) == {}
 
 
 @pytest.mark.parametrize(
@@ -117,7 +117,7 @@ def test_file_saved_on_another_system_is_read_the_same(file, encoding, end):
     path = file("")
     path.write_bytes(WHOLE.replace("\n", end).encode(encoding))
 
-    assert settings_file.settings(path) == settings_file.settings(file(WHOLE))
+    assert settings_file.read_settings(path) == settings_file.read_settings(file(WHOLE))
 
 
 @pytest.mark.parametrize(
@@ -140,17 +140,17 @@ def test_editing_mistakes_are_reported_with_their_line(file, text, line, cause):
 
 
 def test_spaces_pasted_from_a_web_page_count_as_spaces(file):
-    assert settings_file.settings(file("ssh:\u00a0true\nowner\u00a0: x\u00a0\n\u200b")) == settings_file.settings(
-        file("ssh: true\nowner: x\n")
-    )
+    assert settings_file.read_settings(
+        file("ssh:\u00a0true\nowner\u00a0: x\u00a0\n\u200b")
+    ) == settings_file.read_settings(file("ssh: true\nowner: x\n"))
 
 
 def test_a_tab_after_the_dash_of_a_list_is_a_space(file):
-    assert settings_file.settings(file("backup:\n  to:\n  -\t/srv\n")) == {"ORCHESTRATOR_BACKUP_TO": ["/srv"]}
+    assert settings_file.read_settings(file("backup:\n  to:\n  -\t/srv\n")) == {"ORCHESTRATOR_BACKUP_TO": ["/srv"]}
 
 
 def test_a_check_continues_after_a_duplicate_key(file):
-    mistakes = settings_file.mistakes(file("ssh: true\nssh: true\nowner: 2026-13-45\n"))
+    mistakes = settings_file.list_mistakes(file("ssh: true\nssh: true\nowner: 2026-13-45\n"))
 
     assert [mistake.partition(":")[0] for mistake in mistakes] == ["line 1", "line 2"]
 
@@ -186,7 +186,7 @@ def test_invalid_group_selector_is_refused_with_its_line(file):
 
 def test_world_writable_file_is_refused(file):
     assert "writ" in refused(file("ssh: true\n", 0o666))
-    assert settings_file.settings(file("ssh: true\n", 0o664)) == {"ORCHESTRATOR_SSH": True}
+    assert settings_file.read_settings(file("ssh: true\n", 0o664)) == {"ORCHESTRATOR_SSH": True}
 
 
 def test_missing_oversized_or_binary_file_is_refused(file, tmp_path):
@@ -215,7 +215,7 @@ def test_documented_example_is_valid(file):
     page = (CHECKOUT / "docs" / "reference" / "settings.md").read_text()
     example = re.search(r"```yaml\n(.*?)```", page, re.DOTALL)
 
-    assert len(settings_file.settings(file(example[1]))) >= 5
+    assert len(settings_file.read_settings(file(example[1]))) >= 5
 
 
 # ---- on the command line --------------------------------------------------------------------------------------

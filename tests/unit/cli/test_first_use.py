@@ -10,7 +10,7 @@ import pytest
 
 from lab.installation import CHECKOUT
 from orchestrator import __version__
-from orchestrator.cli.settings_file import VARIABLES, settings
+from orchestrator.cli.settings_file import VARIABLE_BY_KEY, read_settings
 from orchestrator.features import features
 from orchestrator.output.text import in_colour
 from tests.fakes.terminal import Terminal, on_terminal
@@ -131,11 +131,11 @@ def test_a_settings_file_is_written_once(cli, tmp_path):
 def test_the_examples_in_the_written_file_are_valid_and_cover_every_setting(cli, tmp_path):
     path = tmp_path / "new.yaml"
     cli("config", "init", path)
-    assert settings(path) == {}
+    assert read_settings(path) == {}
 
     path.write_text(re.sub(r"^#(?!#)", "", path.read_text(), flags=re.MULTILINE))
 
-    assert set(settings(path)) == {*VARIABLES.values(), "health-checks"}
+    assert set(read_settings(path)) == {*VARIABLE_BY_KEY.values(), "health-checks"}
 
 
 def test_all_mistakes_are_reported_in_line_order(cli, tmp_path):

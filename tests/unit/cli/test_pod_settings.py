@@ -23,7 +23,7 @@ def test_settings_about_this_machine_are_not_passed(default, monkeypatch, text):
     for name in ("ORCHESTRATOR_OWNER", "ORCHESTRATOR_METRICS_FILE", "ORCHESTRATOR_IGNORE_STATES", "AWS_REGION"):
         monkeypatch.setenv(name, "x")
 
-    assert LocalSettings.read(None).complete() == PodSettings()
+    assert LocalSettings.read(None).with_secrets() == PodSettings()
 
 
 def test_default_file_keeps_its_meaning_without_the_metrics_file(default):
@@ -31,12 +31,12 @@ def test_default_file_keeps_its_meaning_without_the_metrics_file(default):
         'eviction-requests: "off"\nhealth-timeout: 0\nforce-drain: yes\non-end: |\n  echo "für $A"\n  true\n'
         "backup:\n  metrics-file: /var/lib/etcd.prom\n"
     )
-    expected = settings_file.settings(default)
+    expected = settings_file.read_settings(default)
     del expected["ORCHESTRATOR_METRICS_FILE"]
 
-    default.write_text(LocalSettings.read(None).complete().files["settings"])
+    default.write_text(LocalSettings.read(None).with_secrets().files["settings"])
 
-    assert settings_file.settings(default) == expected
+    assert settings_file.read_settings(default) == expected
 
 
 def test_hooks_and_passwords_only_go_into_a_secret(default, monkeypatch):
@@ -50,8 +50,8 @@ def test_hooks_and_passwords_only_go_into_a_secret(default, monkeypatch):
     assert local.without_secrets() == PodSettings(
         {"settings": "grace-period: 5\n"}, {"ORCHESTRATOR_MOVE_FIRST": "never"}
     )
-    assert local.confidential == ["ORCHESTRATOR_AFTER_NODE", "ORCHESTRATOR_BACKUP_TO", "ORCHESTRATOR_ON_END"]
-    assert str(local.complete()).count("hunter2") == 3
+    assert local.omitted_variables == ["ORCHESTRATOR_AFTER_NODE", "ORCHESTRATOR_BACKUP_TO", "ORCHESTRATOR_ON_END"]
+    assert str(local.with_secrets()).count("hunter2") == 3
     assert "hunter2" not in str([*local.warnings(), *local.sources])
 
 
@@ -63,7 +63,7 @@ def test_named_file_replaces_the_default_one_and_is_passed_unchanged(default, tm
     local = LocalSettings.read(named)
 
     assert local.without_secrets() == PodSettings({"settings": named.read_text()})
-    assert not local.confidential
+    assert not local.omitted_variables
 
 
 def test_file_of_recipients_is_copied(default, tmp_path):
@@ -71,7 +71,7 @@ def test_file_of_recipients_is_copied(default, tmp_path):
     (tmp_path / "team").write_text(second)
     default.write_text(yaml.safe_dump({"backup": {"recipients": [first, f"@{tmp_path}/team"]}}))
 
-    settings = LocalSettings.read(None).complete()
+    settings = LocalSettings.read(None).with_secrets()
 
     assert settings.files["recipients"].split() == [first, second]
     assert settings.variables == {"ORCHESTRATOR_BACKUP_RECIPIENTS": "@/etc/orchestrator/recipients"}

@@ -7,7 +7,7 @@ from orchestrator.cluster.facts.emulation import (
     Trial,
     configured_trial,
     emulated_versions,
-    served_trial,
+    trial_in_pods,
     with_emulation,
 )
 from orchestrator.cluster.facts.manifest import Manifest
@@ -86,7 +86,7 @@ def test_the_flag_is_read_as_kubernetes_reads_it(value, emulated):
 def test_one_api_server_that_emulates_is_a_trial():
     servers = [{"--v": "2"}, {"--emulated-version": "1.33", "ORCHESTRATOR_TRIAL_SINCE": "2026-12-26T01:59:21Z"}]
 
-    assert (served_trial(servers), served_trial(servers[:1])) == (ON, None)
+    assert (trial_in_pods(servers), trial_in_pods(servers[:1])) == (ON, None)
 
 
 def test_invalid_start_time_is_unknown():

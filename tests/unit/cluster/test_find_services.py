@@ -73,7 +73,7 @@ def test_api_servers_lead_to_etcd_and_a_host_that_is_down_is_not_an_error():
 def test_hosts_are_found_again_without_the_api():
     find_services(Network(["10.0.0.1"], HARD_WAY), [WORKER])
 
-    assert list(find_services(Network([], HARD_WAY), [], api=False).hosts) == ["server", "store"]
+    assert list(find_services(Network([], HARD_WAY), [], api_is_up=False).hosts) == ["server", "store"]
 
 
 def test_a_host_of_the_settings_is_not_asked_again_by_its_address():

@@ -65,22 +65,22 @@ def test_heading_without_a_name_is_dropped_with_its_text():
 
 def test_a_control_plane_reports_what_runs_and_what_is_installed(plane):
     assert plane.node == "dev-control-plane"
-    assert plane.boot == "7518f623-7d1d-4ddd-a69b-77841a3a400a"
+    assert plane.boot_id == "7518f623-7d1d-4ddd-a69b-77841a3a400a"
     assert (plane.os, plane.install_method) == ("Debian GNU/Linux 12 (bookworm)", "apt")
     assert (plane.kubeadm, plane.kubelet, plane.running_kubelet_version) == (V136, V136, V136)
     assert not plane.kubelet_binary_replaced
-    assert plane.arguments[0] == "--bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf"
+    assert plane.kubelet_args[0] == "--bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf"
     assert set(plane.packages) == {"kubeadm", "kubelet", "kubectl"}
     assert all(p.held and p.fully_installed and p.revision == "1.36.3-1.1" for p in plane.packages.values())
-    assert plane.unfinished == ""
+    assert plane.half_installed_packages == ""
     assert [s.minors for s in plane.repository_files] == [("1.36",)]
 
 
 def test_its_static_pods_are_known_by_manifest_and_by_process(plane):
     server = plane.manifests["kube-apiserver"]
 
-    assert tuple(plane.manifests) == kubeadm.STATIC
-    assert tuple(plane.components) == kubeadm.STATIC
+    assert tuple(plane.manifests) == kubeadm.STATIC_PODS
+    assert tuple(plane.components) == kubeadm.STATIC_PODS
     assert plane.components["etcd"] == parse("3.6.8")
     assert server.image == "registry.k8s.io/kube-apiserver:v1.36.3"
     assert server.version == V136
@@ -120,7 +120,7 @@ def test_a_worker_has_no_part_of_a_control_plane(worker):
 def test_a_host_with_nothing_on_it_is_empty_and_not_an_error():
     answer = "@@boot\n id\n@@clock\n@@os\n Rocky Linux 9.4\n@@kubelet\n@@installed\n@@unfinished\n@@swap\n@@cgroup\n"
 
-    assert host.parse_host("n", answer) == HostFacts("n", boot="id", os="Rocky Linux 9.4")
+    assert host.parse_host("n", answer) == HostFacts("n", boot_id="id", os="Rocky Linux 9.4")
     assert host.parse_host("n", "") == HostFacts("n")
 
 
@@ -137,7 +137,7 @@ def test_trouble_on_a_host_is_found():
     )
 
     assert found.kubelet_binary_replaced
-    assert found.unfinished.endswith("kubelet")
+    assert found.half_installed_packages.endswith("kubelet")
     assert (found.swap, found.cgroup) == (True, "v2")
     assert found.components == {"kube-apiserver": None}
     assert found.repository_files == ()
@@ -235,14 +235,14 @@ def test_an_endpoint_that_breaks_says_where_and_why(answer, why):
     ],
 )
 def test_static_pods_are_compared_with_the_kubelet_and_the_api(answer, stale):
-    assert host.parse_static_pods(answer) == stale
+    assert host.parse_outdated_static_pods(answer) == stale
 
 
 def test_mirror_pods_may_lag_only_if_the_kubelet_confirms_its_pods():
     lagging = "@@mirror\n old\n@@pod etcd\n new\n"
 
-    assert host.parse_static_pods(f"@@wanted\n new\n{lagging}", mirrors_may_lag=True) == ()
-    assert host.parse_static_pods(f"@@wanted\n{lagging}", mirrors_may_lag=True) == ("etcd",)
+    assert host.parse_outdated_static_pods(f"@@wanted\n new\n{lagging}", mirrors_may_lag=True) == ()
+    assert host.parse_outdated_static_pods(f"@@wanted\n{lagging}", mirrors_may_lag=True) == ("etcd",)
 
 
 def test_members_are_known_though_none_answers():
@@ -368,7 +368,7 @@ def test_a_version_that_is_offered_is_one_without_the_packages_revision():
 def test_unreadable_certificates_come_with_the_reason(answer, why):
     found = host.parse_host("n1", answer)
 
-    assert (found.certificates, found.certificates_unread) == ((), why)
+    assert (found.certificates, found.certificates_error) == ((), why)
 
 
 @pytest.mark.parametrize(("at", "ahead"), [(99.0, -1.0), (100.0, 0.0), (120.0, 0.0), (130.5, 10.5)])

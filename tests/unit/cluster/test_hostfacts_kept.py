@@ -35,10 +35,10 @@ ANSWER = f"""@@manifest {TMP}/kubeadm-backup-manifests-2026-11-24-10-10-51/etcd.
 def test_the_latest_upgrade_comes_first_with_its_copy_of_the_data():
     latest, earlier = parse_backups(ANSWER)
 
-    assert str(latest.version) == "v1.36.3"
+    assert str(latest.kubernetes_version) == "v1.36.3"
     assert {name: str(v) for name, v in latest.versions.items()} == {"etcd": "v3.6.8", "kube-apiserver": "v1.36.3"}
     assert latest.data == f"{TMP}/kubeadm-backup-etcd-2026-11-24-10-10-51/etcd"
-    assert (str(earlier.version), earlier.data) == ("v1.35.4", "")
+    assert (str(earlier.kubernetes_version), earlier.data) == ("v1.35.4", "")
 
 
 @pytest.mark.parametrize(("second", "name"), [(51, "etcd"), (52, "etcd-store"), (53, "etcd"), (54, "")])
@@ -53,7 +53,7 @@ def test_data_copy_may_be_a_second_newer_than_its_manifests(second, name):
 def test_an_upgrade_that_changed_etcd_only_has_no_version_of_kubernetes():
     [only] = parse_backups(f"@@manifest {TMP}/b-1/etcd.yaml {TMP}/b-1\n spec: {{containers: [image: etcd:3.6.8-0]}}\n")
 
-    assert only.version is None
+    assert only.kubernetes_version is None
 
 
 def test_no_backups_give_an_empty_result():
@@ -73,8 +73,8 @@ def test_no_backups_give_an_empty_result():
 def test_a_kubelet_asks_its_own_api_server_or_the_clusters_endpoint(asks, itself):
     manifest = Manifest("kube-apiserver", SERVER)
 
-    assert HostFacts("cp-1", api_server=asks, manifests={"kube-apiserver": manifest}).uses_own_api_server is itself
-    assert not HostFacts("worker-1", api_server=asks).uses_own_api_server
+    assert HostFacts("cp-1", api_server_url=asks, manifests={"kube-apiserver": manifest}).uses_own_api_server is itself
+    assert not HostFacts("worker-1", api_server_url=asks).uses_own_api_server
 
 
 def test_running_commands_are_listed_with_their_process():

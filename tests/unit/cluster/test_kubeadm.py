@@ -111,10 +111,10 @@ def test_an_addon_can_be_disabled(settings, disabled):
 
 
 def test_other_data_directory_is_described_with_its_state():
-    other = kubeadm.parse_other_data("@@other /var/lib/etcd\n 2026-01-02\n@@end\n", "/srv/etcd")
+    other = kubeadm.parse_data_dir_mismatch("@@other /var/lib/etcd\n 2026-01-02\n@@end\n", "/srv/etcd")
 
     assert re.search("/srv/etcd.*/var/lib/etcd.*2026-01-02", str(other))
-    assert kubeadm.parse_other_data("@@other\n@@end\n", "/srv/etcd") is None
+    assert kubeadm.parse_data_dir_mismatch("@@other\n@@end\n", "/srv/etcd") is None
 
 
 @pytest.mark.parametrize(
@@ -136,8 +136,8 @@ def test_etcd_copy_is_found_across_the_end_of_a_month():
 
 
 def test_data_directories_only_mismatch_if_the_host_reports_another():
-    assert kubeadm.parse_other_data("", "/a") is None
-    assert kubeadm.parse_other_data("@@other /b\n", "/a") == kubeadm.DataDirMismatch("/a", "/b", "")
+    assert kubeadm.parse_data_dir_mismatch("", "/a") is None
+    assert kubeadm.parse_data_dir_mismatch("@@other /b\n", "/a") == kubeadm.DataDirMismatch("/a", "/b", "")
 
 
 def test_hint_writes_the_new_manifest_before_it_moves_any_data():

@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from orchestrator.cluster.facts.host_manifests import MOVED_PREFIX, HostManifests, parse_host_manifests
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.cluster.facts.manifest import Manifest, parse_flags, parse_manifests
 from orchestrator.cluster.facts.sections import sections
 from tests.fakes.services import section
@@ -27,7 +27,7 @@ def facts_of(manifest):
         "flags": manifest.flags,
         "mounts": manifest.mounts,
         "data": manifest.data_dir,
-        "for scripts": HostManifests(pods=(manifest,)).script_values(),
+        "for scripts": HostManifests(active=(manifest,)).script_values(),
     }
 
 
@@ -35,7 +35,7 @@ def test_kubeadms_manifests_are_understood():
     assert REAL["etcd"].data_dir == "/var/lib/etcd"
     assert REAL["etcd"].host_path("/etc/kubernetes/pki/etcd/ca.crt") == "/etc/kubernetes/pki/etcd/ca.crt"
     assert REAL["kube-apiserver"].flag("secure-port") == "6443"
-    assert all(REAL[name].version and REAL[name].pod_name == name for name in STATIC)
+    assert all(REAL[name].version and REAL[name].pod_name == name for name in STATIC_PODS)
 
 
 @pytest.mark.parametrize("seed", range(40))
@@ -43,7 +43,7 @@ def test_style_changes_no_fact(seed):
     for original in REAL.values():
         text = restyled(original.text, Random(seed))
         # The way that a host prints it.
-        (printed,) = parse_host_manifests(section("pod", original.path, text=text)).pods
+        (printed,) = parse_host_manifests(section("pod", original.path, text=text)).active
 
         assert facts_of(printed) == facts_of(original), text
 
@@ -126,7 +126,7 @@ def test_invalid_file_has_no_settings(text):
 def test_scripts_get_no_flag_that_may_be_a_secret_and_no_second_line():
     text = static_pod("kube-apiserver", "--oidc-client-secret=hunter2", '"--etcd-prefix=a\\netcd data-dir /etc"')
 
-    values = HostManifests(pods=(Manifest(f"{PODS}/kube-apiserver.yaml", text),)).script_values()
+    values = HostManifests(active=(Manifest(f"{PODS}/kube-apiserver.yaml", text),)).script_values()
 
     assert values == f"kube-apiserver path {PODS}/kube-apiserver.yaml"
 
@@ -143,7 +143,7 @@ def test_scripts_learn_about_similar_duplicate_and_moved_manifests():
     pods = (Manifest("/m/backup.yaml", static_pod("etcd-backup")), Manifest("/m/etcd.old", static_pod("etcd")))
     moved = Manifest("/root/etcd.yaml", static_pod("etcd", "--data-dir=/data", mounts=("/data",)))
 
-    lines = HostManifests(pods, moved={"etcd": (moved,)}).script_values().splitlines()
+    lines = HostManifests(pods, moved_by_hand={"etcd": (moved,)}).script_values().splitlines()
 
     assert {"etcd similar-pod etcd-backup", "etcd duplicate /m/etcd.old"} <= set(lines)
     assert {f"{MOVED_PREFIX}etcd candidate /root/etcd.yaml", f"{MOVED_PREFIX}etcd data-dir /data"} <= set(lines)

@@ -19,10 +19,10 @@ def captured(name):
 def test_installed_packages_have_version_and_hold():
     found = packages.parse_installed(captured("installed.1.36.txt"))
 
-    assert {name: str(found[name].version) for name in packages.KUBERNETES} == dict.fromkeys(
-        packages.KUBERNETES, "v1.36.3-1.1"
+    assert {name: str(found[name].version) for name in packages.KUBERNETES_BINARIES} == dict.fromkeys(
+        packages.KUBERNETES_BINARIES, "v1.36.3-1.1"
     )
-    assert all(found[name].held and found[name].fully_installed for name in packages.KUBERNETES)
+    assert all(found[name].held and found[name].fully_installed for name in packages.KUBERNETES_BINARIES)
     assert not found["containerd"].held
 
 

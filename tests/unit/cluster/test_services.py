@@ -32,7 +32,7 @@ def test_a_service_has_the_flags_of_its_process_and_knows_those_of_its_next_star
     host = parse_services("cp", answer + section("addresses", text="2: eth0    inet 10.0.0.1/24 scope global"))
 
     server = host.of("kube-apiserver")
-    assert (server.runs, server.version, server.user, server.config_file) == (True, parse("1.33.4"), "kube", "")
+    assert (server.is_running, server.version, server.user, server.config_file) == (True, parse("1.33.4"), "kube", "")
     assert (server.flags["v"], server.next_flags) == ("2", {"v": "3"})
     assert server.files[1:] == ("/etc/a.conf", "/etc/b.conf", "/etc/default/api server")
     assert (host.etcd_servers, host.addresses) == (("https://a:2379", "https://b:2379"), ("10.0.0.1",))
@@ -41,7 +41,12 @@ def test_a_service_has_the_flags_of_its_process_and_knows_those_of_its_next_star
 def test_a_stopped_service_has_the_flags_of_its_unit_and_the_version_of_its_binary():
     etcd = parse_services("cp", service_answer("etcd", version="3.5.21", pid="", next_flags="name=one")).of("etcd")
 
-    assert (etcd.runs, etcd.running, etcd.version, etcd.flags) == (False, None, parse("3.5.21"), {"name": "one"})
+    assert (etcd.is_running, etcd.running_version, etcd.version, etcd.flags) == (
+        False,
+        None,
+        parse("3.5.21"),
+        {"name": "one"},
+    )
 
 
 @pytest.mark.parametrize(
@@ -66,7 +71,11 @@ def test_a_stopped_unit_next_to_a_manifest_is_a_leftover():
 
     found = ClusterServices({"cp": parse_services("cp", answer)})
 
-    assert (found.of("etcd"), found.hosts_of("etcd"), found.etcd_servers) == ({}, ("cp",), ("https://x:2379",))
+    assert (found.units_by_host("etcd"), found.hosts_of("etcd"), found.etcd_servers) == (
+        {},
+        ("cp",),
+        ("https://x:2379",),
+    )
 
 
 def test_of_several_etcds_the_one_on_the_port_of_the_api_servers_counts():

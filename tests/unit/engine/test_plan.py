@@ -124,7 +124,7 @@ class Cordon(StepParams, frozen=True):
 )
 def test_a_step_that_this_version_cannot_read_is_named(stored, says):
     with pytest.raises(FactUnreadable, match=says):
-        plan(waves=(Wave((Lane("n1", (stored,)),)),)).read({"node.cordon": Cordon})
+        plan(waves=(Wave((Lane("n1", (stored,)),)),)).with_typed_params({"node.cordon": Cordon})
 
 
 @pytest.mark.parametrize(

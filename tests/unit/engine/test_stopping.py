@@ -5,7 +5,7 @@ import signal
 import pytest
 
 from orchestrator.engine.plan import Step
-from orchestrator.engine.runs import PLAYBOOK_RUN
+from orchestrator.engine.runs import PLAYBOOK_RUN_ENV
 from orchestrator.engine.stopping import SIGNALS, Stop, stopping
 from orchestrator.output.console import describe_failure_location, doing, stopping_text
 
@@ -33,7 +33,7 @@ def test_first_signal_stops_safely_and_the_second_immediately(number):
 
 
 def test_a_command_that_gets_sigterm_from_systemd_and_from_its_playbook_still_finishes_what_it_began(monkeypatch):
-    monkeypatch.setenv(PLAYBOOK_RUN, "play-1")
+    monkeypatch.setenv(PLAYBOOK_RUN_ENV, "play-1")
 
     with stopping(lambda _: None) as stop:
         signal.raise_signal(signal.SIGTERM)

@@ -87,7 +87,7 @@ def test_without_a_zone_the_variable_tz_counts_as_everywhere(monkeypatch, variab
     ],
 )
 def test_time_skipped_by_daylight_saving_is_detected(text, instead):
-    found = parse(text).next_skipped(at("2026-12-21T08:30"))
+    found = parse(text).time_after_next_dst_gap(at("2026-12-21T08:30"))
 
     assert (found and found.isoformat()) == instead
 

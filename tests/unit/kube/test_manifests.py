@@ -4,7 +4,7 @@ import copy
 
 import pytest
 
-from orchestrator.kube.manifests import applicable, in_order, is_recreated_by_kubernetes, is_runtime_state
+from orchestrator.kube.manifests import in_order, is_recreated_by_kubernetes, is_runtime_state, prepare_for_apply
 
 SERVERS = {
     "uid": "u-1",
@@ -29,14 +29,14 @@ def stored(kind, version="v1", metadata=None, **fields):
 
 
 def made(*words, **fields):
-    return applicable(stored(*words, **fields))
+    return prepare_for_apply(stored(*words, **fields))
 
 
 def test_only_server_written_fields_are_removed():
     subject = stored("ConfigMap", metadata={"labels": {"app": "x"}}, data={"a": ""}, status={"phase": "x"})
     before = copy.deepcopy(subject)
 
-    found = applicable(subject)
+    found = prepare_for_apply(subject)
 
     metadata = {"name": "x", "namespace": "shop", "labels": {"app": "x"}}
     assert found.manifest == {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"a": ""}}
@@ -51,7 +51,11 @@ def test_what_is_empty_on_purpose_is_not_cleaned_away():
 
 
 def test_an_object_without_metadata_or_with_a_scalar_where_a_map_is_expected_is_left_as_it_is():
-    assert applicable({"kind": "Odd", "spec": "text"}).manifest == {"kind": "Odd", "spec": "text", "metadata": {}}
+    assert prepare_for_apply({"kind": "Odd", "spec": "text"}).manifest == {
+        "kind": "Odd",
+        "spec": "text",
+        "metadata": {},
+    }
 
 
 def test_owner_references_are_removed_with_a_note():
@@ -149,7 +153,7 @@ def test_a_service_keeps_the_address_that_a_person_chose():
 def test_an_address_in_a_manifest_that_a_person_wrote_stays():
     manifest = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "x"}, "spec": {"clusterIP": "10.96.0.10"}}
 
-    assert applicable(manifest).manifest == manifest
+    assert prepare_for_apply(manifest).manifest == manifest
 
 
 def test_service_with_an_empty_address_has_no_note():
@@ -345,6 +349,8 @@ def test_dependencies_come_first_and_pods_last():
 
 
 def test_a_namespace_is_left_with_its_name_and_labels():
-    found = applicable(item("Namespace", "shop", spec={"finalizers": ["kubernetes"]}, status={"phase": "Active"}))
+    found = prepare_for_apply(
+        item("Namespace", "shop", spec={"finalizers": ["kubernetes"]}, status={"phase": "Active"})
+    )
 
     assert found.manifest == {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}

@@ -44,7 +44,7 @@ def test_introduction_names_each_node_once_and_adds_the_consequence():
     line = describe_plan(plan("node-remove", "remove n1, n2", "n1", "n2"), "prod")
 
     assert line.count("n1") == 1
-    assert line.endswith(f"n2{run_kind('node-remove').question}")
+    assert line.endswith(f"n2{run_kind('node-remove').prompt_suffix}")
 
 
 def test_introduction_does_not_list_parts_that_are_not_nodes():

@@ -7,7 +7,7 @@ import pytest
 
 from orchestrator.engine.events import Event
 from orchestrator.engine.json_lines import JsonLines
-from orchestrator.maintenance.drain_rules.cordon_steps import RestoreScheduling
+from orchestrator.maintenance.drain_rules.cordon_steps import UndoCordon
 from orchestrator.output.console import LINES, Lines, line_of, progress_line, step_label, waiting_line
 from tests.fakes.time import FakeClock
 from tests.unit.output.test_live import OUTAGE, event, run_started
@@ -104,7 +104,7 @@ def test_waiting_line_ends_with_the_pods_and_the_time(change, timeout_s, end):
 
 
 def test_action_is_shown_by_its_label_or_else_its_name():
-    assert step_label("node.restore_scheduling") == RestoreScheduling.label
+    assert step_label("node.restore_scheduling") == UndoCordon.label
     assert step_label("moon.walk") == "moon.walk"
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.output.text import columns, folded
+from orchestrator.output.text import columns, wrap_long_lines
 from orchestrator.text import wrap
 
 HEADER = ("NAME", "ROLES", "STATE", "TAKES WORKLOADS")
@@ -48,8 +48,8 @@ def test_messages_are_wrapped_between_words_and_commands_are_not():
     text = "error: web-7d4b9-2kq cannot be evicted\n  default/web: covered by two PDBs\n"
     command = "To continue: orchestrator resume drain-20270115-1000-7f3a\n"
 
-    assert folded(text + command, None) == text + command
-    assert folded(text + command, 25) == (
+    assert wrap_long_lines(text + command, None) == text + command
+    assert wrap_long_lines(text + command, 25) == (
         f"error: web-7d4b9-2kq\n  cannot be evicted\n  default/web: covered by\n    two PDBs\n{command}"
     )
 
@@ -57,7 +57,7 @@ def test_messages_are_wrapped_between_words_and_commands_are_not():
 def test_kubectl_command_stays_on_one_line():
     line = "afterwards: kubectl --context prod annotate daemonset kured -n kube-system lock-"
 
-    assert folded(line, 40) == line
+    assert wrap_long_lines(line, 40) == line
 
 
 @pytest.mark.parametrize(

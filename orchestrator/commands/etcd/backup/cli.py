@@ -9,11 +9,11 @@ import typer
 
 from orchestrator import suggest
 from orchestrator.cli import command_line, perform
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.lock_wait import when_unlocked
 from orchestrator.cli.options import (
-    RETRY_TIMEOUT_S,
+    READ_ONLY_RETRY_TIMEOUT_S,
     Common,
     DryRunChoice,
     From,
@@ -122,7 +122,7 @@ def backup(
     A destination that ends in .db gets one plain file that etcdutl can restore. Other destinations get a compressed
     snapshot, which is encrypted if you pass --recipient.
     """
-    app = application(common, quiet=quiet)
+    app = create_app(common, quiet=quiet)
     urls = backups.destinations(to or ())
     request = BackupRequest(
         destinations=urls,
@@ -142,8 +142,8 @@ def backup(
     outcome = _run_backup(app, request, attempt, lock_wait_s=None if is_dry_run else wait, quiet=quiet)
     snapshot_node = outcome.plan.nodes()[0]
     if outcome.exit_code == WORK_NEEDED:  # only after a dry run
-        summary = f"Would back up etcd from {snapshot_node} to {', '.join(urls)}{perform.suffix(app)}."
-        perform.finish(app, outcome, common.output, "backed up", table=summary)
+        summary = f"Would back up etcd from {snapshot_node} to {', '.join(urls)}{perform.result_suffix(app)}."
+        perform.finish(app, outcome, common.output, "backed up", result_text=summary)
         return
     if not outcome.run:  # no step had anything to do
         perform.finish(app, outcome, common.output, "backed up")
@@ -292,7 +292,7 @@ def prune(
     now = repository.now()
     is_dry_run = dry_run is not DryRunChoice.NONE
     include_automatic = not _is_on_command_line("--from")  # the snapshots from before upgrades and restores
-    results = backups.prune(repository, policy, now, dry_run=is_dry_run, automatic=include_automatic)
+    results = backups.prune(repository, policy, now, dry_run=is_dry_run, include_pre_change=include_automatic)
     text = "\n\n".join(
         report.format_pruned(url, decisions, now, dry_run=is_dry_run, wide=common.wide) for url, decisions in results
     )
@@ -331,4 +331,4 @@ def pin(
 
 
 def _repository(source: list[str] | None, common: Common, **options: Any) -> Repository:
-    return Repository(application(common, retry_timeout_s=RETRY_TIMEOUT_S), source or (), **options)
+    return Repository(create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S), source or (), **options)

@@ -15,7 +15,7 @@ from orchestrator.output.prometheus import escaped, gauge
 
 PREFIX = "orchestrator_etcd_backup_"
 #: Metric, field of `Metrics`, help.
-OF_CLUSTER = (
+CLUSTER_GAUGES = (
     ("last_success_timestamp_seconds", "success_at", "Time of the last successful backup."),
     ("last_attempt_timestamp_seconds", "attempt_at", "Time of the last backup attempt."),
     ("last_attempt_success", "attempt_ok", "1 if the last attempt succeeded."),
@@ -29,7 +29,7 @@ OF_CLUSTER = (
     ("drill_success", "drill_ok", "1 if the last drill succeeded."),
 )
 #: Metric, field of `CopyMetrics`, help.
-OF_DESTINATION = (
+DESTINATION_GAUGES = (
     ("destination_success", "ok", "1 if the last copy to the destination succeeded."),
     ("destination_last_success_timestamp_seconds", "success_at", "When a copy last reached the destination."),
 )
@@ -51,7 +51,7 @@ class Metrics(msgspec.Struct, frozen=True, kw_only=True):
     """The backups of a cluster. None is not written; in an update it means "unchanged"."""
 
     cluster: str
-    attempt_at: float | None = None  # `OF_CLUSTER` says what each field means
+    attempt_at: float | None = None  # `CLUSTER_GAUGES` says what each field means
     attempt_ok: bool | None = None
     success_at: float | None = None
     size_bytes: int | None = None
@@ -98,8 +98,8 @@ def render(backups: Metrics) -> str:
     """
     cluster = {"cluster": backups.cluster}
     copies = [(cluster | {"destination": copy.destination}, copy) for copy in _merge_by_label(backups.copies)]
-    gauges = [gauge(PREFIX + name, text, [(cluster, getattr(backups, field))]) for name, field, text in OF_CLUSTER]
-    for name, field, text in OF_DESTINATION:
+    gauges = [gauge(PREFIX + name, text, [(cluster, getattr(backups, field))]) for name, field, text in CLUSTER_GAUGES]
+    for name, field, text in DESTINATION_GAUGES:
         gauges.append(gauge(PREFIX + name, text, [(labels, getattr(copy, field)) for labels, copy in copies]))
     return "".join(gauges)
 

@@ -13,7 +13,7 @@ from orchestrator import suggest
 from orchestrator.cluster.stores import StoreEntry
 from orchestrator.commands.etcd.contents.output import compaction
 from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot, all_copies
-from orchestrator.maintenance.backup_store.destinations.url import subdirectory
+from orchestrator.maintenance.backup_store.destinations.url import join_url
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backup_store.retention import RetentionResult
 from orchestrator.maintenance.backup_store.schema import UnreadableShape
@@ -21,7 +21,7 @@ from orchestrator.maintenance.backups.repository import Copy, default_directory
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
-from orchestrator.output.text import ago, bullets, columns, count
+from orchestrator.output.text import bullets, columns, count, short_duration
 from orchestrator.text import size
 
 #: The number of characters of a CA's checksum in the table.
@@ -121,7 +121,7 @@ def _url(copy: StoredSnapshot) -> str:
 
 
 def _file_url(copy: StoredSnapshot) -> str:
-    return subdirectory(_url(copy), copy.record.data.file)
+    return join_url(_url(copy), copy.record.data.file)
 
 
 def _restore_command(copy: StoredSnapshot) -> suggest.Suggestion:
@@ -224,17 +224,17 @@ def _row(
 ) -> tuple[str, ...]:
     drill = "-"
     if record.drill:
-        drill = f"{'ok' if record.drill.ok else 'FAILED'} {ago(now - record.drill.at)}"
+        drill = f"{'ok' if record.drill.ok else 'FAILED'} {short_duration(now - record.drill.at)}"
     return (
         record.name,
-        ago(now - record.at),
+        short_duration(now - record.at),
         record.ca_sha256[:_CA_CHARACTERS] or "-",
         size(record.size_bytes),
         record.etcd,
         record.reason,
         "yes" if record.encrypted else "no",
         "yes" if record.pin else "-",
-        ago(now - _verified_at(copies)),
+        short_duration(now - _verified_at(copies)),
         drill,
         ", ".join(f"{numbers[url]}{' (DAMAGED)' if copy.problem else ''}" for url, copy in copies.items()),
     )
@@ -244,7 +244,7 @@ def _foreign_row(file: StoreEntry, number: str, now: float) -> tuple[str, ...]:
     """Return the row of a snapshot from another tool."""
     cells = {
         "NAME": file.name,
-        "AGE": ago(now - file.modified),
+        "AGE": short_duration(now - file.modified),
         "SIZE": size(file.size_bytes),
         "REASON": "not recorded",
         "DEST": number,
@@ -345,7 +345,7 @@ def format_verified(result: SnapshotVerified) -> str:
     lines += [f"  ALARM         {alarm}" for alarm in result.alarms]
     if len(result.copies) == 1:  # the first line has already named this copy
         only_copy = result.copies[0]
-        lines.append(f"  recovery set  {_copy_problem(only_copy) or _recovery_status(only_copy.recovery_set)}")
+        lines.append(f"  recovery set  {_copy_problem(only_copy) or _recovery_status(only_copy.recovery_problem)}")
     else:
         lines += [f"  copy          {_describe_copy(copy)}" for copy in result.copies]
     key_counts = result.prefixes
@@ -358,17 +358,17 @@ def format_verified(result: SnapshotVerified) -> str:
 
 def copy_problems(copies: Sequence[Copy]) -> list[str]:
     """Return a line for each copy that is missing or damaged, or whose recovery set is unusable."""
-    return [_describe_copy(copy) for copy in copies if _copy_problem(copy) or copy.recovery_set]
+    return [_describe_copy(copy) for copy in copies if _copy_problem(copy) or copy.recovery_problem]
 
 
 def _describe_copy(copy: Copy) -> str:
-    return _copy_problem(copy) or f"{copy.url}: intact; recovery set: {_recovery_status(copy.recovery_set)}"
+    return _copy_problem(copy) or f"{copy.url}: intact; recovery set: {_recovery_status(copy.recovery_problem)}"
 
 
 def _copy_problem(copy: Copy) -> str:
-    if not copy.there:
+    if not copy.exists:
         return f"{copy.url}: no copy there"
-    return f"{copy.url}: DAMAGED, {copy.wrong}" if copy.wrong else ""
+    return f"{copy.url}: DAMAGED, {copy.problem}" if copy.problem else ""
 
 
 def _recovery_status(problem: str | None) -> str:
@@ -408,7 +408,7 @@ def format_pruned(
     rows = [
         (
             result.record.name,
-            ago(now - result.record.at),
+            short_duration(now - result.record.at),
             "keep" if result.keep else "delete",
             "; ".join(result.reasons),
         )

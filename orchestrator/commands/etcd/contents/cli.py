@@ -9,9 +9,9 @@ from typing import Annotated
 import typer
 
 from orchestrator import suggest
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
-from orchestrator.cli.options import RETRY_TIMEOUT_S, Common, From, Identity
+from orchestrator.cli.options import READ_ONLY_RETRY_TIMEOUT_S, Common, From, Identity
 from orchestrator.cli.output import say, show
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.etcd.contents import output as report
@@ -66,7 +66,7 @@ def diff(
         raise BadUsage(
             "pass either a second snapshot or --live", remedy=suggest.orchestrator("etcd diff", before, "--live")
         )
-    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
+    app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
     repository = Repository(app, source or (), identities=identity or ())
     max_changes = None if everything or not common.output.for_people else report.MAX_ROWS
     change_filter = report.ChangeFilter(namespace, kind, routine=everything, max_changes=max_changes)
@@ -105,7 +105,7 @@ class _RunningEtcd:
 
 def _read_live(app: App, repository: Repository) -> _RunningEtcd:
     """Read the keys of a healthy member."""
-    etcd = read_status(app, repository, named=(), say=say)
+    etcd = read_status(app, repository, via_hosts=(), say=say)
     node = healthy_node(etcd)
     output = app.reader.ask(node, queries.ETCD_KEYS)
     contents = differ.parse_live(section.text for section in sections(output).get("keys", ()))
@@ -129,7 +129,7 @@ def _live_notes(before: VerifiedSnapshot, running: _RunningEtcd) -> tuple[str, .
 
 def healthy_node(etcd: Etcd) -> str:
     """Return the node of a healthy member, a follower if possible."""
-    if nodes := readable_nodes(etcd, is_healthy=lambda problem: not problem):  # not even an alarm is tolerated
+    if nodes := readable_nodes(etcd, tolerates_problem=lambda problem: not problem):  # not even an alarm is tolerated
         return nodes[0]
     why = f"etcd is external ({etcd.external})" if etcd.external else "no etcd member is healthy"
     raise Refused(

@@ -12,7 +12,7 @@ from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.output import API_VERSION
 from orchestrator.output.bodies import build
 from orchestrator.output.schema import Document, Shape
-from orchestrator.output.text import bullets, columns, count, wrapped
+from orchestrator.output.text import bullets, columns, count, wrap_to_terminal
 from orchestrator.text import names
 
 #: The maximum number of rows in a table.
@@ -64,7 +64,9 @@ def contents_document(where: str, snapshot: Snapshot, counted: ObjectCounts) -> 
         counted,
         where=where,
         objects_size_bytes=counted.size_bytes,
-        encryption=[EncryptionShape(c.provider, c.version, c.key, number) for c, number in counted.ciphers.items()],
+        encryption=[
+            EncryptionShape(c.provider, c.version, c.key_name, number) for c, number in counted.ciphers.items()
+        ],
         custom_resources=counted.groups,
         largest=[LargeShape(k.kind, k.namespace or None, k.name, size) for k, size in counted.largest],
     )
@@ -84,7 +86,7 @@ def format_contents(result: SnapshotContents, *, wide: bool = False) -> str:
     ]
     if result.custom_resources:
         groups = [f"{group} {number}" for group, number in result.custom_resources.items()]
-        lines += wrapped(f"  custom        {names(groups, 10)}", 16)
+        lines += wrap_to_terminal(f"  custom        {names(groups, 10)}", 16)
     rows = [
         (kind.kind, str(kind.objects), _size(kind.size_bytes), _encrypted(kind), _namespaces(kind.namespaces))
         for kind in sorted(result.kinds, key=lambda kind: (-kind.objects, kind.kind))
@@ -266,5 +268,5 @@ def format_diff(diff: SnapshotDiff, *, wide: bool = False) -> str:
         lines += ["", "No differences."]
     if diff.routine:
         routine = count(diff.routine, "routine change")
-        lines += ["", *wrapped(f"Not shown: {routine} to Leases and Events (use --all).", 2)]
+        lines += ["", *wrap_to_terminal(f"Not shown: {routine} to Leases and Events (use --all).", 2)]
     return "\n".join(lines)

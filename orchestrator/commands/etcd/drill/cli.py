@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import (
     BinaryDirs,
@@ -32,7 +32,7 @@ from orchestrator.commands.etcd.drill.extract import Extracted, Selection, parse
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
 from orchestrator.maintenance.backups.repository import Repository
-from orchestrator.maintenance.exports.files import ARCHIVE
+from orchestrator.maintenance.exports.files import ARCHIVE_SUFFIX
 from orchestrator.maintenance.exports.write_objects import open_new_export, write_objects
 from orchestrator.output import manifests
 from orchestrator.text import bare_node_name
@@ -78,7 +78,7 @@ def drill(
             "--encryption-config requires --api-server", remedy="add --api-server, or omit --encryption-config"
         )
     location = server_location(node, binary_dirs, encryption, here=here)
-    app = application(common, quiet=quiet)
+    app = create_app(common, quiet=quiet)
     repository = Repository(app, source or (), identities=identity or (), trailer=check_hash)
     log = discard if quiet else say
     result = drills.drill(app, repository, snapshot, location, log, api_server=api_server, metrics_file=metrics_file)
@@ -143,7 +143,7 @@ def extract(
 
     def read(wanted: Selection, *, keep_server_fields: bool) -> Extracted:
         location = server_location(node, binary_dirs, encryption, here=here)
-        app = application(common, quiet=quiet)
+        app = create_app(common, quiet=quiet)
         repository = Repository(app, source or (), identities=identity or (), trailer=check_hash)
         extracted = extracts.extract(
             app, repository, snapshot, wanted, location, log, keep_server_fields=keep_server_fields
@@ -173,14 +173,14 @@ def extract(
             extracted.resources,
             namespace=namespace,
             raw=not clean,
-            unread=extracted.unread,
+            why_incomplete=extracted.unread,
         )
     log(f"wrote {count} objects to {target}, including Secret values")
 
 
 def _export_path(kind_or_path: str) -> Path | None:
     """Return the argument KIND|DIR as the path of a directory or an archive; None if it is a kind."""
-    is_path = "/" in kind_or_path or kind_or_path.endswith(ARCHIVE)
+    is_path = "/" in kind_or_path or kind_or_path.endswith(ARCHIVE_SUFFIX)
     return Path(kind_or_path) if is_path else None
 
 

@@ -118,6 +118,6 @@ def raise_if_failed(result: DrillResult) -> None:
     """Raise BackupError if the drill failed."""
     if result.wrong:
         hint = "this snapshot may not be restorable: take a new one, and run the drill again"
-        if results.only_encrypted(result):
+        if results.only_decryption_failed(result):
             hint = f"some objects are encrypted at rest: {results.ENCRYPTION_HINT}"
         raise BackupError(f"{result.snapshot}: the drill on {result.where} failed: {summary(result)}", remedy=hint)

@@ -17,7 +17,7 @@ from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.errors import BackupError, BadUsage, FactUnreadable
-from orchestrator.kube.manifests import applicable, in_order, is_recreated_by_kubernetes
+from orchestrator.kube.manifests import in_order, is_recreated_by_kubernetes, prepare_for_apply
 from orchestrator.maintenance.backups.drill import temporary_server as server
 from orchestrator.maintenance.backups.drill.results import (
     ENCRYPTION_HINT,
@@ -137,7 +137,7 @@ def _get_namespace(
 
 def _clean_object(stored: dict[str, Any]) -> Extracted:
     """Prepare an object for `kubectl apply`."""
-    clean = applicable(stored)
+    clean = prepare_for_apply(stored)
     return Extracted((clean.manifest,), clean.notes)
 
 
@@ -147,7 +147,7 @@ def _clean_namespace(extracted: Extracted) -> Extracted:
     manifests = []
     notes = []
     for stored in in_order(needed):
-        clean = applicable(stored)
+        clean = prepare_for_apply(stored)
         manifests.append(clean.manifest)
         notes += [f"{stored['kind']} {stored['metadata']['name']}: {note}" for note in clean.notes]
     return Extracted(tuple(manifests), (*notes, *extracted.notes))

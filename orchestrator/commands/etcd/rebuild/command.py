@@ -20,8 +20,8 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.kubeadm import cluster_name
 from orchestrator.commands.etcd.rebuild import plan as planner
 from orchestrator.commands.etcd.rebuild.encryption import require_keys_in_set
-from orchestrator.commands.etcd.rebuild.facts import REBUILD, machine_problems, parse_machine
-from orchestrator.commands.etcd.rebuild.steps import BringFiles, RestoreMemberData, is_plain
+from orchestrator.commands.etcd.rebuild.facts import MACHINE_STATE, machine_problems, parse_machine
+from orchestrator.commands.etcd.rebuild.steps import RestoreMemberData, UploadFiles, is_plain
 from orchestrator.commands.etcd.restore.command import PreparedPlan
 from orchestrator.commands.etcd.restore.plan import LARGE_REVISION_BUMP, initial_cluster
 from orchestrator.commands.etcd.restore.staging import cleared_after_error
@@ -38,7 +38,13 @@ from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups import recovery_archive
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
-from orchestrator.maintenance.backups.recovery_set import KUBELET, PKI, NewMember, kubelet_unit_warning, provider_id_for
+from orchestrator.maintenance.backups.recovery_set import (
+    DEFAULT_PKI,
+    KUBELET_FILES,
+    NewMember,
+    kubelet_unit_warning,
+    provider_id_for,
+)
 from orchestrator.maintenance.backups.repository import Repository, default_directory
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane
@@ -117,7 +123,7 @@ def prepare(
         control_planes = [_control_plane(member, backup.recovery) for member in members]
         warnings = _check_backup(app, backup, members, accept)
 
-        app.machines.add_nodes([Node.at(p.name, p.address, p.provider) for p in control_planes])
+        app.machines.add_nodes([Node.at(p.name, p.address, p.provider_id) for p in control_planes])
         say(f"Checking {count(len(members), 'machine')}")
         _check_machines(app, backup.recovery, source, members, plan_name)
 
@@ -128,17 +134,17 @@ def prepare(
 
 def _build_plan(plan_name: str, backup: _Backup, control_planes: Sequence[ControlPlane]) -> Plan:
     source = backup.source
-    upload_params = BringFiles.Params(
+    upload_params = UploadFiles.Params(
         plan=plan_name,
         cluster_name=source.record.cluster if source.record else cluster_name(backup.recovery.info.configuration),
-        set=backup.recovery_file.name_in_plan,
+        recovery_set_file=backup.recovery_file.name_in_plan,
         snapshot=source.file.name_in_plan,
         identities=tuple(str(path) for path in backup.identities),
-        members=tuple((host.member, host.peer, host.address) for host in control_planes),
+        members=tuple((host.member, host.peer_url, host.address) for host in control_planes),
         size_bytes=source.snapshot.size_bytes,
     )
     restore_params = RestoreMemberData.Params(
-        cluster=initial_cluster(control_planes),
+        initial_cluster=initial_cluster(control_planes),
         token=f"rebuilt-{secrets.token_hex(8)}",
         bump=LARGE_REVISION_BUMP,  # to exceed any revision that clients have seen
         trailer=backup.has_checksum,
@@ -152,7 +158,7 @@ def _build_plan(plan_name: str, backup: _Backup, control_planes: Sequence[Contro
 def _refuse_if_api_is_up(app: Connection, say: Callable[[str], None]) -> None:
     say("Checking that the API is down")
     try:
-        nodes = app.read_only.nodes()
+        nodes = app.read_client.nodes()
     except ApiUnreachable:
         return
     except ApiError as err:
@@ -208,7 +214,7 @@ def _download_snapshot(repository: Repository, copy: StoredSnapshot, plan_name: 
             f"{copy.url}: {copy.problem}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
         )
     _, packing_suffix = records.split_name(copy.record.data.file)  # such as .zst.age
-    file = _LocalFile.in_staging(f"{plan_name}{records.DATA}{packing_suffix}")
+    file = _LocalFile.in_staging(f"{plan_name}{records.DATA_SUFFIX}{packing_suffix}")
     file.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     repository.fetch(copy.url, copy.record.data, file.path)
     return file
@@ -248,7 +254,7 @@ def _locate_recovery_set(
         )
     if not source.file.downloaded:
         return _LocalFile(source.file.path.with_name(record.recovery.file), downloaded=False)
-    file = _LocalFile.in_staging(f"{plan_name}{records.RECOVERY}.zst.age")
+    file = _LocalFile.in_staging(f"{plan_name}{records.RECOVERY_SUFFIX}.zst.age")
     repository.fetch(repository.find(record.name).url, record.recovery, file.path)
     return file
 
@@ -277,10 +283,10 @@ def _control_plane(member: NewMember, recovery: RecoverySet) -> ControlPlane:
     return ControlPlane(
         name=member.name,
         member=member.name,
-        peer=member.peer,
-        data=recovery.info.data,
+        peer_url=member.peer_url,
+        data_dir=recovery.info.etcd_data_dir,
         address=member.address,
-        provider=provider_id_for(recovery.info, member.name),
+        provider_id=provider_id_for(recovery.info, member.name),
     )
 
 
@@ -307,7 +313,7 @@ def _check_backup(
 
 
 def _ca_digest(recovery: RecoverySet) -> str:
-    return hashlib.sha256(recovery.files[f"{PKI}/ca.crt"].content).hexdigest()
+    return hashlib.sha256(recovery.files[f"{DEFAULT_PKI}/ca.crt"].content).hexdigest()
 
 
 def _refuse_different_cas(recovery: RecoverySet, record: Record | None) -> None:
@@ -330,11 +336,11 @@ def _check_machines(
     app: Connection, recovery: RecoverySet, source: _LocalSnapshot, members: Sequence[NewMember], plan_name: str
 ) -> None:
     """Refuse if a machine is in use, or does not match the recovery set."""
-    data_dir = recovery.info.data
+    data_dir = recovery.info.etcd_data_dir
     reader = app.reader
     machines = run_all(
         [member.name for member in members],
-        lambda node: parse_machine(node, reader.ask(node, REBUILD, plan_name, data_dir, recovery.info.port)),
+        lambda node: parse_machine(node, reader.ask(node, MACHINE_STATE, plan_name, data_dir, recovery.info.port)),
     )
     problems = []
     for member in members:
@@ -361,7 +367,7 @@ def _warnings(source: _LocalSnapshot, recovery: RecoverySet, members: Sequence[N
         for member in source.snapshot.members
         if member.name not in names
     ]
-    default_kubelet_config = KUBELET[0]
+    default_kubelet_config = KUBELET_FILES[0]
     if recovery.info.kubelet_config != default_kubelet_config:
         warnings.append(kubelet_unit_warning(recovery.info))
     if source.record is None:
@@ -376,9 +382,11 @@ def _warnings(source: _LocalSnapshot, recovery: RecoverySet, members: Sequence[N
 def describe_progress(app: Connection, plan: Plan) -> tuple[str, ...]:
     """Describe the progress on each machine. An unreachable machine is left out, because the error reports it."""
     lines = []
-    for step in plan.steps_of(BringFiles.Params):
+    for step in plan.steps_of(UploadFiles.Params):
         with suppress(OrchestratorError):
-            host = parse_machine(step.node, app.reader.ask(step.node, REBUILD, step.params.plan, step.params.data))
+            host = parse_machine(
+                step.node, app.reader.ask(step.node, MACHINE_STATE, step.params.plan, step.params.data)
+            )
             done = (
                 ("files installed", host.files_installed),
                 ("etcd's data restored", host.has_member_dir),

@@ -10,7 +10,7 @@ from pathlib import Path
 from orchestrator.accepting import accept_flag
 from orchestrator.errors import Refused
 from orchestrator.maintenance.backups.decryption import check, facts
-from orchestrator.maintenance.backups.decryption.samples import find_wrong_secrets
+from orchestrator.maintenance.backups.decryption.samples import find_mismatched_keys
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
 from orchestrator.maintenance.backups.recovery_set import encryption_config_path
 
@@ -29,7 +29,7 @@ def require_keys_in_set(recovery: RecoverySet, snapshot: Path, *, trailer: bool)
         configuration = facts.EncryptionConfiguration()
     problems = facts.find_problems(configuration, config_path, object_groups)
     if configuration is not None:  # otherwise the file is invalid, and has no keys to try
-        problems += find_wrong_secrets(configuration, config_path, object_groups)
+        problems += find_mismatched_keys(configuration, config_path, object_groups)
     if problems:
         lines = [f"  {problem.text}" for problem in problems]
         raise Refused(

@@ -19,7 +19,7 @@ from orchestrator.shell import script
 _DEFAULT_STORAGE_VERSION = "3.5.0"
 #: The state of a machine, and a rebuild's progress on it.
 #: Arguments: the plan's name, etcd's data directory, and any further ports that must be free.
-REBUILD = define("rebuild", script(__file__, "describe_machine.sh"), 30.0)
+MACHINE_STATE = define("rebuild", script(__file__, "describe_machine.sh"), 30.0)
 
 #: Node objects with their condition, and how long ago each kubelet renewed its lease, from this host's own API server.
 #: No arguments.
@@ -39,7 +39,7 @@ class MachineState(StepFacts, frozen=True):
     occupied: tuple[str, ...]  # files and ports that show that the machine is in use
     processes: tuple[str, ...]  # running control plane components
     manifests: tuple[str, ...]  # static pods in the kubelet's directory
-    aside: tuple[str, ...]  # this plan's static pods, next to that directory
+    staged_manifests: tuple[str, ...] = msgspec.field(name="aside")  # this plan's static pods, next to that directory
     claimed: bool = msgspec.field(name="own")  # this plan has begun there
     has_recovery_set: bool = msgspec.field(name="set")  # this plan has uploaded the recovery set
     has_snapshot: bool = msgspec.field(name="snapshot")  # this plan has uploaded the snapshot
@@ -67,7 +67,7 @@ def parse_machine(node: str, output: str) -> MachineState:
         occupied=tuple(" ".join(section.fields) for section in parts.get("occupied", ())),
         processes=tuple(sorted({section.fields[0] for section in parts.get("process", ())})),
         manifests=tuple(manifest_names(text("manifests"))),
-        aside=tuple(manifest_names(text("aside"))),
+        staged_manifests=tuple(manifest_names(text("aside"))),
         claimed="own" in parts,
         has_recovery_set="set" in parts,
         has_snapshot="snapshot" in parts,

@@ -27,7 +27,7 @@ UNDO_S = 300.0
 
 def rebuild(
     control_planes: Sequence[ControlPlane],
-    upload: steps.BringFiles.Params,
+    upload: steps.UploadFiles.Params,
     data: steps.RestoreMemberData.Params,
     *,
     snapshot: str,
@@ -41,7 +41,7 @@ def rebuild(
 
     def prepare(node: str) -> Iterator[Step[Any]]:
         yield build.step(node, upload, UPLOAD_S)
-        yield build.step(node, steps.PlaceFiles.Params(), INSTALL_S)
+        yield build.step(node, steps.InstallFiles.Params(), INSTALL_S)
         yield build.step(node, data, DATA_S)
         yield build.step(node, steps.StartKubelet.Params(), KUBELET_S)
 
@@ -55,7 +55,7 @@ def rebuild(
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Remove what a rebuild installed. Data that etcd ran on is moved aside, because no backup has the later writes."""
-    uploads = list(plan.steps_of(steps.BringFiles.Params))
+    uploads = list(plan.steps_of(steps.UploadFiles.Params))
     if not any(step.id in history for step in uploads):
         return Plan("release", f"release {run}", waves=())
     first = uploads[0].params
@@ -63,10 +63,10 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         ControlPlane(
             name=step.node,
             member="",  # an undo needs neither the member's name nor its peer URL
-            peer="",
-            data=step.params.data,
+            peer_url="",
+            data_dir=step.params.data,
             address=step.params.address,
-            provider=step.params.provider,
+            provider_id=step.params.provider,
         )
         for step in uploads
     ]

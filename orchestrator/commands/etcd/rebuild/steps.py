@@ -18,7 +18,7 @@ from orchestrator.cluster.commands import drop_cached_facts
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.etcd.rebuild.facts import (
     KUBELETS,
-    REBUILD,
+    MACHINE_STATE,
     KubeletHeartbeat,
     MachineState,
     parse_heartbeats,
@@ -58,7 +58,7 @@ class MachineStep(ScriptStep):
     undo_hint = "; or undo the run, which removes what it installed"
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> MachineState:
-        return parse_machine(step.node, reader.ask(step.node, REBUILD, step.params.plan, step.params.data))
+        return parse_machine(step.node, reader.ask(step.node, MACHINE_STATE, step.params.plan, step.params.data))
 
     def common_arguments(self, params: Any) -> Arguments:
         return {"plan": params.plan, "data": params.data}
@@ -72,7 +72,7 @@ def _received_snapshot(facts: MachineState) -> bool:
     return facts.has_snapshot or facts.has_member_dir  # the upload is deleted once it is restored
 
 
-class BringFiles(MachineStep):
+class UploadFiles(MachineStep):
     """Claim a fresh machine, and send it the snapshot and its part of the recovery set."""
 
     name = "rebuild.bring"
@@ -82,7 +82,9 @@ class BringFiles(MachineStep):
     class Params(MachineParams, frozen=True, kw_only=True):
         NEEDS_CONFIRMATION = True  # the operator must confirm the plan, even for a single node
 
-        set: str  # the recovery set as it is stored: a file on the operator's machine
+        recovery_set_file: str = msgspec.field(
+            name="set"
+        )  # the recovery set as it is stored: a file on the operator's machine
         snapshot: str  # the snapshot as it is stored: a file on the operator's machine
         identities: tuple[str, ...]  # files that decrypt both
         members: tuple[tuple[str, str, str], ...]  # name, peer URL and address of each member
@@ -129,7 +131,7 @@ class BringFiles(MachineStep):
 
     def _recovery_set(self, writer: ClusterWriter, step: Step[Params]) -> RecoverySet:
         """Return the recovery set. A process decrypts it once."""
-        name = step.params.set
+        name = step.params.recovery_set_file
         identities = [Path(path) for path in step.params.identities]
         with self._mutex:
             if name not in self._sets:
@@ -164,7 +166,7 @@ def _local_file(writer: ClusterWriter, name: str) -> Path:
     return path
 
 
-class PlaceFiles(MachineStep):
+class InstallFiles(MachineStep):
     """Install the files of the recovery set, and let kubeadm create the node's own. Nothing runs yet."""
 
     name = "rebuild.place"

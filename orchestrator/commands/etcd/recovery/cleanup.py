@@ -8,12 +8,12 @@ from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.etcd.replace_member import plan as replacements
 from orchestrator.commands.etcd.restore import plan as restores
-from orchestrator.commands.etcd.restore.steps import ForgetOldData
+from orchestrator.commands.etcd.restore.steps import DeleteOldData
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, Refused
 
-_CLEANUP_PLANNERS = {restores.KIND: restores.confirm, replacements.KIND: replacements.cleanup}
+_CLEANUP_PLANNERS = {restores.KIND: restores.cleanup, replacements.KIND: replacements.cleanup}
 #: The kinds of runs that keep old data.
 KINDS = tuple(_CLEANUP_PLANNERS)
 
@@ -44,7 +44,7 @@ def cleanup_plan(app: Connection, name: str, kinds: Collection[str] = KINDS) -> 
 def summary(plan: Plan, cluster: str) -> str:
     """Return the text above the confirmation."""
     lines = [f"Cluster {cluster}: {plan.title}", f"  Nodes: {', '.join(plan.nodes()) or 'none'}"]
-    if any(plan.steps_of(ForgetOldData.Params)):
+    if any(plan.steps_of(DeleteOldData.Params)):
         lines.append("Afterwards, the restore can no longer be undone.")
     return "\n".join([*lines, ""])
 

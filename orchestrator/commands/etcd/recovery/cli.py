@@ -14,10 +14,10 @@ import typer
 
 from orchestrator import suggest
 from orchestrator.cli import perform
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import (
-    RETRY_TIMEOUT_S,
+    READ_ONLY_RETRY_TIMEOUT_S,
     Common,
     DryRunChoice,
     From,
@@ -157,7 +157,7 @@ def restore(
     If all control plane nodes are gone, --onto rebuilds them from the recovery set, on new machines with the same names
     and addresses.
     """
-    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
+    app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
     hint = f"pass `last`, a file, or a name from `{suggest.orchestrator('etcd list')}`"
     if cleanup_run:
         if snapshot:
@@ -175,8 +175,8 @@ def restore(
         _rebuild(app, prepared, common.output)
     else:
         options = RestoreOptions(
-            name=snapshot,
-            dead=tuple(skip_nodes or ()),
+            snapshot=snapshot,
+            skipped_nodes=tuple(skip_nodes or ()),
             accept=tuple(accept or ()),
             target=(data_dir or DEFAULT_NEW_DATA_DIR) if mode is DataDirMode.NEW_PATH else "",
         )
@@ -212,11 +212,13 @@ def _restore_in_place(app: App, prepared: restores.PreparedPlan, output: Output)
         app,
         prepared.plan,
         summary=prepared.summary_for(app.cluster_label),
-        clear=partial(staging.clear, prepared.name),
-        failed=partial(undo_failed_restore, app),
+        on_not_started=partial(staging.clear, prepared.name),
+        on_failure=partial(undo_failed_restore, app),
     )
     details = _report(app, outcome, took_s=outcome.took_s)
-    perform.finish(app, outcome, output, done="restored", more=details.json_fields, table=details.text)
+    perform.finish(
+        app, outcome, output, json_outcome="restored", json_fields=details.json_fields, result_text=details.text
+    )
 
 
 def _rebuild(app: App, prepared: restores.PreparedPlan, output: Output) -> None:
@@ -229,14 +231,18 @@ def _rebuild(app: App, prepared: restores.PreparedPlan, output: Output) -> None:
 
     clear = partial(staging.clear, prepared.name)
     outcome = perform.run_plan_or_clean_up(
-        app, prepared.plan, summary=prepared.summary_for(app.cluster_label), clear=clear, failed=add_progress
+        app,
+        prepared.plan,
+        summary=prepared.summary_for(app.cluster_label),
+        on_not_started=clear,
+        on_failure=add_progress,
     )
     lines = [
         f"Rebuilt {', '.join(prepared.plan.nodes())} in {elapsed(outcome.took_s)}. The API is up.",
         f"To check etcd: {suggest.orchestrator('etcd status')}",
         f"To erase these machines again: {suggest.orchestrator('undo', outcome.run)}",
     ]
-    perform.finish(app, outcome, output, done="rebuilt", table="\n".join(lines) if outcome.run else "")
+    perform.finish(app, outcome, output, json_outcome="rebuilt", result_text="\n".join(lines) if outcome.run else "")
 
 
 def _announce(app: App, prepared: restores.PreparedPlan) -> None:
@@ -259,7 +265,9 @@ def cleanup(run: RunId, *, common: Common) -> None:
     Run this once you have checked the cluster. Afterwards, the restore can no longer be undone. Snapshots are not
     deleted.
     """
-    _delete_old_data(application(common, retry_timeout_s=RETRY_TIMEOUT_S), run, common.output, kinds=cleanups.KINDS)
+    _delete_old_data(
+        create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S), run, common.output, kinds=cleanups.KINDS
+    )
 
 
 def _delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[str]) -> None:
@@ -270,7 +278,7 @@ def _delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[st
         verify.delete_comparison(app, plan)
     is_preview = outcome.exit_code == WORK_NEEDED
     text = "" if is_preview else cleanups.result_text(plan, has_run=bool(outcome.run))
-    perform.finish(app, outcome, output, done=_CLEANED_UP_IN_JSON, shown="cleaned up", table=text)
+    perform.finish(app, outcome, output, json_outcome=_CLEANED_UP_IN_JSON, text_outcome="cleaned up", result_text=text)
 
 
 def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> ResultDetails:
@@ -353,7 +361,7 @@ def replace_member(
     `orchestrator undo RUN` works until the old member is removed. After that, only `orchestrator resume RUN` does.
     `orchestrator etcd cleanup RUN` deletes the old data.
     """
-    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
+    app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
     hint = f"pass the node of the lost member. To find it: {suggest.orchestrator('etcd status')}"
     if cleanup_run:
         if node:
@@ -367,7 +375,9 @@ def replace_member(
     outcome = perform.run_plan(app, prepared.plan, summary=prepared.summary_for(app.cluster_label))
     exit_code = _wait_for_pods(app, outcome) if outcome.run else 0
     text = result_text(prepared.plan, outcome.run, outcome.took_s) if outcome.run else ""
-    perform.finish(app, outcome, common.output, done=_REPAIRED_IN_JSON, shown="repaired", table=text)
+    perform.finish(
+        app, outcome, common.output, json_outcome=_REPAIRED_IN_JSON, text_outcome="repaired", result_text=text
+    )
     if exit_code:
         raise typer.Exit(exit_code)
 

@@ -33,11 +33,11 @@ from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
 from orchestrator.maintenance.components.static_pod_steps import KUBE_COMPONENTS, parse_static_pods, query_args
 from orchestrator.maintenance.etcd import membership
 from orchestrator.maintenance.etcd import status as etcds
-from orchestrator.maintenance.etcd.hosts import EtcdHost, EtcdService, refuse_foreign_data, refuse_services
+from orchestrator.maintenance.etcd.hosts import EtcdHost, EtcdService, refuse_foreign_data, require_restartable_services
 from orchestrator.maintenance.etcd.member_changes import MemberParams, refuse_own_api_server
 from orchestrator.maintenance.etcd.members import (
     NOSPACE,
-    STRAY,
+    STRAY_MESSAGE,
     EtcdFacts,
     Member,
     MemberStatus,
@@ -45,7 +45,7 @@ from orchestrator.maintenance.etcd.members import (
     quorum,
     serves_reads_despite,
 )
-from orchestrator.maintenance.etcd.quorum import ask_members
+from orchestrator.maintenance.etcd.quorum import first_responding_member_list
 from orchestrator.maintenance.etcd.status import hashes, read_hosts
 from orchestrator.maintenance.findings import refuse_unaccepted
 from orchestrator.text import size
@@ -91,12 +91,12 @@ class ClusterState:
     @property
     def responding_nodes(self) -> tuple[str, ...]:
         """The nodes of the other members that respond."""
-        return tuple(name for name, host in self.other_hosts.items() if host.status and host.problem != STRAY)
+        return tuple(name for name, host in self.other_hosts.items() if host.status and host.problem != STRAY_MESSAGE)
 
     @property
     def is_stray(self) -> bool:
         """Whether the node's etcd serves a different cluster."""
-        return self.host.problem == STRAY
+        return self.host.problem == STRAY_MESSAGE
 
     @property
     def other_members(self) -> tuple[Member, ...]:
@@ -148,12 +148,12 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         member,
         _snapshot_source(state),
         only_needs_promotion=only_needs_promotion,
-        lost=state.other_lost_ids,
-        stray=state.is_stray,
-        alarms=bool(state.facts.alarms),
+        other_lost_ids=state.other_lost_ids,
+        is_stray=state.is_stray,
+        has_alarms=bool(state.facts.alarms),
         components_to_stop=components_to_stop,
-        servers=None if etcd_is_stacked else api_hosts,  # None: the same hosts as etcd
-        hosts=recorded_hosts(app, hosts, unreachable),
+        separate_api_hosts=None if etcd_is_stacked else api_hosts,  # None: the same hosts as etcd
+        recorded_hosts=recorded_hosts(app, hosts, unreachable),
     )
     warnings = _warnings(state)
     exposed = exposed_workloads(reader, node) if components_to_stop and etcd_is_stacked else ()
@@ -193,7 +193,7 @@ def _run_preflight(app: Connection, state: ClusterState, hosts: Mapping[str, Etc
 def wait_for_node_pods(app: Connection, plan: Plan, say: Callable[[str], None]) -> str | None:
     """After a replacement that restarted an API server, wait for its node's pods. Return what is still missing."""
     restarted = [step.node for step in plan.steps_of(StartMember.Params) if API_SERVER in step.params.names]
-    return wait_for_pods(app.read_only, restarted[0], app.clock, say) if restarted else None
+    return wait_for_pods(app.read_client, restarted[0], app.clock, say) if restarted else None
 
 
 def _read_all_hosts(
@@ -257,7 +257,7 @@ def _find_host(name: str, hosts: Mapping[str, EtcdHost], unreachable: Mapping[st
     """Return the host that has this name, or whose member has it."""
     control_planes = [*hosts, *unreachable]
     if not control_planes:
-        raise etcds.no_control_plane(unreached={})
+        raise etcds.no_control_plane_error(unreached={})
     if name in control_planes:
         return name
     for host in hosts.values():
@@ -306,7 +306,9 @@ def _read_and_check_state(
     others_with_etcd = {name: other for name, other in other_hosts.items() if other.has_etcd}
     reachable = (host, *others_with_etcd.values())
     _require_etcdctl(reachable)
-    _, facts = ask_members(reader, [name for name, other in others_with_etcd.items() if other.problem != STRAY])
+    _, facts = first_responding_member_list(
+        reader, [name for name, other in others_with_etcd.items() if other.problem != STRAY_MESSAGE]
+    )
     _refuse_unreachable_hosts(unreachable, reachable, facts, etcd_is_service=etcd_is_service)
     if not facts.members:
         raise Refused(
@@ -326,20 +328,23 @@ def _check_member_setup(
     node: str, host: EtcdHost, other_hosts: Mapping[str, EtcdHost], *, etcd_is_service: bool
 ) -> None:
     """Refuse unless the node's member is a static pod or a systemd service, with known settings."""
-    refuse_services(host)  # only those that cannot be stopped, or would not start with new data
+    require_restartable_services(host)  # only those that cannot be stopped, or would not start with new data
     refuse_foreign_data(host)
-    if etcd_is_service and not host.managed:
-        others = ", ".join(name for name, other in other_hosts.items() if other.managed)
+    if etcd_is_service and not host.is_static_pod_or_service:
+        others = ", ".join(name for name, other in other_hosts.items() if other.is_static_pod_or_service)
         what = "its etcd is not a systemd service" if host.has_etcd else "it has no etcd member"
         raise Refused(f"{node}: {what}", remedy=f"the members are on {others}: {suggest.orchestrator('etcd status')}")
-    if not host.managed:
+    if not host.is_static_pod_or_service:
         where = (
-            f"runs on other machines ({host.api_server_etcd_urls})" if host.external else "is not a static pod there"
+            f"runs on other machines ({host.api_server_etcd_urls})"
+            if host.uses_external_etcd
+            else "is not a static pod there"
         )
         raise Refused(f"{node} has no etcd.yaml: etcd {where}", remedy=_moved_manifest_hint(node))
     if not host.member_name or not host.peer_urls or not _data_directory(host):
         raise Refused(
-            f"{node}: etcd's name, peer URL or data directory is unknown", remedy=f"check {host.settings} on {node}"
+            f"{node}: etcd's name, peer URL or data directory is unknown",
+            remedy=f"check {host.config_source} on {node}",
         )
 
 
@@ -374,7 +379,7 @@ def _refuse_unreachable_hosts(
 
 def _data_directory(host: EtcdHost) -> str:
     """Return the data directory on the host, even if it does not exist."""
-    return host.data or (host.manifest.data_dir if host.manifest else "")
+    return host.data_path or (host.manifest.data_dir if host.manifest else "")
 
 
 def _check_other_members(reader: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
@@ -392,7 +397,7 @@ def _refuse_duplicate_identity(state: ClusterState) -> None:
             if member.name == host.member_name or set(member.peer_urls) & set(host.peer_urls):
                 raise Refused(
                     f"member {member.id:x} has the same name or address as {name}",
-                    remedy=f"compare --name and --initial-advertise-peer-urls in {host.settings} on "
+                    remedy=f"compare --name and --initial-advertise-peer-urls in {host.config_source} on "
                     f"{state.node} and {name}",
                 )
 
@@ -488,9 +493,9 @@ def _check_host(state: ClusterState) -> None:
     manifest_text = host.manifest.text if host.manifest else ""
     if host.flags.get("wal-dir") or "--wal-dir" in manifest_text:
         raise Refused(f"{node}: etcd has a separate --wal-dir", remedy="replace the member by hand")
-    if f"--{membership.FORCED}" in manifest_text:
+    if f"--{membership.FORCE_NEW_CLUSTER}" in manifest_text:
         raise Refused(
-            f"{node}: etcd.yaml has --{membership.FORCED}: the member would start as a cluster of its own",
+            f"{node}: etcd.yaml has --{membership.FORCE_NEW_CLUSTER}: the member would start as a cluster of its own",
             remedy=f"remove that flag from /etc/kubernetes/manifests/etcd.yaml on {node}",
         )
     if host.service:
@@ -556,7 +561,7 @@ def _refuse_missing_files(
     reader: ClusterReader, node: str, member: MemberParams, components_to_stop: Sequence[str]
 ) -> None:
     output = sections(reader.ask(node, MEMBER_HOST, *query_args(member)))
-    if components_to_stop and API_SERVER not in parse_static_pods(output).manifests:
+    if components_to_stop and API_SERVER not in parse_static_pods(output).enabled_components:
         raise Refused(f"{node} has no {API_SERVER}.yaml", remedy=_moved_manifest_hint(node))
     missing = [section.fields[0] for section in output.get("lacks", ())]
     if missing:

@@ -10,7 +10,7 @@ from orchestrator.commands.etcd.replace_member.steps import PromoteLearner, SetD
 from orchestrator.commands.etcd.restore.summary import layout
 from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
-from orchestrator.output.text import wrapped
+from orchestrator.output.text import wrap_to_terminal
 from orchestrator.text import elapsed
 
 
@@ -33,7 +33,9 @@ def summary(plan: Plan, accepted: Collection[str], exposed: Sequence[str] = ()) 
     head = [plan.title, f"Downtime:  {downtime}"]
     head += [f"Data:      {step.params.data} on {node}" for step in plan.steps_of(SetDataAside.Params)]
     if exposed:
-        head += wrapped(f"Workload downtime: {', '.join(exposed)}, once {node} is NotReady without its API server", 2)
+        head += wrap_to_terminal(
+            f"Workload downtime: {', '.join(exposed)}, once {node} is NotReady without its API server", 2
+        )
     return layout(head, steps, accepted)
 
 

@@ -48,41 +48,41 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
     snapshot_node: str,
     *,
     only_needs_promotion: bool = False,
-    stray: bool = False,  # the node's etcd serves a different cluster
-    alarms: bool = False,  # etcd has an alarm, so it rejects writes
-    lost: tuple[str, ...] = (),  # the hex IDs of other members that do not respond either
+    is_stray: bool = False,  # the node's etcd serves a different cluster
+    has_alarms: bool = False,  # etcd has an alarm, so it rejects writes
+    other_lost_ids: tuple[str, ...] = (),  # the hex IDs of other members that do not respond either
     components_to_stop: tuple[str, ...] = KUBE_COMPONENTS,
-    servers: tuple[str, ...] | None = None,  # the API server hosts, if they differ from the etcd hosts
-    hosts: tuple[RecordedHost, ...] = (),  # for the snapshot's record
+    separate_api_hosts: tuple[str, ...] | None = None,  # the API server hosts, if they differ from the etcd hosts
+    recorded_hosts: tuple[RecordedHost, ...] = (),  # for the snapshot's record
 ) -> Plan:
     """Replace the member. Members change only after etcd has stopped on the node, so no two have the same address."""
     build = _MemberPlanBuilder(member)
     etcd_hosts = (*member.others, node)
-    api_hosts = etcd_hosts if servers is None else servers
+    api_hosts = etcd_hosts if separate_api_hosts is None else separate_api_hosts
     backup = TakeSnapshot.Params(
         file=f"{member.plan}-before.db",
         reason="pre-replace",
-        hosts=hosts,
+        hosts=recorded_hosts,
         # The snapshot is checked against an API server host. Others are only needed if `snapshot_node` is not one.
         control_planes=() if snapshot_node in api_hosts else api_hosts,
     )
-    if not stray:
+    if not is_stray:
         build.add(snapshot_node, backup, _BACKUP_S)
     if not only_needs_promotion:
         stop_step_id = _add_stop_steps(build, node, components_to_stop)
-        if stray:  # it stops before the backup, because every write that it accepts is lost
+        if is_stray:  # it stops before the backup, because every write that it accepts is lost
             build.add(snapshot_node, backup, _BACKUP_S)
-        _add_member_swap(build, node, member, stop_step_id, disarm_on=snapshot_node if alarms else None)
+        _add_member_swap(build, node, member, stop_step_id, disarm_on=snapshot_node if has_alarms else None)
 
     build.add(node, steps.PromoteLearner.Params(), SYNC_S)
     if steps.etcd_unit(member):
         build.add(node, steps.RemoveJoinFiles.Params(), FILE_S)
-    all_respond = steps.WaitForMemberQuorum.Params(members=etcd_hosts, revision=ANY_REVISION, lost=lost)
+    all_respond = steps.WaitForMemberQuorum.Params(members=etcd_hosts, revision=ANY_REVISION, lost=other_lost_ids)
     build.add(member.others[0], all_respond, QUORUM_S)
     _add_restart_steps(build, node, components_to_stop, api_hosts)
 
     # etcd's health check cannot pass while another member is lost.
-    final_checks = (gate(api_hosts, "api"),) if lost else last_gates(api_hosts, etcd_hosts)
+    final_checks = (gate(api_hosts, "api"),) if other_lost_ids else last_gates(api_hosts, etcd_hosts)
     for check in final_checks:
         build.add(node, check, GATE_S)
     build.add(snapshot_node, TidyHost.Params(), FILE_S)
@@ -111,16 +111,16 @@ def _add_member_swap(
         build.add(node, steps.JoinByUnit.Params(add_step_id=add_step_id), FILE_S)
     else:
         build.add(node, steps.UpdateManifest.Params(stop_step_id=stop_step_id, add_step_id=add_step_id), FILE_S)
-    build.add(node, steps.StartMember.Params(names=("etcd",), aside=set_aside_step_id), START_S)
+    build.add(node, steps.StartMember.Params(names=("etcd",), set_aside_step_id=set_aside_step_id), START_S)
 
 
 def _add_restart_steps(build: PlanBuilder, node: str, components: tuple[str, ...], api_hosts: tuple[str, ...]) -> None:
-    """Start the API server, and its clients once it is healthy. None of them has data that was set `aside`."""
+    """Start the API server, and its clients once it is healthy. None of them has data that was set aside."""
     if API_SERVER in components:
-        build.add(node, steps.StartMember.Params(names=(API_SERVER,), aside=""), START_S)
+        build.add(node, steps.StartMember.Params(names=(API_SERVER,), set_aside_step_id=""), START_S)
         build.add(node, gate(api_hosts, "api"), GATE_S)
     if api_clients := tuple(name for name in components if name != API_SERVER):
-        build.add(node, steps.StartMember.Params(names=api_clients, aside=""), START_S)
+        build.add(node, steps.StartMember.Params(names=api_clients, set_aside_step_id=""), START_S)
 
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
@@ -177,7 +177,7 @@ class _MemberPlanBuilder(PlanBuilder):
         super().__init__(plan=member.plan, of_run=of_run)
         self._member = member
 
-    def step(self, node: str, params: P, timeout_s: float | None, mark: str = "") -> Step[P]:
+    def step(self, node: str, params: P, timeout_s: float | None, id_suffix: str = "") -> Step[P]:
         if isinstance(params, MemberParams):
             params = msgspec.structs.replace(params, **{name: getattr(self._member, name) for name in _MEMBER_FIELDS})
-        return super().step(node, params, timeout_s, mark)
+        return super().step(node, params, timeout_s, id_suffix)

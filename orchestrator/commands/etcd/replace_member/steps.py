@@ -29,14 +29,14 @@ from orchestrator.maintenance.etcd.member_changes import (
     MemberListFacts,
     MemberListStep,
     MemberParams,
+    blocked_if_no_quorum,
     change_members,
     read_member_list,
-    without_quorum,
 )
 from orchestrator.maintenance.etcd.members import MAX_RAFT_LAG
 from orchestrator.maintenance.etcd.membership import (
-    joins,
     manifest_for_join,
+    manifest_joins_cluster,
 )
 from orchestrator.shell import script
 from orchestrator.text import size
@@ -135,7 +135,7 @@ class SetDataAside(MemberHostStep):
         if is_empty and not _is_preview(history):  # until it is stopped, etcd may still create data
             return Done("there is no old data")
         return static_pods.needed_unless_running(
-            facts, step, f"move {step.params.data} aside", "etcd", stopped=step.params.stop_step_id
+            facts, step, f"move {step.params.data} aside", "etcd", stop_step_id=step.params.stop_step_id
         )
 
 
@@ -153,17 +153,17 @@ class RemoveMember(MemberListStep):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = read_member_host(reader, step)
-        runs = "etcd" in host.processes or "etcd" in host.manifests
+        runs = "etcd" in host.processes or "etcd" in host.enabled_components
         return self.Facts(**msgspec.structs.asdict(read_member_list(reader, step)), runs=runs)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while another member is unhealthy, or the old one may run: it would continue as its own cluster."""
-        if blocked := without_quorum(facts):
+        if blocked := blocked_if_no_quorum(facts):
             return blocked
         if not facts.old_ids:
             return Done("already removed from the etcd cluster")
-        if facts.unhealthy:
-            return Blocked("; ".join(facts.unhealthy), str(suggest.orchestrator("etcd status")))
+        if facts.obstacles:
+            return Blocked("; ".join(facts.obstacles), str(suggest.orchestrator("etcd status")))
         planned_action = f"remove member {', '.join(facts.old_ids)}"
         if facts.runs:
             return Blocked(
@@ -195,7 +195,7 @@ class AddLearner(MemberListStep):
         remove_step_id: str = msgspec.field(name="removed")
 
     def decide(self, facts: MemberListFacts, step: Step[Params], history: History) -> Decision:
-        if blocked := without_quorum(facts):
+        if blocked := blocked_if_no_quorum(facts):
             return blocked
         if facts.new_id:
             return Done(f"member {facts.new_id} is listed")
@@ -232,15 +232,15 @@ class UpdateManifest(MemberHostStep):
         return msgspec.structs.replace(read_member_host(reader, step), member_list=read_member_list(reader, step))
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
-        if blocked := without_quorum(facts.member_list):
+        if blocked := blocked_if_no_quorum(facts.member_list):
             return blocked
         if not facts.manifest:
             return Blocked(f"{step.node} has no etcd.yaml", f"look in /etc/kubernetes/orchestrator-* on {step.node}")
         if not facts.member_list.new_id:
             return _blocked_until_added(step.node, step.params.add_step_id)
-        if not _is_preview(history) and joins(facts.manifest, facts.member_list.cluster):
+        if not _is_preview(history) and manifest_joins_cluster(facts.manifest, facts.member_list.initial_cluster):
             return Done("etcd.yaml lists all members")
-        if "etcd" in facts.manifests:
+        if "etcd" in facts.enabled_components:
             why = f"{step.node}: etcd.yaml is in the kubelet's directory"
             return Blocked(
                 why,
@@ -253,7 +253,7 @@ class UpdateManifest(MemberHostStep):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberHostFacts, run: StepContext) -> None:
         path, mode, owner = facts.manifest_stat
         host = writer.host(step.node)
-        text = manifest_for_join(host.read(path, timeout_s=FILE_S).decode(), facts.member_list.cluster)
+        text = manifest_for_join(host.read(path, timeout_s=FILE_S).decode(), facts.member_list.initial_cluster)
         super().apply(writer, step, facts, run)  # runs `shell`, which keeps the copy
         host.write(path, text.encode(), mode=int(mode, 8), owner=owner, timeout_s=FILE_S)
         drop_cached_facts(writer, step.node)
@@ -273,23 +273,23 @@ class JoinByUnit(MemberHostStep):
         return msgspec.structs.replace(read_member_host(reader, step), member_list=read_member_list(reader, step))
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
-        if blocked := without_quorum(facts.member_list):
+        if blocked := blocked_if_no_quorum(facts.member_list):
             return blocked
         if not facts.member_list.new_id:
             return _blocked_until_added(step.node, step.params.add_step_id)
-        if not _is_preview(history) and facts.drop_in_members == facts.member_list.cluster:
+        if not _is_preview(history) and facts.drop_in_members == facts.member_list.initial_cluster:
             return Done("a drop-in lists all members")
         return Needed(_JOIN_FLAGS, again=True)
 
     def arguments(self, step: Step[Params], facts: MemberHostFacts) -> Arguments:
-        return {"cluster": facts.member_list.cluster}
+        return {"cluster": facts.member_list.initial_cluster}
 
     def stdin(self, writer: ClusterWriter, step: Step[Params], facts: MemberHostFacts) -> bytes:
         """Return the edited copy of etcd's --config-file, if the service has one."""
         configs = parse_etcd_configs(ask_privately(writer.host(step.node), ETCD_CONFIGS))
         unit = etcd_unit(step.params)
         text = configs.get(unit) if unit else None
-        return joining_config(text, facts.member_list.cluster).encode() if text else b""
+        return joining_config(text, facts.member_list.initial_cluster).encode() if text else b""
 
 
 class RemoveJoinFiles(MemberHostStep):
@@ -315,14 +315,16 @@ class StartMember(MemberHostStep, static_pods.StartStaticPods):
 
     class Params(MemberParams, frozen=True):
         names: tuple[str, ...]  # static pods
-        aside: str  # the id of the step that set the data aside; "" for the other static pods
+        set_aside_step_id: str = msgspec.field(name="aside")  # "" for static pods other than etcd
 
     def decide(self, facts: StaticPodFacts, step: Step[Any], history: History) -> Decision:
         """Blocked if the new member would find data."""
-        is_about_to_start_etcd = "etcd" in step.params.names and "etcd" not in facts.manifests
+        is_about_to_start_etcd = "etcd" in step.params.names and "etcd" not in facts.enabled_components
         if not _is_preview(history) and is_about_to_start_etcd and facts.has_member_dir:
             why = f"{step.node}: {step.params.data} contains data again, because somebody started etcd there"
-            return Blocked(why, "resume the run, which also moves that data aside", unblocked_by=step.params.aside)
+            return Blocked(
+                why, "resume the run, which also moves that data aside", unblocked_by=step.params.set_aside_step_id
+            )
         return super().decide(facts, step, history)
 
 
@@ -339,9 +341,9 @@ class PromoteLearner(MemberListStep):
         """No parameters."""
 
     def decide(self, facts: MemberListFacts, step: Step[Params], history: History) -> Decision:
-        if blocked := without_quorum(facts):
+        if blocked := blocked_if_no_quorum(facts):
             return blocked
-        if facts.votes:
+        if facts.is_voter:
             return Done(f"member {facts.new_id} votes")
         if _is_preview(history):
             return Needed("once the new member is in sync")
@@ -354,16 +356,16 @@ class PromoteLearner(MemberListStep):
                 f"then start again: {suggest.orchestrator('etcd replace-member', step.node)}",
             )
         why = "promote it to a voter"
-        if facts.behind is None:
+        if facts.lag_entries is None:
             unit = etcd_unit(step.params)
             log = f"`journalctl -u {unit}`" if unit else "etcd's log with `crictl logs`"
             why = f"the new member does not respond: check {log} on {step.node}"
-        elif facts.behind > MAX_RAFT_LAG:
-            why = f"the new member is {facts.behind} entries behind"
+        elif facts.lag_entries > MAX_RAFT_LAG:
+            why = f"the new member is {facts.lag_entries} entries behind"
         return Needed(why, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberListFacts, run: StepContext) -> None:
-        if facts.new_id and facts.behind is not None and facts.behind <= MAX_RAFT_LAG:
+        if facts.new_id and facts.lag_entries is not None and facts.lag_entries <= MAX_RAFT_LAG:
             change_members(writer, step, facts, run, "promote", facts.new_id)
         drop_cached_facts(writer, step.node, facts.responding_node)
 
@@ -378,7 +380,7 @@ class RequireListedMember(MemberListStep):
         """No parameters."""
 
     def decide(self, facts: MemberListFacts, step: Step[Params], history: History) -> Decision:
-        if blocked := without_quorum(facts):
+        if blocked := blocked_if_no_quorum(facts):
             return blocked
         removed = [member for member in step.params.old_ids if member not in facts.old_ids]
         if removed or facts.new_id:

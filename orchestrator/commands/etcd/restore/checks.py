@@ -144,7 +144,9 @@ def _degraded_workloads(degraded: Sequence[Application], down_nodes: frozenset[s
 
 
 def _unready_pods(pods: Sequence[Pod], down_nodes: frozenset[str]) -> Finding:
-    described = [f"{pod.key} ({pod.waiting_why})" if pod.waiting_why else pod.key for pod in pods]
+    described = [
+        f"{pod.key} ({pod.waiting_reason_and_message})" if pod.waiting_reason_and_message else pod.key for pod in pods
+    ]
     describe_first = suggest.kubectl("describe pod", pods[0].name, "-n", pods[0].namespace)
     return _problem(
         "PodsNotReady",

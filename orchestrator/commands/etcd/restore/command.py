@@ -22,7 +22,7 @@ from orchestrator.commands.etcd.restore import downtime
 from orchestrator.commands.etcd.restore import plan as planner
 from orchestrator.commands.etcd.restore.encryption import KeyCheck
 from orchestrator.commands.etcd.restore.hosts import (
-    control_plane,
+    describe_control_plane,
     read_hosts,
 )
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import plan_version
@@ -77,8 +77,8 @@ def prepare(
     with cleared_after_error(plan_name):
         # The snapshot comes first: while the API is down, its record lists the control plane nodes.
         say("Verifying the snapshot")
-        verified = stage_snapshot(repository, options.name, plan_name)
-        hosts, is_api_up = read_hosts(app, verified, options.dead, say)
+        verified = stage_snapshot(repository, options.snapshot, plan_name)
+        hosts, is_api_up = read_hosts(app, verified, options.skipped_nodes, say)
         # A stray responds at a member's address, but serves a different cluster. An undo must never use its data.
         hosts = etcds.mark_strays(hosts)
         refuse_unfinished(app.reader, "etcd restore", hosts)
@@ -124,7 +124,7 @@ def _build_plan(app: Connection, situation: RestoreSituation, repository: Reposi
         plan=plan_name,
         cluster_name=_cluster_name(app, verified.record, configuration, is_api_up=situation.is_api_up),
         file=staged_snapshot(plan_name),
-        cluster=planner.initial_cluster(control_planes),
+        initial_cluster=planner.initial_cluster(control_planes),
         token=f"restored-{secrets.token_hex(8)}",
         bump=revision_bump(situation.member_hosts, verified.snapshot, highest_restored_revision(app)),
         trailer=verified.trailer,
@@ -132,22 +132,22 @@ def _build_plan(app: Connection, situation: RestoreSituation, repository: Reposi
     )
     backup_file = f"{plan_name}-before.db" if situation.backup_source else ""
     compare_params = CompareStates.Params(
-        before=backup_file,
-        file=stage_params.file,
+        backup_file=backup_file,
+        restored_file=stage_params.file,
         trailer=verified.trailer,
-        snapshot=verified.record.name if verified.record else Path(situation.options.name).name,
+        snapshot_name=verified.record.name if verified.record else Path(situation.options.snapshot).name,
         diff_args=_diff_arguments(verified, repository),
-        dead=situation.options.dead,
+        skipped_nodes=situation.options.skipped_nodes,
     )
     plan = planner.restore(
         control_planes,
         stage_params,
         compare_params,
         revision=verified.snapshot.revision + stage_params.bump,
-        source=situation.backup_source,
+        backup_node=situation.backup_source,
         recorded_hosts=recorded_hosts(app, situation.hosts),
-        moved={node: manifests_to_put_back(host) for node, host in situation.hosts.items()},
-        version=keep_version_params,
+        moved_manifests={node: manifests_to_put_back(host) for node, host in situation.hosts.items()},
+        keep_version_params=keep_version_params,
     )
     return plan, warnings
 
@@ -155,18 +155,18 @@ def _build_plan(app: Connection, situation: RestoreSituation, repository: Reposi
 def _read_control_planes(app: Connection, situation: RestoreSituation) -> list[ControlPlane]:
     """Describe the hosts as they are now: where the API server is down, the plan stops static pods differently."""
 
-    def api_serves(node: str) -> bool:
+    def api_server_up(node: str) -> bool:
         _, version = parse_api(app.reader.ask(node, queries.API, queries.CHECK_ONCE))
         return version is not None
 
     with_api_server_pod = [
         name for name, host in situation.hosts.items() if host.api_server_etcd_urls and API_SERVER not in host.units
     ]
-    serving = run_all(with_api_server_pod, api_serves)
+    serving = run_all(with_api_server_pod, api_server_up)
     locations = app.machines.locations()
     is_stacked = any(host.stacked for host in situation.member_hosts.values())
     return [
-        control_plane(host, locations[name], api_serves=serving.get(name, False), is_stacked=is_stacked)
+        describe_control_plane(host, locations[name], api_server_up=serving.get(name, False), is_stacked=is_stacked)
         for name, host in situation.hosts.items()
     ]
 

@@ -22,7 +22,7 @@ class KeyCheck:
     """Compares a snapshot's encryption with the API servers' keys. Both are read once, when it is created."""
 
     def __init__(self, app: Connection, snapshot: VerifiedSnapshot, hosts: Mapping[str, EtcdHost]) -> None:
-        prefix = next((host.prefix for host in hosts.values() if host.prefix), "")
+        prefix = next((host.etcd_prefix for host in hosts.values() if host.etcd_prefix), "")
         self._app = app
         self._snapshot = snapshot
         self._servers = [node for node, host in hosts.items() if host.api_server_etcd_urls]
@@ -40,15 +40,15 @@ class KeyCheck:
         if not self._providers:  # nothing in the snapshot is encrypted
             return []
         with_unknown_flags = [node for node in self._servers if node not in self._keys_by_node]
-        results = dict.fromkeys(with_unknown_flags, KeyTestResult(not_tried="its flags are unknown"))
+        results = dict.fromkeys(with_unknown_flags, KeyTestResult(why_untested="its flags are unknown"))
         if drill and self._keys_by_node:
             results |= self._test_all(say)
         findings = [_finding(node, result.problem) for node, result in results.items() if result.problem]
         refuse_unaccepted(findings, accepted=(), what="the restore")
         return [
-            f"could not test whether the API server of {node} can decrypt the snapshot: {result.not_tried}"
+            f"could not test whether the API server of {node} can decrypt the snapshot: {result.why_untested}"
             for node, result in results.items()
-            if result.not_tried
+            if result.why_untested
         ]
 
     def _test_all(self, say: Callable[[str], None]) -> dict[str, KeyTestResult]:
@@ -74,7 +74,7 @@ class KeyCheck:
         try:
             return try_keys(self._app.host(node), self._snapshot, ServerLocation(node), self._stored_objects, path)
         except HostError as err:
-            return KeyTestResult(not_tried=str(err))
+            return KeyTestResult(why_untested=str(err))
 
 
 def _finding(node: str, problem: DecryptionProblem) -> Finding:

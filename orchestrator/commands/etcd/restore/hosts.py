@@ -66,7 +66,7 @@ def read_hosts(
 
 def _discover(app: Connection, verified: VerifiedSnapshot, say: Callable[[str], None]) -> Topology:
     try:
-        return Topology(app, app.read_only.nodes())
+        return Topology(app, app.read_client.nodes())
     except ApiError as err:
         cluster = _discover_offline(app, verified, err)
         say(f"The API is down ({err}). Using the control plane nodes from {cluster.source}")
@@ -82,7 +82,7 @@ def _discover_offline(app: Connection, verified: VerifiedSnapshot, err: ApiError
     if cluster.control_planes:
         return cluster
     if match := match_node_path(verified.location):
-        return replace(topology.only_named(app, err, [match["node"]]), source="the snapshot's location")
+        return replace(topology.only_via_hosts(app, err, [match["node"]]), source="the snapshot's location")
     err.remedy += "\nif the API is down, copy the file to a control plane node, and restore NODE:/PATH"
     raise err
 
@@ -135,7 +135,7 @@ def _add_service_hosts(cluster: Topology, labelled: dict[str, EtcdHost], skipped
     """Add the hosts without a control plane label."""
     hosts, unreachable = etcds.add_service_hosts(cluster, labelled, unreached={})
     if not hosts:
-        raise etcds.no_control_plane(unreachable)
+        raise etcds.no_control_plane_error(unreachable)
     for name in unreachable:
         if name in skipped:
             continue
@@ -171,24 +171,26 @@ def _read_host(reader: ClusterReader, node: str) -> EtcdHost:
         raise
 
 
-def control_plane(host: EtcdHost, location: tuple[str, str], *, api_serves: bool, is_stacked: bool) -> ControlPlane:
+def describe_control_plane(
+    host: EtcdHost, location: tuple[str, str], *, api_server_up: bool, is_stacked: bool
+) -> ControlPlane:
     """Return what the plan needs to know about a host."""
     kube_components = _kube_components(host, is_stacked=is_stacked)
-    configured_data_dir = host.manifest.data_dir if host.manifest else host.data
+    configured_data_dir = host.manifest.data_dir if host.manifest else host.data_path
     address, provider = location
     destination = destination_of(Node.at(host.node, address, provider))
-    is_symlink = configured_data_dir != host.data
+    is_symlink = configured_data_dir != host.data_path
     return ControlPlane(
         name=host.node,
         member=host.member_name,
-        peer=next(iter(host.peer_urls), ""),
-        data=host.data,
+        peer_url=next(iter(host.peer_urls), ""),
+        data_dir=host.data_path,
         address=address or destination,  # `resume` finds hosts by the addresses in the steps
-        provider=provider,
-        api_serves=api_serves,
+        provider_id=provider,
+        api_server_up=api_server_up,
         components=("etcd", *kube_components) if host.has_etcd else kube_components,
         units=host.unit_args,
-        link=configured_data_dir if is_symlink else "",
+        data_dir_symlink=configured_data_dir if is_symlink else "",
     )
 
 
@@ -242,7 +244,8 @@ def _members_that_joined_later(hosts: Mapping[str, EtcdHost], record: Record) ->
             is_recorded = any(name == member.name or url in member.peer_urls for member in record.members)
             if is_recorded or _has_host(name, [url], hosts):
                 continue
-            why = f"etcd member {name} ({url}) is listed in {host.settings} on {node}, but not in the snapshot's record"
+            source = f"{host.config_source} on {node}"
+            why = f"etcd member {name} ({url}) is listed in {source}, but not in the snapshot's record"
             missing[name] = _MissingMember(name, why, remedy="use a snapshot from after it joined")
     return list(missing.values())
 

@@ -19,7 +19,7 @@ _INCLUDE_MOVED = "moved"
 def manifest_for_target(reader: ClusterReader, step: Step[Any]) -> Manifest:
     """Return the host's etcd.yaml, changed to use the step's new data directory."""
     manifests = parse_host_manifests(reader.ask(step.node, HOST_MANIFESTS, _INCLUDE_MOVED))
-    manifest = manifests.of("etcd") or next(iter(manifests.moved.get("etcd", ())), None)
+    manifest = manifests.of("etcd") or next(iter(manifests.moved_by_hand.get("etcd", ())), None)
     remedy = f"fix that on {step.node}, then resume; or undo the run, which puts everything back"
     if manifest is None:
         raise FactUnreadable(f"{step.node}: etcd.yaml is missing", remedy=remedy)

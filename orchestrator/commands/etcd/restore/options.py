@@ -20,8 +20,8 @@ _PATH = re.compile(r"(/[A-Za-z0-9][A-Za-z0-9._-]*){2,}")
 
 @dataclass(frozen=True, slots=True)
 class RestoreOptions:
-    name: str  # a recorded snapshot, or a file
-    dead: tuple[str, ...] = ()  # control plane nodes that are permanently gone
+    snapshot: str  # a recorded snapshot, or a file
+    skipped_nodes: tuple[str, ...] = ()  # control plane nodes that are permanently gone
     accept: tuple[str, ...] = ()  # the values of --accept; see `ACCEPTABLE`
     target: str = ""  # a new directory for the restored data; "" to replace the old data
 

@@ -9,7 +9,7 @@ from orchestrator.maintenance.findings import Finding
 from orchestrator.maintenance.snapshot_format.diff import BACK, DIFFERENT, LOST, RestoreDiff
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import OldDataShape, RestoreGroupShape, RestoreReportShape
-from orchestrator.output.text import bullets, columns, count, wrapped
+from orchestrator.output.text import bullets, columns, count, wrap_to_terminal
 from orchestrator.text import elapsed, names, size
 
 #: Headings of the three lists of objects, by their fate in the restore.
@@ -37,7 +37,7 @@ def report(
         RestoreReportShape,
         changes,
         snapshot=snapshot,
-        before=changes.before or None,
+        backup_name=changes.before or None,
         before_revision=changes.before_revision or None,
         lost=changes.total(LOST),
         back=changes.total(BACK),
@@ -46,8 +46,8 @@ def report(
         diff=diff,
         findings=tuple(findings),
         old_data=tuple(old_data),
-        confirm=str(suggest.orchestrator("etcd cleanup", run)),
-        release=str(suggest.orchestrator("undo", run)),
+        cleanup_command=str(suggest.orchestrator("etcd cleanup", run)),
+        undo_command=str(suggest.orchestrator("undo", run)),
     )
 
 
@@ -60,7 +60,7 @@ def text(report: RestoreReportShape, *, took_s: float | None = None) -> str:
 def _changes(report: RestoreReportShape) -> Iterator[list[str]]:
     """Yield the paragraphs about the objects that the restore changed."""
     if why_unknown := report.unknown:
-        yield wrapped(f"Cannot list what the restore changed: {why_unknown}.", 2)
+        yield wrap_to_terminal(f"Cannot list what the restore changed: {why_unknown}.", 2)
         return
     for fate, heading in HEADINGS.items():
         groups = [group for group in report.groups if group.fate == fate]
@@ -84,7 +84,7 @@ def _changes(report: RestoreReportShape) -> Iterator[list[str]]:
 def _findings(report: RestoreReportShape) -> list[str]:
     lines = ["ATTENTION"] if report.findings else []
     for finding in report.findings:
-        lines += [*bullets([finding.text]), *wrapped(f"    hint: {finding.remedy}", 6)]
+        lines += [*bullets([finding.text]), *wrap_to_terminal(f"    hint: {finding.remedy}", 6)]
     return lines
 
 
@@ -95,8 +95,8 @@ def _result(report: RestoreReportShape, took_s: float | None) -> list[str]:
         f"Restored {report.snapshot or 'etcd'}{took}.",
         problems if report.findings else "Nodes and pods are healthy.",
     ]
-    if report.before:
-        lines.append(f"Backup of the previous state: {report.before}")
+    if report.backup_name:
+        lines.append(f"Backup of the previous state: {report.backup_name}")
     nodes_by_old_path: dict[str, list[str]] = {}
     for old in report.old_data:
         if old.path:
@@ -106,5 +106,5 @@ def _result(report: RestoreReportShape, took_s: float | None) -> list[str]:
     for path, nodes in nodes_by_old_path.items():
         lines += [f"Old data: {path}", f"  on {', '.join(nodes)}"]
     if nodes_by_old_path:
-        lines += [f"To undo the restore: {report.release}", f"To delete the old data: {report.confirm}"]
+        lines += [f"To undo the restore: {report.undo_command}", f"To delete the old data: {report.cleanup_command}"]
     return lines

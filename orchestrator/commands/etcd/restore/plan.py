@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from orchestrator.cluster.facts.kubeadm import DATA
+from orchestrator.cluster.facts.kubeadm import DEFAULT_ETCD_DATA_DIR
 from orchestrator.cluster.facts.services import API_SERVER, CONTROLLER_MANAGER, SCHEDULER
 from orchestrator.commands.etcd.restore import steps
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
@@ -51,25 +51,26 @@ def restore(
     compare_params: steps.CompareStates.Params,
     *,
     revision: int,  # what the members must reach afterwards
-    source: str | None = None,  # a node with a healthy member, whose state is backed up first
+    backup_node: str | None = None,  # a node with a healthy member, whose state is backed up first
     recorded_hosts: tuple[RecordedHost, ...] = (),  # for the record of that backup
-    moved: Mapping[str, Sequence[MovedManifest]] | None = None,  # by node, the manifests that were moved away by hand
-    version: KeepKubeadmVersion.Params | None = None,  # only if the snapshot has a different version
+    moved_manifests: Mapping[str, Sequence[MovedManifest]]
+    | None = None,  # by node, the manifests that were moved away by hand
+    keep_version_params: KeepKubeadmVersion.Params | None = None,  # only if the snapshot has a different version
 ) -> Plan:
     """Build the plan of a restore. All control plane nodes finish a step before the next one begins."""
     # Source: etcd's documentation, "Disaster recovery": every member is restored from the same file, and all start as a
     # new cluster. Kubernetes' documentation, "Restoring an etcd cluster": API servers stop before, and start
     # afterwards.
     build = ControlPlaneBuilder(stage_params.plan, control_planes, target=stage_params.target)
-    if source:
-        # The snapshot is checked against an API server host. Others are only needed if `source` is not one.
-        api_hosts = () if source in build.servers else build.servers
+    if backup_node:
+        # The snapshot is checked against an API server host. Others are only needed if `backup_node` is not one.
+        api_hosts = () if backup_node in build.servers else build.servers
         backup = TakeSnapshot.Params(
-            file=compare_params.before, reason="pre-restore", hosts=recorded_hosts, control_planes=api_hosts
+            file=compare_params.backup_file, reason="pre-restore", hosts=recorded_hosts, control_planes=api_hosts
         )
-        build.add(source, backup, STAGE_S)
+        build.add(backup_node, backup, STAGE_S)
     # Before every other change: an undo starts all components, and needs their manifests.
-    build.collect_manifests(moved or {})
+    build.collect_manifests(moved_manifests or {})
     build.on_members(stage_params, STAGE_S)  # next to the live data, while etcd is still up
     build.stop_all()  # API servers and their clients, then etcd
     build.on_members(
@@ -79,11 +80,11 @@ def restore(
     build.start_all(revision)  # etcd, API servers, their clients
     if data_dir := _data_dir_for_kubeadm_config(control_planes, new_dir=stage_params.target):
         build.on_first(steps.UpdateKubeadmDataDir.Params(path=data_dir), FILE_S)
-    if version:
-        build.add(build.servers[0], version, FILE_S)
+    if keep_version_params:
+        build.add(build.servers[0], keep_version_params, FILE_S)
     build.on_first(compare_params, STAGE_S)
     build.clean_up()
-    return build.plan(KIND, f"restore {compare_params.snapshot} on {stage_params.cluster_name}")
+    return build.plan(KIND, f"restore {compare_params.snapshot_name} on {stage_params.cluster_name}")
 
 
 def _data_dir_for_kubeadm_config(control_planes: Sequence[ControlPlane], new_dir: str) -> str | None:
@@ -92,11 +93,11 @@ def _data_dir_for_kubeadm_config(control_planes: Sequence[ControlPlane], new_dir
     Without it in kubeadm-config, the next upgrade would start etcd on the wrong directory.
     """
     has_services = any(host.units for host in control_planes)
-    dirs_in_manifests = {new_dir or host.link or host.data for host in control_planes}
+    dirs_in_manifests = {new_dir or host.data_dir_symlink or host.data_dir for host in control_planes}
     if has_services or len(dirs_in_manifests) != 1:
         return None
     (data_dir,) = dirs_in_manifests
-    return None if data_dir == DATA else data_dir
+    return None if data_dir == DEFAULT_ETCD_DATA_DIR else data_dir
 
 
 class ControlPlaneBuilder(PlanBuilder):
@@ -167,24 +168,24 @@ class ControlPlaneBuilder(PlanBuilder):
     def on_first(self, params: StepParams, timeout_s: float) -> None:
         self.add(self.members[0], params, timeout_s)
 
-    def step(self, node: str, params: P, timeout_s: float | None, mark: str = "") -> Step[P]:
+    def step(self, node: str, params: P, timeout_s: float | None, id_suffix: str = "") -> Step[P]:
         """Create a step, and fill in the parameters that describe its control plane node."""
         if isinstance(params, HostParams):
             params = msgspec.structs.replace(params, **_host_fields(self._control_planes[node], params))
-        return super().step(node, params, timeout_s, mark or _id_suffix(params))
+        return super().step(node, params, timeout_s, id_suffix or _id_suffix(params))
 
 
 def _host_fields(host: ControlPlane, params: HostParams) -> dict[str, Any]:
     """Return the values that describe the host, for those fields that this kind of step has."""
     values: dict[str, Any] = {
         "address": host.address,
-        "provider": host.provider,
+        "provider": host.provider_id,
         "units": host.units,
-        "data": host.data,
-        "link": host.link,
+        "data": host.data_dir,
+        "link": host.data_dir_symlink,
         "name": host.member,
-        "peer": host.peer,
-        "by_kubelet": host.api_serves,  # a kubelet whose API server is up stops static pods itself
+        "peer": host.peer_url,
+        "by_kubelet": host.api_server_up,  # a kubelet whose API server is up stops static pods itself
     }
     return {field: value for field, value in values.items() if field in params.__struct_fields__}
 
@@ -210,7 +211,7 @@ def last_gates(servers: Sequence[str], members: Sequence[str]) -> tuple[HealthGa
 
 def initial_cluster(control_planes: Iterable[ControlPlane]) -> str:
     """Return the value of `--initial-cluster` for these members."""
-    return ",".join(f"{host.member}={host.peer}" for host in control_planes if "etcd" in host.components)
+    return ",".join(f"{host.member}={host.peer_url}" for host in control_planes if "etcd" in host.components)
 
 
 def has_started_etcd(plan: Plan, history: History) -> bool:
@@ -264,16 +265,20 @@ def _copy_old_data(build: ControlPlaneBuilder, stage_params: steps.StageData.Par
     bump = stage_params.bump + LARGE_REVISION_BUMP if restore_used_large_bump else LARGE_REVISION_BUMP
     # Unlike a snapshot, a database file has no trailer with a checksum.
     copy = steps.RaiseRevision.Params(
-        file=file, cluster=stage_params.cluster, token=f"{stage_params.token}-back", bump=bump, trailer=False
+        file=file,
+        initial_cluster=stage_params.initial_cluster,
+        token=f"{stage_params.token}-back",
+        bump=bump,
+        trailer=False,
     )
     build.on_members(copy, STAGE_S)
 
 
-def confirm(run: str, plan: Plan) -> Plan:
+def cleanup(run: str, plan: Plan) -> Plan:
     """Delete the old data, once the operator is satisfied with the restore."""
     control_planes, stage_params = _read_restore_plan(plan)
     build = ControlPlaneBuilder(stage_params.plan, control_planes, target=stage_params.target)
-    build.on_members(steps.ForgetOldData.Params(), SWAP_S)
+    build.on_members(steps.DeleteOldData.Params(), SWAP_S)
     return build.plan("confirm", f"delete the old data of {run}")
 
 
@@ -291,10 +296,10 @@ def _read_restore_plan(plan: Plan) -> tuple[list[ControlPlane], steps.StageData.
             ControlPlane(
                 name=node,
                 member=stage.name if stage else "",
-                peer=stage.peer if stage else "",
-                data=params.data,
+                peer_url=stage.peer if stage else "",
+                data_dir=params.data,
                 address=params.address,
-                provider=params.provider,
+                provider_id=params.provider,
                 components=tuple(name for stop in stops for name in stop.names),
                 units=params.units,
             )

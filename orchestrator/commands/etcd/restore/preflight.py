@@ -22,7 +22,7 @@ from orchestrator.commands.etcd.restore.situation import RestoreSituation
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.components.static_pod_steps import RESTORE
+from orchestrator.maintenance.components.static_pod_steps import STATIC_POD_FACTS
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import (
@@ -30,7 +30,7 @@ from orchestrator.maintenance.etcd.hosts import (
     EtcdHost,
     manifests_to_put_back,
     refuse_foreign_data,
-    refuse_services,
+    require_restartable_services,
 )
 from orchestrator.maintenance.etcd.members import quorum
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
@@ -61,7 +61,7 @@ def find_blockers(app: Connection, situation: RestoreSituation) -> Iterator[Find
         return  # reported above; the remaining checks need every member's name, address and directory
 
     if OTHER_CLUSTER not in options.accept:
-        yield from origin_findings(situation.hosts, situation.verified, options.dead)
+        yield from origin_findings(situation.hosts, situation.verified, options.skipped_nodes)
         if not situation.is_api_up:
             yield from foreign_host_findings(app, situation.hosts)
     yield from _membership_findings(reader, situation)
@@ -88,7 +88,7 @@ def _by_hand() -> str:
 
 
 def _is_identified(host: EtcdHost) -> bool:
-    return bool(host.managed and host.data and host.member_name and host.peer_urls)
+    return bool(host.is_static_pod_or_service and host.data_path and host.member_name and host.peer_urls)
 
 
 def _topology_findings(situation: RestoreSituation) -> Iterator[Finding]:
@@ -97,7 +97,7 @@ def _topology_findings(situation: RestoreSituation) -> Iterator[Finding]:
     if not situation.member_hosts:
         text = f"no etcd host was found ({next(iter(hosts.values())).api_server_etcd_urls})"
         yield _forbidden("NoEtcdHost", CLUSTER, text, f"{etcds.LIST_HOSTS_HINT}\nor {_by_hand()}")
-    only_etcd_hosts = all(host.managed and not host.api_server_etcd_urls for host in hosts.values())
+    only_etcd_hosts = all(host.is_static_pod_or_service and not host.api_server_etcd_urls for host in hosts.values())
     if only_etcd_hosts:
         text = f"no API server was found on {', '.join(hosts)}, and a restore has to stop the API servers"
         yield _forbidden("NoApiServer", CLUSTER, text, f"for the control plane, {etcds.LIST_HOSTS_HINT}")
@@ -106,7 +106,7 @@ def _topology_findings(situation: RestoreSituation) -> Iterator[Finding]:
 def _component_findings(host: EtcdHost) -> Iterator[Finding]:
     """Check that the host's components can be stopped and started again."""
     yield from _refusal_as_findings("MissingManifest", host, _require_manifests)
-    yield from _refusal_as_findings("ServiceSettings", host, refuse_services)
+    yield from _refusal_as_findings("ServiceSettings", host, require_restartable_services)
     for component in host.unmanaged_components:
         text = f"{component} is neither a static pod nor a systemd service"
         yield _forbidden("UnmanagedComponent", host.node, text, _by_hand())
@@ -119,7 +119,7 @@ def _require_manifests(host: EtcdHost) -> None:
 def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
     """Check that the host's member can be restored from a snapshot with this storage version."""
     node = host.node
-    if not host.managed:
+    if not host.is_static_pod_or_service:
         text = "etcd is neither a static pod nor a systemd service" if host.start_method else "etcd was not found"
         yield _forbidden("UnmanagedComponent", node, text, _by_hand())
         return
@@ -127,7 +127,7 @@ def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
         yield _forbidden("ChangedAddress", node, host.address_problem, OLD_ADDRESS_HINT)
     if not _is_identified(host):
         text = "etcd's data directory or member name is unknown"
-        yield _forbidden("UnknownMember", node, text, f"check {host.settings} on {node}")
+        yield _forbidden("UnknownMember", node, text, f"check {host.config_source} on {node}")
     yield from _refusal_as_findings("ForeignData", host, refuse_foreign_data)
     if wal_dir := host.flags.get("wal-dir"):
         yield _forbidden("SeparateWal", node, f"etcd has a separate --wal-dir {wal_dir}", _by_hand())
@@ -147,7 +147,7 @@ def _tool_findings(reader: ClusterReader, host: EtcdHost) -> list[Finding]:
 
 def _membership_findings(reader: ClusterReader, situation: RestoreSituation) -> Iterator[Finding]:
     """Check that every member is either restored or skipped, and that replacing a member would not be enough."""
-    skipped = situation.options.dead
+    skipped = situation.options.skipped_nodes
     if any(host.stacked for host in situation.hosts.values()):
         gone = skipped  # each control plane node has a member
     else:  # the list of nodes does not show all members, so ask etcd
@@ -193,7 +193,9 @@ def new_directory_findings(
     use_swap = "remove --data-dir-mode: the restore then swaps the data directory, and keeps the old one"
     unusable = f"{target} cannot be the new data directory"
     for node, host in hosts.items():
-        on_host = host.manifest.data_dir if host.manifest else host.data  # this may be a symlink to `host.data`
+        on_host = (
+            host.manifest.data_dir if host.manifest else host.data_path
+        )  # this may be a symlink to `host.data_path`
         in_container = host.flags.get("data-dir", on_host)
         if host.service:
             text = f"etcd is a systemd service, and a restore does not change {host.service.unit}"
@@ -201,12 +203,12 @@ def new_directory_findings(
         elif in_container != on_host:
             text = f"etcd's container mounts {on_host} at {in_container}, unlike in kubeadm's manifest"
             yield _forbidden("NewDataDir", node, text, use_swap)
-        elif Path(target).is_relative_to(host.data) or Path(host.data).is_relative_to(target):
-            text = f"{unusable}: it overlaps the current one, {host.data}"
+        elif Path(target).is_relative_to(host.data_path) or Path(host.data_path).is_relative_to(target):
+            text = f"{unusable}: it overlaps the current one, {host.data_path}"
             yield _forbidden(
                 "NewDataDir", node, text, f"choose another path, such as --data-dir {DEFAULT_NEW_DATA_DIR}-2"
             )
-        elif _target_exists(reader, node, plan, host.data, target):
+        elif _target_exists(reader, node, plan, host.data_path, target):
             text = f"{unusable}: it already exists"
             yield _forbidden("NewDataDir", node, text, f"choose another path, such as --data-dir {target}-2")
     # The plan updates kubeadm-config from the first host.
@@ -217,4 +219,4 @@ def new_directory_findings(
 
 
 def _target_exists(reader: ClusterReader, node: str, plan: str, data_dir: str, target: str) -> bool:
-    return "occupied" in sections(reader.ask(node, RESTORE, plan, data_dir, target))
+    return "occupied" in sections(reader.ask(node, STATIC_POD_FACTS, plan, data_dir, target))

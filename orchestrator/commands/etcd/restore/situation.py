@@ -26,7 +26,7 @@ class RestoreSituation:
     @property
     def member_hosts(self) -> dict[str, EtcdHost]:
         """The hosts that must have a member, because they do not use an external etcd."""
-        return {name: host for name, host in self.hosts.items() if not host.external}
+        return {name: host for name, host in self.hosts.items() if not host.uses_external_etcd}
 
     @property
     def backup_source(self) -> str | None:

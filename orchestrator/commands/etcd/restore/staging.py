@@ -15,7 +15,7 @@ from orchestrator.maintenance.backups.steps import staged_files
 
 def staged_snapshot(plan: str) -> str:
     """Return the path of a plan's decrypted snapshot, relative to `default_directory()`."""
-    return f"{STAGING}/{plan}{records.DATA}"
+    return f"{STAGING}/{plan}{records.DATA_SUFFIX}"
 
 
 def stage_snapshot(repository: Repository, name: str, plan: str) -> VerifiedSnapshot:

@@ -67,7 +67,7 @@ class CollectManifests(HostStep):
         manifests: tuple[tuple[str, str, str], ...]  # component, SHA-256 and path of each
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        known = (*facts.manifests, *facts.stopped_by_run)  # in the kubelet's directory, or moved aside by this run
+        known = (*facts.enabled_components, *facts.stopped_by_run)  # in the kubelet's directory, or moved by this run
         paths = [path for component, _, path in step.params.manifests if component not in known]
         return Needed(f"move {', '.join(paths)} back") if paths else Done("no manifest is missing")
 
@@ -78,7 +78,7 @@ class CollectManifests(HostStep):
 class RestoredMemberParams(HostParams, frozen=True, kw_only=True):
     """How a snapshot becomes the data of a member."""
 
-    cluster: str  # all members, as for `etcdutl --initial-cluster`
+    initial_cluster: str = msgspec.field(name="cluster")  # all members, as for `etcdutl --initial-cluster`
     token: str  # the new etcd cluster's token
     bump: int  # what is added to the snapshot's revision
     trailer: bool  # the snapshot ends with its checksum
@@ -88,7 +88,7 @@ class RestoredMemberParams(HostParams, frozen=True, kw_only=True):
     @property
     def arguments(self) -> Arguments:
         """The parameters of the scripts that restore the member's data."""
-        member = {"name": self.name, "peer": self.peer, "cluster": self.cluster, "token": self.token}
+        member = {"name": self.name, "peer": self.peer, "cluster": self.initial_cluster, "token": self.token}
         return {**member, "bump": str(self.bump), "trailer": "yes" if self.trailer else "no"}
 
 
@@ -180,7 +180,7 @@ class SwapData(HostStep):
         if _is_swapped_in(facts) and facts.manifest_matches:
             return Done(f"swapped; the old data ({size(facts.old_data_bytes)}) is kept")
         why = "replace the old data with the restored data"
-        return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stopped=step.params.stop_step_id)
+        return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stop_step_id=step.params.stop_step_id)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodFacts, run: StepContext) -> None:
         if step.params.target:
@@ -189,7 +189,7 @@ class SwapData(HostStep):
         super().apply(writer, step, facts, run)
 
 
-class ForgetOldData(HostStep):
+class DeleteOldData(HostStep):
     """Delete the old data, for `etcd cleanup`."""
 
     name = "restore.forget"
@@ -227,7 +227,7 @@ class WaitForQuorum(Converge):
         alarms: list[str]
         quota_used: float = msgspec.field(name="share")  # the fraction of the quota that the fullest member uses
 
-    def probe_in_plan(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Facts:
+    def probe_for_preview(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Facts:
         """Read nothing for a preview: the members only start in earlier steps."""
         return self.Facts(problems=[], alarms=[], quota_used=0.0)
 
@@ -305,12 +305,12 @@ class CompareStates(Converge):
     label = "compare with the previous state"
 
     class Params(HostParams, frozen=True):
-        before: str  # the file of the snapshot that was taken before the restore; "" if there is none
-        file: str  # the file of the restored snapshot
+        backup_file: str = msgspec.field(name="before")  # taken before the restore; "" if there is none
+        restored_file: str = msgspec.field(name="file")
         trailer: bool  # that file ends with its checksum
-        snapshot: str  # the name of the restored snapshot
+        snapshot_name: str = msgspec.field(name="snapshot")
         diff_args: tuple[str, ...] = msgspec.field(name="shown")  # the arguments that identify it for `etcd diff`
-        dead: tuple[str, ...]  # control plane nodes that are permanently gone
+        skipped_nodes: tuple[str, ...] = msgspec.field(name="dead")  # control plane nodes that are permanently gone
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         compared: bool
@@ -332,12 +332,12 @@ class CompareStates(Converge):
 
 
 def _compare(reader: ClusterReader, step: Step[CompareStates.Params]) -> RestoreDiff:
-    if not step.params.before:
+    if not step.params.backup_file:
         return RestoreDiff(unknown="no etcd member responded before the restore")
-    before = readable_snapshot(reader, step.params.before)
-    after = reader.local_file(step.params.file)
+    before = readable_snapshot(reader, step.params.backup_file)
+    after = reader.local_file(step.params.restored_file)
     try:
-        record = read_record(reader.local_path(step.params.before))
+        record = read_record(reader.local_path(step.params.backup_file))
     except BackupError as err:
         return RestoreDiff(unknown=str(err))
     if before is None or after is None or record is None:
@@ -462,7 +462,7 @@ class PutOldDataBack(HostStep):
         if not facts.old_data_saved:
             return Needed("remove the restored copy")
         why = "put the old data back"
-        return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stopped=step.params.stop_step_id)
+        return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stop_step_id=step.params.stop_step_id)
 
     def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:
         return {

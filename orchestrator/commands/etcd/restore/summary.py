@@ -12,7 +12,7 @@ from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
-from orchestrator.output.text import ago, wrapped
+from orchestrator.output.text import short_duration, wrap_to_terminal
 
 _DATA_LOSS = "Data loss: everything written to the cluster after the snapshot"
 
@@ -36,11 +36,11 @@ def restore_summary(
         "Start etcd, then the control plane",
     ]
     head = [
-        f"restore etcd from {params.snapshot}",
+        f"restore etcd from {params.snapshot_name}",
         f"Taken:     {taken}",
         _DATA_LOSS,
         "Downtime:  the API, usually less than a minute",
-        *wrapped(f"Workload downtime: {downtime}", 2),
+        *wrap_to_terminal(f"Workload downtime: {downtime}", 2),
         *_data_directories(plan),
     ]
     return layout(head, steps, accepted)
@@ -78,4 +78,4 @@ def layout(head: Sequence[str], steps: Sequence[str], accepted: Collection[str])
 
 
 def _time(at: float, now: float) -> str:
-    return f"{datetime.fromtimestamp(at, UTC):%Y-%m-%d %H:%M} UTC ({ago(now - at)} ago)"
+    return f"{datetime.fromtimestamp(at, UTC):%Y-%m-%d %H:%M} UTC ({short_duration(now - at)} ago)"

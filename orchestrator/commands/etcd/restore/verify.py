@@ -12,7 +12,7 @@ from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadm
 from orchestrator.commands.etcd.restore.output import KEY_FILE, report
 from orchestrator.commands.etcd.restore.steps import (
     CompareStates,
-    ForgetOldData,
+    DeleteOldData,
     StageData,
     comparison_path,
 )
@@ -42,14 +42,14 @@ def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], 
     diff_command = ""
     skipped_nodes: tuple[str, ...] = ()
     if step := next(plan.steps_of(CompareStates.Params), None):
-        path = comparison_path(app.read_only, step.params.plan)
+        path = comparison_path(app.read_client, step.params.plan)
         if path.is_file():
             changes = diff.decode(path.read_bytes(), str(path))
-        snapshot = step.params.snapshot
-        diff_command = _diff_command(app.read_only, step.params, backup_name=changes.before)
-        skipped_nodes = step.params.dead
+        snapshot = step.params.snapshot_name
+        diff_command = _diff_command(app.read_client, step.params, backup_name=changes.before)
+        skipped_nodes = step.params.skipped_nodes
     problems = _wait_for_findings(app, run, changes, skipped_nodes, say)
-    problems += _outdated_addons(app.read_only, plan)
+    problems += _outdated_addons(app.read_client, plan)
     return report(run, snapshot, changes, diff_command, problems, _old_data(app, plan))
 
 
@@ -58,15 +58,15 @@ def _diff_command(reader: ClusterReader, comparison: CompareStates.Params, backu
     snapshot_args = comparison.diff_args
     if not snapshot_args or not backup_name:
         return ""
-    needs_key = "-i" not in snapshot_args and encrypted_snapshot(reader, comparison.before)
+    needs_key = "-i" not in snapshot_args and encrypted_snapshot(reader, comparison.backup_file)
     key_args = ("-i", KEY_FILE) if needs_key else ()
     return str(suggest.orchestrator("etcd diff", backup_name, *snapshot_args, *key_args))
 
 
 def delete_comparison(app: Connection, plan: Plan) -> None:
     """Delete the comparison of the restore whose old data this plan deletes."""
-    for name in {s.params.plan for s in plan.steps_of(ForgetOldData.Params)}:
-        comparison_path(app.read_only, name).unlink(missing_ok=True)
+    for name in {s.params.plan for s in plan.steps_of(DeleteOldData.Params)}:
+        comparison_path(app.read_client, name).unlink(missing_ok=True)
 
 
 def _outdated_addons(reader: ClusterReader, plan: Plan) -> tuple[Finding, ...]:
@@ -92,7 +92,7 @@ def _wait_for_findings(
     app: Connection, run: str, changes: diff.RestoreDiff, skipped_nodes: tuple[str, ...], say: Callable[[str], None]
 ) -> tuple[Finding, ...]:
     """Return the problems that remain after `SETTLE_S`, or earlier if none of them is temporary."""
-    probe = _ClusterProbe(app.read_only, changes, skipped_nodes)
+    probe = _ClusterProbe(app.read_client, changes, skipped_nodes)
     clock = app.clock
     deadline = clock.now() + SETTLE_S
     stable_since = clock.now()
@@ -173,7 +173,7 @@ def _old_data(app: Connection, plan: Plan) -> Iterable[OldDataShape]:
 
     def read(node: str) -> OldDataShape:
         try:
-            facts = StageData().probe(app.read_only, steps[node])
+            facts = StageData().probe(app.read_client, steps[node])
         except HostError as err:
             return OldDataShape(node, path=None, size_bytes=None, why=str(err))
         if not facts.old_data_path:

@@ -22,7 +22,7 @@ def restore_warnings(situation: RestoreSituation) -> Iterator[str]:
         yield from _manifest_warnings(host)
     if situation.backup_source is None:
         yield "no etcd member responds, so the current state cannot be backed up; the old data is kept"
-    for node in situation.options.dead:
+    for node in situation.options.skipped_nodes:
         yield f"{node} is skipped: it must never come back with its old etcd data"
     for alarm in verified.snapshot.alarms:
         yield f"the snapshot contains an alarm, which the restore clears: {alarm}"

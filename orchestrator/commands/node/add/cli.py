@@ -9,7 +9,7 @@ import typer
 
 from orchestrator import suggest
 from orchestrator.cli import perform
-from orchestrator.cli.context import application, split
+from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
 from orchestrator.cli.machine_flags import Files
 from orchestrator.cli.options import Common
@@ -57,13 +57,13 @@ def add(
     Workers join in parallel, control plane nodes one at a time. If the run stops, `orchestrator undo RUN` cleans the
     hosts that have not finished joining.
     """
-    app = application(common)
+    app = create_app(common)
     options = additions.AddOptions(
         hosts=tuple(hosts or ()),
         role=role,
         labels=tuple(label or ()),
         taints=tuple(taint or ()),
-        accept=split(accept),
+        accept=split_commas(accept),
         files=tuple(files or ()),
     )
     prepared = additions.prepare(app, options, say)
@@ -71,7 +71,7 @@ def add(
         warn(f"warning: {warning}")
     outcome = perform.run_plan(app, prepared.plan, summary=f"Cluster {app.cluster_label}: {prepared.text}")
     table = _last_lines(prepared.plan.nodes(), f" in {elapsed(outcome.took_s)}") if outcome.run else ""
-    perform.finish(app, outcome, common.output, "added", table=table)
+    perform.finish(app, outcome, common.output, "added", result_text=table)
 
 
 def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:

@@ -8,7 +8,7 @@ import typer
 
 from orchestrator import suggest
 from orchestrator.cli import perform
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Common, complete_nodes
@@ -50,11 +50,11 @@ def lost(
     first, and confirm that with --fenced. If it comes back later, run `orchestrator node found NODE`.
     """
     timeout_s = duration(timeout, "--timeout") or None
-    app = application(common)
+    app = create_app(common)
     (name,) = NodeSelection(nodes=[node]).resolve(app)
     prepared = losses.prepare(app, name, fenced=fenced, timeout_s=timeout_s)
     for unmanaged in prepared.unmanaged_pods:  # pods that no controller will recreate
-        consequence = unmanaged.lost.text
+        consequence = unmanaged.on_node_loss.text
         warn(f"warning: {unmanaged.pod.key}: {unmanaged.why}: {consequence}")
 
     outcome = perform.run_plan(app, prepared.plan, summary=losses.summary(name, app.cluster_label))
@@ -72,7 +72,13 @@ def lost(
     ]
     result_text = "\n".join(result_lines) if outcome.run else ""
     perform.finish(
-        app, outcome, common.output, "evacuated", more=json_fields, table=result_text, text="\n".join(advice)
+        app,
+        outcome,
+        common.output,
+        "evacuated",
+        json_fields=json_fields,
+        result_text=result_text,
+        footer="\n".join(advice),
     )
 
 
@@ -83,9 +89,9 @@ def found(node: Node, *, common: Common) -> None:
     The command waits until the node is Ready and has stopped the pods that were deleted while it was down. Then it
     removes the out-of-service taint. A cordoned node stays cordoned.
     """
-    app = application(common)
+    app = create_app(common)
     (name,) = NodeSelection(nodes=[node]).resolve(app)
     outcome = perform.run_plan(app, planner.return_to_service(name))
     perform.finish(
-        app, outcome, common.output, "returned", text="" if outcome.exit_code else losses.describe(app, name)
+        app, outcome, common.output, "returned", footer="" if outcome.exit_code else losses.describe(app, name)
     )

@@ -51,7 +51,7 @@ def unready(names: Collection[str], workloads: Sequence[Workload], pods: Iterabl
     for pod in pods:
         owner = owners.identity(pod)
         if not pod.ready and pod.deleting_since is None and pod.waiting_reason:
-            reasons[_name(owner)] = f" ({pod.waiting_why})"
+            reasons[_name(owner)] = f" ({pod.waiting_reason_and_message})"
     return (f"{name} has {degraded[name]}{reasons.get(name, '')}" for name in names if name in degraded)
 
 

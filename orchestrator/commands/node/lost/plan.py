@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from orchestrator.commands.node.lost.steps import ClearOutOfService, Follow, SetOutOfService
+from orchestrator.commands.node.lost.steps import ClearOutOfService, SetOutOfService, WaitForFailover
 from orchestrator.engine.plan import History, Plan, PlanBuilder, read_facts
 
 KIND = "node-lost"
@@ -16,7 +16,7 @@ def mark_lost(node: str, *, fenced: bool, applications: tuple[str, ...], timeout
     """Take the node out of service, and wait until its pods and volumes have moved."""
     build = PlanBuilder()
     build.add(node, SetOutOfService.Params(fenced=fenced), TAINT_S)
-    build.add(node, Follow.Params(applications=applications), timeout_s)
+    build.add(node, WaitForFailover.Params(applications=applications), timeout_s)
     return build.plan(KIND, f"mark {node} as lost")
 
 

@@ -87,7 +87,7 @@ class SetOutOfService(Converge):
         writer.add_taint(writer.node(step.node), OUT_OF_SERVICE)
 
 
-class Follow(Wait):
+class WaitForFailover(Wait):
     """Wait until the node's pods are gone, its volumes are detached, and its workloads are ready elsewhere."""
 
     name = "lost.follow"
@@ -128,7 +128,7 @@ class Follow(Wait):
         )
 
 
-def _describe_remaining(facts: Follow.Facts) -> str:
+def _describe_remaining(facts: WaitForFailover.Facts) -> str:
     """Describe what has not moved yet; "" if everything has."""
     parts = [
         *_describe_count(facts.pods, "pod"),

@@ -11,7 +11,7 @@ import typer
 from orchestrator import suggest
 from orchestrator.accepting import accept_flag, accepted_names
 from orchestrator.cli import perform
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.cli.hook_flags import HookFlags, read_hooks
@@ -21,7 +21,7 @@ from orchestrator.cli.output import say, warn
 from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.custom_checks.preflight import STORAGE_DEGRADED, UNAVAILABLE
+from orchestrator.maintenance.custom_checks.preflight import HEALTH_CHECK_UNAVAILABLE, STORAGE_DEGRADED
 from orchestrator.maintenance.drain.descheduler import has_descheduler
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.findings import findings_text, refuse_unaccepted
@@ -71,7 +71,9 @@ def remove(
     """
     selection.check()
     accepted = accepted_names(
-        accept, [removals.UNREACHABLE, STORAGE_DEGRADED, TOO_FEW_NODES, UNAVAILABLE], limited=[AT_RISK]
+        accept,
+        [removals.UNREACHABLE, STORAGE_DEGRADED, TOO_FEW_NODES, HEALTH_CHECK_UNAVAILABLE],
+        with_subject=[AT_RISK],
     )
     unreachable = unreachable or removals.UNREACHABLE in accepted
     if unreachable and not selection.by_name:
@@ -82,7 +84,7 @@ def remove(
     if unreachable and hooks.hooks_on_node and (hooks.before_node or hooks.after_node):
         raise BadUsage("hooks cannot run on an unreachable node", remedy="add --before-node '' --after-node ''")
     node_hooks = read_hooks(hooks)
-    app = application(common)
+    app = create_app(common)
     names = selection.resolve(app)
     if not selection.by_name and len(names) == len(app.reader.nodes()):
         raise BadUsage(
@@ -102,7 +104,7 @@ def remove(
         warn(f"warning: {warning}")
     outcome = perform.run_plan(app, prepared.plan, summary=removals.summary(prepared.plan, app.cluster_label))
     table = _last_lines(prepared.plan.nodes(), f" in {elapsed(outcome.took_s)}") if outcome.run else ""
-    perform.finish(app, outcome, common.output, "removed", table=table)
+    perform.finish(app, outcome, common.output, "removed", result_text=table)
 
 
 def _with_safeguards(app: App, request: RemoveRequest, names: Sequence[str]) -> RemoveRequest:

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from orchestrator.cli.command_line import TRAILING_COMMAND
+from orchestrator.cli.command_line import COMMAND_OPTION
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags
 from orchestrator.cli.hook_flags import HookFlags
@@ -24,7 +24,7 @@ from orchestrator.maintenance.host_updates.options import HostOptions, RebootPol
 
 CommandText = Annotated[
     str,
-    typer.Option(TRAILING_COMMAND, metavar="COMMAND", help="A shell command, instead of the words after --."),
+    typer.Option(COMMAND_OPTION, metavar="COMMAND", help="A shell command, instead of the words after --."),
 ]
 Prepare = Annotated[
     str | None,

@@ -12,7 +12,7 @@ from orchestrator.commands.play.rollout.member import identity_of
 from orchestrator.commands.play.rollout.model import UNHEALTHY, RolloutCluster
 from orchestrator.errors import ApiForbidden, OrchestratorError
 from orchestrator.maintenance.custom_checks.alerts import NO_WATCHDOG
-from orchestrator.maintenance.custom_checks.ask import first_results
+from orchestrator.maintenance.custom_checks.ask import validate_and_run
 from orchestrator.maintenance.custom_checks.model import MAX_PROBLEMS, CheckResult
 from orchestrator.maintenance.fleet.connection import connected
 from orchestrator.maintenance.verification.facts import ClusterHealth, RunScope, compare, crash_looping
@@ -105,11 +105,11 @@ def sample_health(cluster: RolloutCluster) -> HealthSample:
             grace_cutoff = connection.clock.wall() - _JOIN_GRACE_S
             identity = identity_of(connection)
             version = connection.server_info().version()
-            nodes = connection.read_only.nodes()
-            results = first_results(connection.read_only, cluster.checks, connection.clock.wall)
+            nodes = connection.read_client.nodes()
+            results = validate_and_run(connection.read_client, cluster.checks, connection.clock.wall)
             health = None
             with suppress(ApiForbidden):
-                health = read_health(connection.read_only, partial(crash_looping, now=connection.clock.wall()))
+                health = read_health(connection.read_client, partial(crash_looping, now=connection.clock.wall()))
     except OrchestratorError as err:
         return HealthSample(errors=(str(err),))
     problems = {
@@ -131,7 +131,7 @@ def build_sample(
     renamed = {}
     for result in results:
         name = result.check.name
-        if why := result.error or result.incomplete:
+        if why := result.error or result.why_incomplete:
             errors.append(f"{name} cannot be checked: {why}")
         if result.check.alertmanager and not result.error:
             watchdogs[name] = result.has_watchdog

@@ -27,7 +27,7 @@ _UNKNOWN_DIGEST = "unknown"  # matches no playbook, so the playbook counts as ed
 def parse_accepted(values: Sequence[str]) -> list[str]:
     """Return the values of `--accept` in their standard spelling."""
     names_with_subject = (UNHEALTHY, VARIABLE_CHANGED)
-    accepted = list(accepted_names(values, (PLAYBOOK_CHANGED, UNPROVEN_VERSION), limited=names_with_subject))
+    accepted = list(accepted_names(values, (PLAYBOOK_CHANGED, UNPROVEN_VERSION), with_subject=names_with_subject))
     for name in names_with_subject:
         for subject in accepted_subjects(values, name):
             if not subject:

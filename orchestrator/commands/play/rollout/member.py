@@ -15,7 +15,7 @@ EXPECTED_CLUSTER = "ORCHESTRATOR_ROLLOUT_CLUSTER"
 
 def member_environment(key: str, cluster: str, identity: str) -> dict[str, str]:
     """Return the variables that make `play` a part of a rollout."""
-    return {runs.ROLLOUT_MEMBER: f"{key} {cluster}", EXPECTED_CLUSTER: identity}
+    return {runs.ROLLOUT_MEMBER_ENV: f"{key} {cluster}", EXPECTED_CLUSTER: identity}
 
 
 def identity_of(cluster: Connection) -> str:

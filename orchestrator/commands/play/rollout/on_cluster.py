@@ -26,7 +26,14 @@ from orchestrator.engine.stopping import Stop
 from orchestrator.errors import ApiForbidden, BadUsage, Interrupted, Refused
 from orchestrator.maintenance.fleet.model import JobSettings
 from orchestrator.maintenance.in_cluster.jobs import CONNECTION_ANNOTATION, JobResult, Jobs, job_result, job_spec
-from orchestrator.maintenance.in_cluster.pod import FILES, KUBECONFIG, PlaybookPod, PodSettings, claim_spec, pod_spec
+from orchestrator.maintenance.in_cluster.pod import (
+    FILES_DIRECTORY,
+    KUBECONFIG,
+    PlaybookPod,
+    PodSettings,
+    claim_spec,
+    pod_spec,
+)
 from orchestrator.yaml_file import read_text
 
 ROLLOUT_LABEL = "kube-orchestrator.io/rollout"
@@ -60,7 +67,7 @@ class JobExecutor:
 
     def states(self) -> Mapping[str, ClusterRun]:
         """Read the Jobs."""
-        listed = self._jobs.objects.list_objects(self._jobs.path, f"{ROLLOUT_LABEL}={self._rollout_digest}")
+        listed = self._jobs.objects.list_objects(self._jobs.jobs_path, f"{ROLLOUT_LABEL}={self._rollout_digest}")
         jobs = {job["metadata"]["name"]: job for job in listed}
         return {
             name.removesuffix(f"-{self._rollout_digest}"): _state_of(name, job_result(job))
@@ -109,7 +116,7 @@ class JobExecutor:
             warn(f"warning: {text}")
 
     def _remove(self, resource: str, name: str) -> None:
-        path = f"{self._jobs.core}/{resource}/{name}"
+        path = f"{self._jobs.core_api_path}/{resource}/{name}"
         if manifest := self._jobs.objects.get_or_none(path):
             self._jobs.objects.remove(path, manifest["metadata"]["uid"])
 
@@ -127,7 +134,7 @@ class JobExecutor:
                 remedy="use another management cluster for it, or run it without --on",
             )
         objects = self._jobs.objects
-        core = self._jobs.core  # the namespace's path in the core API
+        core = self._jobs.core_api_path
         pvc_name = _pvc_name(cluster)
         cluster_labels = {CLUSTER_LABEL: cluster.name}
         metadata = {"name": name, "labels": {**cluster_labels, ROLLOUT_LABEL: self._rollout_digest}}
@@ -146,23 +153,25 @@ class JobExecutor:
         if dry_run:
             spec["activeDeadlineSeconds"] = _DRY_RUN_S
         annotations = {CONNECTION_ANNOTATION: _connection_flags(cluster)}
-        objects.create_if_missing(self._jobs.path, {"metadata": {**metadata, "annotations": annotations}, "spec": spec})
+        objects.create_if_missing(
+            self._jobs.jobs_path, {"metadata": {**metadata, "annotations": annotations}, "spec": spec}
+        )
 
     def _store_settings(self, metadata: Mapping[str, Any], local_settings: LocalSettings) -> PodSettings:
         """Put the settings into a Secret. Without permission for that, return those that need no Secret."""
-        pod_settings = local_settings.complete()
+        pod_settings = local_settings.with_secrets()
         data = {**pod_settings.files, **pod_settings.variables}
         if not data:
             return pod_settings
         try:
             self._remove("secrets", metadata["name"])
             self._jobs.objects.create_if_missing(
-                f"{self._jobs.core}/secrets", {"metadata": metadata, "stringData": data}
+                f"{self._jobs.core_api_path}/secrets", {"metadata": metadata, "stringData": data}
             )
         except ApiForbidden:
-            if local_settings.confidential:  # even with --quiet: the run goes ahead without the user's hooks
+            if local_settings.omitted_variables:  # even with --quiet: the run goes ahead without the user's hooks
                 self._warn_once(
-                    f"Jobs do not get {', '.join(local_settings.confidential)}: "
+                    f"Jobs do not get {', '.join(local_settings.omitted_variables)}: "
                     "you cannot get, create and delete Secrets in "
                     f"namespace {self._job_settings.namespace}; see {suggest.orchestrator('help fleet-jobs')}"
                 )
@@ -182,12 +191,12 @@ class JobExecutor:
         }
         pod = PlaybookPod(
             image=self._job_settings.image,
-            arguments=["play", f"{FILES}/playbook.yaml", *flags],
+            arguments=["play", f"{FILES_DIRECTORY}/playbook.yaml", *flags],
             config_map=name,
             claim=pvc_name,
             environment=environment,
             ssh_secret=cluster.entry.secret,
-            secrets=(*self._job_settings.env_secrets, *cluster.entry.env_secrets),
+            env_secrets=(*self._job_settings.env_secrets, *cluster.entry.env_secrets),
             waits_for_secrets=True,  # the command shows which one is missing
             settings=pod_settings,
         )

@@ -19,7 +19,7 @@ from orchestrator.engine import window
 from orchestrator.errors import CommandFailed, Interrupted, Paused, Refused
 from orchestrator.maintenance.holds.model import HoldState
 from orchestrator.output.bodies import build
-from orchestrator.output.text import bullets, columns, wrapped
+from orchestrator.output.text import bullets, columns, wrap_to_terminal
 from orchestrator.text import elapsed, names, printable_line
 
 _AGAIN = "run the same command again"
@@ -85,7 +85,7 @@ def _safeguards(rollout: FleetRollout) -> Iterator[str]:
         lines = (f"window: {hours}", f"checks: {checks or 'none'}", f"hooks: {hooks or 'none'}")
         clusters_by_lines[lines].append(name)
     for lines, clusters in clusters_by_lines.items():
-        yield from wrapped(f"{', '.join(clusters)}:", 0)
+        yield from wrap_to_terminal(f"{', '.join(clusters)}:", 0)
         yield from bullets(lines)
 
 
@@ -132,7 +132,7 @@ def table(rows: list[RolloutRow], records: Mapping[str, ClusterRecord], *, wide:
     cells = ((row.stage, row.name, row.state, details(row)) for row in rows)
     lines = columns(("STAGE", "CLUSTER", "STATE", "DETAILS"), cells, wide=wide)
     if accepted := sorted({each for record in records.values() for each in record.accepted}):
-        lines += wrapped(f"Accepted: {', '.join(accepted)}", 2)
+        lines += wrap_to_terminal(f"Accepted: {', '.join(accepted)}", 2)
     return "\n".join(lines)
 
 

@@ -107,7 +107,7 @@ def _upgrades(step_args: Mapping[int, Sequence[str]]) -> dict[int, str]:
 
 def _settings_values(path: Path | None) -> Mapping[str, object]:
     if path:
-        return settings_file.settings(path)
+        return settings_file.read_settings(path)
     line = command_line.process.line
     return line.settings if line else {}
 

@@ -28,7 +28,7 @@ from orchestrator.kube.records import Records, RecordStore
 from orchestrator.maintenance.fleet.marks import RolloutMark, marks_in, with_mark
 from orchestrator.maintenance.fleet.model import FleetCluster
 from orchestrator.maintenance.holds.local import local_hold
-from orchestrator.maintenance.holds.model import Hold, blocking_decision, hold_of, latest, with_hold
+from orchestrator.maintenance.holds.model import OperatorDecision, blocking_decision, decision_for, latest, with_hold
 from orchestrator.maintenance.verification.facts import ClusterHealth
 
 #: Connects to a cluster, and yields its identity and the store of its entries.
@@ -40,7 +40,7 @@ _MAX_RECORD_BYTES = 90_000
 def record_in(mark: RolloutMark) -> ClusterRecord:
     """Return the record that a mark carries."""
     try:
-        return decoder(ClusterRecord).decode(zlib.decompress(mark.record))
+        return decoder(ClusterRecord).decode(zlib.decompress(mark.packed_record))
     except (zlib.error, msgspec.DecodeError) as err:
         remedy = "start the rollout over with --rollout NAME"
         raise FactUnreadable(f"the cluster's record of rollout {mark.key} is damaged: {err}", remedy=remedy) from err
@@ -52,7 +52,7 @@ def find_key(rollout: FleetRollout, open_cluster: OpenCluster) -> str:
     def read(name: str) -> list[RolloutMark]:
         cluster = rollout.clusters[name]
         with open_cluster(cluster.entry) as (identity, store):
-            marks = [mark for mark in marks_in(store.read()) if mark.identity == identity]
+            marks = [mark for mark in marks_in(store.read()) if mark.cluster_uid == identity]
         return [mark for mark in marks if _is_same_rollout(mark, rollout.portable_key, cluster.steps_digest)]
 
     for outcome in attempt_all(rollout.clusters, read):
@@ -63,7 +63,7 @@ def find_key(rollout: FleetRollout, open_cluster: OpenCluster) -> str:
 
 def _is_same_rollout(mark: RolloutMark, portable_key: str, steps_digest: str) -> bool:
     """Match an unfinished rollout even after an edit of the playbook, but a finished one only with the same steps."""
-    if mark.request != portable_key:
+    if mark.portable_key != portable_key:
         return False
     return mark.rollout_state != "finished" or record_in(mark).steps_digest == steps_digest
 
@@ -142,10 +142,10 @@ class SharedRecords:
         self.errors: dict[str, str] = {}  # cluster -> why the last exchange failed
         self.forbidden: set[str] = set()  # the clusters whose records RBAC has never let us use; not errors
 
-    def hold(self) -> Hold | None:
+    def hold(self) -> OperatorDecision | None:
         """Return the latest `hold`, `continue` or `abandon` of the rollout."""
         key = self._rollout.key
-        return latest([local_hold(key), *(hold_of(entries, key) for entries in list(self.seen.values()))])
+        return latest([local_hold(key), *(decision_for(entries, key) for entries in list(self.seen.values()))])
 
     def unrepaired_baseline(self, name: str) -> ClusterHealth | None:
         """Return the cluster's health before the previous rollout, if that never finished and may have left damage."""
@@ -177,7 +177,7 @@ class SharedRecords:
         return [
             mark
             for mark in marks_in(self.seen.get(name, {}))
-            if mark.identity == identity and mark.key != self._rollout.key
+            if mark.cluster_uid == identity and mark.key != self._rollout.key
         ]
 
     def read(self) -> None:
@@ -198,7 +198,9 @@ class SharedRecords:
             for name in self._rollout.clusters
             if rollout_record.clusters.get(name) != rollout_record.last_synced.get(name)
         ]
-        unaware = [name for name, entries in list(self.seen.items()) if hold_of(entries, self._rollout.key) != hold]
+        unaware = [
+            name for name, entries in list(self.seen.items()) if decision_for(entries, self._rollout.key) != hold
+        ]
         self.exchange({*changed, *unaware} - self.forbidden - self.errors.keys())
 
     def _exchange_all(self, names: Iterable[str], *, writes: bool) -> None:
@@ -256,7 +258,7 @@ class SharedRecords:
     def _merge_entries(self, name: str, identity: str, ours: ClusterRecord | None, entries: Records) -> _MergeResult:
         """Remember the `entries` that were just read from the cluster, and merge `ours` with them."""
         self.seen[name] = entries  # first, so that `self.hold()` includes this cluster's hold
-        marks = (mark for mark in marks_in(entries) if mark.key == self._rollout.key and mark.identity == identity)
+        marks = (mark for mark in marks_in(entries) if mark.key == self._rollout.key and mark.cluster_uid == identity)
         theirs = next(map(record_in, marks), None)
         base = self._file.record.last_synced.get(name)
         merged = merge(base, ours, theirs) if ours else theirs
@@ -272,12 +274,12 @@ class SharedRecords:
             packed = zlib.compress(msgspec.json.encode(replace(record, baseline=None)))
         return RolloutMark(
             key=self._rollout.key,
-            request=self._rollout.portable_key,
-            identity=record.identity,
+            portable_key=self._rollout.portable_key,
+            cluster_uid=record.identity,
             at=self._wall(),
             rollout_state=record.rollout_state,
             state=record.state,
             why=record.why,
             approved_by=record.approved_by,
-            record=packed,
+            packed_record=packed,
         )

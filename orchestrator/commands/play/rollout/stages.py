@@ -33,8 +33,14 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import OrchestratorError
 from orchestrator.maintenance.fleet.model import FleetStage
-from orchestrator.maintenance.holds.model import CLUSTER, Hold, HoldState, abandoned_playbook, blocking_decision
-from orchestrator.maintenance.verification.facts import with_earlier
+from orchestrator.maintenance.holds.model import (
+    CLUSTER,
+    HoldState,
+    OperatorDecision,
+    abandoned_playbook,
+    blocking_decision,
+)
+from orchestrator.maintenance.verification.facts import merge_baselines
 
 
 @dataclass(kw_only=True)
@@ -162,7 +168,7 @@ class StageRunner:
         self._record_start_outcome(name, run)
         return run
 
-    def _find_abandonment(self, name: str, reported: ClusterRun | None) -> Hold | None:
+    def _find_abandonment(self, name: str, reported: ClusterRun | None) -> OperatorDecision | None:
         """Return the entry in the cluster that says that an operator has given up its run."""
         record = self._record(name)
         in_cluster = self.shared.seen.get(name, {})
@@ -328,7 +334,7 @@ class StageRunner:
             return False
         return True
 
-    def _cluster_hold(self, name: str) -> Hold | None:
+    def _cluster_hold(self, name: str) -> OperatorDecision | None:
         return blocking_decision(self.shared.seen.get(name, {}), CLUSTER)
 
     def _note_cluster_hold(self, name: str) -> None:
@@ -412,7 +418,7 @@ class StageRunner:
             record.preexisting_problems = sample.keys_before_run()
             baseline = self.shared.unrepaired_baseline(name)  # and so does what the previous rollout broke
         if sample.health:
-            combined = with_earlier(sample.health, baseline) if baseline else sample.health
+            combined = merge_baselines(sample.health, baseline) if baseline else sample.health
             baseline = msgspec.structs.replace(combined, restarts={})  # the soak does not compare restart counts
         record.baseline = baseline
         record.has_baseline = sample.health is not None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from orchestrator.commands.play.rollout.model import ClusterRun, RunState
-from orchestrator.maintenance.holds.model import Hold
+from orchestrator.maintenance.holds.model import OperatorDecision
 
 #: While a run is in one of these states, no other one starts.
 FAILURES = (RunState.FAILED, RunState.REFUSED, RunState.STOPPED)
@@ -20,7 +20,7 @@ class RolloutStatus:
     #: Cluster -> why it lacks what the playbook does now: its run was undone, for example, or the playbook was edited.
     lacking_change: dict[str, str] = field(default_factory=dict)
     blocked: dict[str, str] = field(default_factory=dict)  # cluster -> why it must not start
-    rollout_hold: Hold | None = None  # if the rollout is held or abandoned
+    rollout_hold: OperatorDecision | None = None  # if the rollout is held or abandoned
     held_clusters: set[str] = field(default_factory=set)  # the clusters whose own maintenance is on hold
     waiting: dict[str, str] = field(default_factory=dict)  # cluster -> for what
     to_approve: str = ""  # the stage that only waits for approval

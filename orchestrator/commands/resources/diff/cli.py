@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from orchestrator import suggest
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import Common, From, Identity
 from orchestrator.cli.output import show
@@ -50,7 +50,7 @@ def diff(
         raise BadUsage(
             "pass either a second export or --live", remedy=suggest.orchestrator("resources diff", before, "--live")
         )
-    app = application(common, retry_timeout_s=repository.RETRY_TIMEOUT_S)
+    app = create_app(common, retry_timeout_s=repository.RETRY_TIMEOUT_S)
     destinations = source or ()
     identities = identity or ()
     with repository.open_export(app, before, destinations, identities) as old:

@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli import command_line
-from orchestrator.cli.context import application, split
+from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import PARTIAL, Common, ExcludedKinds, Keep, Kinds, Namespaces, Recipient
 from orchestrator.cli.output import show
@@ -87,13 +87,13 @@ def export(
     default_secrets = exports.SecretValues.ENCRYPTED if encrypts_archive else exports.SecretValues.OMIT
     options = exports.ExportOptions(
         target=target or Path(),  # without one, `export_to` sets the path
-        selection=ExportSelection(split(namespace), split(kind), split(exclude), selector),
+        selection=ExportSelection(split_commas(namespace), split_commas(kind), split_commas(exclude), selector),
         raw=raw,
         secrets=secrets or default_secrets,
         recipients=recipients,
         encrypt=encryptor(recipients) if recipients else bytes,  # `bytes` leaves the content as it is
     )
-    app = application(common, retry_timeout_s=repository.RETRY_TIMEOUT_S)
+    app = create_app(common, retry_timeout_s=repository.RETRY_TIMEOUT_S)
     failures: list[OrchestratorError] = []
     if target:
         result = exports.export(app, options)

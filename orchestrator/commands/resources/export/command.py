@@ -23,7 +23,7 @@ from orchestrator.commands.resources.export.selection import ExportSelection, ch
 from orchestrator.engine.parallel import TaskFailed, Workers
 from orchestrator.errors import ApiError, ApiForbidden, BadUsage
 from orchestrator.kube.discovery import ResourceType, discover
-from orchestrator.kube.manifests import applicable, is_recreated_by_kubernetes
+from orchestrator.kube.manifests import is_recreated_by_kubernetes, prepare_for_apply
 from orchestrator.kube.objects import ApiObjects, is_refusal
 from orchestrator.maintenance.exports.files import ExportWriter, as_file
 from orchestrator.maintenance.exports.layout import ENCRYPTED_SECRET_SUFFIX, OMITTED_SECRET_SUFFIX, ObjectPath, path_of
@@ -110,7 +110,7 @@ def export(app: Connection, options: ExportOptions) -> Exported:
         index = _index(options, tallies, unread, _retained_kinds(writer.previous_index, coverage))
         with suppress(ApiForbidden):
             index["cluster"] = reader.identity()
-        writer.finish(index, keeps=lambda ref: coverage.is_unread(ref.resource, ref.group))
+        writer.finish(index, should_keep=lambda ref: coverage.is_unread(ref.resource, ref.group))
     return Exported(
         target=options.target,
         secrets=options.secrets,
@@ -298,11 +298,11 @@ class _Exporter:
         fingerprint = hashlib.sha256(json.dumps(inputs).encode()).hexdigest()[:32]
         tally.encrypted[path] = fingerprint
         is_unchanged = self._writer.previous_index.get("encrypted", {}).get(path) == fingerprint
-        old_ciphertext = self._writer.prepare_path_and_read_previous(path) if is_unchanged else None
+        old_ciphertext = self._writer.read_previous(path) if is_unchanged else None
         self._writer.add(path, old_ciphertext or self._options.encrypt(self._content(secret)))
 
     def _content(self, live_object: dict[str, Any]) -> bytes:
         if self._options.raw:
-            return as_file(live_object, facts={})
-        cleaned = applicable(live_object)
+            return as_file(live_object, restore_metadata={})
+        cleaned = prepare_for_apply(live_object)
         return as_file(cleaned.manifest, cleaned.restore_metadata)

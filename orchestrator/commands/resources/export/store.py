@@ -16,9 +16,9 @@ from orchestrator.commands.resources.repository import ExportRecord, cluster_id,
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.maintenance.backup_store import encryption, retention
 from orchestrator.maintenance.backup_store.destinations.url import parse_destination
-from orchestrator.maintenance.backup_store.records import RECORD, Part, backup_name, encode
+from orchestrator.maintenance.backup_store.records import RECORD_SUFFIX, Part, backup_name, encode
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, temp_directory
-from orchestrator.maintenance.exports.files import ARCHIVE
+from orchestrator.maintenance.exports.files import ARCHIVE_SUFFIX
 
 
 @dataclass(slots=True)
@@ -52,7 +52,7 @@ def export_to(
     name = f"{backup_name(cluster, started_at)}-{token_hex(3)}"
     cluster_uid = cluster_id(app)
     with temp_directory() as directory:
-        path = directory / f"{name}{ARCHIVE}"
+        path = directory / f"{name}{ARCHIVE_SUFFIX}"
         exported = export(app, replace(options, target=path))
         archive_info = _encrypt_or_measure(path, recipients)
         record = ExportRecord(
@@ -116,10 +116,10 @@ def _upload_and_prune(
 
 def _upload(store: Store, path: Path, record: ExportRecord) -> None:
     """Upload the record, then the archive. The record lets a failed upload be noticed and cleaned up later."""
-    store.put_bytes(encode(record), record.name + RECORD)
+    store.put_bytes(encode(record), record.name + RECORD_SUFFIX)
     try:
         store.put(path, record.data.file, record.data.sha256)
     except DESTINATION_ERRORS:
         with contextlib.suppress(*DESTINATION_ERRORS):
-            store.remove(record.name + RECORD)
+            store.remove(record.name + RECORD_SUFFIX)
         raise

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import Common, From
 from orchestrator.cli.output import show
@@ -19,7 +19,7 @@ from orchestrator.maintenance.backups.repository import Repository
 )
 def listing(source: From = None, *, common: Common) -> None:
     """List the exports at all destinations, newest first, and report missing or truncated archives."""
-    app = application(common, retry_timeout_s=repository.RETRY_TIMEOUT_S)
+    app = create_app(common, retry_timeout_s=repository.RETRY_TIMEOUT_S)
     destinations = Repository(app, source or ())
     catalogue = repository.read(destinations)
     text = output.text(catalogue, app.clock.wall(), destinations.urls, wide=common.wide)

@@ -8,7 +8,7 @@ from orchestrator.commands.resources.repository import ExportCatalogue, ExportRe
 from orchestrator.maintenance.backup_store.schema import UnreadableShape
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
-from orchestrator.output.text import ago, bullets, columns
+from orchestrator.output.text import bullets, columns, short_duration
 from orchestrator.text import size
 
 
@@ -57,7 +57,7 @@ def _row(export: StoredExport, now: float) -> tuple[str, ...]:
     record = export.record
     return (
         record.name,
-        ago(now - record.at),
+        short_duration(now - record.at),
         str(record.objects),
         _contents(record),
         record.secrets,

@@ -83,7 +83,7 @@ def _dry_run(
 ) -> Validation:
     """Send the dry run. `substitute` means that the object's name or namespace was replaced for it."""
     try:
-        api.write(path, manifest, manager=MANAGER, exists=exists, dry_run=True)
+        api.write(path, manifest, manager=MANAGER, skip_create=exists, dry_run=True)
     except ApiError as err:
         if not is_refusal(err):
             raise

@@ -9,7 +9,7 @@ import typer
 
 from orchestrator import suggest
 from orchestrator.cli import perform
-from orchestrator.cli.context import application, has_terminal, split
+from orchestrator.cli.context import create_app, has_terminal, split_commas
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import PARTIAL, Common, ExcludedKinds, From, Identity, Kinds, Namespaces
 from orchestrator.cli.output import warn, write_stderr
@@ -69,9 +69,9 @@ def restore(
     The API server validates every object before the first one is created. Existing objects are left unchanged unless
     you pass --existing.
     """
-    selection = RestoreSelection(split(namespace), split(kind), split(exclude), everything)
-    new_names = _parse_renames(split(rename))
-    app = application(common)
+    selection = RestoreSelection(split_commas(namespace), split_commas(kind), split_commas(exclude), everything)
+    new_names = _parse_renames(split_commas(rename))
+    app = create_app(common)
     with open_export(app, source, destinations or (), identity or ()) as path:
         options = restores.ResourceRestoreOptions(
             source=path,
@@ -89,7 +89,7 @@ def restore(
     summary = texts.summary(prepared.plan, app.cluster_label)
     # The local copies of the objects are deleted if no run starts. A failed run keeps them for `resume`.
     outcome = perform.run_plan_or_clean_up(
-        app, prepared.plan, clear=prepared.records.clear, failed=lambda _: None, summary=summary
+        app, prepared.plan, on_not_started=prepared.records.clear, on_failure=lambda _: None, summary=summary
     )
 
     # If no run started, as in a dry run, the only results are those of the preparation.
@@ -97,7 +97,9 @@ def restore(
     is_partial = exit_code == PARTIAL
     json_outcome = "restored in part" if is_partial else "restored"
     text_outcome = "partly restored" if is_partial else ""  # by default, the same as in JSON
-    perform.finish(app, outcome, common.output, json_outcome, more=json_fields, text=text, shown=text_outcome)
+    perform.finish(
+        app, outcome, common.output, json_outcome, json_fields=json_fields, footer=text, text_outcome=text_outcome
+    )
     if exit_code:
         raise typer.Exit(exit_code)
 
@@ -119,7 +121,7 @@ def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     steps = [preview.step for preview in outcome.previews]
     if not steps:
         return "ended", ""
-    text = f"The run is closed{perform.suffix(app)}. The objects that it restored remain in the cluster."
+    text = f"The run is closed{perform.result_suffix(app)}. The objects that it restored remain in the cluster."
     discard_copies = steps[0]  # the only step of the undo
     if new_namespaces := discard_copies.params.created:
         delete = suggest.kubectl("delete namespace", *new_namespaces)

@@ -52,10 +52,10 @@ from orchestrator.commands.resources.restore.selection import (
 from orchestrator.commands.resources.restore.steps import FinishRestore
 from orchestrator.commands.resources.restore.throttle import Throttle
 from orchestrator.engine.plan import Plan
-from orchestrator.engine.runs import durations, plan_name
+from orchestrator.engine.runs import plan_name, plans_with_durations
 from orchestrator.errors import ApiForbidden, BadUsage, Refused
 from orchestrator.kube.discovery import ResourceType
-from orchestrator.kube.manifests import LAST_APPLIED, applicable, is_recreated_by_kubernetes
+from orchestrator.kube.manifests import LAST_APPLIED, is_recreated_by_kubernetes, prepare_for_apply
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.maintenance.exports.layout import (
     ENCRYPTED_SECRET_SUFFIX,
@@ -139,7 +139,7 @@ def prepare(app: Connection, options: ResourceRestoreOptions) -> Prepared:
 
 def _plans_of_runs() -> set[str]:
     """Return the plan names of the restores that have a journal on this machine."""
-    plans = [plan for plan, _step_durations in durations(planner.KIND)]
+    plans = [plan for plan, _step_durations in plans_with_durations(planner.KIND)]
     return {step.params.plan for plan in plans for step in plan.steps_of(FinishRestore.Params)}
 
 
@@ -345,9 +345,9 @@ class _Preparation:
             is_raw = "uid" in exported.manifest["metadata"]
             if is_raw and is_recreated_by_kubernetes(exported.manifest):  # a normal export has left these out already
                 return None
-            cleaned = applicable(exported.manifest)
+            cleaned = prepare_for_apply(exported.manifest)
             origin = self._origin(exported.manifest)
-        facts = {**cleaned.restore_metadata, **exported.facts, "origin": origin}
+        facts = {**cleaned.restore_metadata, **exported.restore_metadata, "origin": origin}
         resource = self.cluster.kind_of(cleaned.manifest)
         return _SourceObject(resource, self._with_default_namespace(resource, cleaned.manifest), facts, exported.path)
 

@@ -49,7 +49,7 @@ class ApplyObjects(Converge):
 
     name = "resources.apply"
     label = "apply"
-    doing = "applying"
+    progress_label = "applying"
 
     class Params(StepParams, frozen=True):
         """The objects of one wave. Their copies are on this machine, because they may contain Secret values."""
@@ -187,7 +187,7 @@ def _write(api: ApiObjects, entry: Entry, *, is_update: bool) -> None:
     managed_fields = entry.managers
     if is_update and not managed_fields:
         managed_fields = _read_section(api, entry, "metadata").get("managedFields") or ()
-    api.write(entry.path, entry.manifest, manager=MANAGER, exists=is_update)
+    api.write(entry.path, entry.manifest, manager=MANAGER, skip_create=is_update)
     if managed_fields:
         api.merge(entry.path, {"metadata": {"managedFields": managed_fields}})
 

@@ -173,8 +173,8 @@ class KubeadmMethod(UpgradeMethod):
         """Update the OS of the nodes that the upgrade did not drain, then replace workers."""
         maintenance = replace(self.maintenance, reason="operating system updates")
         hosts = os_updates.in_order(self._unplanned_os_work.values())
-        os_updates.download(maintenance, hosts, order=hosts)
-        os_updates.maintain(maintenance, hosts)
+        os_updates.add_download_wave(maintenance, hosts, order=hosts)
+        os_updates.add_maintenance_waves(maintenance, hosts)
         if self.setup.replacements:  # kubelets must not be newer than API servers, so this comes last
             self._replace_workers(path[-1].to)
 
@@ -217,7 +217,7 @@ class KubeadmMethod(UpgradeMethod):
                 etcd_flags=self.etcd_flags(node),
             )
             steps.append(self.build.step(node.name, write, FILE_S))
-        steps += self.maintenance.hand_over(node.name)  # moves the API's virtual IP to another node
+        steps += self.maintenance.release_virtual_ip(node.name)  # moves the API's virtual IP to another node
         timeout_s = self.options.kubeadm_timeout_s + KUBEADM_EXTRA_S
         steps.append(self.build.step(node.name, self.kubeadm_params(node, to), timeout_s))
         if node.control_plane:
@@ -276,7 +276,7 @@ class KubeadmMethod(UpgradeMethod):
             params = PrefetchPackages.Params(version=str(to), packages=ALL_PACKAGES, images=node.control_plane)
             steps.append(self.build.step(node.name, params, FETCH_S))
         if behind(node, to) and node.name in self._unplanned_os_work:
-            steps += os_updates.fetch(self.maintenance, self._unplanned_os_work[node.name])
+            steps += os_updates.fetch_steps(self.maintenance, self._unplanned_os_work[node.name])
         return steps
 
     def _wait_for_control_plane(self, node: UpgradeNode, to: Version) -> Steps:
@@ -289,7 +289,7 @@ class KubeadmMethod(UpgradeMethod):
             checks = ("components", "api", "etcd")
             steps.append(self._gate(node, "static-pods", checks=checks, version=version, api_must_stay_up=True))
         # A kubelet that lost its watch with the API server's restart terminates no pods: a drain would hang.
-        drain = msgspec.to_builtins(self.options.flags)
+        drain = msgspec.to_builtins(self.options.drain_params)
         steps.append(self._gate(node, "followed", checks=("api", "leaders", "watches"), version=version, drain=drain))
         return steps
 
@@ -298,7 +298,7 @@ class KubeadmMethod(UpgradeMethod):
         return [
             self.maintenance.baseline(node.name),
             *self.maintenance.begin_node(node.name),
-            *self.maintenance.hand_over(node.name),
+            *self.maintenance.release_virtual_ip(node.name),
             *self._finish_node(node, to),
         ]
 
@@ -313,7 +313,7 @@ class KubeadmMethod(UpgradeMethod):
 
     def _end_without_drain(self, node: UpgradeNode) -> Steps:
         """Let the node hold the API's virtual IP again, and run the user's `--after-node` hook."""
-        return [*self.maintenance.take_back(node.name), *self.options.hooks.after_steps(self.build, node.name)]
+        return [*self.maintenance.restore_virtual_ip(node.name), *self.options.hooks.after_steps(self.build, node.name)]
 
     def _upgrade_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
         """Drain the node, upgrade its kubelet and its OS, and put it back into service."""
@@ -332,18 +332,18 @@ class KubeadmMethod(UpgradeMethod):
                 close_connections=self.options.close_connections,
             )
             return [
-                *os_updates.install(maintenance, os_work),
+                *os_updates.install_steps(maintenance, os_work),
                 self.build.step(name, kubelet, PACKAGE_S),
-                *os_updates.reboot(maintenance, os_work),
+                *os_updates.reboot_steps(maintenance, os_work),
                 self._check_new_kubelet(node, version),
-                *maintenance.take_back(name),
+                *maintenance.restore_virtual_ip(name),
             ]
 
         return [
             *os_updates.install_in_service(maintenance, os_work),
             *maintenance.out_of_service(name, while_drained),
             *maintenance.end_node(
-                name, self._gate(node, "settled", checks=maintenance.pod_checks(name), version=version)
+                name, self._gate(node, "settled", checks=maintenance.recovery_checks(name), version=version)
             ),
         ]
 
@@ -359,7 +359,7 @@ class KubeadmMethod(UpgradeMethod):
         self, node: UpgradeNode, label: str, *, checks: Sequence[str], api_must_stay_up: bool = False, **params: Any
     ) -> Step[HealthGate.Params]:
         """Wait until the health checks pass. The label becomes part of the step's ID."""
-        return self.maintenance.gate(node.name, label, *checks, lasting=api_must_stay_up, **params)
+        return self.maintenance.gate(node.name, label, *checks, require_stable_api=api_must_stay_up, **params)
 
     # ---- the order of the nodes ---------------------------------------------------------------------------------
 

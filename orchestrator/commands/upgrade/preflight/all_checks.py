@@ -47,7 +47,7 @@ def accepted_checks(values: Collection[str] | None) -> tuple[str, ...]:
     # If two known names differ only in their spelling, `accepted_names` returns the later one: ours.
     known = (*_possible_kubeadm_checks(values or ()), *our_names)
     checks_with_workload = (AT_RISK,)  # only these may be written as NAME=WORKLOAD
-    names = accepted_names(values, known, limited=checks_with_workload)
+    names = accepted_names(values, known, with_subject=checks_with_workload)
     return tuple(name for name in names if name != AT_RISK)
 
 
@@ -69,10 +69,10 @@ MAY_HIDE_NEWER_VERSION = frozenset({"NoFiles", "EtcdStays", "HostUnknown", "Repo
 _BLOCK_WITHOUT_NEW_VERSION = MAY_HIDE_NEWER_VERSION | {AT_RISK, *safeguards.ACCEPTABLE}
 
 
-def blocking(all_findings: Iterable[Finding], accept: Collection[str], *, upgrades: bool) -> tuple[Finding, ...]:
+def blocking(all_findings: Iterable[Finding], accept: Collection[str], *, has_new_version: bool) -> tuple[Finding, ...]:
     """Return the findings that block the run. Without a new version, only some count."""
     return unaccepted(
-        (finding for finding in all_findings if upgrades or finding.check in _BLOCK_WITHOUT_NEW_VERSION), accept
+        (finding for finding in all_findings if has_new_version or finding.check in _BLOCK_WITHOUT_NEW_VERSION), accept
     )
 
 

@@ -16,10 +16,10 @@ from orchestrator.text import names
 _RISK = "would block a drain or lose data"
 #: The warnings: check, verdicts, what happens to the workloads, and the hint.
 _WARNINGS = (
-    (AT_RISK, (Verdict.LOST, Verdict.NEVER), _RISK, "you have accepted this with --accept or --force"),
+    (AT_RISK, (Verdict.DATA_LOSS, Verdict.BLOCKED), _RISK, "you have accepted this with --accept or --force"),
     ("ApplicationsUnknown", (Verdict.UNKNOWN,), "may not be rescheduled", "watch them during the upgrade"),
-    ("ApplicationsWait", (Verdict.WAITS,), "will delay a drain", "make sure that --drain-timeout is long enough"),
-    ("ApplicationsDown", (Verdict.DOWN,), "will have downtime", "add replicas on other nodes, or warn their users"),
+    ("ApplicationsWait", (Verdict.DELAYED,), "will delay a drain", "make sure that --drain-timeout is long enough"),
+    ("ApplicationsDown", (Verdict.DOWNTIME,), "will have downtime", "add replicas on other nodes, or warn their users"),
 )
 
 
@@ -32,7 +32,9 @@ def applications(situation: Situation) -> Iterator[Finding]:
     # This includes pods that the drain only evicts with --delete-emptydir-data. PodsRefused reports all refused pods.
     evicted = [each for each in forecast.applications if not each.blocks_command and each.is_evictable]
     for check, verdicts, what, remedy in _WARNINGS:
-        if affected := [each for each in evicted if each.impact.verdict in verdicts and not each.impact.is_harmless]:
+        if affected := [
+            each for each in evicted if each.worst_impact.verdict in verdicts and not each.worst_impact.has_mild_verdict
+        ]:
             yield _finding(check, Severity.WARNING, affected, what, remedy)
     if losing_data := [each for each in forecast.applications if each.data_paths]:
         listed = ", ".join(f"{each.name} ({', '.join(each.data_paths)})" for each in losing_data)
@@ -59,7 +61,7 @@ def _finding(
 ) -> Finding:
     workloads = tuple(each.name for each in affected)
     text = f"workloads that {what}: {names(workloads)}"
-    detail = "\n".join(f"{each.name}: {each.label}: {each.impact.why}" for each in affected)
+    detail = "\n".join(f"{each.name}: {each.label}: {each.worst_impact.why}" for each in affected)
     return Finding(check, severity, CLUSTER, text, remedy, detail, workloads)
 
 
@@ -73,12 +75,14 @@ def spare_capacity(situation: Situation) -> Iterator[Finding]:
             if _has_no_place(impact):
                 pending[impact.node].append(impact)
     for node, impacts in pending.items():
-        if stuck := [impact for impact in impacts if not impact.lacks]:
+        if stuck := [impact for impact in impacts if not impact.insufficient_resources]:
             text = f"{_pod_count(stuck)} cannot run on any other node: {names(sorted(impact.name for impact in stuck))}"
             remedy = "add a node, or use --strategy all-at-once and expect downtime while this node is upgraded"
             yield Finding("NowhereToGo", Severity.WARNING, node, text, remedy)
-        if lacking_resources := [impact for impact in impacts if impact.lacks]:
-            listed = sorted(f"{impact.name} ({', '.join(impact.lacks)})" for impact in lacking_resources)
+        if lacking_resources := [impact for impact in impacts if impact.insufficient_resources]:
+            listed = sorted(
+                f"{impact.name} ({', '.join(impact.insufficient_resources)})" for impact in lacking_resources
+            )
             text = f"{_pod_count(lacking_resources)} will not fit on any other node: {names(listed)}"
             remedy = "add a node, lower their resource requests, or reduce --max-unavailable"
             yield Finding("NoRoom", Severity.WARNING, node, text, remedy, "\n".join(listed))
@@ -87,8 +91,8 @@ def spare_capacity(situation: Situation) -> Iterator[Finding]:
 def _has_no_place(impact: PodImpact) -> bool:
     """Return whether to report that the replacement of an evicted pod would stay Pending."""
     stays_pending = bool(impact.pending) and impact.verdict is not Verdict.STAYS
-    nodes_lack_resources = bool(impact.lacks)  # such as CPU; NoRoom lists every pod that does not fit
-    return stays_pending and (nodes_lack_resources or not impact.is_harmless)
+    nodes_lack_resources = bool(impact.insufficient_resources)  # such as CPU; NoRoom lists every pod that does not fit
+    return stays_pending and (nodes_lack_resources or not impact.has_mild_verdict)
 
 
 def _pod_count(impacts: Sequence[PodImpact]) -> str:

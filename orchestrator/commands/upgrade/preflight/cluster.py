@@ -22,7 +22,7 @@ from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeForecast
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.on_demand import opens_on_demand
-from orchestrator.text import NAMES, size
+from orchestrator.text import MAX_NAMES, size
 from orchestrator.text import names as format_names
 
 #: Fractions of etcd's quota. etcd rejects writes beyond the quota, and an upgrade needs to write.
@@ -310,7 +310,7 @@ def _host_components(host: HostFacts) -> Iterator[Component]:
     manifests = {name: manifest.version for name, manifest in host.manifests.items()}
     versions = {name: host.components.get(name) or manifests.get(name) for name in CONTROL_PLANE}
     kubectl = host.packages.get("kubectl")
-    versions |= {"kubelet": host.running_kubelet_version or host.kubelet, "kube-proxy": host.proxy}
+    versions |= {"kubelet": host.running_kubelet_version or host.kubelet, "kube-proxy": host.kube_proxy_version}
     versions["kubectl"] = kubectl.version if kubectl else None
     return (Component(component, host.node, version) for component, version in versions.items() if version)
 
@@ -380,7 +380,7 @@ def _pods_replaced_before_eviction(forecast: NodeForecast) -> set[str]:
     """Return the pods, as NAMESPACE/NAME, whose replacement starts first, and for which no problem is forecast."""
     harmless: set[str] = set()
     for application in forecast.applications:
-        harmless.update(impact.name for impact in application.impacts if impact.is_harmless)
+        harmless.update(impact.name for impact in application.impacts if impact.has_mild_verdict)
     replaced_first: set[str] = set()
     for strategy_by_pod in forecast.eviction_strategies.values():
         replaced_first.update(pod for pod, strategy in strategy_by_pod.items() if strategy.moves_first)
@@ -409,7 +409,7 @@ def _all_at_once_downtime(situation: Situation, affected_pods: list[Pod]) -> Ite
     down = sorted({workload(pod) for pod in deleted if pod.node in drained_nodes} - still_available)
     effect = f"these workloads will be down: {format_names(down)}" if down else "every workload keeps some pods"
     text = f"drained at the same time, ignoring PDBs: {format_names(sorted(drained_nodes))}; {effect}"
-    detail = "\n".join(down) if len(down) > NAMES else ""  # `format_names` lists only that many
+    detail = "\n".join(down) if len(down) > MAX_NAMES else ""  # `format_names` lists only that many
     yield Finding("AllAtOnce", Severity.WARNING, CLUSTER, text, "to avoid this, use --strategy rolling", detail)
 
 
@@ -419,7 +419,7 @@ def _refused(node: str, refused: dict[str, tuple[Reason, ...]]) -> Finding:
     if set(all_reasons) == {EMPTY_DIR}:  # the same text for all nodes; `EmptyDirData` lists what would be lost
         text = "pods with emptyDir volumes would block the drain"
         remedy = f"add {EMPTY_DIR.flag}\nto list them: {suggest.orchestrator('forecast --all --reboot -v')}"
-        return Finding("PodsRefused", Severity.FORBIDDEN, node, text, remedy, flags=(EMPTY_DIR.flag,))
+        return Finding("PodsRefused", Severity.FORBIDDEN, node, text, remedy, override_flags=(EMPTY_DIR.flag,))
     listed = [f"{pod} ({'; '.join(reason.text for reason in reasons)})" for pod, reasons in refused.items()]
     text = f"{len(listed)} of its pods would block the drain: {format_names(listed)}"
     return Finding("PodsRefused", Severity.FORBIDDEN, node, text, _drain_remedy(all_reasons), "\n".join(listed))

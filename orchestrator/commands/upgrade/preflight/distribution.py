@@ -17,7 +17,7 @@ def other_installation(hosts: Mapping[str, HostFacts]) -> ManagedCluster | None:
     """Return what manages the cluster instead of kubeadm: Cluster API, or a manual installation. None for kubeadm."""
     # kubeadm runs the API server as a static pod, so the control plane hosts in `hosts` have its manifest.
     # Any other API servers on those hosts belong to workloads, such as tenant clusters.
-    machines = [pair for host in hosts.values() for pair in host.machines.items()]
+    machines = [pair for host in hosts.values() for pair in host.capi_machines.items()]
     if machines:
         node, machine = machines[0]
         return ManagedCluster(

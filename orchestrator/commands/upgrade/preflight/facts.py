@@ -99,7 +99,7 @@ class Situation:
 
     # ---- packages and images ----------------------------------------------------------------------------------------
     #: Node -> minor version, as `1.37` -> what the repository of that version offers.
-    available: Mapping[str, Mapping[str, AvailablePackages]]
+    available_packages: Mapping[str, Mapping[str, AvailablePackages]]
     #: The next minor version, if no repository offers it.
     missing_minor: str = ""
     #: Control plane node -> images that the first hop needs.

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from statistics import median_low
 
 from orchestrator import suggest
-from orchestrator.cluster.facts.emulation import running_trial
+from orchestrator.cluster.facts.emulation import trial_in_manifests
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS, SYSTEM_VERIFICATION, Certificate
 from orchestrator.cluster.facts.limits import (
@@ -106,7 +106,7 @@ def next_minor_repository(situation: Situation) -> Iterator[Finding]:
 
 def _available(situation: Situation, host: HostFacts, minor_version: str) -> AvailablePackages | None:
     """Return what the host's repository offers; None if it has no Kubernetes repository."""
-    return situation.available.get(host.node, {}).get(minor_version)
+    return situation.available_packages.get(host.node, {}).get(minor_version)
 
 
 def _offered(available: AvailablePackages | None) -> str:
@@ -122,7 +122,7 @@ def keys(situation: Situation) -> Iterator[Finding]:
     """Find repository signing keys that expire soon. After that, apt refuses the repository."""
     for host in situation.hosts_to_upgrade:
         expires: dict[str, float] = {}
-        for available in situation.available.get(host.node, {}).values():
+        for available in situation.available_packages.get(host.node, {}).values():
             expires.update(available.key_expiry_by_file)
         # Without a hop, use the version of the host's API server or kubelet.
         newest = max((hop.to for hop in situation.hops), default=host.api_server_version or host.kubelet)
@@ -133,12 +133,12 @@ def installed(situation: Situation) -> Iterator[Finding]:
     """Find packages that are held, half installed or missing."""
     for host in situation.hosts_to_upgrade:
         broken = [package.name for package in host.packages.values() if not package.fully_installed]
-        if host.unfinished or broken:  # `unfinished` is the package manager's own report
-            what = host.unfinished.strip().partition("\n")[0] or format_names(broken)
+        if host.half_installed_packages or broken:  # `half_installed_packages` is the package manager's own report
+            what = host.half_installed_packages.strip().partition("\n")[0] or format_names(broken)
             package_tool = "rpm" if host.install_method == "dnf" else "dpkg"
             text = f"{package_tool} has an unfinished installation: {what}"
             remedy = f"run on the node: `{_REPAIR_COMMANDS[host.install_method]}`"
-            yield Finding("UnfinishedPackages", Severity.ERROR, host.node, text, remedy, host.unfinished)
+            yield Finding("UnfinishedPackages", Severity.ERROR, host.node, text, remedy, host.half_installed_packages)
         missing = [name for name in ("kubeadm", "kubelet") if name not in host.packages]
         if missing and host.install_method != "files":
             text = f"not installed from a package: {' and '.join(missing)}"
@@ -156,8 +156,8 @@ def installed(situation: Situation) -> Iterator[Finding]:
 def unreplaceable_binaries(situation: Situation) -> Iterator[Finding]:
     """Find binaries that are read-only, or that are used instead of the package's."""
     for host in situation.hosts_to_upgrade:
-        if host.read_only:
-            text = f"{format_names(host.read_only)} cannot be replaced: the file system is read-only"
+        if host.read_only_binaries:
+            text = f"{format_names(host.read_only_binaries)} cannot be replaced: the file system is read-only"
             remedy = "upgrade what provides it, such as Flatcar's system extension, or move the binaries to /opt/bin"
             yield Finding("ProgramsReadOnly", Severity.FORBIDDEN, host.node, text, remedy)
         for binary, path in sorted(host.shadowing_binaries.items()):
@@ -304,7 +304,7 @@ def kubeadm(situation: Situation) -> Iterator[Finding]:
             remedy = f"run them on {name}: `kubeadm upgrade node phase preflight`"
             yield Finding("KubeadmPreflight", Severity.ERROR, name, text, remedy)
     for host in situation.hosts_to_upgrade:
-        for path in host.second_manifests:  # kubeadm would wait for a pod that the kubelet may not run
+        for path in host.stray_manifests:  # kubeadm would wait for a pod that the kubelet may not run
             text = f"{path} duplicates another static pod manifest, and the kubelet may run either one"
             remedy = (
                 f"move it away on {host.node}; the pod restarts if it was using this file:\n"
@@ -319,8 +319,8 @@ def kubeadm(situation: Situation) -> Iterator[Finding]:
 def certificates(situation: Situation) -> Iterator[Finding]:
     """Find control plane certificates that have expired, or expire soon without being renewed."""
     for host in situation.control_plane_hosts:
-        if host.certificates_unread:
-            text = f"cannot read the certificates' expiry dates: {host.certificates_unread}"
+        if host.certificates_error:
+            text = f"cannot read the certificates' expiry dates: {host.certificates_error}"
             remedy = f"run on {host.node}: `kubeadm certs check-expiration`"
             yield Finding("CertificatesUnread", Severity.ERROR, host.node, text, remedy)
         # Source: kubeadm 1.36, `upgradeComponent`: certificates are renewed only with a changed manifest.
@@ -339,7 +339,7 @@ def _manifests_change(situation: Situation, host: HostFacts) -> bool:
     is_upgraded = bool(situation.hops) and host.node in situation.upgrading
     version_changes = any(hop.to != host.api_server_version for hop in situation.hops)
     # In a trial, the new version already runs, and emulates the old one. Finishing it changes the manifests.
-    finishes_trial = running_trial(host.manifests.values()) is not None
+    finishes_trial = trial_in_manifests(host.manifests.values()) is not None
     return is_upgraded and (version_changes or finishes_trial)
 
 

@@ -84,7 +84,7 @@ def _kubelet_gates(situation: Situation, host: HostFacts, target: Version) -> It
 
 
 def _kubelet_flag_gates(host: HostFacts) -> dict[str, bool]:
-    gates = _gates(host.arguments)
+    gates = _gates(host.kubelet_args)
     # The next start reads the files, which may have changed since the last one.
     for file_gates in _gates_by_env_file(host).values():
         gates |= file_gates
@@ -202,7 +202,7 @@ def _kubelet_flags(host: HostFacts) -> Mapping[str, list[str]]:
     for path in host.layout.kubelet_env_files:
         for flag in _flags_in(host.files.get(path, "")):
             locations.setdefault(flag_name(flag), []).append(path)
-    for argument in host.arguments:
+    for argument in host.kubelet_args:
         if argument.startswith("--"):
             locations.setdefault(flag_name(argument), [_UNIT])
     return locations
@@ -402,7 +402,7 @@ def kubelet_requirements(situation: Situation) -> Iterator[Finding]:
 
 def _disabled(situation: Situation, host: HostFacts, key: str, flag: str) -> bool:
     """Return whether a setting that defaults to true will be off, by the kubelet's flag or else its configuration."""
-    values = [argument.partition("=")[2] for argument in host.arguments if flag_name(argument) == flag]
+    values = [argument.partition("=")[2] for argument in host.kubelet_args if flag_name(argument) == flag]
     if values:
         return values[-1].lower() in ("false", "f", "0")
     return _next_kubelet_config(situation, host).get(key) is False

@@ -9,7 +9,7 @@ import typer
 from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform
 from orchestrator.cli.command_line import typed_arguments
-from orchestrator.cli.context import application
+from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.cli.hook_flags import HookFlags, read_hooks
@@ -66,9 +66,9 @@ def rollback(
     need its old data, so later changes are lost; you are asked first. If the only API server is down, run this on the
     machine that started the upgrade.
     """
-    accepted = accepted_names(accept, rollbacks.ACCEPTABLE, limited=(AT_RISK,))
+    accepted = accepted_names(accept, rollbacks.ACCEPTABLE, with_subject=(AT_RISK,))
     choice = SettingsChoice(keep_settings, accepted, node)
-    app = application(common)
+    app = create_app(common)
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None  # 0 means no limit
     detour_was_given = any(argument.option == "--detour" for argument in typed_arguments())
     prepared = rollbacks.prepare(
@@ -86,4 +86,4 @@ def rollback(
         say(overview)
     outcome = perform.run_plan(app, prepared.plan, summary=overview)
     text = result.last_lines(outcome.run, app.cluster_label, app.reader) if outcome.run else ""
-    perform.finish(app, outcome, common.output, "rolled back", table=text)
+    perform.finish(app, outcome, common.output, "rolled back", result_text=text)

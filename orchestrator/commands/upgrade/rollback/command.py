@@ -45,7 +45,7 @@ from orchestrator.kube.versions import Version
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.backups.decryption import check as decryption
-from orchestrator.maintenance.components.static_pods import find_other_data
+from orchestrator.maintenance.components.static_pods import data_dir_mismatch
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd.hosts import refuse_foreign_data
@@ -181,7 +181,7 @@ def _prepare_node(
     restore_point = _choose_restore_point(reader, host, backup, to, etcd, say)
 
     manifests = read_manifests(reader, node, to, restore_point.manifest_paths)
-    check_decryption(app, manifests, choice, say, data=restore_point.etcd_data_copy)
+    check_decryption(app, manifests, choice, say, etcd_data_copy=restore_point.etcd_data_copy)
     check_settings(reader, manifests, choice, say)
     missing_images = manifests.missing_images()
     if missing_images and api_down:
@@ -196,16 +196,16 @@ def _prepare_node(
         owner=app.owner,
         control_planes=control_planes,
         api_address=options.api_address,
-        flags=options.flags,
+        drain_params=options.drain_params,
         drain_timeout_s=options.drain_timeout_s,
         etcd_data_copy=restore_point.etcd_data_copy,
         takes_snapshot=bool(etcd.statuses),  # only if a member responds
-        etcd=restore_point.etcd_version,
+        etcd_version=restore_point.etcd_version,
         updates_kubeadm_config=others_have_old_version,
-        packages=host.install_method != "files",
+        uses_packages=host.install_method != "files",
         api_down=api_down,
         hooks=options.hooks,
-        address=network_address(by_name[node]),
+        node_address=network_address(by_name[node]),
         provider=provider_of(by_name[node]),
         keep_settings=choice.keeps,
         lacks_images=bool(missing_images) and not api_down,  # kubeadm needs the API to list them
@@ -265,7 +265,7 @@ def _require_data_directory(reader: ClusterReader, node: str, backup: RollbackTa
     """Return the directory that gets etcd's old data, with symlinks resolved. Raise if it has other contents."""
     hosts, _ = read_hosts(reader, [node])
     refuse_foreign_data(hosts[node])
-    return hosts[node].data or read_etcd_copy(reader, node, backup.files["etcd"]).data_dir
+    return hosts[node].data_path or read_etcd_copy(reader, node, backup.files["etcd"]).data_dir
 
 
 def _nodes_to_roll_back(nodes: Sequence[Node], node: str) -> list[str]:
@@ -282,7 +282,7 @@ def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Non
             f"to list the members: {suggest.orchestrator('etcd status')}",
         )
     # The saved node list is only known to be current if it belongs to an unfinished upgrade of this node.
-    cache_may_be_stale = cached.no_upgrade_in_progress
+    cache_may_be_stale = cached.node_list_may_be_stale
     if not etcd.members and cache_may_be_stale:
         raise Refused(
             f"{node}: neither the API server nor etcd is responding, and other control plane nodes may have joined "
@@ -336,7 +336,7 @@ def _check_same_data_directory(reader: ClusterReader, host: HostFacts, backup: R
         return
     path = backup.files["etcd"]
     old_data_dir = read_etcd_copy(reader, host.node, path).data_dir
-    if other := find_other_data(reader, host, old_data_dir):
+    if other := data_dir_mismatch(reader, host, old_data_dir):
         raise Refused(
             f"{host.node}: etcd's data is in {other.current_dir}, but the manifest from before the upgrade "
             f"would start it on {other.new_dir}, {other.state}",

@@ -35,11 +35,16 @@ class _ConfigPaths:
 
 
 def check_decryption(
-    app: Connection, manifests: NodeManifests, choice: SettingsChoice, say: Callable[[str], None], *, data: str = ""
+    app: Connection,
+    manifests: NodeManifests,
+    choice: SettingsChoice,
+    say: Callable[[str], None],
+    *,
+    etcd_data_copy: str = "",
 ) -> None:
-    """Raise Refused if a key is missing. `data` is the path of kubeadm's copy of etcd's data, if that is restored."""
+    """Raise Refused if a key is missing. `etcd_data_copy` is the path of kubeadm's copy, if that is restored."""
     node = manifests.node
-    restores_old_data = bool(data)
+    restores_old_data = bool(etcd_data_copy)
     next_manifest = manifests.after_rollback(_API_SERVER, keep_settings=choice.keeps)
     paths = _ConfigPaths(
         before_upgrade=_config_path(manifests.copies.get(_API_SERVER)),
@@ -55,7 +60,7 @@ def check_decryption(
             what = "the data from before the upgrade"
             # Unlike a snapshot, a copied database file has no trailer with a checksum.
             repository = Repository(app, destinations=(), trailer=False)
-            with open_verified(repository, f"{node}:{data}/member/snap/db") as copy:
+            with open_verified(repository, f"{node}:{etcd_data_copy}/member/snap/db") as copy:
                 stored = check.stored_in_snapshot(copy.path, trailer=False, prefix=prefix)
         else:
             what = "the cluster's data"

@@ -100,6 +100,6 @@ def _find_etcd_backup(
         return server_backup
     older_backups = newest_first[newest_first.index(server_backup) + 1 :] if server_backup else newest_first
     # The next backup that has a Kubernetes version belongs to an earlier upgrade.
-    of_this_upgrade = takewhile(lambda backup: backup.version is None, older_backups)
+    of_this_upgrade = takewhile(lambda backup: backup.kubernetes_version is None, older_backups)
     etcd_backups = [backup for backup in of_this_upgrade if ETCD in backup.versions]
     return next((backup for backup in etcd_backups if backup.versions[ETCD] != current_etcd), None)

@@ -80,7 +80,11 @@ def _flags(pod: Pod) -> tuple[str, ...]:
 def _end_trial(pod: Pod) -> None:
     container = component_container(pod)
     container["command"] = [arg for arg in container["command"] if not arg.startswith(f"--{emulation.FLAG}=")]
-    set_list(container, "env", [each for each in container.get("env") or () if each.get("name") != emulation.SINCE])
+    set_list(
+        container,
+        "env",
+        [each for each in container.get("env") or () if each.get("name") != emulation.TRIAL_START_VARIABLE],
+    )
 
 
 def _describe_changes(old: Pod, new: Pod) -> Iterator[str]:

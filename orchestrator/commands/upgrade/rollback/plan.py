@@ -24,7 +24,7 @@ from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.packages.steps import PrefetchPackages, SetPackageRepository
-from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S, MaintenanceOptions, MaintenanceSteps
+from orchestrator.maintenance.rolling.plan import API_STABLE_S, GATE_S, MaintenanceOptions, MaintenanceSteps
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 KIND = "rollback"
@@ -37,17 +37,17 @@ class RollbackRequest:
     name: str  # the name of the plan
     owner: str  # the owner of the cordon
     control_planes: tuple[str, ...]
-    flags: DrainParams  # the parameters of the drain
+    drain_params: DrainParams
     drain_timeout_s: float | None
     etcd_data_copy: str  # a copy of the etcd member's data that replaces the current data; "" to keep it
     takes_snapshot: bool  # take an etcd snapshot first
-    etcd: str  # the version of etcd's manifest, if that is restored; else ""
+    etcd_version: str  # the version of etcd's manifest, if that is restored; else ""
     updates_kubeadm_config: bool  # set the cluster's version in kubeadm's ClusterConfiguration
-    address: str = ""  # the node's address and provider ID, to undo the run while the API server is down
+    node_address: str = ""  # the node's address and provider ID, to undo the run while the API server is down
     provider: str = ""
     keep_settings: bool = False  # the older version keeps the settings of the current manifests
     lacks_images: bool = False  # the kubelet has deleted images of the older version
-    packages: bool = True  # the binaries come from packages
+    uses_packages: bool = True  # the binaries come from packages
     api_down: bool = False  # the only API server is down: no drain is possible, and the lock is on the node's disk
     hooks: NodeHooks = NO_HOOKS
     api_address: ApiAddress | None = None
@@ -82,7 +82,7 @@ def rollback(node: str, to: Version, target: RollbackTarget | None, request: Rol
     if request.api_down:  # no drain is possible; a kubelet that restarts leaves the pods running
         lane += _downgrade_steps(build, node, to, target, request)
     else:
-        options = MaintenanceOptions(request.name, request.owner, request.flags, request.drain_timeout_s)
+        options = MaintenanceOptions(request.name, request.owner, request.drain_params, request.drain_timeout_s)
         maintenance = MaintenanceSteps(build, request.control_planes, options, reason=f"back to {version}")
         lane += maintenance.out_of_service(node, lambda _drain: _downgrade_steps(build, node, to, target, request))
     with_hooks = request.hooks.around(build, node, lane)
@@ -99,35 +99,35 @@ def _downgrade_steps(
     version = str(to)
     control_planes = request.control_planes
 
-    if request.packages:
+    if request.uses_packages:
         yield step(SetPackageRepository.Params(minor=minor(to)), FILE_S)
     # Move the API's virtual IP, if there is one, to another node until this one is healthy again.
     yield from handover.hand_over(build, node, request.api_address)
     kubelet = DowngradePackages.Params(version=version, packages=KUBELET_PACKAGES, control_planes=control_planes)
-    yield step(kubelet, PACKAGE_S, mark=":kubelet")
+    yield step(kubelet, PACKAGE_S, id_suffix=":kubelet")
     if target:
         manifests = RollBackStaticPods.Params(
             version=version,
             manifests=tuple(sorted(target.files.values())),
             data=request.etcd_data_copy,
             control_planes=control_planes,
-            etcd=request.etcd,
+            etcd=request.etcd_version,
             keep_settings=request.keep_settings,
-            address=request.address,
+            address=request.node_address,
             provider=request.provider,
             reverts_etcd=bool(request.etcd_data_copy),  # the old data also reverts the run's own Lease
         )
         yield step(manifests, KUBEADM_S)
-    yield step(DowngradePackages.Params(version=version, packages=("kubeadm",)), PACKAGE_S, mark=":kubeadm")
+    yield step(DowngradePackages.Params(version=version, packages=("kubeadm",)), PACKAGE_S, id_suffix=":kubeadm")
     gate = HealthGate.Params(
         checks=("node", "components", "daemons", "api", "etcd"),
         version=version,
         control_planes=control_planes,
-        lasts_s=LASTS_S,
+        lasts_s=API_STABLE_S,
         baseline_step_id="",
         rollback=True,
     )
-    yield step(gate, GATE_S, mark=":back")
+    yield step(gate, GATE_S, id_suffix=":back")
     yield from handover.take_back(build, node, request.api_address)
     if request.updates_kubeadm_config:
         yield step(RestoreKubeadmSettings.Params(version=version), FILE_S)

@@ -121,7 +121,7 @@ class RollBackStaticPods(Converge):
         # If the job is running or has succeeded, this only gets its result.
         result = packages.run_job(writer, step, argv, run)
         try:
-            check_result(writer.host(step.node), result, remedy=recovery_commands(step, run.run, control_plane=True))
+            check_result(writer.host(step.node), result, remedy=recovery_commands(step, run.run_id, control_plane=True))
         except CommandFailed as err:
             err.add_note(describe_static_pods(writer, step.node))
             raise
@@ -314,7 +314,12 @@ class DowngradePackages(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: KubeletFacts, run: StepContext) -> None:
         source = packages.source_of(facts)
-        remedy = f"check the available versions with `{source.versions}` on {step.node}, then resume"
+        remedy = f"check the available versions with `{source.list_versions_command}` on {step.node}, then resume"
         install_and_restart(
-            writer, step, facts, run, command=source.install(INSTALL_AND_RESTART, older=True), remedy=remedy
+            writer,
+            step,
+            facts,
+            run,
+            command=source.install_script(INSTALL_AND_RESTART, allow_downgrades=True),
+            remedy=remedy,
         )

@@ -21,7 +21,7 @@ from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.packages.steps import PrefetchPackages, SetPackageRepository
-from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S
+from orchestrator.maintenance.rolling.plan import API_STABLE_S, GATE_S
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 
@@ -74,7 +74,7 @@ def rollback(request: TrialRollback) -> Plan:
             checks=("components", "api"),
             version=version,
             control_planes=rolled_back,
-            lasts_s=LASTS_S,
+            lasts_s=API_STABLE_S,
             baseline_step_id="",
             rollback=True,
         )

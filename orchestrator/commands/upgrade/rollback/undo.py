@@ -25,16 +25,16 @@ from orchestrator.errors import Refused
 from orchestrator.kube.versions import minor, parse
 from orchestrator.maintenance.components.static_pods import StaticPodVersions
 from orchestrator.maintenance.drain import plan as drains
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, UncordonAfterMaintenance
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.packages.steps import PackageFacts, SetPackageRepository
-from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S
+from orchestrator.maintenance.rolling.plan import API_STABLE_S, GATE_S
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 #: Action -> why a rollback cannot be undone once such a step has begun.
 _IRREVERSIBLE = {
     RestoreKubeadmSettings.name: "the older version is running, and kubeadm's configuration may already refer to it",
-    RestoreCordonState.name: "the older version is in service",
+    UncordonAfterMaintenance.name: "the older version is in service",
     TidyHost.name: "the older version is in service",
     SwitchService.name: "it has switched services to the older version",
 }
@@ -100,7 +100,7 @@ def _reinstate_static_pods(
             checks=("api",),
             version="",
             control_planes=(step.node,),
-            lasts_s=LASTS_S,
+            lasts_s=API_STABLE_S,
             baseline_step_id="",
             rollback=True,
         )

@@ -88,19 +88,21 @@ def units(situation: ServiceSituation) -> Iterator[Finding]:
         if host not in situation.layout.selected:
             continue
         # `installed` is the version of the binary, and `running` that of the process.
-        if service.installed is None:
-            text = f"{service.unit} starts {service.binary}, which is not a {service.component} binary"
+        if service.installed_version is None:
+            text = f"{service.unit} starts {service.binary_path}, which is not a {service.component} binary"
             text += ", so it cannot be upgraded"
             remedy = f"upgrade it manually, and set services.units to [{host}/{service.component}=none]"
             remedy += f". See: {HELP_SETTINGS}"
             severity = Severity.WARNING if service.component == ETCD else Severity.FORBIDDEN
             yield Finding("ProgramUnknown", severity, host, text, remedy)
-        elif not service.runs:
+        elif not service.is_running:
             text = f"{service.unit} is {service.state}; the upgrade would start it"
             yield Finding("ServiceDown", Severity.ERROR, host, text, f"journalctl -u {service.unit} -n 50")
-        elif service.running != service.installed:
-            text = f"{service.component} {service.running} is running, but {service.installed} is installed"
-            text += f", so a rollback to {service.running} is not possible"
+        elif service.running_version != service.installed_version:
+            text = (
+                f"{service.component} {service.running_version} is running, but {service.installed_version} is "
+                f"installed, so a rollback to {service.running_version} is not possible"
+            )
             yield Finding("NotRestarted", Severity.WARNING, host, text, f"keep a copy of /proc/{service.pid}/exe")
     yield from _changed_units(situation)
 
@@ -130,7 +132,7 @@ def binaries(situation: ServiceSituation) -> Iterator[Finding]:
     for instance in situation.services_to_upgrade:
         host = instance.host
         binary = instance.binary
-        path = instance.service.binary
+        path = instance.service.binary_path
         directory = path.rpartition("/")[0]
         by_directory[host, directory].append(instance)
         if binary.readonly:
@@ -204,7 +206,11 @@ def etcd_members(situation: ServiceSituation) -> Iterator[Finding]:
         )
     if not restarts_etcd:
         return
-    known = {member_of(facts, instance.service) for instance in situation.layout.of(ETCD) if instance.service.installed}
+    known = {
+        member_of(facts, instance.service)
+        for instance in situation.layout.of(ETCD)
+        if instance.service.installed_version
+    }
     for member in (member for member in facts.members if member not in known):
         text = f"no service was found for etcd member {member.label} ({', '.join(member.peer_urls)})"
         remedy = f"list its host in services.hosts. See: {HELP_SETTINGS}"
@@ -340,11 +346,11 @@ def servers(situation: ServiceSituation) -> Iterator[Finding]:
     """Check each API server."""
     api_servers = situation.layout.of(API_SERVER)
     for instance in api_servers:
-        if instance.service.runs and (problem := situation.api_problems.get(instance.host)):
+        if instance.service.is_running and (problem := situation.api_problems.get(instance.host)):
             text = f"the API server is not healthy: {problem}"
             remedy = f"journalctl -u {instance.service.unit} -n 50"
             yield Finding("ApiServer", Severity.FORBIDDEN, instance.host, text, remedy)
-        elif not instance.service.runs:
+        elif not instance.service.is_running:
             text = (
                 f"{instance.service.unit} is {instance.service.state}, but the health checks wait for every API server"
             )

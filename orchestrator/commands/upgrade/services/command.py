@@ -32,9 +32,9 @@ from orchestrator.errors import BadUsage, FactUnreadable, HostError, Orchestrato
 from orchestrator.kube.versions import Stage, UpgradePath, Version, minor, target, upgrade_path
 from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.etcd.members import EtcdFacts
-from orchestrator.maintenance.etcd.quorum import ask_members
+from orchestrator.maintenance.etcd.quorum import first_responding_member_list
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity, worst_first
-from orchestrator.maintenance.health.leases import LEADER_LEASE_S
+from orchestrator.maintenance.health.leases import MAX_LEADER_LEASE_AGE_S
 from orchestrator.maintenance.packages.files.locations import FORMS, ReleaseFiles
 from orchestrator.transport.locate import network_address
 
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from orchestrator.maintenance.packages.files.facts import BinaryFile
 
 #: If a Lease has not been renewed for this long, its component no longer uses leader election.
-_ABANDONED_LEASE_S = 6 * LEADER_LEASE_S
+_ABANDONED_LEASE_S = 6 * MAX_LEADER_LEASE_AGE_S
 #: The checks for kubeadm clusters that also apply without kubeadm.
 _SHARED_CHECKS = (
     cluster.nodes,
@@ -68,7 +68,7 @@ class PreparedServices:
 
     current: Version  # the version of the oldest API server
     path: UpgradePath  # the versions that Kubernetes goes through
-    etcd: tuple[Version, ...]  # the versions that etcd goes through
+    etcd_path: tuple[Version, ...]  # the versions that etcd goes through
     plan: Plan
     findings: tuple[Finding, ...]
     services: tuple[HostService, ...]
@@ -81,7 +81,7 @@ class PreparedServices:
 def discover_services(app: Connection, survey: HostSurvey, *, with_files: bool) -> ClusterServices:
     """Find the services, unless kubeadm runs everything, or there is nothing to do for its external etcd."""
     reachable = survey.hosts.values()
-    uses_cluster_api = any(host.machines for host in reachable)
+    uses_cluster_api = any(host.capi_machines for host in reachable)
     if uses_cluster_api or not reachable:
         return ClusterServices()
     has_static_api_server = any(API_SERVER in host.manifests for host in reachable)
@@ -128,7 +128,7 @@ def read_layout(
     """Read the binaries of the services, and the etcd members."""
     instances = _read_binaries(reader, discovered, components)
     try:
-        responding_host, etcd = ask_members(reader, discovered.hosts_of(ETCD))
+        responding_host, etcd = first_responding_member_list(reader, discovered.hosts_of(ETCD))
     except (FactUnreadable, HostError):  # a check reports that
         responding_host = ""
         etcd = EtcdFacts()
@@ -161,7 +161,7 @@ def _read_binaries(
     in_use = list(facts.in_use(discovered, components))
     paths: dict[str, list[str]] = {}
     for host, service in in_use:
-        paths.setdefault(host, []).extend([service.binary, *facts.tool_names(discovered, host, service)])
+        paths.setdefault(host, []).extend([service.binary_path, *facts.tool_names(discovered, host, service)])
     binaries = run_all(paths, lambda host: facts.parse_binaries(reader.ask(host, facts.READ_BINARIES, *paths[host])))
 
     instances = []
@@ -171,7 +171,7 @@ def _read_binaries(
             tool = binaries[host].get(name)
             if tool and not tool.package and not tool.readonly:
                 tools[tool.path.rpartition("/")[2]] = tool.path
-        binary = binaries[host].get(service.binary, HostBinary(service.binary))
+        binary = binaries[host].get(service.binary_path, HostBinary(service.binary_path))
         instances.append(HostService(host, service, binary, tools))
     return instances
 
@@ -202,7 +202,7 @@ class ServiceUpgrade:
     def files_for(self, instance: HostService, to: Version) -> tuple[BinaryFile, ...]:
         """Return the verified binary of a service, and those of its client tools that `--files` provides."""
         tools = {name: path for name, path in instance.tools.items() if _provides(self.files, name, to)}
-        host_paths = {instance.component: instance.service.binary, **tools}
+        host_paths = {instance.component: instance.service.binary_path, **tools}
         architecture = self.discovered.hosts[instance.host].architecture
         return tuple(
             msgspec.structs.replace(self.files.binary(name, to, architecture), host_path=path)
@@ -264,7 +264,7 @@ class ServiceUpgrade:
         binary = Path(binary_file.path)
         # If a script starts the binary, only the process has the flags. 0 tells the query to read them from the unit.
         flags_pid = 0 if service.direct else service.pid
-        args = (service.component, service.unit, str(flags_pid), service.binary)
+        args = (service.component, service.unit, str(flags_pid), service.binary_path)
         try:
             return facts.parse_flag_check(reader.ask(instance.host, facts.CHECK_FLAGS, *args, stdin=binary))
         except OrchestratorError as err:
@@ -296,14 +296,16 @@ def read_services(
     components: Collection[str] = (ETCD,),
 ) -> ServiceUpgrade:
     """Read the services of these components, and find the versions that etcd goes through."""
-    if not discovered.of(ETCD) and not discovered.of(API_SERVER):
+    if not discovered.units_by_host(ETCD) and not discovered.units_by_host(API_SERVER):
         return ServiceUpgrade(
             discovered, ServiceLayout(services=(), selected=frozenset()), EtcdFacts(), files, etcd_path=()
         )
     selected = options.nodes or (*discovered.hosts, *discovered.unreached)
     layout, members = read_layout(reader, discovered, selected, components)
     versions = [
-        each.service.version for each in layout.of(ETCD) if each.host in layout.selected and each.service.installed
+        each.service.version
+        for each in layout.of(ETCD)
+        if each.host in layout.selected and each.service.installed_version
     ]
     oldest = min(filter(None, versions), default=None)
     etcd_path = facts.etcd_path(oldest, files.versions(ETCD)) if oldest else ()
@@ -347,7 +349,7 @@ def prepare(
     return PreparedServices(
         current=current,
         path=path,
-        etcd=services.etcd_path,
+        etcd_path=services.etcd_path,
         plan=plan,
         findings=_run_preflight(app, options, services, plan, situation, say),
         services=layout.services,

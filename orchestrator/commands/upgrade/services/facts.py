@@ -124,14 +124,16 @@ def in_use(
     """Yield host and service, in the order of the components. A unit that is stopped and disabled is not in use."""
     for component in (component for component in COMPONENTS if component in components):
         yield from (
-            (host, service) for host, service in discovered.of(component).items() if service.runs or service.enabled
+            (host, service)
+            for host, service in discovered.units_by_host(component).items()
+            if service.is_running or service.enabled
         )
 
 
 def tool_names(discovered: ClusterServices, host: str, service: SystemdService) -> tuple[str, ...]:
     """Return the CLI tools that are upgraded together with a service, as paths or names for `READ_BINARIES`."""
     if service.component == ETCD:
-        return tuple(f"{service.binary.rpartition('/')[0]}/{name}" for name in ("etcdctl", "etcdutl"))
+        return tuple(f"{service.binary_path.rpartition('/')[0]}/{name}" for name in ("etcdctl", "etcdutl"))
     component_with_kubectl = API_SERVER if discovered.hosts[host].of(API_SERVER) else KUBELET
     return ("kubectl",) if service.component == component_with_kubectl else ()
 

@@ -19,7 +19,7 @@ def document(services: Sequence[HostService]) -> list[RecognisedService]:
         build(
             RecognisedService,
             instance.service,
-            program=instance.service.binary,
+            program=instance.service.binary_path,
             host=instance.host,
             version=str(instance.service.version or ""),
             files=list(filter(None, (*instance.service.files, instance.service.config_file))),
@@ -35,8 +35,8 @@ def table(services: Sequence[HostService], *, wide: bool = False) -> list[str]:
     for instance in services:
         service = instance.service
         unit = "" if service.unit == f"{service.component}.service" else f" ({service.unit})"
-        version = f"{service.version or 'unknown'}{'' if service.runs else ', stopped'}"
-        binary = service.binary + ("" if service.user == "root" else f" as {service.user}")
+        version = f"{service.version or 'unknown'}{'' if service.is_running else ', stopped'}"
+        binary = service.binary_path + ("" if service.user == "root" else f" as {service.user}")
         hosts.setdefault((service.component + unit, version, binary), []).append(instance.host)
     rows = [(*row, names(row_hosts)) for row, row_hosts in hosts.items()]
     return columns(("SERVICE", "VERSION", "BINARY", "HOSTS"), rows, optional=("BINARY",), wide=wide)

@@ -2,7 +2,7 @@
 
 An `instance` is one service on one host. To switch it is to replace its binary and restart it. Of the shared steps,
 `gate(host, name, *checks)` waits for health checks, `baseline` records the health that they compare with, and
-`hand_over` and `take_back` move the API's virtual IP away from a host and back.
+`release_virtual_ip` and `restore_virtual_ip` move the API's virtual IP away from a host and back.
 """
 
 from __future__ import annotations
@@ -189,19 +189,19 @@ class ServicesMethod(UpgradeMethod):
         host = member.host
         if not self.layout.control_planes:  # a kubeadm cluster: no API server is a service
             return self._with_hooks(host, self._switches([member], to))
-        restart = self._with_hooks(host, [*self.maintenance.hand_over(host), *self._switches([member], to)])
-        return [*restart, self.maintenance.gate(host, "served", "api"), *self.maintenance.take_back(host)]
+        restart = self._with_hooks(host, [*self.maintenance.release_virtual_ip(host), *self._switches([member], to)])
+        return [*restart, self.maintenance.gate(host, "served", "api"), *self.maintenance.restore_virtual_ip(host)]
 
     def _server_steps(self, server: HostService, to: Version) -> Steps:
         """Restart an API server while the others serve. The next one waits until load balancers use it again."""
         lane: Steps = [self.maintenance.baseline(server.host)]
-        if all(instance.service.runs for instance in self.layout.of(API_SERVER)):
+        if all(instance.service.is_running for instance in self.layout.of(API_SERVER)):
             lane.append(self.maintenance.gate(server.host, "before", "api"))
         restart = [
-            *self.maintenance.hand_over(server.host),
+            *self.maintenance.release_virtual_ip(server.host),
             *self._switches([server], to),
-            self.maintenance.gate(server.host, "upgraded", "api", lasting=True),
-            *self.maintenance.take_back(server.host),
+            self.maintenance.gate(server.host, "upgraded", "api", require_stable_api=True),
+            *self.maintenance.restore_virtual_ip(server.host),
         ]
         return lane + self._with_hooks(server.host, restart)
 
@@ -267,7 +267,7 @@ def _switch_params(
     return SwitchService.Params(
         component=instance.component,
         unit=instance.service.unit,
-        program=instance.service.binary,
+        program=instance.service.binary_path,
         version=str(to),
         control_planes=layout.control_planes,
         etcd_hosts=layout.etcd_hosts if restarts_member else (),
@@ -297,7 +297,7 @@ def rollback(
     node_services = [instance for instance in services if instance.component in NODE_COMPONENTS]
     checks_node = bool(node_services) and name in layout.nodes and not api_down
     # A kubelet that is not running stops no pods, so a drain would wait forever.
-    can_drain = checks_node and all(instance.service.runs for instance in node_services)
+    can_drain = checks_node and all(instance.service.is_running for instance in node_services)
 
     def work(drain: Step[DrainParams] | None) -> Steps:
         steps = _switch_back(maintenance, layout, services, to, tools, drain)
@@ -336,5 +336,5 @@ def _switch_back(
         steps.append(maintenance.build.step(host, params, SWITCH_S, f":{instance.component}"))
     interrupts_api = any(instance.component in (ETCD, API_SERVER) for instance in services)
     if interrupts_api:
-        return [*maintenance.hand_over(host), *steps, *maintenance.take_back(host)]
+        return [*maintenance.release_virtual_ip(host), *steps, *maintenance.restore_virtual_ip(host)]
     return steps

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from orchestrator import suggest
-from orchestrator.cluster.cached import use_ssh_like
+from orchestrator.cluster.cached import reuse_ssh_settings
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_running_commands
 from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, ClusterServices
@@ -52,8 +52,10 @@ def prepare(
     reader = app.reader
     discovered = _discover_services(app, host, nodes)
     api_down = nodes is None
-    is_kubeadm_cluster = not discovered.of(API_SERVER)  # no API server is a service, but etcd may still be one
-    if is_kubeadm_cluster and host not in discovered.of(ETCD):
+    is_kubeadm_cluster = not discovered.units_by_host(
+        API_SERVER
+    )  # no API server is a service, but etcd may still be one
+    if is_kubeadm_cluster and host not in discovered.units_by_host(ETCD):
         return None
     _require_reachable(discovered, host)
     layout, etcd = read_layout(reader, discovered, [host], (ETCD,) if is_kubeadm_cluster else COMPONENTS)
@@ -82,7 +84,7 @@ def prepare(
 
 def _etcd_upgrade_is_complete(layout: planner.ServiceLayout) -> bool:
     """Return whether all members are running, with the same version."""
-    versions = {instance.service.running for instance in layout.of(ETCD)}
+    versions = {instance.service.running_version for instance in layout.of(ETCD)}
     return len(versions) == 1 and None not in versions
 
 
@@ -117,7 +119,7 @@ def _discover_services(app: Connection, host: str, nodes: Sequence[Node] | None)
         return ClusterServices()
     if busy := runs.active_run(app.session.server):
         raise Locked(f"{busy} is still running on this cluster", remedy="stop it with Ctrl-C, and try again")
-    use_ssh_like(app, last_upgrade)
+    reuse_ssh_settings(app, last_upgrade)
     # Act as if the API had responded before, so that an API server that comes back gets its time to start.
     app.session.expects_api = True
     why_offline = ApiUnreachable("no API server responds", remedy="")

@@ -31,8 +31,8 @@ class ServiceRollbackTarget:
 
 def previous_version(instance: HostService) -> Version | None:
     """Return the version before the service's last switch; that of its binary if a rollback stopped halfway."""
-    installed = instance.service.installed
-    running = instance.service.running
+    installed = instance.service.installed_version
+    running = instance.service.running_version
     if installed and running and installed < running:
         return installed
     return max((version for version in instance.binary.kept if installed and version < installed), default=None)
@@ -47,7 +47,7 @@ def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Se
     candidates = _by_previous_version([instance for instance in kubernetes if instance.service.version == newest])
     previous_etcd = previous_version(member) if member else None
     only_etcd_is_left = not candidates
-    etcd_is_down = member is not None and not member.service.runs
+    etcd_is_down = member is not None and not member.service.is_running
     if member and previous_etcd and (only_etcd_is_left or etcd_is_down):
         _require_readable_data(member, previous_etcd, etcd)
         return ServiceRollbackTarget(previous_etcd, (member,))

@@ -38,8 +38,13 @@ from orchestrator.maintenance.drain_rules.filters import PodAction
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.members import find_problems, without_absent
-from orchestrator.maintenance.etcd.membership import quorum_problem_without
-from orchestrator.maintenance.etcd.quorum import QUORUM_WAIT_S, ask_members, read_members, wait_for_quorum_without
+from orchestrator.maintenance.etcd.membership import why_restart_loses_quorum
+from orchestrator.maintenance.etcd.quorum import (
+    QUORUM_WAIT_S,
+    first_responding_member_list,
+    read_members,
+    wait_for_quorum_without,
+)
 from orchestrator.maintenance.health.baseline import problems_if_temporary
 from orchestrator.maintenance.packages import steps as packages
 from orchestrator.maintenance.poll import problem_after_polling
@@ -63,8 +68,8 @@ class SwitchService(Converge):
 
     name = "service.switch"
     label = "replace"
-    doing = "replacing a binary on"
-    label_has_mark = True  # the component in the step's ID completes the label: `replace etcd`
+    progress_label = "replacing a binary on"
+    label_shows_id_suffix = True  # the component in the step's ID completes the label: `replace etcd`
 
     class Params(StepParams, frozen=True):
         """A service, and the version that it gets. The binaries are already on the host."""
@@ -99,13 +104,15 @@ class SwitchService(Converge):
         params = step.params
         service = _read_service(reader, step)
         job = packages.job_status(reader, step)
-        has_version = str(service.running) == params.version and str(service.installed) == params.version
+        has_version = (
+            str(service.running_version) == params.version and str(service.installed_version) == params.version
+        )
         runs_new_binary = has_version and not service.replaced  # `replaced`: the file changed after the process started
         # A job that is still running may yet switch back to the old binary.
         switch_is_final = job.state == "absent" or job.succeeded
         facts = self.Facts(
-            installed=str(service.installed or ""),
-            running=str(service.running or ""),
+            installed=str(service.installed_version or ""),
+            running=str(service.running_version or ""),
             switched=runs_new_binary and switch_is_final,
             job_state=job.state,
         )
@@ -202,16 +209,16 @@ def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchService.Para
 
     def find_problem() -> str:
         try:
-            responding_host, etcd = ask_members(reader, others_first)
+            responding_host, etcd = first_responding_member_list(reader, others_first)
         except (FactUnreadable, HostError) as err:
             return f"no etcd member responds; {err}"
         if not responding_host:
             return "no etcd member responds"
         member = member_of(etcd, service)
-        return quorum_problem_without(etcd, [member.id] if member else []) or etcd_skew_problem(etcd, to)
+        return why_restart_loses_quorum(etcd, [member.id] if member else []) or etcd_skew_problem(etcd, to)
 
     # Starting a member that is down cannot cost the quorum.
-    if step.params.rollback and not service.runs:
+    if step.params.rollback and not service.is_running:
         return
     if why := problem_after_polling(run, find_problem, QUORUM_WAIT_S):
         status = suggest.orchestrator("etcd status")
@@ -287,7 +294,7 @@ def _wait_until_ready(reader: ClusterReader, step: Step[SwitchService.Params], r
         is_crash_looping = service.restarts >= initial.restarts + CRASH_LOOP_RESTARTS
         if is_crash_looping or service.state.startswith(("failed", "inactive")):
             raise fail(f"{service.unit} is {service.state}, after {service.restarts} restarts")
-        if params.has_leader_election and service.runs:
+        if params.has_leader_election and service.is_running:
             return lease_problem()
         return _readiness_problem(reader, step, service)
 
@@ -305,13 +312,13 @@ def _tolerating_temporary_errors(find_problem: Callable[[], str]) -> str:
 
 def _readiness_problem(reader: ClusterReader, step: Step[SwitchService.Params], service: SystemdService) -> str:
     """Return why a service is not ready; "" if it is. Kubelets are covered by the health checks."""
-    if not service.runs:
+    if not service.is_running:
         return f"{service.unit} is {service.state}"
     try:
         if service.component == API_SERVER:
             problem, _version = parse_api(reader.ask(step.node, queries.API, queries.CHECK_ONCE))
             return problem
-        return _member_problem(reader, step.node, service, service.running) if service.component == ETCD else ""
+        return _member_problem(reader, step.node, service, service.running_version) if service.component == ETCD else ""
     except FactUnreadable as err:  # a starting server gives incomplete responses
         return str(err)
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 
 from orchestrator.cluster.facts.limits import CERTIFICATE_EXPIRY_WARNING_S
 from orchestrator.cluster.facts.openpgp import PgpKey
-from orchestrator.cluster.facts.packages import TRUSTED, AvailablePackages, key_expiries, parse_available
+from orchestrator.cluster.facts.packages import GLOBAL_KEYRING_PREFIX, AvailablePackages, key_expiries, parse_available
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.offers import NodePackages
 from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
@@ -42,7 +42,7 @@ class KeyRenewal:
 class KeyRenewals:
     """What an upgrade does about the keys."""
 
-    packages: NodePackages  # what the hosts are offered, once they have their keys
+    packages_after_renewal: NodePackages  # what the hosts are offered, once they have their keys
     renewals: Mapping[str, tuple[KeyRenewal, ...]] = field(default_factory=dict)  # by node
     notes: tuple[Finding, ...] = ()
 
@@ -209,7 +209,7 @@ def _extended_keys(keyrings: Mapping[str, Collection[PgpKey]], published: Mappin
 
 def _new_keys(keyrings: Mapping[str, Collection[PgpKey]], published: Mapping[str, PgpKey]) -> list[KeyRenewal]:
     """Return the published keys that the host lacks. They never go where apt would trust them for all repositories."""
-    repository_keyrings = [path for path in keyrings if not path.startswith(TRUSTED)]
+    repository_keyrings = [path for path in keyrings if not path.startswith(GLOBAL_KEYRING_PREFIX)]
     if not repository_keyrings:
         return []
     known = tuple(key for keys in keyrings.values() for key in keys)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from orchestrator import suggest
-from orchestrator.cluster.facts.emulation import Trial, configured_trial, running_trial
+from orchestrator.cluster.facts.emulation import Trial, configured_trial, trial_in_manifests
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, KubeadmBackup, with_version
 from orchestrator.commands.upgrade.options import TrialPhase
@@ -51,7 +51,7 @@ class _ManifestBackup:
 def find_trial(configuration: str, control_planes: Iterable[HostFacts]) -> Trial | None:
     """Return the trial in progress. While it is being finished, or after a restore, only the manifests show it."""
     manifests = (manifest for host in control_planes for manifest in host.manifests.values())
-    return configured_trial(configuration) or running_trial(manifests)
+    return configured_trial(configuration) or trial_in_manifests(manifests)
 
 
 def unemulated(host: HostFacts, emulated: Version) -> list[str]:
@@ -61,7 +61,7 @@ def unemulated(host: HostFacts, emulated: Version) -> list[str]:
         for manifest in host.manifests.values()
         if manifest.name in CONTROL_PLANE and _is_newer_minor(manifest.version, emulated)
     )
-    return [manifest.name for manifest in newer if not running_trial([manifest])]
+    return [manifest.name for manifest in newer if not trial_in_manifests([manifest])]
 
 
 def _is_newer_minor(version: Version | None, emulated: Version) -> bool:

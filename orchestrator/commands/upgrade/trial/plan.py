@@ -59,8 +59,10 @@ class TrialMethod(KubeadmMethod):
             lane = self.begin_node(node, to)
             lane += self.install_kubeadm(node, to)
             lane += self.run_kubeadm(node, to)
-            lane.append(self.maintenance.gate(node.name, "static-pods", *checks, version=str(to), lasting=True))
-            lane += self.maintenance.take_back(node.name)  # the API's virtual IP
+            lane.append(
+                self.maintenance.gate(node.name, "static-pods", *checks, version=str(to), require_stable_api=True)
+            )
+            lane += self.maintenance.restore_virtual_ip(node.name)  # the API's virtual IP
             lane += self.maintenance.end_node(node.name)
             lane.append(self.build.step(node.name, TidyHost.Params(), FILE_S))
             self.build.wave(lane)

@@ -73,7 +73,7 @@ def with_trial_options(options: UpgradeOptions, stored: TrialOptions | None) -> 
     reused = {
         name: getattr(stored, name)
         for name, flag in _FLAGS.items()
-        if flag not in options.typed and getattr(options, name) != getattr(stored, name)
+        if flag not in options.explicit_flags and getattr(options, name) != getattr(stored, name)
     }
     return replace(options, **reused), [_as_flag(_FLAGS[name], value) for name, value in reused.items()]
 

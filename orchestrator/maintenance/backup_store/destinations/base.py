@@ -28,7 +28,7 @@ class StoreBase(ABC):
     def __init__(self, url: str) -> None:
         self.url = url
 
-    def names(self) -> tuple[StoreEntry, ...]:
+    def list_files(self) -> tuple[StoreEntry, ...]:
         """List the stored files by name, without hidden and partial ones."""
         return tuple(sorted((f for f in self._files() if is_plain(f.name)), key=lambda f: f.name))
 

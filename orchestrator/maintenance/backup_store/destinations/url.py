@@ -17,7 +17,7 @@ from orchestrator.maintenance.backup_store.destinations.directory import Directo
 from orchestrator.maintenance.backup_store.destinations.host import HostStore
 from orchestrator.maintenance.backup_store.destinations.object_store import CREDENTIALS, ObjectStore
 from orchestrator.maintenance.backup_store.destinations.sftp import AccountStore
-from orchestrator.maintenance.backup_store.records import DATA
+from orchestrator.maintenance.backup_store.records import DATA_SUFFIX
 
 #: Returns the host for `sftp://[USER@]HOST[:PORT]` or for a node's name.
 HostResolver = Callable[[str], Host]
@@ -41,13 +41,13 @@ class Destination:
 
 def parse_destination(text: str) -> Destination:
     """Parse a destination. One that ends in `.db` is a single plain file that etcdutl can restore."""
-    return Destination(*split_file(text)) if text.endswith(DATA) else Destination(text, file="")
+    return Destination(*split_file(text)) if text.endswith(DATA_SUFFIX) else Destination(text, file="")
 
 
-def open_store(url: str, *, host: HostResolver | None) -> Store:
+def open_store(url: str, *, resolve_host: HostResolver | None) -> Store:
     """Open the store of a URL; `_FORMS` lists the forms. Nothing is connected before the first use.
 
-    With `host=None`, SFTP and NODE:/DIR destinations are refused. `sftp://HOST/~/DIR` is in the user's home directory.
+    With `resolve_host=None`, SFTP and NODE:/DIR destinations are refused. `sftp://HOST/~/DIR` is in the home directory.
     """
     if not url.strip() or "\0" in url or "\n" in url:
         raise BadUsage("the destination is empty or contains control characters", remedy=_FORMS)
@@ -59,7 +59,7 @@ def open_store(url: str, *, host: HostResolver | None) -> Store:
         if scheme == "file":
             return DirectoryStore(_file_url_path(url))
         if scheme == "sftp":
-            return _sftp_store(url, host)
+            return _sftp_store(url, resolve_host)
         raise BadUsage(f"unknown destination type {scheme}://", remedy=_FORMS)
     if match := match_node_path(url):
         node = match["node"]
@@ -69,14 +69,14 @@ def open_store(url: str, *, host: HostResolver | None) -> Store:
                 f"{url} is not a valid NODE:/DIR or URL",
                 remedy=f"use {node}:/DIR for a directory on node {node}, or ./{url} for a local one",
             )
-        return HostStore(_find_host(host, node, url), path, url, sudo=True)
+        return HostStore(_find_host(resolve_host, node, url), path, url, sudo=True)
     return DirectoryStore(Path(url).expanduser())
 
 
 def validate_destination(text: str) -> None:
     """Raise BadUsage if a destination is invalid. Connect to nothing."""
     unused_host = cast("Host", None)  # a store does not touch its host until it is read or written
-    open_store(parse_destination(text).url, host=lambda _: unused_host)
+    open_store(parse_destination(text).url, resolve_host=lambda _: unused_host)
 
 
 def match_node_path(text: str) -> re.Match[str] | None:
@@ -117,7 +117,7 @@ def split_file(text: str) -> tuple[str, str]:
     return directory + query, name
 
 
-def subdirectory(url: str, name: str) -> str:
+def join_url(url: str, name: str) -> str:
     """Append a name to the path of a destination, before any query."""
     path, query = _split_query(url)
     return f"{path.rstrip('/')}/{name}{query}"

@@ -216,7 +216,7 @@ def visible_words(stored: Iterable[StoredObjects]) -> list[str]:
     for objects in stored:
         words.update(_WORD.findall(objects.resource))
         if objects.cipher:
-            words.update(_WORD.findall(objects.cipher.key))
+            words.update(_WORD.findall(objects.cipher.key_name))
     return sorted(words)
 
 
@@ -268,15 +268,17 @@ def wrong_secret(objects: StoredObjects, path: str, error: str = "") -> Decrypti
     description = describe_cipher(cipher)
     text = f"{description} in {path} does not decrypt {objects.resource}" + (f" ({error})" if error else "")
     if cipher.provider == "kms":
-        return DecryptionProblem(text, f'check that the plugin for "{cipher.key}" is running and still has the old key')
+        return DecryptionProblem(
+            text, f'check that the plugin for "{cipher.key_name}" is running and still has the old key'
+        )
     return DecryptionProblem(
-        text, f'back up {path}, which the current data needs, then put the old secret of "{cipher.key}" back'
+        text, f'back up {path}, which the current data needs, then put the old secret of "{cipher.key_name}" back'
     )
 
 
 def describe_cipher(cipher: Cipher) -> str:
     """Return a phrase such as `the aescbc key "k1"`."""
-    key_name = cipher.key if cipher.key.isprintable() else cipher.key.encode("unicode_escape").decode()
+    key_name = cipher.key_name if cipher.key_name.isprintable() else cipher.key_name.encode("unicode_escape").decode()
     if cipher.provider == "kms":
         return f'the KMS {cipher.version} provider "{key_name}"'
     return f'the {cipher.provider} key "{key_name}"'

@@ -26,7 +26,7 @@ class KeyTestResult:
     """If both fields are empty, the server decrypted every sample."""
 
     problem: DecryptionProblem | None = None
-    not_tried: str = ""  # why the keys could not be tested
+    why_untested: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ def try_keys(
     """Read one object for each resource and key. `path` is the EncryptionConfiguration on the host."""
     for batch in sample_batches(stored):
         result = _read_samples(host, snapshot, location, batch, path)
-        if result.problem or result.not_tried:
+        if result.problem or result.why_untested:
             return result
     return KeyTestResult()
 
@@ -81,5 +81,5 @@ def _read_samples(
         error = shorten(section.text.rpartition("Internal error occurred: ")[2].strip(), _ERROR_CHARACTERS)
         return KeyTestResult(wrong_secret(unreadable, config_path, error))
     if "missing" in parts:
-        return KeyTestResult(not_tried=f"{parts['missing'][0].fields[0]} is missing")
-    return KeyTestResult() if "end" in parts else KeyTestResult(not_tried="a temporary API server did not respond")
+        return KeyTestResult(why_untested=f"{parts['missing'][0].fields[0]} is missing")
+    return KeyTestResult() if "end" in parts else KeyTestResult(why_untested="a temporary API server did not respond")

@@ -16,7 +16,7 @@ _IV_BYTES = 16
 _GCM_NONCE_BYTES = 12
 
 
-def find_wrong_secrets(
+def find_mismatched_keys(
     configuration: EncryptionConfiguration, path: str, stored: Iterable[StoredObjects]
 ) -> list[DecryptionProblem]:
     """Return a problem for each key that has the right name and does not decrypt. KMS plugins are not asked."""

@@ -81,7 +81,7 @@ def compare(name: str, node: str, output: str, expected: Snapshot, record: Recor
         revision=restored.revision,
         hash=restored.hash_value,
         counts=restored.key_counts,
-        member_hash=record.hashed.value if record and record.hashed else None,
+        member_hash=record.key_hash.value if record and record.key_hash else None,
         incomparable=_why_incomparable(restored, expected.revision, record),
         api_server=None,
     )
@@ -107,13 +107,13 @@ def _script_failure(parts: Sections) -> str:
 
 
 def _hash_mismatch(restored: _RestoredEtcd, revision: int, record: Record | None) -> list[str]:
-    if record is None or record.hashed is None or _why_incomparable(restored, revision, record):
+    if record is None or record.key_hash is None or _why_incomparable(restored, revision, record):
         return []
     mismatch = (
         f"at revision {revision} the keys have the hash {restored.hash_value:x}, "
-        f"but {record.hashed.value:x} on the member on {record.node}"
+        f"but {record.key_hash.value:x} on the member on {record.node}"
     )
-    return [] if restored.hash_value == record.hashed.value else [mismatch]
+    return [] if restored.hash_value == record.key_hash.value else [mismatch]
 
 
 def _seconds_between(parts: Sections, start: str, end: str) -> float:
@@ -126,12 +126,12 @@ def _why_incomparable(restored: _RestoredEtcd, revision: int, record: Record | N
     # Source: etcd 3.6, `HashByRev`, and seen on 3.6.6: the hash covers all keys up to the revision, without what was
     # compacted. So both must have the same compact revision. Patch releases keep different tombstones (etcd #18274). A
     # restore changes the hash only if it raises the revision; the restore of a drill does not.
-    if record is None or record.hashed is None:
+    if record is None or record.key_hash is None:
         return "the member's hash is unknown"
     if restored.key_hash is None or restored.key_hash.revision != revision:
         return "etcd did not report a hash"
-    if restored.key_hash.compact_revision != record.hashed.compact_revision:
-        return f"the member had compacted up to {record.hashed.compact_revision} when its hash was read"
+    if restored.key_hash.compact_revision != record.key_hash.compact_revision:
+        return f"the member had compacted up to {record.key_hash.compact_revision} when its hash was read"
     if restored.version != record.etcd:
         return f"the member's hash comes from etcd {record.etcd}"
     return ""
@@ -238,7 +238,7 @@ def _missing_objects(counts: Mapping[str, int], kinds: Sequence[Kind]) -> list[s
     ]
 
 
-def only_encrypted(result: DrillResult) -> bool:
+def only_decryption_failed(result: DrillResult) -> bool:
     """Whether the only problem is that the API server could not decrypt objects."""
     return bool(result.wrong) and all(_CANNOT_DECRYPT in text for text in result.wrong)
 

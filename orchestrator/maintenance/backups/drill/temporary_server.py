@@ -57,7 +57,7 @@ def resolve_location(
     node = location.node or (copy.record.node if copy.record else "")
     if not node:
         raise BadUsage("the snapshot has no record, so its node is unknown", remedy="pass --via HOST, or --here")
-    ensure_address_known(app, node, copy.record, say, chosen=bool(location.node))
+    ensure_address_known(app, node, copy.record, say, from_via=bool(location.node))
     return replace(location, node=node)
 
 

@@ -87,5 +87,5 @@ def max_delay_s(delay: Delay, strategy: EvictionStrategy, *, may_stop_first: boo
     if delay is Delay.NO_NODE and strategy.autoscaled:
         return math.inf
     if delay is Delay.NOT_READY and may_stop_first:  # it may be waiting for the old pod's leader lease
-        return max(_MIN_START_S, _START_TIME_FACTOR * (strategy.start_s or 0.0))
+        return max(_MIN_START_S, _START_TIME_FACTOR * (strategy.startup_s or 0.0))
     return _WAIT_LIMITS_S.get(delay, math.inf)

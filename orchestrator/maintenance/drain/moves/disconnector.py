@@ -36,7 +36,7 @@ from orchestrator.maintenance.drain.events import (
 )
 from orchestrator.maintenance.drain.eviction_queue import QueueView
 from orchestrator.maintenance.drain.moves import connections
-from orchestrator.maintenance.drain_rules.moved_pods import lost_service_labels, record_of_move, workload_of
+from orchestrator.maintenance.drain_rules.moved_pods import deployment_key_of, lost_service_labels, record_of_move
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -119,11 +119,11 @@ class Disconnector:
         task = _DisconnectTask(
             pod,
             ready_siblings=self._moves.ready_siblings(pod),
-            record=record_of_move(pod, self._moves.serving_before(pod), self._drain.run.run, self._clock.wall()),
+            record=record_of_move(pod, self._moves.serving_before(pod), self._drain.run.run_id, self._clock.wall()),
             labels=self._labels_to_change(pod),
             has_budget=has_budget,
             # Without a PDB, one dry run for each Deployment is enough.
-            needs_dry_run=has_budget or workload_of(pod) not in self._dry_run_passed,
+            needs_dry_run=has_budget or deployment_key_of(pod) not in self._dry_run_passed,
         )
         if task.labels:
             self.has_relabeled = True
@@ -155,15 +155,15 @@ class Disconnector:
         return partial(self._on_left_services, task.pod, task.record)
 
     def _labels_to_change(self, pod: Pod) -> Mapping[str, str]:
-        may_leave = self._clock.now() < self._drain.waits_end_at and workload_of(pod) not in self._refused
+        may_leave = self._clock.now() < self._drain.waits_end_at and deployment_key_of(pod) not in self._refused
         has_already_left = bool(lost_service_labels(pod))  # as after a killed run
         if may_leave or has_already_left:
             return self._drain.strategy(pod).service_labels
         return {}
 
     def _on_relabel_refused(self, pod: Pod, why: str) -> None:
-        if workload_of(pod) not in self._refused:
-            self._refused.add(workload_of(pod))
+        if deployment_key_of(pod) not in self._refused:
+            self._refused.add(deployment_key_of(pod))
             self._drain.warn_continuing_without(_DISCONNECTS, why)
         self._evict_without_relabeling(pod)
 
@@ -175,7 +175,7 @@ class Disconnector:
         strategy = self._drain.strategy(pod)
         pause_s = connections.quiet_s(strategy, self._moves.surge_rounds(pod))
         self._disconnected[pod.uid] = _DisconnectedPod(pod, record, strategy.service_labels, pause_s, self._clock.now())
-        self._dry_run_passed.add(workload_of(pod))
+        self._dry_run_passed.add(deployment_key_of(pod))
         self.cancel_disconnect(pod)
         self._notify(LeftServices(pod))
 

@@ -32,7 +32,9 @@ def moving_pods(reader: KubeReader, node: str) -> tuple[Pod, ...]:
     return tuple(p for p in reader.pods_on(node).pods if p.move and p.deleting_since is None and not p.finished)
 
 
-def give_back(writer: KubeWriter, node: str, strategies: Mapping[str, EvictionStrategy], run: StepContext) -> set[str]:
+def finish_or_revert_moves(
+    writer: KubeWriter, node: str, strategies: Mapping[str, EvictionStrategy], run: StepContext
+) -> set[str]:
     """Give the pods of `node` back to their ReplicaSets. Evict those whose new pods serve, if their PDBs allow it.
 
     `strategies` is by the key of the pod. Return the keys of the evicted pods.
@@ -61,7 +63,9 @@ def give_back(writer: KubeWriter, node: str, strategies: Mapping[str, EvictionSt
 def _replaced_pods(movable: Sequence[tuple[Pod, EvictionStrategy]], others: Iterable[Pod]) -> dict[str, Sequence[Pod]]:
     """Return UID -> ready siblings, for each pod that has a ready replacement, however new."""
     # The queue only counts pods here, so it gets no slots and no time to wait.
-    moves = MoveQueue(movable, others, max_starting=0, wait_limit_s=0.0, ends_at=0.0, now=0.0, deployment_locks={})
+    moves = MoveQueue(
+        movable, others, max_starting=0, replacement_timeout_s=0.0, waits_end_at=0.0, now=0.0, deployment_locks={}
+    )
     return {pod.uid: moves.ready_siblings(pod) for pod in moves.pop_replaced(now=math.inf)}
 
 

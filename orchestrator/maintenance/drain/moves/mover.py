@@ -35,10 +35,10 @@ from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
 from orchestrator.maintenance.drain.stranded import stranded_workloads
 from orchestrator.maintenance.drain_rules.moved_pods import (
     HASH_LABEL,
+    deployment_key_of,
     existing_record,
     lost_service_labels,
     record_of_move,
-    workload_of,
 )
 from orchestrator.text import names
 
@@ -51,7 +51,7 @@ SETTLED_S = 2.0
 #: Between two reads of a Deployment whose pod is moving: it may be scaled, changed or deleted in the meantime.
 READ_S = 2.0
 #: What a drain does without if pods may not leave their ReplicaSets.
-MOVES = "starting replacements before eviction"
+MOVES_DESCRIPTION = "starting replacements before eviction"
 
 
 #: What a worker returns, for the loop to run in its own thread.
@@ -160,9 +160,11 @@ class Mover:
         return self._moves.starting()
 
     def _leave_replica_set(self, pod: Pod) -> None:
-        record = record_of_move(pod, self._moves.serving_before(pod), self._drain.run.run, self._drain.run.clock.wall())
+        record = record_of_move(
+            pod, self._moves.serving_before(pod), self._drain.run.run_id, self._drain.run.clock.wall()
+        )
         self._drain.run.guard()
-        self._drain.run.emit("pod.moving", level="debug", pod=pod.key, deployment=workload_of(pod))
+        self._drain.run.emit("pod.moving", level="debug", pod=pod.key, deployment=deployment_key_of(pod))
         self._report_move_started(pod)
         self._records[pod.uid] = record  # the request may take effect even if it fails
 
@@ -186,7 +188,7 @@ class Mover:
         """Evict a pod that may not move, and the others of its Deployment. Other workloads still move."""
         if pod.namespace not in self._warned_namespaces:
             self._warned_namespaces.add(pod.namespace)
-            self._drain.warn_continuing_without(MOVES, why)
+            self._drain.warn_continuing_without(MOVES_DESCRIPTION, why)
         del self._records[pod.uid]
         self._report_move_ended(pod)
         self._release((pod, *self._moves.abandon(pod)))
@@ -197,7 +199,7 @@ class Mover:
 
     def _report_move_started(self, pod: Pod) -> None:
         self._reported_as_moving.add(pod.uid)
-        self._drain.run.emit("availability.moving", pod=pod.key, deployment=workload_of(pod))
+        self._drain.run.emit("availability.moving", pod=pod.key, deployment=deployment_key_of(pod))
 
     def _report_move_ended(self, pod: Pod, *, replaced: bool = False) -> None:
         """Report the end of a move, once. Until then, the report of the run counts the pod as available."""
@@ -269,7 +271,7 @@ class Mover:
             if not self._drain.strategy(pod).moves_first:  # it has only waited for its turn
                 self._release([pod])
             elif keep:
-                self._notify(Kept(pod))  # `give_back` follows at the end of the drain
+                self._notify(Kept(pod))  # `finish_or_revert_moves` follows at the end of the drain
             elif overdue.delay in NOT_CREATED:
                 self._return_to_replica_set(pod)
             else:
@@ -360,9 +362,9 @@ def _create_queue(drain: DrainContext) -> MoveQueue:
         [(pod, drain.strategy(pod)) for pod in pods],
         pods_in_namespaces(drain.writer, {pod.namespace for pod in pods}),
         max_starting=drain.params.parallel,
-        wait_limit_s=drain.params.replacement_timeout_s,
-        ends_at=drain.waits_end_at,
-        fails_at=deadline - READ_S,
+        replacement_timeout_s=drain.params.replacement_timeout_s,
+        waits_end_at=drain.waits_end_at,
+        failure_deadline=deadline - READ_S,
         now=drain.run.clock.now(),
         deployment_locks=drain.shared.deployment_locks,
     )

@@ -154,7 +154,7 @@ class Overdue:
     def message(self) -> str:
         """What Kubernetes reports about the replacement."""
         if self.new:
-            return self.new[0].waiting_why
+            return self.new[0].waiting_reason_and_message
         return self.refusal.message if self.refusal else ""
 
 
@@ -167,16 +167,16 @@ class MoveQueue:
         others: Iterable[Pod],  # all pods of their namespaces
         *,
         max_starting: int,  # how many pods may start concurrently, of all Deployments together
-        wait_limit_s: float,  # how long a Deployment waits for its next replacement at most; 0 for no limit
-        ends_at: float,  # when all stop waiting, to leave time for the evictions
-        fails_at: float = math.inf,  # the deadline for pods that are kept instead, because their replacements fail
+        replacement_timeout_s: float,  # how long a Deployment waits for its next replacement at most; 0 for no limit
+        waits_end_at: float,  # when all stop waiting, to leave time for the evictions
+        failure_deadline: float = math.inf,  # for pods that are kept instead, because their replacements fail
         now: float,
         deployment_locks: MutableMapping[WorkloadKey, object],  # the queue that holds each; drains share them
     ) -> None:
         self._max_starting = max_starting
-        self._replacement_timeout_s = wait_limit_s
-        self._waits_end_at = ends_at
-        self._failure_deadline = fails_at
+        self._replacement_timeout_s = replacement_timeout_s
+        self._waits_end_at = waits_end_at
+        self._failure_deadline = failure_deadline
         self._deployment_locks = deployment_locks
         self._workload_by_pod_uid: dict[str, _Workload] = {}
         self._workloads: dict[WorkloadKey, _Workload] = {}
@@ -421,7 +421,7 @@ def _is_unaccepted_failure(delay: Delay, strategy: EvictionStrategy) -> bool:
 
 def _startup_s(move: tuple[Pod, EvictionStrategy]) -> float:
     _, strategy = move
-    return strategy.start_s or 0.0
+    return strategy.startup_s or 0.0
 
 
 def workload_key(pod: Pod) -> WorkloadKey:

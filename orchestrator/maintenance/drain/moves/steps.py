@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from orchestrator.engine.actions import Converge
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import ApiError, FactUnreadable
-from orchestrator.maintenance.drain.moves.give_back import give_back, moving_pods
+from orchestrator.maintenance.drain.moves.give_back import finish_or_revert_moves, moving_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.forecast.survey import survey_node
 
@@ -59,4 +59,4 @@ class EndMoves(Converge):
             strategies = survey_node(writer, step.node, _FLAGS, run.clock.wall()).strategies_on(step.node)
         except (ApiError, FactUnreadable):  # all pods go back to their ReplicaSets
             strategies = {}
-        give_back(writer, step.node, strategies, run)
+        finish_or_revert_moves(writer, step.node, strategies, run)

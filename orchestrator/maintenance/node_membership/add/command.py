@@ -15,8 +15,7 @@ from orchestrator.addresses import join_host_port
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.host import parse_clock
 from orchestrator.cluster.facts.limits import CLOCK_ERROR_S
-from orchestrator.cluster.facts.packages import KUBERNETES as KUBERNETES_BINARIES
-from orchestrator.cluster.facts.packages import parse_available, pattern
+from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES, parse_available, pattern
 from orchestrator.cluster.facts.queries import CLOCK
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
@@ -28,7 +27,7 @@ from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version, minor, parse
 from orchestrator.maintenance.api_address.facts import KUBE_VIP, ApiAddress
 from orchestrator.maintenance.api_address.survey import find_address
-from orchestrator.maintenance.components.static_pods import find_misplaced_data
+from orchestrator.maintenance.components.static_pods import data_dir_mismatches
 from orchestrator.maintenance.findings import Severity
 from orchestrator.maintenance.node_membership.add import plan as planner
 from orchestrator.maintenance.node_membership.add.facts import (
@@ -37,7 +36,7 @@ from orchestrator.maintenance.node_membership.add.facts import (
     ClusterToJoin,
     HostProblem,
     HostState,
-    RoleNeeds,
+    NodeRequirements,
     Route,
     dual_stack_addresses,
     machine_problem,
@@ -59,7 +58,7 @@ from orchestrator.maintenance.packages.files.locations import FORMS, ReleaseFile
 from orchestrator.maintenance.packages.sources import DNF, FILES, SOURCES
 from orchestrator.maintenance.packages.staging_steps import StageFiles
 from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.output.text import count, wrapped
+from orchestrator.output.text import count, wrap_to_terminal
 from orchestrator.text import elapsed
 from orchestrator.transport.locate import node_at_destination, parse_destination
 
@@ -123,7 +122,7 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     control_planes = tuple(node.name for node in nodes if node.control_plane and node.ready)
     source_node = find_source_node(reader, nodes).name
     say(f"Checking {count(len(control_planes), 'control plane node')} and {count(len(options.hosts), 'host')}")
-    version = read_version(reader, control_planes)
+    version = joinable_version(reader, control_planes)
     cluster = _read_cluster(reader, source_node, options.role)
     existing_control_plane = None
     if options.role == planner.CONTROL_PLANE:
@@ -174,7 +173,7 @@ def _with_control_plane_notes(
 
 def _misplaced_data_warnings(reader: ClusterReader, control_planes: Sequence[str]) -> tuple[str, ...]:
     hosts = {name: host_facts(reader, name) for name in control_planes}
-    misplaced = find_misplaced_data(reader, hosts, reader.kubeadm_configuration())
+    misplaced = data_dir_mismatches(reader, hosts, reader.kubeadm_configuration())
     return tuple(
         f"{name}: {problem}. Fix that before adding a member:\n{remedy}"
         for name, (problem, remedy) in misplaced.items()
@@ -198,7 +197,7 @@ def _describe_inheritance(inheritance: Inheritance, edits: ManualEdits) -> str:
     lines = []
     for label, items in items_by_label.items():
         if items:
-            lines += wrapped(f"{label} from {edits.node}: {items}", indent=2)
+            lines += wrap_to_terminal(f"{label} from {edits.node}: {items}", indent=2)
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -258,7 +257,7 @@ def _check_form(flag: str, values: Sequence[str], form: re.Pattern[str], example
             raise BadUsage(f'invalid {flag} "{value}"', remedy=f"for example {flag} {example}")
 
 
-def read_version(reader: ClusterReader, control_planes: Sequence[str]) -> str:
+def joinable_version(reader: ClusterReader, control_planes: Sequence[str]) -> str:
     """Return the version for new nodes. Refuse k3s and RKE2, unfinished runs, and API servers of mixed versions."""
     nodes = reader.nodes()
     refuse_rancher(nodes)
@@ -318,7 +317,7 @@ def _check_and_register_hosts(
     app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
     source_node = next(node.name for node in nodes if node.control_plane and node.ready)
     api_port = read_api_port(reader, source_node)
-    needs = RoleNeeds(
+    needs = NodeRequirements(
         version,
         control_plane=options.role == planner.CONTROL_PLANE,
         accept=options.accept,
@@ -343,7 +342,7 @@ def _check_and_register_hosts(
 
 
 def _host_warnings(
-    app: Connection, states: Mapping[str, HostState], needs: RoleNeeds, cluster: ClusterToJoin, source_node: str
+    app: Connection, states: Mapping[str, HostState], needs: NodeRequirements, cluster: ClusterToJoin, source_node: str
 ) -> tuple[str, ...]:
     """Warn about repository keys, SELinux and IP families. Refuse if a host could not get the packages at all."""
     warnings: list[str] = []
@@ -362,7 +361,7 @@ def _refuse_unsuitable_hosts(
     app: Connection,
     states: Mapping[str, HostState],
     routes: Mapping[str, Route],
-    needs: RoleNeeds,
+    needs: NodeRequirements,
     cluster: ClusterToJoin,
     *,
     source_node: str,
@@ -408,7 +407,9 @@ def _read_route(reader: ClusterReader, host: str, endpoint: str) -> Route:
     return parse_endpoint(reader.ask(host, ENDPOINT, url.hostname or "", str(url.port or 443)))
 
 
-def _role_problem(reader: ClusterReader, host: str, cluster: ClusterToJoin, needs: RoleNeeds) -> HostProblem | None:
+def _role_problem(
+    reader: ClusterReader, host: str, cluster: ClusterToJoin, needs: NodeRequirements
+) -> HostProblem | None:
     if needs.control_plane:
         return etcd_directory_problem(*read_etcd_directory(reader, host))
     return _local_proxy_problem(reader, host, cluster)
@@ -456,7 +457,7 @@ def _check_package_source(
     minor_version = minor(version)
 
     def offers_version(name: str) -> bool:
-        if states[name].family == DNF.name:  # a new machine has no package lists yet
+        if states[name].package_manager == DNF.name:  # a new machine has no package lists yet
             return version in parse_available(reader.ask(name, DNF.offers, minor_version)).versions
         apt_versions = states[name].offered_kubeadm_versions
         return bool(fnmatch.filter(apt_versions, pattern(version)))
@@ -466,7 +467,7 @@ def _check_package_source(
         return ()
     source_facts = host_facts(reader, source_node)
     package_manager = source_facts.install_method
-    if incompatible := [name for name in without_repository if states[name].family != package_manager]:
+    if incompatible := [name for name in without_repository if states[name].package_manager != package_manager]:
         installation = "was installed without packages" if package_manager == FILES.name else f"uses {package_manager}"
         raise Refused(
             f"no repository on {', '.join(incompatible)} has Kubernetes {version}, and {source_node} {installation}",
@@ -504,9 +505,9 @@ def _follow_up_warnings(
     warnings = []
     endpoint_host = urlsplit(f"//{cluster.endpoint}").hostname
     endpoint_is_load_balancer = not any(_is_address_of(node, endpoint_host) for node in nodes)
-    if address and address.managers:  # a virtual IP, which kube-vip or keepalived moves between the nodes
+    if address and address.manager_by_node:  # a virtual IP, which kube-vip or keepalived moves between the nodes
         # kube-vip needs no warning, because new nodes inherit it.
-        if KUBE_VIP not in address.managers.values():
+        if KUBE_VIP not in address.manager_by_node.values():
             new = ", ".join(machine.name for machine in new_control_planes)
             warnings.append(f"set up keepalived on {new} afterwards, or it cannot hold the API's {address.address}")
     elif endpoint_is_load_balancer:

@@ -70,7 +70,7 @@ class HostState:
     """The state of a host."""
 
     name: str  # the hostname, in lower case as kubeadm uses it
-    family: str  # its package manager, `apt` or `dnf`; "" for other systems
+    package_manager: str  # `apt` or `dnf`; "" for other systems
     system_name: str  # for messages
     architecture: str  # as Go names it
     systemd: bool
@@ -85,7 +85,7 @@ class HostState:
     containerd: str  # the installed version; "" for none
     offered_containerd: str  # the version that its own apt sources offer
     offered_kubeadm_versions: tuple[str, ...]  # the versions of the package that its own apt sources offer
-    bridge: bool  # it has the network bridge of a former node
+    has_cni_bridge: bool  # it has the network bridge of a former node
     ca_pem: str  # the CA certificate that its kubelet trusts, in PEM; "" if it is not a node
     occupied: tuple[str, ...]  # files and ports that show that the host is in use
     other_plans: tuple[str, ...]  # other plans that started here and did not finish
@@ -96,7 +96,7 @@ class HostState:
 
 
 @dataclass(frozen=True, slots=True)
-class RoleNeeds:
+class NodeRequirements:
     """What the host is to become."""
 
     version: Version  # of Kubernetes
@@ -132,7 +132,7 @@ def parse_machine(host: str, output: str) -> HostState:
     text = parts.text
     return HostState(
         name=text("name").lower(),
-        family=text("family"),
+        package_manager=text("family"),
         system_name=text("system") or "an unknown system",
         architecture=go_architecture(text("architecture")),
         enforcing=text("selinux") == "Enforcing",
@@ -147,7 +147,7 @@ def parse_machine(host: str, output: str) -> HostState:
         containerd=text("containerd"),
         offered_containerd=text("offered"),
         offered_kubeadm_versions=tuple(text("kubeadm").split()),
-        bridge="bridge" in parts,
+        has_cni_bridge="bridge" in parts,
         ca_pem=text("authority"),
         occupied=tuple(" ".join(section.fields) for section in parts.get("occupied", ())),
         other_plans=tuple(text("others").split()),
@@ -159,7 +159,7 @@ def parse_machine(host: str, output: str) -> HostState:
 
 
 def machine_problem(
-    machine: HostState, nodes: Collection[str], cluster: ClusterToJoin, role: RoleNeeds
+    machine: HostState, nodes: Collection[str], cluster: ClusterToJoin, role: NodeRequirements
 ) -> HostProblem | None:
     """Return why a host cannot become a node of the cluster, and the remedy; None if it can.
 
@@ -194,7 +194,7 @@ def _signs_of_use(machine: HostState, nodes: Collection[str], ca: str) -> Iterat
         )
     if machine.occupied:
         yield HostProblem(f"it is in use: found {', '.join(machine.occupied)}", _RESET_HINT)
-    if machine.bridge:
+    if machine.has_cni_bridge:
         yield HostProblem("it has the network bridge cni0 of a former node, which new pods could not use", _REBOOT_HINT)
     if machine.name in nodes:
         yield HostProblem(f"its hostname is {machine.name}, and another node has that name", _RENAME_HINT)
@@ -225,12 +225,12 @@ def _unmet_requirements(machine: HostState, *, control_plane: bool) -> Iterator[
         )
 
 
-def _cgroup_problems(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterator[HostProblem]:
+def _cgroup_problems(machine: HostState, cluster: ClusterToJoin, role: NodeRequirements) -> Iterator[HostProblem]:
     """With newer kubelets, cgroup v1 needs both `failCgroupV1: false` and `--accept SystemVerification`."""
     if machine.cgroup != "v1" or role.version.major_minor < CGROUP_V1_FAILS:
         return
     if not cluster.allows_cgroup_v1:
-        if machine.family == "dnf":
+        if machine.package_manager == "dnf":
             remedy = "on that host: grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1 && reboot"
         else:
             remedy = "boot the host with systemd.unified_cgroup_hierarchy=1, on a system that has cgroup v2"
@@ -256,18 +256,18 @@ def _containerd_problems(machine: HostState, cluster: ClusterToJoin) -> Iterator
         )
 
 
-def _without_package_manager(machine: HostState, role: RoleNeeds) -> Iterator[HostProblem]:
+def _without_package_manager(machine: HostState, role: NodeRequirements) -> Iterator[HostProblem]:
     """Yield what cannot be installed on a host without apt or dnf."""
-    if not machine.family and not role.installs_binaries:
+    if not machine.package_manager and not role.installs_binaries:
         yield HostProblem(
             f"it runs {machine.system_name}, without apt or dnf",
             "pass the binaries with --files, or use a host of the Debian or RHEL family",
         )
-    if not machine.family and not machine.containerd:
+    if not machine.package_manager and not machine.containerd:
         yield HostProblem(f"it runs {machine.system_name}, and has no containerd", "install containerd there")
 
 
-def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterator[HostProblem]:
+def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: NodeRequirements) -> Iterator[HostProblem]:
     """Yield the ports that firewalld blocks. Rules that are not understood are left to the later health check."""
     # Source: Kubernetes, "Ports and Protocols". firewalld 1.1 has services such as kube-worker and etcd-server.
     zones = machine.firewalld_zones

@@ -40,9 +40,9 @@ def read_inheritance(reader: ClusterReader, peers: Sequence[str], host: str, add
     source_inventory = inventories[peers[0]]
     copied = [pod for pod in source_inventory.pods if posixpath.basename(pod.path) in pods]
     # Mounts outside /etc/kubernetes may be host-specific, so copy only those that the new host lacks.
-    mounted_paths = take_inventory(copied, reader.layout(peers[0]).pki).pod_settings
+    mounted_paths = take_inventory(copied, reader.layout(peers[0]).pki).pod_mount_paths
     present = list_paths(reader, host, mounted_paths).existing
-    files = (*source_inventory.settings, *(path for path in mounted_paths if path not in present))
+    files = (*source_inventory.config_paths, *(path for path in mounted_paths if path not in present))
     return Inheritance(pods, files, source_inventory.directories, skipped_pods)
 
 

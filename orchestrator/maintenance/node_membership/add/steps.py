@@ -53,7 +53,7 @@ from orchestrator.maintenance.node_membership.add.facts import (
     MACHINE,
     ClusterToJoin,
     HostState,
-    RoleNeeds,
+    NodeRequirements,
     dual_stack_addresses,
     machine_problem,
     parse_cluster,
@@ -129,7 +129,7 @@ class PrepareMachine(Converge):
             prepared=state.prepared,
             occupied=list(state.occupied),
             enforcing=state.enforcing,
-            family=state.family,
+            family=state.package_manager,
             job_state=job_status(reader, step).state,
         )
 
@@ -179,7 +179,7 @@ def _installation_hint(node: str, package_manager: str, done: Completed) -> str:
     # Source: docker/docker-install#230: Docker's package has a runc of its own, and podman needs the system's.
     if re.search(rb"containerd\.io\S* .*(conflicts with|obsoletes) runc", done.stdout + done.stderr):
         return f"on {node}, run `dnf remove runc`, which also removes podman and buildah; then resume"
-    diagnostic_commands = SOURCES.get(package_manager, FILES).checks
+    diagnostic_commands = SOURCES.get(package_manager, FILES).diagnostic_commands
     return f"check {diagnostic_commands} on {node}, then resume or undo the run"
 
 
@@ -189,7 +189,7 @@ def _read_cluster(reader: ClusterReader, step: Step[Any]) -> ClusterToJoin:
     return parse_cluster(source_node, reader.ask(source_node, CLUSTER, token_id(step), step.node))
 
 
-def read_machine(reader: ClusterReader, host: str, plan: str, needs: RoleNeeds) -> HostState:
+def read_machine(reader: ClusterReader, host: str, plan: str, needs: NodeRequirements) -> HostState:
     """Read a host's state, and wait until it has finished booting."""
     # A load balancer may use the port on another address. The user then accepts kubeadm's check of that port.
     is_accepted = f"port-{needs.api_port}" in map(str.lower, needs.accept)
@@ -207,7 +207,7 @@ def _check_machine(reader: ClusterReader, step: Step[PrepareMachine.Params]) -> 
     cluster = _read_cluster(reader, step)
     port = read_api_port(reader, params.source_node)
     # Only the join step knows which checks the user accepted. So let these two pass here: kubeadm runs them then.
-    needs = RoleNeeds(
+    needs = NodeRequirements(
         target_version(step),
         params.control_plane,
         accept=("SystemVerification", f"Port-{port}"),
@@ -250,7 +250,7 @@ class JoinCluster(Converge):
     class Params(AddParams, frozen=True, kw_only=True):
         """What the new node gets."""
 
-        RESULT = "added"  # what the run reports for this node
+        RESULT_VERB = "added"  # what the run reports for this node
 
         taints: tuple[str, ...] = ()  # as `KEY=VALUE:EFFECT` or `KEY:EFFECT`
         accept: tuple[str, ...] = ()  # names of kubeadm's checks that may fail
@@ -391,7 +391,7 @@ def read_kubelet_flags(reader: ClusterReader, host: str, source_node: str, clust
     addresses = dual_stack_addresses(reader.node(source_node))
     flags = parse_flags(reader.ask(host, KUBELET_FLAGS, server, cluster.resolver, *addresses))
     # Source: "Cloud Controller Manager Administration": each kubelet needs it, and the provider gives addresses.
-    if "--cloud-provider=external" in host_facts(reader, source_node).arguments:
+    if "--cloud-provider=external" in host_facts(reader, source_node).kubelet_args:
         return {name: value for name, value in flags.items() if name != "node-ip"} | {"cloud-provider": "external"}
     return flags
 

@@ -1,6 +1,6 @@
 """Prepare `node remove`: check that the cluster works without the nodes, and build the plan.
 
-If the API has a virtual IP, its `holders` are the nodes that have it now. Its `managers` map each node that could take
+If the API has a virtual IP, its `holders` have it now. Its `manager_by_node` maps each node that could take
 it to the program that would move it there, such as keepalived.
 """
 
@@ -30,11 +30,11 @@ from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams
 from orchestrator.maintenance.drain_rules.placement import why_no_node
 from orchestrator.maintenance.etcd.member_changes import refuse_own_api_server
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, quorum
-from orchestrator.maintenance.etcd.membership import quorum_problem_after
+from orchestrator.maintenance.etcd.membership import why_removal_loses_quorum
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.findings import Finding
 from orchestrator.maintenance.forecast.facts import NodeStage, Verdict
-from orchestrator.maintenance.forecast.plan import drained
+from orchestrator.maintenance.forecast.plan import drain_stages
 from orchestrator.maintenance.forecast.survey import read_nodes, survey
 from orchestrator.maintenance.node_membership.distribution import refuse_rancher
 from orchestrator.maintenance.node_membership.remove import plan as planner
@@ -42,7 +42,7 @@ from orchestrator.maintenance.node_membership.remove.plan import RemoveRequest, 
 from orchestrator.maintenance.node_membership.remove.replicas import forecast_replicas
 from orchestrator.maintenance.node_membership.remove.site_files import find_site_files
 from orchestrator.maintenance.node_membership.remove.steps import (
-    LEFT,
+    LEFTOVERS,
     SERVER,
     DeleteSiteFiles,
     LeaveEtcd,
@@ -198,7 +198,7 @@ def _members_to_remove(etcd: EtcdFacts, nodes: Sequence[Node]) -> dict[str, list
     for node in nodes:
         members = [member for member in etcd.members if _is_member_of(member, node)]
         removed_ids += [member.hex_id for member in members]
-        if members and (why := quorum_problem_after(etcd, removed_ids)):
+        if members and (why := why_removal_loses_quorum(etcd, removed_ids)):
             raise Refused(
                 f"{node.name} cannot leave etcd: {why}", remedy=f"fix etcd first: {suggest.orchestrator('etcd status')}"
             )
@@ -210,8 +210,8 @@ def _refuse_last_holder(address: ApiAddress | None, removed: Sequence[str]) -> N
     """Refuse if no remaining node could hold the API's address."""
     if address is None:
         return
-    candidates = dict.fromkeys((*address.holders, *address.managers))
-    unmanaged = [node for node in address.holders if node in removed and node not in address.managers]
+    candidates = dict.fromkeys((*address.holders, *address.manager_by_node))
+    unmanaged = [node for node in address.holders if node in removed and node not in address.manager_by_node]
     if unmanaged:
         raise Refused(
             f"{unmanaged[0]} holds the API's address {address.address}, and neither kube-vip nor keepalived moves it",
@@ -219,7 +219,7 @@ def _refuse_last_holder(address: ApiAddress | None, removed: Sequence[str]) -> N
         )
     if any(node not in removed for node in candidates):
         return
-    manager = next(iter(address.managers.values()))
+    manager = next(iter(address.manager_by_node.values()))
     raise Refused(
         f"no remaining node could hold the API's address {address.address}: "
         f"{manager} only runs on {', '.join(candidates)}",
@@ -278,7 +278,7 @@ def _fault_tolerance_warnings(etcd: EtcdFacts, removed_by_node: Mapping[str, Seq
 
 def _require_resettable_host(reader: ClusterReader, name: str) -> None:
     try:
-        answer = sections(reader.ask(name, LEFT))
+        answer = sections(reader.ask(name, LEFTOVERS))
     except HostUnreachable as err:
         raise Refused(
             f"{name} is unreachable: {err}",
@@ -294,7 +294,7 @@ def _require_resettable_host(reader: ClusterReader, name: str) -> None:
 def _require_host_down(reader: ClusterReader, node: Node) -> None:
     """Verify the user's claim that the host is down: it must not answer, and its kubelet must not report."""
     try:
-        reader.ask(node.name, LEFT)
+        reader.ask(node.name, LEFTOVERS)
     except HostUnreachable as err:
         if node.lost:
             return
@@ -335,16 +335,16 @@ def _refuse_unschedulable_pods(
     staying_names = {other.name for other in staying}
     removed_names = [other.name for other in read_nodes(reader) if other.name not in staying_names]
     cordon_the_others = NodeStage(cordoned=tuple(name for name in removed_names if name != node.name))
-    drain_this_node = drained([[node.name]], removed=True)
+    drain_this_node = drain_stages([[node.name]], removed=True)
     forecast = survey(reader, (cordon_the_others, *drain_this_node), request.flags, now).forecast
     accepted = {*request.flags.accepted_risks}
-    accepts_all_blocked = Verdict.NEVER in accepted  # `--accept ApplicationsAtRisk=blocked`
+    accepts_all_blocked = Verdict.BLOCKED in accepted  # `--accept ApplicationsAtRisk=blocked`
     unschedulable = []
     for workload in forecast.applications:
         is_accepted = accepts_all_blocked or workload.name in accepted
         if not is_accepted:
-            # An impact is one evicted pod. `blocking_taints`: cordons, taints or selectors keep it off all nodes.
-            unschedulable += [impact.name for impact in workload.impacts if impact.blocking_taints]
+            # An impact is one evicted pod. Cordons, taints or selectors can exclude it.
+            unschedulable += [impact.name for impact in workload.impacts if impact.excluded_from_all_nodes]
     if unschedulable:
         raise Refused(
             f"{node.name} cannot be removed: {count(len(unschedulable), 'pod')} would fit on no other node: "

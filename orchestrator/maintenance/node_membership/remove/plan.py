@@ -108,7 +108,7 @@ def _maintenance_steps(build: PlanBuilder, request: RemoveRequest, safeguards: S
     options = MaintenanceOptions(
         name="",  # `build` already has the plan's name
         owner=request.owner,
-        flags=request.flags,
+        drain_params=request.flags,
         drain_timeout_s=request.drain_timeout_s,
         hooks=request.hooks,
         safeguards=safeguards,
@@ -123,7 +123,7 @@ def _leave_etcd_and_reset(
     has_etcd_member = bool(target.member_ids)
     # keepalived must never take the API's address back, but a node that an undo returns to service still needs it.
     # So it is disabled right after the first step that cannot be undone: leaving etcd, or else the reset.
-    has_keepalived = request.api_address is not None and name in request.api_address.configured
+    has_keepalived = request.api_address is not None and name in request.api_address.configured_nodes
     if has_etcd_member:
         leave = LeaveEtcd.Params(
             member=target.member,

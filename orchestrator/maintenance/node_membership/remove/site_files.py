@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.maintenance.site.facts import KUBERNETES, SiteInventory, is_below
+from orchestrator.maintenance.site.facts import KUBERNETES_DIRECTORY, SiteInventory, is_below
 from orchestrator.maintenance.site.survey import list_paths, read_inventory
 from orchestrator.text import names
 
@@ -14,11 +14,15 @@ from orchestrator.text import names
 def find_site_files(reader: ClusterReader, node: str, staying: Sequence[str]) -> tuple[tuple[str, ...], list[str]]:
     """Return the files to delete, and warnings. A file only goes if a control plane node that stays has a copy."""
     inventory = read_inventory(reader, node)
-    config_paths = inventory.settings
+    config_paths = inventory.config_paths
     checksums = list_paths(reader, node, config_paths).checksums
     copied = _files_with_copies(reader, staying, config_paths, checksums)
     # Files outside of /etc/kubernetes may also be used by other software on the host.
-    to_delete = tuple(path for path in sorted(copied) if is_below(path, KUBERNETES) or path == inventory.encryption)
+    to_delete = tuple(
+        path
+        for path in sorted(copied)
+        if is_below(path, KUBERNETES_DIRECTORY) or path == inventory.encryption_config_path
+    )
     skipped = [path for path in sorted(checksums) if path not in to_delete]
     return to_delete, _leftover_warnings(reader, node, inventory, skipped)
 
@@ -40,7 +44,7 @@ def _leftover_warnings(reader: ClusterReader, node: str, inventory: SiteInventor
     deleted_by_reset = [path for path in skipped if is_below(path, reader.layout(node).pki)]
     deleted_by_reset += [pod.path for pod in inventory.pods]
     remaining = [path for path in skipped if path not in deleted_by_reset]
-    remaining += list_paths(reader, node, inventory.pod_settings).existing
+    remaining += list_paths(reader, node, inventory.pod_mount_paths).existing
     warnings = []
     if deleted_by_reset:
         warnings.append(f"kubeadm reset also deletes from {node}: {names(deleted_by_reset)}")

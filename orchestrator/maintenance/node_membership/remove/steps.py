@@ -24,26 +24,26 @@ from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, S
 from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.api_address.steps import start_keepalived
 from orchestrator.maintenance.api_address.survey import read_addresses
-from orchestrator.maintenance.drain_rules.cordon_steps import CordonFacts, RestoreScheduling
+from orchestrator.maintenance.drain_rules.cordon_steps import CordonFacts, UndoCordon
 from orchestrator.maintenance.etcd.member_changes import (
     ETCDCTL,
     MemberListFacts,
     MemberListStep,
     MemberParams,
+    blocked_if_no_quorum,
     change_members,
     read_member_list,
-    without_quorum,
 )
 from orchestrator.maintenance.etcd.members import EtcdFacts
-from orchestrator.maintenance.etcd.membership import quorum_problem_after
-from orchestrator.maintenance.etcd.quorum import ask_members
+from orchestrator.maintenance.etcd.membership import why_removal_loses_quorum
+from orchestrator.maintenance.etcd.quorum import first_responding_member_list
 from orchestrator.maintenance.packages.steps import job_status, run_job
 from orchestrator.maintenance.rolling.volume_steps import GRACE_S, AwaitDetach
 from orchestrator.maintenance.site.survey import list_paths
 from orchestrator.shell import invocation, script
 
 #: Kubernetes files and processes on a host: none after a reset. No arguments.
-LEFT = define("left", script(__file__, "list_left.sh"), 30.0)
+LEFTOVERS = define("left", script(__file__, "list_left.sh"), 30.0)
 #: Where the host's kubelet reaches the API. No arguments.
 SERVER = define("kubelet-server", script(__file__, "kubelet_server.sh"), 30.0)
 #: Exists as long as the host is joined. Source: kubeadm's documentation, "Implementation details".
@@ -123,10 +123,10 @@ class LeaveEtcd(MemberListStep):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         step = _with_current_peers(reader, step)
         planned_ids = step.params.old_ids
-        _, etcd = ask_members(reader, step.params.others)
+        _, etcd = first_responding_member_list(reader, step.params.others)
         return self.Facts(
             **msgspec.structs.asdict(read_member_list(reader, step)),
-            quorum_problem=quorum_problem_after(etcd, planned_ids) if etcd.members else "",
+            quorum_problem=why_removal_loses_quorum(etcd, planned_ids) if etcd.members else "",
             api_problem=check_api_servers(reader, step.params.others).problem,
             is_leader=any(f"{status.leader:x}" in planned_ids for status in etcd.statuses),
             next_leader=_next_leader(etcd, planned_ids),
@@ -134,7 +134,7 @@ class LeaveEtcd(MemberListStep):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked if the remaining members would have no healthy majority, or no API server would work."""
-        if blocked := without_quorum(facts):
+        if blocked := blocked_if_no_quorum(facts):
             return blocked
         still_listed_ids = facts.old_ids
         if not still_listed_ids:
@@ -210,7 +210,7 @@ class ResetHost(Converge):
         socket: str = ""  # of the kubelet's container runtime
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        output = sections(reader.ask(step.node, LEFT))
+        output = sections(reader.ask(step.node, LEFTOVERS))
         job = job_status(reader, step)
         if "end" not in output:
             raise FactUnreadable(f"{step.node}: the output is incomplete", remedy=f"check {step.node}, then resume")
@@ -261,12 +261,12 @@ class ResetHost(Converge):
 
 
 def _leftovers_in(output: Sections) -> list[str]:
-    """Return the files and processes in the answer to `LEFT`."""
+    """Return the files and processes in the answer to `LEFTOVERS`."""
     return [section.fields[0] for section in output.get("left", ())]
 
 
 def cri_socket(output: Sections) -> str:
-    """Return the socket of the kubelet's container runtime from the answer to `LEFT`; "" if it is not set."""
+    """Return the socket of the kubelet's container runtime from the answer to `LEFTOVERS`; "" if it is not set."""
     # Source: kubeadm, `DetectCRISocket`. Old versions write a flag of the kubelet, new ones its configuration.
     flags = "\n".join(section.text for section in output.get("kubelet-flags", ()))
     sockets = re.findall(r"""^[^#\n]*--container-runtime-endpoint[= ]([^\s"']+)""", flags, re.MULTILINE)
@@ -311,7 +311,7 @@ class DeleteNode(Converge):
         """No parameters: the step's node is deleted."""
 
         NEEDS_CONFIRMATION = True  # the user must confirm the plan, even for a single node
-        RESULT = "removed"  # what the run reports for this node
+        RESULT_VERB = "removed"  # what the run reports for this node
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         uid: str = ""  # of the Node object; "" without one
@@ -338,10 +338,10 @@ class ReturnNode(Converge):
     name = "remove.return"
     label = "return to service"
 
-    class Params(RestoreScheduling.Params, frozen=True):
+    class Params(UndoCordon.Params, frozen=True):
         """What the run cannot undo: the IDs of the node's member, and of the step that resets the host."""
 
-        EXPLAINS = True  # the reason of Done, such as "cannot be undone", becomes the node's result
+        SHOWS_DONE_REASON = True  # the reason of Done, such as "cannot be undone", becomes the node's result
 
         member_ids: tuple[str, ...] = msgspec.field(name="old", default=())
         #: The ID of the reset step; "" if it has not started.
@@ -356,13 +356,13 @@ class ReturnNode(Converge):
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
-        self._cordon = RestoreScheduling(tools)
+        self._cordon = UndoCordon(tools)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         if why := _why_irreversible(reader, step):
             return self.Facts(removed_part=why)
-        halted = step.params.may_have_stopped_kubelet and "halted" in sections(reader.ask(step.node, LEFT))
-        paused = step.params.may_have_stopped_keepalived and read_addresses(reader, step.node).paused
+        halted = step.params.may_have_stopped_kubelet and "halted" in sections(reader.ask(step.node, LEFTOVERS))
+        paused = step.params.may_have_stopped_keepalived and read_addresses(reader, step.node).keepalived_paused
         return self.Facts(
             **msgspec.structs.asdict(self._cordon.probe(reader, step)),
             kubelet_stopped=halted,
@@ -377,7 +377,7 @@ class ReturnNode(Converge):
             return Needed("start the kubelet, which that run stopped")
         if facts.keepalived_stopped:
             return Needed("start keepalived, which that run stopped")
-        return self._cordon.decide(facts, step.read(RestoreScheduling.Params), history)
+        return self._cordon.decide(facts, step.with_typed_params(UndoCordon.Params), history)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if facts.kubelet_stopped:
@@ -402,12 +402,12 @@ def _why_irreversible(reader: ClusterReader, step: Step[ReturnNode.Params]) -> s
         return f"it has left the cluster; to join it again: {suggest.orchestrator('node add HOST --role ROLE')}"
     remedy = f"; to complete the removal: {suggest.orchestrator('node remove', node)}"
     if params.reset_step_id:
-        leftovers = _leftovers_in(sections(reader.ask(node, LEFT)))
+        leftovers = _leftovers_in(sections(reader.ask(node, LEFTOVERS)))
         started = reader.job_status(node, JobId(params.plan, params.reset_step_id)).state != "absent"
         if started or KUBELET_KUBECONFIG not in leftovers:
             return f"its host was reset{remedy}"
     if params.member_ids:
-        _, etcd = ask_members(reader, _other_control_planes(reader, node))
+        _, etcd = first_responding_member_list(reader, _other_control_planes(reader, node))
         if not etcd.members:
             raise FactUnreadable(
                 f"cannot tell whether {node} is still an etcd member: no other member responds",

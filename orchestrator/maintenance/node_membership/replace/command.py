@@ -26,7 +26,7 @@ def find_machines(
     suffix: str,
     request: AddRequest,
     *,
-    plan: str,
+    plan_name: str,
     nodes: Sequence[Node],
     files: ReleaseFiles | None = None,
 ) -> tuple[Replacement, ...]:
@@ -46,7 +46,7 @@ def find_machines(
         ]
     else:
         options = AddOptions(names, WORKER, accept=request.accept, files=file_locations)
-        new = read_workers(app, options, plan, nodes, request.version) if names else []
+        new = read_workers(app, options, plan_name, nodes, request.version) if names else []
     return tuple(
         Replacement(
             old=node.name,

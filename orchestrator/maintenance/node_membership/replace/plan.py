@@ -88,7 +88,7 @@ def _leave(
     """Drain the old worker, wait until its workloads are ready elsewhere, and only then remove it."""
     options = steps.options
     removal = remove.RemoveRequest(
-        options.owner, options.flags, options.drain_timeout_s, options.hooks, options.safeguards
+        options.owner, options.drain_params, options.drain_timeout_s, options.hooks, options.safeguards
     )
     yield steps.baseline(replacement.old)
     # The old worker is reset only after its workloads and PDBs have recovered, and the pods on the new ones respond.

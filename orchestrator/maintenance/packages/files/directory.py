@@ -46,11 +46,12 @@ class FoundFile:
             raise _unreadable(self.path, err) from err
 
 
-def read_directory(root: Path, *, trusted: bool = False, label: str = "") -> Iterator[FoundFile]:
+def read_directory(root: Path, *, trusted: bool = False, origin_path: str = "") -> Iterator[FoundFile]:
     """Find binaries and image archives, including those in release archives.
 
     `trusted` files need no checksums. Versions and architectures are read from paths. An unpacked archive is in a
-    directory that is named by its hash, so pass the archive's original path as `label`, to be read instead of `root`.
+    directory that is named by its hash, so pass the archive's original path as `origin_path`, to be read instead of
+    `root`.
     """
     seen = 0
     for directory, directories, names in os.walk(root):
@@ -63,7 +64,7 @@ def read_directory(root: Path, *, trusted: bool = False, label: str = "") -> Ite
             if name.endswith(ARCHIVES) and name.startswith(("kubernetes", "etcd")):
                 yield from read_archive(path, root)
             elif (name in BINARIES or name.endswith(".tar")) and path.is_file():
-                labeled_path = f"{label or root.resolve().name}/{path.relative_to(root)}"
+                labeled_path = f"{origin_path or root.resolve().name}/{path.relative_to(root)}"
                 if file := _identify(path, root, labeled_path, trusted=trusted):
                     yield file
 
@@ -74,9 +75,9 @@ def read_archive(path: Path, root: Path) -> Iterator[FoundFile]:
         sha256 = _verify(path, root)
     except OSError as err:
         raise _unreadable(path, err) from err
-    label = f"{root.resolve().name}/{path.relative_to(root)}"
+    origin_path = f"{root.resolve().name}/{path.relative_to(root)}"
     unpacked = cache.cached(sha256, fill=partial(cache.unpack, path, str(path)))
-    return read_directory(unpacked, trusted=True, label=label)
+    return read_directory(unpacked, trusted=True, origin_path=origin_path)
 
 
 def _identify(path: Path, root: Path, labeled_path: str, *, trusted: bool) -> FoundFile | None:

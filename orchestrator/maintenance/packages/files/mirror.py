@@ -68,7 +68,7 @@ class Mirror:
         if not self._has(name):
             raise Refused(f"{file_url} was not found", remedy="check the URL")
         directory = self._download_verified(name, lambda file, into: unpack(file, file_url, into))
-        return read_directory(directory, trusted=True, label=unquote(urlsplit(file_url).path))
+        return read_directory(directory, trusted=True, origin_path=unquote(urlsplit(file_url).path))
 
     def _download_verified(self, path: str, store: Callable[[Path, Path], object]) -> Path:
         """Download and verify a file, and return its cache directory. `store(file, directory)` fills that."""

@@ -114,7 +114,7 @@ def test_a_stage_is_created_once_and_removed(host):
     with_input(host, "remove_stage.sh", [])
 
     replacement = parse_host_certificates("cp-1", answer).replacement
-    assert (replacement.public, set(replacement.phase_starts)) == ({"etcd.new": "first\n"}, {"trust", "switch"})
+    assert (replacement.pems, set(replacement.phase_starts)) == ({"etcd.new": "first\n"}, {"trust", "switch"})
     assert "secret" not in answer
     assert [path.name for path in host.path("/etc/kubernetes").rglob("*")] == ["pki"]
 

@@ -17,7 +17,7 @@ from orchestrator.errors import BadUsage
 from orchestrator.features import permissions
 from orchestrator.maintenance.findings import Severity
 from orchestrator.operations import App
-from orchestrator.text import NAMES
+from orchestrator.text import MAX_NAMES
 from tests.fakes.api import REVIEWS, Api
 from tests.fakes.certificates import Certificates
 from tests.fakes.server import ok, page, said
@@ -175,7 +175,7 @@ def test_unfinished_runs_suggest_resume_and_undo(api, tmp_path):
 
 
 def test_of_many_unfinished_runs_a_few_are_listed_and_the_rest_counted(api, tmp_path):
-    for _ in range(NAMES + 2):
+    for _ in range(MAX_NAMES + 2):
         a_run()
 
     assert examined(api.kubeconfig(tmp_path))["unfinished runs"].text.endswith(" and 2 more")

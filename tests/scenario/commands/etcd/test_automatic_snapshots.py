@@ -61,7 +61,7 @@ def test_restore_is_compared_and_undone_without_the_key(cluster):
     cluster.run("undo", result["run"], "--yes")
     assert plain_copies() == []
     assert sorted(run.id.partition("-")[0] for run in runs.listing()) == ["backup", "restore", "undo"]
-    assert runs.last(releases=False).id.partition("-")[0] != "undo"
+    assert runs.last(include_undos=False).id.partition("-")[0] != "undo"
 
 
 def test_run_of_a_cleanup_is_named_after_its_command(cluster):

@@ -198,7 +198,7 @@ def test_runs_of_unknown_clusters_are_ignored_without_a_kubeconfig(three):
 def reached(desk, node, record=None, *, chosen=False):
     """Return the address of a node's host, and the messages about it."""
     desk.app.host = lambda name: desk.app.machines.machine(desk.app.reader, name)
-    offline.ensure_address_known(desk.app, node, record, desk.said.append, chosen=chosen)
+    offline.ensure_address_known(desk.app, node, record, desk.said.append, from_via=chosen)
     return desk.app.machines.locations()[node]
 
 

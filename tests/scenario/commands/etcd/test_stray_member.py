@@ -9,7 +9,7 @@ from orchestrator.commands.etcd.replace_member.workloads import RETURN_S, expose
 from orchestrator.commands.status.control_plane import with_strays
 from orchestrator.engine import runs
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
-from orchestrator.maintenance.etcd.members import STRAY
+from orchestrator.maintenance.etcd.members import STRAY_MESSAGE
 from orchestrator.maintenance.etcd.queries import ETCD
 from orchestrator.maintenance.health.etcd import etcd_problems, find_absent_members
 from tests.fakes import statuses
@@ -45,7 +45,7 @@ def test_etcd_status_names_the_stray_and_its_repair(cluster, node):
 
     assert "2 of 3 members healthy" in text
     assert {member["node"]: member["health"] for member in document["members"]} == dict.fromkeys(NODES, "") | {
-        node: STRAY
+        node: STRAY_MESSAGE
     }
     [trouble] = document["troubles"]
     assert f"orchestrator etcd replace-member {node}" in trouble
@@ -77,7 +77,7 @@ def test_replacement_stops_the_stray_before_anything_else(cluster, node):
 def test_healthy_member_is_not_replaced_next_to_a_stray(cluster):
     cluster.site.machines["cp-1"].etcd.lose_disk()
 
-    assert STRAY in " ".join(cluster.run("etcd replace-member cp-3 --yes", code=20).err.split())
+    assert STRAY_MESSAGE in " ".join(cluster.run("etcd replace-member cp-3 --yes", code=20).err.split())
 
 
 def test_unknown_hash_is_not_a_reason_to_restore(cluster):
@@ -124,7 +124,7 @@ def test_restore_suggests_a_replacement_and_does_not_keep_the_stray_for_its_undo
 def test_status_asks_the_hosts_which_cluster_they_serve(cluster):
     pods = [statuses.etcd(node=name) for name in NODES]
     seen = statuses.status([statuses.node(name) for name in NODES], pods).overview
-    app = SimpleNamespace(read_only=cluster.site.reader())
+    app = SimpleNamespace(read_client=cluster.site.reader())
     assert with_strays(app, seen, NODES) == seen
 
     cluster.site.machines["cp-1"].etcd.lose_disk()

@@ -91,7 +91,9 @@ def test_on_a_terminal_the_reasons_stand_below_names_that_leave_them_no_room():
     objects = [node("n1"), node("n2"), *stateful_set(long, "n1"), budget(long, 1, of=1)]
 
     with terminal():
-        lines = output.text(through(plan.drained([["n1"]]), objects), "drain", pods=False, width=COLUMNS).splitlines()
+        lines = output.text(
+            through(plan.drain_stages([["n1"]]), objects), "drain", show_pods=False, width=COLUMNS
+        ).splitlines()
 
     assert lines[2] == f"blocked: shop/{long}, 1 pod"
     assert lines[3].startswith("    PDB ")

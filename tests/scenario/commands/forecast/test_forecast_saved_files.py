@@ -265,7 +265,7 @@ def test_directory_reads_compressed_files_and_reports_skipped_ones(run, expected
 def test_export_is_cluster_wide_unless_its_index_has_a_selection(run, tmp_path, selection, limited):
     with ExportWriter(tmp_path / "export", private=False) as writer:
         writer.add("shop/all.yaml", only_shop().encode())
-        writer.finish({"selection": selection}, keeps=lambda _: False)
+        writer.finish({"selection": selection}, should_keep=lambda _: False)
 
     assert bool(run(tmp_path / "export")["notes"]) is limited
 

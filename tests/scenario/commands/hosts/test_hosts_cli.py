@@ -206,7 +206,7 @@ def app(*nodes, error=None, ssh=False):
         return nodes
 
     made = App(ConnectionSettings(ssh=ssh), Recorder())
-    made.read_only = SimpleNamespace(nodes=listed)
+    made.read_client = SimpleNamespace(nodes=listed)
     return made
 
 

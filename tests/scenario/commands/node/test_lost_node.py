@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.commands.node.lost.command import describe, etcd_advice, etcd_member, prepare, return_advice
 from orchestrator.commands.node.lost.plan import mark_lost, return_to_service
-from orchestrator.commands.node.lost.steps import Follow
+from orchestrator.commands.node.lost.steps import WaitForFailover
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.model import CordonRecord, NodeCondition, Taint
@@ -240,7 +240,7 @@ def test_plan_waits_for_workloads_and_lists_pods_that_are_not_recreated(dead):
     prepared = prepare(app(dead), "node-1", fenced=True, timeout_s=60.0)
 
     assert [each.pod.key for each in prepared.unmanaged_pods] == ["default/debug"]
-    assert [step.params.applications for step in prepared.plan.steps_of(Follow.Params)] == [APPLICATIONS]
+    assert [step.params.applications for step in prepared.plan.steps_of(WaitForFailover.Params)] == [APPLICATIONS]
 
 
 def test_only_a_control_plane_node_has_an_etcd_member_to_remove(world):

@@ -7,7 +7,7 @@ import pytest
 
 from orchestrator.engine import runs
 from orchestrator.maintenance.holds.local import save_local_hold
-from orchestrator.maintenance.holds.model import Hold, HoldState
+from orchestrator.maintenance.holds.model import HoldState, OperatorDecision
 from tests.fakes.fleet import stage
 
 
@@ -37,7 +37,7 @@ def test_rollout_is_waiting_and_then_abandoned(desk, fleet):
 
 @pytest.mark.parametrize("state", [HoldState.HELD, HoldState.ABANDONED])
 def test_decision_on_this_machine_shows_before_the_next_call(desk, fleet, state):
-    save_local_hold(Hold(fleet.key, state, "ann", 1.0))
+    save_local_hold(OperatorDecision(fleet.key, state, "ann", 1.0))
 
     assert states(desk) == (state, state, "stopped")
 

@@ -58,7 +58,7 @@ def test_hook_ignores_commands_that_would_change_nothing(desk, command):
     assert desk.told() == []
 
 
-@pytest.mark.parametrize("variable", [runs.PLAYBOOK_RUN, runs.ROLLOUT_MEMBER])
+@pytest.mark.parametrize("variable", [runs.PLAYBOOK_RUN_ENV, runs.ROLLOUT_MEMBER_ENV])
 def test_playbooks_and_rollouts_report_for_their_commands(desk, monkeypatch, variable):
     monkeypatch.setenv(variable, "outer")
 

@@ -89,8 +89,8 @@ def test_the_pod_has_the_permissions_of_its_commands_and_no_others(objects):
     Path("both.yaml").write_text("steps:\n  - status\n  - drain: {node: n1, disable-eviction: true}\n  - run: date\n")
     both = objects("both.yaml")
 
-    assert granted(backup) == {str(rule) for rule in features.permissions()["etcd"] if not rule.flag}
-    used = [rule for rule in permissions.of(["status", "drain"]) if rule.flag in ("", "--disable-eviction")]
+    assert granted(backup) == {str(rule) for rule in features.permissions()["etcd"] if not rule.needed_for}
+    used = [rule for rule in permissions.of(["status", "drain"]) if rule.needed_for in ("", "--disable-eviction")]
     assert granted(both) == {str(rule) for rule in used}
 
 

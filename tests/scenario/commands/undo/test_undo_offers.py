@@ -12,14 +12,14 @@ from orchestrator.engine.journal import Journal, read
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.model import CordonRecord
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, UncordonAfterMaintenance
 from orchestrator.maintenance.playbooks.steps import PlayCommand
 from orchestrator.maintenance.rolling.steps import TidyHost
 from tests.fakes.pki import SERVER
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 
 CORDON = Cordon.Params(owner="ann@laptop", reason="maintenance")
-RETURN = RestoreCordonState.Params(cordon="0/node-1/node.cordon", owner="ann@laptop")
+RETURN = UncordonAfterMaintenance.Params(cordon="0/node-1/node.cordon", owner="ann@laptop")
 HOST_WORK = TidyHost.Params()
 
 
@@ -104,7 +104,7 @@ def test_member_replacement_that_cannot_be_undone_cannot_be_abandoned(cli):
     member = {"data": "/var/lib/etcd", "member": "node-1", "peers": (), "others": (), "old_ids": ()}
     steps = (
         members.StopMember.Params(names=("etcd",), **member),
-        members.StartMember.Params(names=("etcd",), aside="", **member),
+        members.StartMember.Params(names=("etcd",), set_aside_step_id="", **member),
     )
     run, _ = failed_run("replace-member", *steps, members.PromoteLearner.Params(**member))
 

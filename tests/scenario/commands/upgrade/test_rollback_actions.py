@@ -62,9 +62,18 @@ class RecordingWriter:
         return SimpleNamespace(name=node, run=run)
 
     def run_to_completion(
-        self, node, argv, errand, *, timeout_s, restart=False, on_line=None, waiting=None, once=False
+        self,
+        node,
+        argv,
+        errand,
+        *,
+        timeout_s,
+        restart=False,
+        on_line=None,
+        on_unreachable=None,
+        report_earlier_failure=False,
     ):
-        del errand, timeout_s, restart, on_line, waiting
+        del errand, timeout_s, restart, on_line, on_unreachable
         return self._note(node, argv)
 
     def _note(self, node, argv):

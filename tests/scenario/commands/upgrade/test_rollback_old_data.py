@@ -25,10 +25,10 @@ def check(directory, **keys):
         "kube-apiserver": f"spec:\n  containers:\n  - command:\n    - kube-apiserver\n    - {flag}\n    image: a\n"
     }
     reader = FakeSite(FakeClock(), directory / "site").reader()
-    app = SimpleNamespace(read_only=reader, reader=reader, machines=reader.machines, host=lambda _: hosts.local())
+    app = SimpleNamespace(read_client=reader, reader=reader, machines=reader.machines, host=lambda _: hosts.local())
     manifests = NodeManifests("cp-1", parse("1.36.3"), tuple(server), server, server, frozenset())
     warnings = []
-    check_decryption(app, manifests, SettingsChoice(), warnings.append, data=str(directory / "etcd"))
+    check_decryption(app, manifests, SettingsChoice(), warnings.append, etcd_data_copy=str(directory / "etcd"))
     return warnings
 
 

@@ -7,7 +7,7 @@ from orchestrator.engine.plan import StepParams
 from orchestrator.errors import Refused
 from orchestrator.kube.model import NodeAddress
 from orchestrator.maintenance.backups.decryption.facts import LIST_STORED
-from orchestrator.maintenance.undo import undo as plan_undo
+from orchestrator.maintenance.undo import plan_undo
 from tests.fakes import encryption
 from tests.fakes.crash import Crash
 from tests.fakes.rollbacks import NEW_FLAG
@@ -176,7 +176,7 @@ def test_rollback_and_its_undo_can_find_the_host_without_the_api(operator, node)
     release = plan_undo("run-2", run.plan, run.history)
 
     for plan in (run.plan, release):
-        assert node.address in {step.read(StepParams).params.address for step in plan.steps()}
+        assert node.address in {step.with_typed_params(StepParams).params.address for step in plan.steps()}
 
 
 def test_undo_is_refused_once_the_trial_has_ended(operator, node):

@@ -8,7 +8,7 @@ import pytest
 
 from orchestrator.cli.main import main
 from orchestrator.errors import CommandFailed, Paused, Refused
-from orchestrator.maintenance.node_membership.add.command import read_version
+from orchestrator.maintenance.node_membership.add.command import joinable_version
 from tests.fakes.application import SiteApps
 from tests.fakes.crash import Crash, Life
 from tests.fakes.mentions import Mentions
@@ -171,7 +171,7 @@ def test_trial_in_progress_is_shown_and_blocks_other_upgrades(one):
     assert json.loads(one.type("plan", "-o", "json").out)["trial"]["emulated"] == "1.36"
     assert "orchestrator upgrade finish" in refused.err
     with pytest.raises(Refused, match="trial"):
-        read_version(one.site.reader(), ["cp-1"])
+        joinable_version(one.site.reader(), ["cp-1"])
 
 
 def test_stopped_finish_cannot_be_rolled_back_but_can_be_repeated(three):

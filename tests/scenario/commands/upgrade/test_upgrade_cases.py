@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.cluster.connection import ConnectionSettings, DryRun
 from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.commands.upgrade import command as upgrades
 from orchestrator.commands.upgrade.rollback import command as rollbacks
@@ -96,7 +96,7 @@ def prepared(site, said=None, app=None, **wish):
         "strategy": "rolling",
         "workers": WorkerOrder.EACH_HOP,
         "max_unavailable": 1,
-        "flags": FLAGS,
+        "drain_params": FLAGS,
         "drain_timeout_s": 60.0,
         "pause_after": "",
     }
@@ -349,7 +349,9 @@ def test_each_api_server_is_asked_for_the_deprecated_apis_that_clients_use(tmp_p
     labels = 'group="batch",version="v1",resource="cronjobs",removed_release="1.40"'
     site.machines["cp-3"].requested = [f"apiserver_requested_deprecated_apis{{{labels}}} 1"]
 
-    found = prepared(site, app=asking(site, lambda *asked: LOST if asked == ("cp-2", queries.REQUESTED) else None))
+    found = prepared(
+        site, app=asking(site, lambda *asked: LOST if asked == ("cp-2", queries.DEPRECATED_API_REQUESTS) else None)
+    )
 
     assert ["batch/v1/cronjobs" in f.text for f in found.findings if f.check == "DeprecatedApis"] == [True]
 
@@ -491,7 +493,7 @@ def test_rollback_uses_kubeadms_backups(site):
     assert (str(found.to), found.losses) == ("v1.36.3", ())
     [step] = [s for s in found.plan.steps() if s.action == "kubeadm.rollback"]
     kept = "/etc/kubernetes/tmp/kubeadm-backup-manifests-2026-11-24-10-00-00"
-    assert step.params.manifests == tuple(f"{kept}/{name}.yaml" for name in STATIC)
+    assert step.params.manifests == tuple(f"{kept}/{name}.yaml" for name in STATIC_PODS)
 
 
 def test_stray_manifest_blocks_upgrade_and_rollback(site):
@@ -797,7 +799,7 @@ def test_node_with_an_interrupted_rollback_is_not_mistaken_for_a_worker(site, up
 
     [step] = [s for s in found.plan.steps() if s.action == "kubeadm.rollback"]
     assert step.params.data.endswith("2026-11-24-10-00-00/etcd")
-    assert [path.rpartition("/")[2] for path in step.params.manifests] == [f"{name}.yaml" for name in STATIC]
+    assert [path.rpartition("/")[2] for path in step.params.manifests] == [f"{name}.yaml" for name in STATIC_PODS]
 
 
 @pytest.mark.parametrize("name", ["upgrade-1", "upgrade-0"])

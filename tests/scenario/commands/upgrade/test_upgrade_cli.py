@@ -211,9 +211,13 @@ def test_flags_reach_the_plan(blocked, apps):
     assert (wish.max_unavailable, wish.pause_after, wish.drain_timeout_s) == (3, "first-worker", 120.0)
     assert (wish.renews_certificates, wish.patches) == (False, "/etc/p")
     assert wish.kubeadm_timeout_s == 420.0
-    assert (wish.flags.force, wish.flags.delete_emptydir_data, wish.flags.grace_period_s) == (True, True, 5)
-    assert wish.flags.ignore_daemonsets
-    assert wish.flags.replacement_timeout_s == 60.0
+    assert (wish.drain_params.force, wish.drain_params.delete_emptydir_data, wish.drain_params.grace_period_s) == (
+        True,
+        True,
+        5,
+    )
+    assert wish.drain_params.ignore_daemonsets
+    assert wish.drain_params.replacement_timeout_s == 60.0
     assert not wish.renews_certificates
     assert not wish.close_connections
     assert (wish.hooks.before.argv, wish.hooks.before.timeout_s, wish.hooks.before.on_node) == (
@@ -318,7 +322,7 @@ def test_unknown_node_or_empty_selection_upgrades_nothing(run, four_nodes, words
 def test_accept_normalizes_our_names_and_keeps_kubeadms():
     options = options_of("--accept", "disk-space,Port-6443", "--accept", "ApplicationsAtRisk=shop/db")
 
-    assert (options.accept, options.flags.accepted_risks) == (("DiskSpace", "Port-6443"), ("shop/db",))
+    assert (options.accept, options.drain_params.accepted_risks) == (("DiskSpace", "Port-6443"), ("shop/db",))
 
 
 def test_plan_suggests_apply_with_the_same_options_and_the_planned_version(run, four_nodes):

@@ -5,11 +5,11 @@ from unittest.mock import ANY
 
 import pytest
 
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.model import NodeCondition
-from orchestrator.maintenance.rolling.plan import LASTS_S
+from orchestrator.maintenance.rolling.plan import API_STABLE_S
 from tests.fakes.mentions import Mentions
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.stage import Stage, installed, upgraded
@@ -274,14 +274,14 @@ def test_a_preview_says_what_a_gate_will_wait_for(world):
 def test_all_api_servers_must_stay_up_for_the_whole_period(three, node, after_s):
     """A kubelet's first start with a new minor takes its API server away a few seconds later: one look sees nothing."""
     done(three, "cp-1")
-    stage = gate(three, "cp-1", lasts_s=LASTS_S)
-    three.machine(node).gone(STATIC, after_s, 5.0)
+    stage = gate(three, "cp-1", lasts_s=API_STABLE_S)
+    three.machine(node).gone(STATIC_PODS, after_s, 5.0)
     ends_at = three.clock.wall() + after_s + 5.0
 
     found = stage.apply()
 
     assert found == Done(Mentions("15"))
-    assert three.clock.wall() >= ends_at + LASTS_S
+    assert three.clock.wall() >= ends_at + API_STABLE_S
     assert [fields for name, fields in stage.events if name == "gate.waiting"] != []
 
 
@@ -295,7 +295,7 @@ def test_all_api_servers_must_stay_up_for_the_whole_period(three, node, after_s)
 def test_brief_endpoint_outage_is_detected(three, where, why):
     """A load balancer may lose requests while every API server behind it answers."""
     done(three, "cp-1")
-    stage = gate(three, "cp-1", lasts_s=LASTS_S)
+    stage = gate(three, "cp-1", lasts_s=API_STABLE_S)
     three.site.breaks[where] = 1
 
     assert stage.apply() == Done(Mentions("15"))
@@ -305,18 +305,18 @@ def test_brief_endpoint_outage_is_detected(three, where, why):
 
 def test_healthy_cluster_waits_only_for_the_required_period(world):
     done(world, "cp-1")
-    stage = gate(world, "cp-1", lasts_s=LASTS_S)
+    stage = gate(world, "cp-1", lasts_s=API_STABLE_S)
     began = world.clock.now()
 
     assert stage.apply() == Done(Mentions("15"))
 
-    assert LASTS_S <= world.clock.now() - began <= 3 * LASTS_S
+    assert API_STABLE_S <= world.clock.now() - began <= 3 * API_STABLE_S
     assert stage.events == []
 
 
 def test_outage_restarts_the_period(world):
     done(world, "cp-1")
-    stage = gate(world, "cp-1", lasts_s=LASTS_S)
+    stage = gate(world, "cp-1", lasts_s=API_STABLE_S)
     stage.apply()
     world.machine("cp-1").components["kube-scheduler"] = "1.36.3"
     assert isinstance(stage.decide(), Needed)
@@ -329,7 +329,7 @@ def test_outage_restarts_the_period(world):
 
 def test_resume_restarts_the_period(world):
     done(world, "cp-1")
-    stage = gate(world, "cp-1", lasts_s=LASTS_S)
+    stage = gate(world, "cp-1", lasts_s=API_STABLE_S)
     assert isinstance(stage.apply(), Done)
 
     stage.restart()
@@ -339,7 +339,7 @@ def test_resume_restarts_the_period(world):
 
 def test_timeout_reports_the_static_pods_and_suggests_a_rollback(three):
     done(three, "cp-1")
-    stage = gate(three, "cp-1", lasts_s=LASTS_S)
+    stage = gate(three, "cp-1", lasts_s=API_STABLE_S)
     assert stage.step.timeout_s == 600
     stage.step = replace(stage.step, timeout_s=30.0)  # it looks every second
     three.machine("cp-1").components["kube-scheduler"] = "1.36.3"
@@ -362,7 +362,7 @@ ROLLBACK, BY_HAND = "orchestrator upgrade rollback cp-1", "help rollback"
     ids=["begun with an API server", "begun without one"],
 )
 def test_timeout_in_a_rollback_suggests_fixes_that_work_without_the_api(world, without_api, ways):
-    stage = gate(world, "cp-1", "components", lasts_s=LASTS_S)
+    stage = gate(world, "cp-1", "components", lasts_s=API_STABLE_S)
     stage.change(rollback=True, **({"without_api": True} if without_api else {}))
     stage.step = replace(stage.step, timeout_s=30.0)
 
@@ -531,12 +531,12 @@ def test_lasting_health_check_ignores_a_daemon_set_that_was_already_unready(worl
     daemon_unready(world)
     note = Stage(world, "cluster.note", "cp-1")
     note.apply()
-    stage = gate(world, "cp-1", lasts_s=LASTS_S)
+    stage = gate(world, "cp-1", lasts_s=API_STABLE_S)
     stage.history |= note.history
     began = world.clock.now()
 
     assert stage.apply() == Done(Mentions("15", "DaemonSet", "kube-system/proxy"))
-    assert world.clock.now() - began <= 3 * LASTS_S
+    assert world.clock.now() - began <= 3 * API_STABLE_S
 
 
 def test_baseline_from_an_earlier_release_excuses_nothing(world):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.commands.upgrade.steps import kubeadm_command
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import CommandFailed, Refused
@@ -52,7 +52,7 @@ def test_progress_names_each_component_and_expected_api_downtime(tmp_path, plane
     stage.apply()
 
     progress = [fields for name, fields in stage.events if name == "step.progress"]
-    assert [fields["doing"] for fields in progress if "doing" in fields] == [Mentions(name) for name in STATIC]
+    assert [fields["doing"] for fields in progress if "doing" in fields] == [Mentions(name) for name in STATIC_PODS]
     assert {fields["api_down"] for fields in progress} == {api_down}
 
 

@@ -17,7 +17,7 @@ def upgraded(root, death=None):
     world.site.add_deployment("shop", "solo", 1, on=("node-1",))
     world.site.add_service("shop", app="solo")
     world.site.pass_time(1)
-    plan = world.upgrade("1.37.2", flags=MOVES)
+    plan = world.upgrade("1.37.2", drain_params=MOVES)
     if death:
         with pytest.raises(Crash):
             world.start(plan, life=life)

@@ -45,7 +45,11 @@ def test_keepalived_is_recognized_without_printing_its_password(host):
 
     found = read_addresses(host, "cp-1")
 
-    assert (found.endpoints, found.assigned, found.managers) == ({VIP: 8443}, {VIP: "eth0"}, {VIP: KEEPALIVED})
+    assert (found.endpoints, found.assigned, found.manager_by_address) == (
+        {VIP: 8443},
+        {VIP: "eth0"},
+        {VIP: KEEPALIVED},
+    )
     assert found.preempts_without_health_check
     assert "12.34" not in host.ask("cp-1", ADDRESS)
 
@@ -55,7 +59,7 @@ def test_kube_vip_is_recognized_without_printing_its_password(host):
 
     found = read_addresses(host, "cp-1", "https://[2001:db8::1]:6443")
 
-    assert (found.endpoints, found.managers) == ({VIP: 8443, "2001:db8::1": 6443}, {VIP: KUBE_VIP})
+    assert (found.endpoints, found.manager_by_address) == ({VIP: 8443, "2001:db8::1": 6443}, {VIP: KUBE_VIP})
     assert "hunter2" not in host.ask("cp-1", ADDRESS)
 
 

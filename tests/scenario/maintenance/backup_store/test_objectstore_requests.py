@@ -73,7 +73,7 @@ def test_the_endpoint_of_a_destination_wins_over_that_of_the_environment(servers
     named, other = servers
     environment.setenv(variable, other.url)
 
-    open_store(f"s3://b/prod?endpoint={named.url}", host=None).names()
+    open_store(f"s3://b/prod?endpoint={named.url}", resolve_host=None).list_files()
 
     assert ([method for method, _, _ in named.asked], other.asked) == (["GET"], [])
     assert os.environ[variable] == other.url
@@ -83,7 +83,7 @@ def test_the_endpoint_of_a_destination_wins_over_that_of_the_environment(servers
 def test_a_destination_without_an_endpoint_is_at_that_of_the_environment(servers, environment, variable):
     environment.setenv(variable, servers[0].url)
 
-    open_store("s3://b/prod", host=None).names()
+    open_store("s3://b/prod", resolve_host=None).list_files()
 
     assert len(servers[0].asked) == 1
 
@@ -92,13 +92,13 @@ def test_the_variable_for_s3_wins_over_the_one_for_all_services(servers, environ
     environment.setenv("AWS_ENDPOINT_URL", servers[0].url)
     environment.setenv("AWS_ENDPOINT_URL_S3", servers[1].url)
 
-    open_store("s3://b/prod", host=None).names()
+    open_store("s3://b/prod", resolve_host=None).list_files()
 
     assert [len(each.asked) for each in servers] == [0, 1]
 
 
 def test_uploads_have_a_checksum_for_object_lock(servers, environment):
-    store = open_store(f"s3://b/prod?endpoint={servers[0].url}", host=None)
+    store = open_store(f"s3://b/prod?endpoint={servers[0].url}", resolve_host=None)
 
     with pytest.raises(StoreError):  # this server has not kept it
         store.put_bytes(b"abc", "a.json")

@@ -170,26 +170,26 @@ def store(*answers):
 
 def test_account_without_sftp_gets_a_hint():
     with pytest.raises(StoreError, match=r"^sftp://me@vault:2222/srv: vault .*SFTP") as caught:
-        store(b"This account is not available.\n").names()
+        store(b"This account is not available.\n").list_files()
 
     assert "`sftp sftp://me@vault:2222`" in caught.value.remedy
 
 
 def test_server_that_exits_midway_is_retried():
     with pytest.raises(HostUnreachable, match="exited"):
-        store(version()).names()
+        store(version()).list_files()
 
 
 def test_invalid_server_response_is_a_store_error():
     with pytest.raises(StoreError, match="not SFTP: Expected handle"):
-        store(version(), data(1, b"x")).names()
+        store(version(), data(1, b"x")).list_files()
 
 
 def test_missing_file_type_is_not_guessed():
     listed = packet(NAME, 2, 1, string(b"a.db"), string(b""), 0)
 
     with pytest.raises(StoreError, match=r"size.* a\.db"):
-        store(version(), HANDLE_1, listed, status(3, 1), status(4)).names()
+        store(version(), HANDLE_1, listed, status(3, 1), status(4)).list_files()
 
 
 # ---- shell or SFTP ----------------------------------------------------------------------------------------------

@@ -53,7 +53,7 @@ class Contract:
         return tmp_path / "targets" / "target"
 
     def test_there_is_nothing_in_a_store_that_was_never_used(self, store):
-        assert store.names() == ()
+        assert store.list_files() == ()
         assert store.tidy(0, 9e9) == ()
 
     def test_put_and_get(self, store, source, target):
@@ -68,7 +68,7 @@ class Contract:
         store.put_bytes(b"{}", "b.json")
         store.put(source, "a.db", digest(BIG))
 
-        first, second = store.names()
+        first, second = store.list_files()
 
         assert [(f.name, f.size_bytes) for f in (first, second)] == [("a.db", len(BIG)), ("b.json", 2)]
         assert abs(first.modified - second.modified) < 600
@@ -79,7 +79,7 @@ class Contract:
         store.put_bytes(b"new", "a.json")
 
         assert store.get_bytes("a.json") == b"new"
-        assert [f.name for f in store.names()] == ["a.json"]
+        assert [f.name for f in store.list_files()] == ["a.json"]
 
     def test_put_replaces_an_existing_file(self, store, source):
         store.put_bytes(b"old", "a.db")
@@ -101,7 +101,7 @@ class Contract:
     def test_a_file_may_have_any_plain_name(self, store, name):
         store.put_bytes(b"x", name)
 
-        assert [f.name for f in store.names()] == [name]
+        assert [f.name for f in store.list_files()] == [name]
         assert store.get_bytes(name) == b"x"
 
     @pytest.mark.parametrize("name", ["", ".", "..", ".hidden", "a/b", "../a", "a\nb", "a\0b", "/etc/passwd"])
@@ -143,7 +143,7 @@ class Contract:
         store.remove("a.db")
         store.remove("a.db")
 
-        assert store.names() == ()
+        assert store.list_files() == ()
 
     def test_a_file_that_is_larger_than_expected_is_not_fetched(self, store, source, target):
         store.put(source, "a.db", digest(BIG))
@@ -186,7 +186,7 @@ class Contract:
         for each in threads:
             each.join()
 
-        assert [store.get_bytes(f.name).decode() for f in store.names()] == names
+        assert [store.get_bytes(f.name).decode() for f in store.list_files()] == names
 
 
 class Disks(Contract):
@@ -204,7 +204,7 @@ class Disks(Contract):
         (place / ".hidden").write_bytes(b"")
         (place / f".b.db.part-{'0' * 16}").write_bytes(b"")
 
-        assert [f.name for f in store.names()] == ["a.json"]
+        assert [f.name for f in store.list_files()] == ["a.json"]
 
     def test_a_link_in_the_way_is_replaced_and_not_followed(self, store, place, tmp_path):
         store.put_bytes(b"x", "first.json")
@@ -216,7 +216,7 @@ class Disks(Contract):
         store.put_bytes(b"new", "a.json")
         store.put_bytes(b"new", "b.json")
 
-        assert [f.name for f in store.names()] == ["a.json", "b.json", "first.json"]
+        assert [f.name for f in store.list_files()] == ["a.json", "b.json", "first.json"]
         assert (tmp_path / "precious").read_bytes() == b"mine"
         assert names_in(tmp_path / "elsewhere") == []
 
@@ -242,7 +242,7 @@ class Disks(Contract):
         place.parent.mkdir(parents=True, exist_ok=True)
         place.write_bytes(b"mine")
 
-        for use in (store.names, lambda: store.put_bytes(b"x", "a"), lambda: store.get("a", target)):
+        for use in (store.list_files, lambda: store.put_bytes(b"x", "a"), lambda: store.get("a", target)):
             with pytest.raises(StoreError):
                 use()
 
@@ -270,7 +270,7 @@ class Disks(Contract):
         store.put_bytes(b"x", "a.json")
         os.utime(place / "a.json", (1e9, 1e9))
 
-        assert store.names() == (StoreEntry("a.json", 1, 1e9),)
+        assert store.list_files() == (StoreEntry("a.json", 1, 1e9),)
 
 
 @pytest.fixture
@@ -500,7 +500,7 @@ class Asked:
 def test_directory_urls(tmp_path, monkeypatch, text, url):
     monkeypatch.chdir(tmp_path)
 
-    store = open_store(text, host=None)
+    store = open_store(text, resolve_host=None)
 
     assert isinstance(store, DirectoryStore)
     assert store.url == url.format(here=tmp_path, home=Path.home())
@@ -520,7 +520,7 @@ def test_directory_urls(tmp_path, monkeypatch, text, url):
 def test_host_urls(text, asked, directory, sudo):
     host = Asked()
 
-    store = open_store(text, host=host)
+    store = open_store(text, resolve_host=host)
     chosen = store.chosen if isinstance(store, AccountStore) else store
 
     assert isinstance(chosen, HostStore)
@@ -529,7 +529,7 @@ def test_host_urls(text, asked, directory, sudo):
 
 @pytest.mark.parametrize("text", ["s3://b", "s3://b/p/", "gs://b/p", "az://c/p", "abfs://c@acc.dfs.core.windows.net/p"])
 def test_object_store_urls(text):
-    store = open_store(text, host=None)
+    store = open_store(text, resolve_host=None)
 
     assert isinstance(store, ObjectStore)
     assert store.url == text
@@ -564,7 +564,7 @@ def test_object_store_urls(text):
 )
 def test_invalid_url_is_refused_with_a_hint(text, said):
     with pytest.raises(BadUsage, match=said) as caught:
-        open_store(text, host=None)
+        open_store(text, resolve_host=None)
 
     assert caught.value.remedy
 
@@ -583,7 +583,7 @@ def test_invalid_url_is_refused_with_a_hint(text, said):
 )
 def test_credentials_in_a_destination_are_refused_and_not_repeated(text):
     with pytest.raises(BadUsage) as caught:
-        open_store(text, host=Asked())
+        open_store(text, resolve_host=Asked())
 
     assert "hunter2" not in f"{caught.value} {caught.value.remedy}"
 
@@ -591,17 +591,17 @@ def test_credentials_in_a_destination_are_refused_and_not_repeated(text):
 @pytest.mark.parametrize("endpoint", ["http://minio:9000", "http://10.0.0.1", "http://127.0.0.1.example.org"])
 def test_plain_http_needs_allow_http(endpoint, monkeypatch):
     with pytest.raises(BadUsage, match="TLS"):
-        open_store(f"s3://b/p?endpoint={endpoint}", host=None)
-    assert open_store(f"s3://b/p?endpoint={endpoint}&allow_http=true", host=None)
+        open_store(f"s3://b/p?endpoint={endpoint}", resolve_host=None)
+    assert open_store(f"s3://b/p?endpoint={endpoint}&allow_http=true", resolve_host=None)
 
     monkeypatch.setenv("AWS_ENDPOINT_URL", endpoint)
     with pytest.raises(BadUsage, match="TLS"):
-        open_store("s3://b/p", host=None)
+        open_store("s3://b/p", resolve_host=None)
 
 
 @pytest.mark.parametrize("endpoint", ["http://localhost:1", "http://127.0.0.1", "http://[::1]:9", "https://minio"])
 def test_loopback_needs_no_tls(endpoint):
-    assert open_store(f"s3://b/p?endpoint={endpoint}", host=None)
+    assert open_store(f"s3://b/p?endpoint={endpoint}", resolve_host=None)
 
 
 @pytest.mark.parametrize(
@@ -680,6 +680,6 @@ def test_parts_are_known_by_their_name_only():
 def test_a_directory_is_missing_under_the_name_that_its_store_has(tmp_path, scheme):
     url = f"{scheme}{tmp_path}/my%20backups"
     assert missing_directory(url) == tmp_path / "my backups"
-    open_store(url, host=None).put_bytes(b"x", "x.json")
+    open_store(url, resolve_host=None).put_bytes(b"x", "x.json")
     assert (tmp_path / "my backups").is_dir()
     assert missing_directory(url) is None

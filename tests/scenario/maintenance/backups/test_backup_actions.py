@@ -18,7 +18,7 @@ from orchestrator.maintenance.backup_store.encryption import unpack
 from orchestrator.maintenance.backup_store.records import KeyHash
 from orchestrator.maintenance.backups.plan import undo
 from orchestrator.maintenance.backups.recovery_archive import read
-from orchestrator.maintenance.backups.recovery_set import CONFIGMAPS, KUBELET, PKI
+from orchestrator.maintenance.backups.recovery_set import CONFIGMAPS, DEFAULT_PKI, KUBELET_FILES
 from orchestrator.maintenance.backups.snapshot_steps import read_record
 from orchestrator.maintenance.etcd.hosts import parse_hash
 from orchestrator.maintenance.etcd.queries import ETCD_HASH
@@ -118,14 +118,14 @@ def test_snapshot_is_downloaded_and_recorded(world):
 def test_a_snapshot_is_recorded_with_the_hash_that_its_member_had_at_its_revision(world):
     reported = parse_hash(world.site.reader().ask("cp-1", ETCD_HASH, "4"))
 
-    assert taken(world).hashed == KeyHash(value=reported.hash, compact_revision=1)
+    assert taken(world).key_hash == KeyHash(value=reported.hash, compact_revision=1)
 
 
 @pytest.mark.parametrize("revision", [None, 5, 0])
 def test_a_hash_of_another_revision_or_none_at_all_is_not_recorded(world, revision):
     world.machine("cp-1").faults["hash"] = revision
 
-    assert taken(world).hashed is None
+    assert taken(world).key_hash is None
 
 
 def test_snapshot_is_private_and_removed_from_the_host(world):
@@ -246,7 +246,7 @@ def test_files_in_api_server_flags_are_collected(world, recipients):
 
     stage_of(world, "etcd.recovery", recipients=recipients).apply()
 
-    assert world.machine("cp-1").collected == [*KUBELET, "/etc/audit.yaml"]
+    assert world.machine("cp-1").collected == [*KUBELET_FILES, "/etc/audit.yaml"]
 
 
 def test_a_host_that_cannot_pack_it_leaves_nothing_here(world, recipients):
@@ -264,7 +264,7 @@ def test_a_host_that_cannot_pack_it_leaves_nothing_here(world, recipients):
     ("path", "remedy"),
     [
         (CONFIGMAPS, "kubectl on cp-1"),
-        (f"{PKI}/sa.key", "missing on cp-1"),
+        (f"{DEFAULT_PKI}/sa.key", "missing on cp-1"),
     ],
 )
 def test_incomplete_recovery_set_is_stored_and_fails_the_backup(world, recipients, path, remedy):
@@ -291,7 +291,7 @@ def test_incomplete_recovery_set_is_stored_and_fails_the_backup(world, recipient
 
 
 def test_undo_discards_the_saved_problem(world, recipients):
-    world.machine("cp-1").faults["collect"] = f"{PKI}/sa.key"
+    world.machine("cp-1").faults["collect"] = f"{DEFAULT_PKI}/sa.key"
     stage_of(world, "etcd.recovery", recipients=recipients).apply()
     plan = world.backup(recipients=recipients)
 
@@ -304,7 +304,7 @@ def test_undo_discards_the_saved_problem(world, recipients):
 def test_incomplete_recovery_set_disables_retention(world, recipients):
     """The older snapshots' sets may be complete."""
     world.hold(world.destination("a"), 9 * DAY_S)
-    world.machine("cp-1").faults["collect"] = f"{PKI}/sa.key"
+    world.machine("cp-1").faults["collect"] = f"{DEFAULT_PKI}/sa.key"
     stored(world)
     stage_of(world, "etcd.recovery", recipients=recipients).apply()
 
@@ -314,7 +314,7 @@ def test_incomplete_recovery_set_disables_retention(world, recipients):
 
 
 def test_complete_recovery_set_passes(world, recipients):
-    world.machine("cp-1").faults["collect"] = f"{PKI}/sa.key"
+    world.machine("cp-1").faults["collect"] = f"{DEFAULT_PKI}/sa.key"
     stage_of(world, "etcd.recovery", recipients=recipients).apply()
     staged(world, "backup-1.recovery.tar").unlink()
     world.machine("cp-1").faults.clear()
@@ -353,14 +353,14 @@ def test_configuration_comes_from_the_snapshot_if_the_api_is_down(world, recipie
 
 
 def test_file_that_the_cluster_never_had_is_only_a_warning(world, recipients):
-    world.machine("cp-1").faults["collect"] = f"{PKI}/front-proxy-ca.key"
+    world.machine("cp-1").faults["collect"] = f"{DEFAULT_PKI}/front-proxy-ca.key"
     stage = stage_of(world, "etcd.recovery", recipients=recipients)
 
     assert isinstance(stage.apply(), Done)
 
     _, (name, reported) = stage.events
     assert (name, reported["level"]) == ("etcd.reserved", "warning")
-    assert f"{PKI}/front-proxy-ca.key" in reported["why"]
+    assert f"{DEFAULT_PKI}/front-proxy-ca.key" in reported["why"]
 
 
 def test_partial_recovery_set_is_replaced(world, recipients):

@@ -36,7 +36,7 @@ from orchestrator.maintenance.backup_store import retention
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups import repository as library
 from orchestrator.maintenance.backups.plan import BackupRequest
-from orchestrator.maintenance.backups.recovery_set import PKI
+from orchestrator.maintenance.backups.recovery_set import DEFAULT_PKI
 from orchestrator.maintenance.backups.repository import Copy
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
@@ -353,7 +353,7 @@ def test_hosts_come_from_the_last_snapshot_while_the_api_is_down(away):
     [[held]] = [c.snapshots for c in backups.result_of_run(away.app, [away.url("a")], run).catalogues]
     assert (held.record.cluster, held.record.node, held.problem) == ("prod", "cp-2", "")
     assert any("API server" in line and "cp-1, cp-2, cp-3" in line for line in away.said)
-    steps = tuple(away.world.read(run).plan.read(KINDS).steps())
+    steps = tuple(away.world.read(run).plan.with_typed_params(KINDS).steps())
     assert {step.params.lock_node for step in steps if step.params.without_api} == {"cp-1"}
 
 
@@ -881,7 +881,7 @@ def test_stored_snapshot_is_verified_without_leftovers(desk, tmp_path, compress,
     verified = library.verify(desk.library(identities=(key.path,)), "last")
 
     found = verified.first_intact
-    assert verified.copies == (Copy(desk.url("a"), recovery_set="" if encrypt else None),)
+    assert verified.copies == (Copy(desk.url("a"), recovery_problem="" if encrypt else None),)
     assert found.where == f"{found.record.name} at {desk.url('a')}"
     assert (found.snapshot.keys, found.snapshot.sha256) == (3, found.record.sha256)
     assert [path for path in library.default_directory().rglob("*") if path.is_file()] == []
@@ -922,7 +922,7 @@ def test_every_copy_is_verified(desk):
 
     one, two, three = found.copies
     assert (one, three) == (Copy(desk.url("a")), Copy(desk.url("c")))
-    assert two.wrong.startswith(f"{desk.url('b')}: {record.data.file} has SHA-256")
+    assert two.problem.startswith(f"{desk.url('b')}: {record.data.file} has SHA-256")
     assert [type(err) for err in found.failures] == [SnapshotInvalid]
     assert found.first_intact.where == f"{record.name} at {desk.url('a')}"
 
@@ -934,7 +934,7 @@ def test_missing_copy_is_reported_and_an_unreadable_destination_fails(desk):
 
     found = library.verify(desk.library("a", "b", "c"), record.name)
 
-    assert found.copies == (Copy(desk.url("a")), Copy(desk.url("b"), there=False))
+    assert found.copies == (Copy(desk.url("a")), Copy(desk.url("b"), exists=False))
     assert [type(err) for err in found.failures] == [StoreError]
 
 
@@ -958,13 +958,13 @@ def test_verification_is_recorded_only_for_intact_copies(desk):
     (one, two), _, _ = desk.library("a", "b").copies(record.name)
 
     assert (one.record.verified_at, two.record.verified_at) == (desk.clock.wall(), record.at)
-    assert one.record.verified == desk.clock.wall()
+    assert one.record.reverified_at == desk.clock.wall()
 
 
 def test_a_record_that_cannot_be_written_does_not_spoil_a_verification_and_is_reported(desk):
     class Kept(library.Repository):
         def rewrite_copy(self, held, **changes):
-            raise StoreError(f"{held.file}: read-only", remedy="x")
+            raise StoreError(f"{held.record_file}: read-only", remedy="x")
 
     record = hold(desk, DAY_S)
 
@@ -977,12 +977,12 @@ def test_a_record_that_cannot_be_written_does_not_spoil_a_verification_and_is_re
 
 def test_incomplete_recovery_set_is_reported(desk, tmp_path):
     key = keys(tmp_path)
-    desk.site.machines["cp-1"].faults["collect"] = f"{PKI}/ca.key"
+    desk.site.machines["cp-1"].faults["collect"] = f"{DEFAULT_PKI}/ca.key"
     desk.take(recipients=(key.recipient,), recovery=True)
 
     found = library.verify(desk.library(identities=(key.path,)), "last")
 
-    assert found.copies == (Copy(desk.url("a"), recovery_set=f"the recovery set lacks {PKI}/ca.key"),)
+    assert found.copies == (Copy(desk.url("a"), recovery_problem=f"the recovery set lacks {DEFAULT_PKI}/ca.key"),)
     assert found.failures == ()
 
 
@@ -1111,10 +1111,10 @@ def test_rewriting_a_record_keeps_concurrent_changes(desk):
     [held] = library.catalogues()[0][0].snapshots
     desk.library().rewrite(held.record, pin="before the audit")
 
-    library.rewrite_copy(held, verified=1.0)
+    library.rewrite_copy(held, reverified_at=1.0)
 
     [later] = desk.library().catalogues()[0][0].snapshots
-    assert (later.record.pin, later.record.verified) == ("before the audit", 1.0)
+    assert (later.record.pin, later.record.reverified_at) == ("before the audit", 1.0)
 
 
 def test_record_of_a_deleted_copy_is_not_rewritten(desk):
@@ -1125,7 +1125,7 @@ def test_record_of_a_deleted_copy_is_not_rewritten(desk):
         library.store(held.url).remove(file)
 
     with pytest.raises(StoreError, match="not found"):
-        library.rewrite_copy(held, verified=1.0)
+        library.rewrite_copy(held, reverified_at=1.0)
 
     assert desk.library().catalogues()[0][0].snapshots == ()
 
@@ -1231,7 +1231,7 @@ def test_interrupted_run_is_a_failed_attempt_and_its_resume_a_success(desk):
 
 
 def test_resuming_with_an_incomplete_recovery_set_is_not_a_success(desk):
-    desk.site.machines["cp-1"].faults["collect"] = f"{PKI}/sa.key"
+    desk.site.machines["cp-1"].faults["collect"] = f"{DEFAULT_PKI}/sa.key"
     recipient = str(pyrage.x25519.Identity.generate().to_public())
     with pytest.raises(BackupError, match="the snapshot is stored, but"):
         desk.take(recipients=(recipient,), recovery=True)

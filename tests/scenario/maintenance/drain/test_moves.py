@@ -8,7 +8,7 @@ from orchestrator.engine.stopping import Stop
 from orchestrator.errors import ApiForbidden, GoalNotReached, Interrupted, Refused
 from orchestrator.kube.model import PodChange
 from orchestrator.maintenance.drain import plan as planners
-from orchestrator.maintenance.drain.moves.mover import MOVES
+from orchestrator.maintenance.drain.moves.mover import MOVES_DESCRIPTION
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.world import World
 from tests.fakes.world import drain as plain_drain
@@ -195,7 +195,7 @@ def test_without_the_permission_pods_are_evicted_as_usual_and_one_warning_report
     world.start(drain("node-1", "node-2"))
 
     assert {verb for verb, _ in world.effects} == {"cordon", "evict"}
-    assert [what for what, _ in warnings(world)] == [MOVES]
+    assert [what for what, _ in warnings(world)] == [MOVES_DESCRIPTION]
 
 
 def test_a_pod_that_may_not_leave_its_service_is_evicted_when_its_new_pod_serves(world, cluster):

@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.protocols import Denied
-from orchestrator.maintenance.drain.moves.mover import MOVES
+from orchestrator.maintenance.drain.moves.mover import MOVES_DESCRIPTION
 from tests.fakes.crash import Crash, Death, Life
 from tests.scenario.maintenance.drain.test_moves import (
     drain,
@@ -214,7 +214,7 @@ def test_a_policy_that_refuses_label_changes_counts_only_in_its_namespace(world,
     world.start(drain("node-1", parallel=1), life=Life(then={2: lambda: cluster.fixed_labels.add("bank")}))
 
     assert (on(cluster, "node-1"), least_serving(cluster)) == ([], 1)
-    assert [what for what, _ in warnings(world)] == [MOVES]
+    assert [what for what, _ in warnings(world)] == [MOVES_DESCRIPTION]
 
 
 @pytest.mark.parametrize("move_first", ["auto", "always"])

@@ -943,7 +943,7 @@ def test_a_drain_reads_its_facts_once_per_probe(world, cluster):
 
     asked = [what for what, _ in reader.requests]
     assert (asked.count("pods_on"), asked.count("pods"), asked.count("nodes"), asked.count("node")) == (1, 1, 1, 1)
-    assert list(facts.evict) == [f"default/web-{i}" for i in range(1, 5)]
+    assert list(facts.pods_to_evict) == [f"default/web-{i}" for i in range(1, 5)]
 
 
 # ---- workloads without a PDB ------------------------------------------------------------------------------
@@ -1072,7 +1072,7 @@ def test_a_node_that_lost_its_kubelet_is_reported_beforehand(world, cluster):
 
 def test_a_drain_does_without_the_permission_to_list_nodes(world, cluster):
     web(cluster, 2)
-    cluster.forbidden.add("schedulable")
+    cluster.forbidden.add("schedulable_nodes")
 
     world.start(spared("node-1"))
 

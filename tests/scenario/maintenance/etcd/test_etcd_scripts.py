@@ -420,7 +420,7 @@ def test_a_stopped_service_reports_what_its_process_would(host, make):
     found = parse_host("cp-1", host.answer(ETCD_HOST))
 
     assert {name: value for name, value in found.flags.items() if value} == SERVICE
-    assert (found.start_method, found.units, found.data) == ("stopped", {"etcd": "etcd.service"}, "/nowhere/etcd")
+    assert (found.start_method, found.units, found.data_path) == ("stopped", {"etcd": "etcd.service"}, "/nowhere/etcd")
     assert (found.service.home, found.service.wrapped) == ("/opt/etcd/bin", False)
     assert parse_etcd(host.answer(ETCD)).stacked
 
@@ -456,7 +456,7 @@ def test_data_directory_of_a_service_is_resolved(host, given, data):
     settings = variables(host, SERVICE | {"data-dir": given})
     unit(host, "etcd.service", "/opt/etcd/bin/etcd", settings, "WorkingDirectory=/srv")
 
-    assert parse_host("cp-1", host.answer(ETCD_HOST)).data == f"/srv/{data}"
+    assert parse_host("cp-1", host.answer(ETCD_HOST)).data_path == f"/srv/{data}"
 
 
 @pytest.mark.parametrize(

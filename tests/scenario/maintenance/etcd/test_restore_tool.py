@@ -173,7 +173,7 @@ def test_old_etcd_manifest_is_ignored_if_etcd_is_external(host):
     host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", SERVER.replace("127.0.0.1", "198.18.0.9"))
     host.write("/root/etcd.yaml", manifest("etcd"))
 
-    assert host.describe("moved").external
+    assert host.describe("moved").uses_external_etcd
 
 
 @pytest.mark.parametrize("changed", [False, True])

@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.engine.plan import Done, History, Needed
 from orchestrator.errors import ApiNotFound
-from orchestrator.maintenance.health.baseline_steps import KUBELETS_UNASKED
+from orchestrator.maintenance.health.baseline_steps import KUBELET_CHECK_FORBIDDEN
 from orchestrator.maintenance.health.reachability import MAX_ENDPOINTS, MAX_WORKLOADS
 from tests.fakes.mentions import Mentions
 from tests.fakes.site import HOST_RETRY_TIMEOUT_S
@@ -233,5 +233,5 @@ def test_missing_kubelet_permission_is_reported_once(world):
 
     reported = [baseline.decide().why for baseline in (*baselines, baselines[0])]
 
-    assert [KUBELETS_UNASKED in why for why in reported] == [True, False, True]
+    assert [KUBELET_CHECK_FORBIDDEN in why for why in reported] == [True, False, True]
     assert gate(world, "node-1", "kubelet").decide() == Done(ANY)

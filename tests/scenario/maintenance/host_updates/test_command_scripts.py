@@ -4,7 +4,7 @@ import hashlib
 import subprocess
 
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.maintenance.host_updates.command_steps import RUN_USER_COMMAND, WORKING_DIRECTORY
+from orchestrator.maintenance.host_updates.command_steps import READ_WORKING_DIRECTORY, RUN_USER_COMMAND
 from orchestrator.shell import command_line, invocation
 
 
@@ -24,8 +24,8 @@ def test_script_without_a_first_line_runs_in_its_directory_with_its_words_intact
 def test_query_prints_checksums_and_finds_programs(tmp_path):
     (tmp_path / "a b").write_bytes(b"x")
 
-    found = sections(output(command_line(WORKING_DIRECTORY.script, [str(tmp_path), "sh"])))
-    missing = sections(output(command_line(WORKING_DIRECTORY.script, [str(tmp_path / "none"), "no-such-program"])))
+    found = sections(output(command_line(READ_WORKING_DIRECTORY.script, [str(tmp_path), "sh"])))
+    missing = sections(output(command_line(READ_WORKING_DIRECTORY.script, [str(tmp_path / "none"), "no-such-program"])))
 
     assert found.text("files") == f"{hashlib.sha256(b'x').hexdigest()}  {tmp_path}/a b"
     assert found.text("program").endswith("/sh")

@@ -34,7 +34,7 @@ def prepared(desk, *nodes, policy=RebootPolicy.IF_REQUIRED, **how):
     options = SystemOptions(
         name="os-1",
         owner="ann@laptop",
-        flags=FLAGS,
+        drain_params=FLAGS,
         drain_timeout_s=600.0,
         kind="os-upgrade",
         nodes=nodes or tuple(desk.site.machines),
@@ -171,7 +171,7 @@ def test_host_locked_to_an_older_release_gets_the_command_to_switch():
 
 
 def test_single_control_plane_node_that_may_reboot_counts_as_downtime(tmp_path):
-    assert prepared(desk_with(tmp_path, {"curl": "8.1"})).work.outages == ("cp-1",)
+    assert prepared(desk_with(tmp_path, {"curl": "8.1"})).work.api_downtime_nodes == ("cp-1",)
 
 
 def test_local_machine_gets_updates_that_need_no_reboot(tmp_path):
@@ -182,7 +182,7 @@ def test_local_machine_gets_updates_that_need_no_reboot(tmp_path):
     options = SystemOptions(
         name="os-1",
         owner="ann@laptop",
-        flags=FLAGS,
+        drain_params=FLAGS,
         drain_timeout_s=None,
         kind="os-upgrade",
         nodes=("cp-1",),
@@ -222,7 +222,7 @@ def replacing(desk, *nodes, here=(), **how):
         selection=UpdateSelection(), policy=RebootPolicy.IF_REQUIRED, is_local=lambda node: node.name in here
     )
     options = SystemOptions(
-        name="os-1", owner="ann@laptop", flags=FLAGS, drain_timeout_s=600.0, kind="os-upgrade",
+        name="os-1", owner="ann@laptop", drain_params=FLAGS, drain_timeout_s=600.0, kind="os-upgrade",
         nodes=nodes or tuple(desk.site.machines), hosts=hosts, machines=Machines(create=("make",)), **how,
     )  # fmt: skip
     return prepare(desk.app, options, desk.said.append)

@@ -21,7 +21,7 @@ def ready(desk, *nodes, policy=RebootPolicy.ALWAYS, here=(), **how):
     options = SystemOptions(
         name="reboot-1",
         owner="ann@laptop",
-        flags=FLAGS,
+        drain_params=FLAGS,
         drain_timeout_s=None,
         kind="reboot",
         nodes=nodes,
@@ -104,13 +104,13 @@ def test_downtime_of_a_single_control_plane_node_uses_its_last_reboot(tmp_path, 
 
 
 def test_each_of_two_control_plane_nodes_causes_downtime(tmp_path):
-    assert ready(Desk(tmp_path, planes=2), "cp-1", "cp-2", "node-1").work.outages == ("cp-1", "cp-2")
+    assert ready(Desk(tmp_path, planes=2), "cp-1", "cp-2", "node-1").work.api_downtime_nodes == ("cp-1", "cp-2")
 
 
 def test_three_control_plane_nodes_have_no_downtime(tmp_path):
     prepared = ready(Desk(tmp_path, planes=3), "cp-1", "cp-2", "cp-3")
 
-    assert prepared.work.outages == ()
+    assert prepared.work.api_downtime_nodes == ()
     assert [wave.lanes[0].node for wave in prepared.plan.waves] == ["cp-2", "cp-3", "cp-1"]
 
 
@@ -125,7 +125,7 @@ def test_the_choice_of_a_strategy_is_explained(tmp_path):
     prepared = ready(Desk(tmp_path), "node-1", strategy="auto")
 
     assert prepared.strategy == "rolling"
-    assert prepared.why
+    assert prepared.strategy_reason
 
 
 # ---- pre-reboot checks, and other activity on the hosts -------------------------------------------------------------

@@ -41,7 +41,7 @@ def test_servers_reboot_one_by_one_after_the_agents_and_the_leader_of_etcd_is_la
     found = ready(desk, *desk.site.machines)
     desk.world.start(found.plan)
 
-    assert (found.findings, found.work.outages) == ((), ())
+    assert (found.findings, found.work.api_downtime_nodes) == ((), ())
     assert desk.world.order("cordon") == ["node-1", "node-2", "cp-1", "cp-3", "cp-2"]
     assert rebooted(desk) == list(desk.site.machines)
     assert not any(desk.site.cordons().values())
@@ -53,7 +53,7 @@ def test_a_single_server_with_sqlite_has_no_leaders_to_wait_for(tmp_path):
     found = ready(desk, *desk.site.machines)
     desk.world.start(found.plan)
 
-    assert found.work.outages == ("cp-1",)
+    assert found.work.api_downtime_nodes == ("cp-1",)
     assert rebooted(desk) == ["cp-1", "node-1", "node-2"]
 
 
@@ -76,7 +76,7 @@ def test_servers_with_only_etcd_do_not_count_as_workers(tmp_path, program):
     desk.world.start(found.plan)
 
     assert [[lane.node for lane in wave.lanes] for wave in found.plan.waves] == [["cp-1"], ["cp-3"], ["cp-4"], ["cp-2"]]
-    assert found.work.outages == ("cp-1",)
+    assert found.work.api_downtime_nodes == ("cp-1",)
     assert rebooted(desk) == ["cp-1", "cp-2", "cp-3", "cp-4"]
 
 
@@ -85,7 +85,7 @@ def test_the_only_member_takes_the_api_down_however_many_api_servers_there_are(t
 
     found = ready(desk, "cp-1", "cp-2", "cp-3")
 
-    assert (found.work.outages, refusals(found)) == (("cp-1",), [])
+    assert (found.work.api_downtime_nodes, refusals(found)) == (("cp-1",), [])
 
 
 @BOTH

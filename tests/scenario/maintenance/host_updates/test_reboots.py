@@ -10,7 +10,7 @@ from orchestrator.engine.plan import Blocked, Done, History
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import GoalNotReached, Interrupted, Refused
 from orchestrator.maintenance.host_updates.options import SystemOptions
-from orchestrator.maintenance.host_updates.plan import HostTask, system
+from orchestrator.maintenance.host_updates.plan import HostTask, build_plan
 from orchestrator.maintenance.host_updates.reboot_steps import Reboot
 from tests.fakes.crash import Crash, Life
 from tests.fakes.site_world import SiteWorld
@@ -31,7 +31,7 @@ def reboots(world, *names, reboot=True, canary=0, soak_s=0.0):
         for name in names or site.machines
     ]
     planes = [machine.name for machine in site.planes()]
-    return system(targets, planes, request)
+    return build_plan(targets, planes, request)
 
 
 def boots(world):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.cli.host_maintenance import last_lines
+from orchestrator.cli.host_maintenance import result_text
 from orchestrator.cli.main import main
 from orchestrator.maintenance.host_updates.command import HostWork
 from orchestrator.maintenance.host_updates.output import result
@@ -172,7 +172,7 @@ def test_last_lines_screen(screen):
         HostTask("node-3", reboot=False),
     )
 
-    assert result(HostWork(targets=targets, replaced={"node-2": "node-7"}), {"cp-1"}, 343.0) + "\n" == screen
+    assert result(HostWork(tasks=targets, replaced={"node-2": "node-7"}), {"cp-1"}, 343.0) + "\n" == screen
 
 
 def test_last_lines_list_only_the_nodes_that_did_reboot(tmp_path, monkeypatch):
@@ -182,7 +182,7 @@ def test_last_lines_list_only_the_nodes_that_did_reboot(tmp_path, monkeypatch):
     found = prepared(desk)
     desk.world.start(found.plan)
 
-    lines = last_lines(desk.app, found.work, RunOutcome(0, found.plan, "run-1", ())).splitlines()
+    lines = result_text(desk.app, found.work, RunOutcome(0, found.plan, "run-1", ())).splitlines()
 
     assert [line.split()[0] for line in lines if "rebooted" in line] == ["node/node-2"]
     assert lines[-1].endswith("orchestrator runs show run-1")

@@ -6,7 +6,7 @@ from orchestrator.kube.versions import parse
 from orchestrator.maintenance.node_membership.add.facts import (
     KUBELET_FLAGS,
     MACHINE,
-    RoleNeeds,
+    NodeRequirements,
     parse_flags,
     parse_machine,
 )
@@ -100,7 +100,7 @@ def test_one_query_finds_all_obstacles(host):
 
     found = parse_machine("h", host.do(MACHINE.script, "add-1"))
 
-    assert (found.booting, found.name, found.next_name, found.bridge) == (True, "node-4", "debian", True)
+    assert (found.booting, found.name, found.next_name, found.has_cni_bridge) == (True, "node-4", "debian", True)
     assert (found.containerd, found.offered_containerd, found.offered_kubeadm_versions) == (
         "1.4.13~ds1",
         "1.6.20",
@@ -116,7 +116,7 @@ def test_one_query_finds_all_obstacles(host):
 def test_control_plane_node_needs_its_api_port_free(tmp_path, port, control_plane, accept, in_use):
     host = ShellHost(tmp_path)
     host.write("/proc/net/tcp", f"0: 00000000:{port:04X} 00000000:0000 0A 0\n")
-    needs = RoleNeeds(parse("1.36.3"), control_plane, accept, api_port=port)
+    needs = NodeRequirements(parse("1.36.3"), control_plane, accept, api_port=port)
 
     machine = read_machine(host, "h", "add-1", needs)
 

@@ -494,7 +494,9 @@ def test_replacement_of_workers_is_refused_before_a_machine_is_created(world, ch
     app, request = SimpleNamespace(reader=world), AddRequest("v1.36.3", ("cp-1",))
 
     with pytest.raises(Refused, match="cp-1"):
-        find_machines(app, [world.node("node-2")], Machines(create="new"), "1", request, plan="p", nodes=world.nodes())
+        find_machines(
+            app, [world.node("node-2")], Machines(create="new"), "1", request, plan_name="p", nodes=world.nodes()
+        )
 
 
 @pytest.mark.parametrize("state", [{"emulates": "1.35"}, {"replacing_ca": True}])

@@ -14,7 +14,7 @@ from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.node_membership.remove import command as removals
 from orchestrator.maintenance.node_membership.remove import steps as removal_steps
 from orchestrator.maintenance.node_membership.remove.plan import RemoveRequest
-from orchestrator.maintenance.undo import undo as plan_undo
+from orchestrator.maintenance.undo import plan_undo
 from tests.fakes.application import SiteApps
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.matrix import sample
@@ -149,7 +149,7 @@ def test_undo_does_not_mistake_an_unresponsive_etcd_for_a_removed_member(world, 
     known = world.read()
     world.clock.sleep(60)
     [step] = plan_undo("run-1", known.plan, known.history).steps_of(removal_steps.ReturnNode.Params)
-    monkeypatch.setattr(removal_steps, "ask_members", lambda *_: ("", EtcdFacts()))
+    monkeypatch.setattr(removal_steps, "first_responding_member_list", lambda *_: ("", EtcdFacts()))
 
     with pytest.raises(FactUnreadable, match="no other member responds"):
         removal_steps.ReturnNode().probe(world.site.reader(), step)

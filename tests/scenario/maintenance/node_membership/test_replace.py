@@ -147,7 +147,7 @@ def site(tmp_path):
 
 def prepared(site, **wish):
     options = {
-        "name": "upgrade-1", "owner": "ann@laptop", "flags": FLAGS, "drain_timeout_s": 600.0, "to": "1.37",
+        "name": "upgrade-1", "owner": "ann@laptop", "drain_params": FLAGS, "drain_timeout_s": 600.0, "to": "1.37",
         "nodes": (), "strategy": "auto", "workers": WorkerOrder.EACH_HOP, "machines": COMMAND,
     }  # fmt: skip
     return upgrades.prepare(application(site), upgrades.UpgradeOptions(**{**options, **wish}), lambda _: None)
@@ -178,7 +178,7 @@ def test_half_replaced_worker_is_refused_with_the_command_to_remove_it(site):
     request = AddRequest("v1.37.2", ("cp-1",))
 
     with pytest.raises(Refused, match="node-2-v1-37-2") as caught:
-        find_machines(application(site), [old], COMMAND, "v1-37-2", request, plan="upgrade-1", nodes=[old, new])
+        find_machines(application(site), [old], COMMAND, "v1-37-2", request, plan_name="upgrade-1", nodes=[old, new])
 
     assert "orchestrator node remove node-2" in caught.value.remedy
 

@@ -5,7 +5,7 @@ import base64
 import pytest
 
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.maintenance.node_membership.remove.steps import LEFT, RESET, cri_socket
+from orchestrator.maintenance.node_membership.remove.steps import LEFTOVERS, RESET, cri_socket
 from tests.fakes.shellhost import ShellHost
 
 RULES = r"""*nat
@@ -90,7 +90,7 @@ def test_kubeadm_gets_the_kubelets_cri_socket(host, file, text):
 
     host.program("systemctl")
 
-    host.run(RESET, cri_socket(sections(host.ask("cp-1", LEFT))))
+    host.run(RESET, cri_socket(sections(host.ask("cp-1", LEFTOVERS))))
 
     assert (host.root / "kubeadm").read_text() == "reset --force --cleanup-tmp-dir --cri-socket=unix:///run/x.sock\n"
 

@@ -17,7 +17,7 @@ from tests.fakes.shellhost import ShellHost
 pytestmark = pytest.mark.slow
 
 OLD, NEW, NEWER = "v1.36.3", "v1.37.2", "v1.38.1"
-RUN = SimpleNamespace(run="run-1", guard=lambda: None)
+RUN = SimpleNamespace(run_id="run-1", guard=lambda: None)
 CTR = """case "$4" in
   ls) cat /images ;;
   import) cat >> /images ;;
@@ -58,7 +58,7 @@ class PlainHost(ShellHost):
         return action.decide(now, step, History()), action.decide(action.probe(self, step), step, History())
 
     def install(self, version):
-        return self.run(FILES.install(INSTALL_AND_RESTART), "", "", f"kubelet={version[1:]}-*")
+        return self.run(FILES.install_script(INSTALL_AND_RESTART), "", "", f"kubelet={version[1:]}-*")
 
     def facts(self):
         return parse_host("n1", self.do(scripts.using("cluster/facts/files/installed.sh", "installed_by_files")))

@@ -7,7 +7,7 @@ import pytest
 
 from orchestrator.errors import CommandFailed, CommandVanished, GoalNotReached, Refused
 from orchestrator.maintenance.host_updates.command_steps import RunHostCommand
-from orchestrator.maintenance.undo import undo
+from orchestrator.maintenance.undo import plan_undo
 from tests.fakes.crash import Crash, Life
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_world import At, SiteWorld
@@ -210,7 +210,7 @@ def test_undo_waits_for_the_preparation(operator):
 
 def undo_plan(world):
     known = world.read()
-    return undo(known.run, known.plan, known.history)
+    return plan_undo(known.run, known.plan, known.history)
 
 
 def test_upgrade_starts_with_the_control_plane_and_skips_nodes_that_have_the_version(operator):

@@ -164,7 +164,7 @@ def test_an_extended_copy_of_the_old_ca_is_replaced_and_foreign_cas_stay():
 
     trusted = trust_bundle_for([foreign, prolonged], replacement, Phase.DROP)
 
-    assert trusted == replacement.public["cluster.new"] + foreign.pem
+    assert trusted == replacement.pems["cluster.new"] + foreign.pem
     assert replacement.certificate(CaKind.CLUSTER, "new").expires == pytest.approx(cluster.clock.wall() + 3650 * DAY_S)
 
 
@@ -194,8 +194,8 @@ def test_a_worker_gets_no_key_of_a_ca():
 def test_the_last_phase_takes_the_link_to_the_old_ca_out_and_restores_the_manifest_last():
     cluster = kubeadm_cluster(1)
     replacement, files = staged(cluster, CaKind.CLUSTER), cluster.machines["cp-1"].files
-    files[SERVER] = Pair("kube-apiserver", Pair("new")).pem + replacement.public["cluster.cross"].encode()
-    files[SIGNER] = replacement.public["cluster.new"].encode()
+    files[SERVER] = Pair("kube-apiserver", Pair("new")).pem + replacement.pems["cluster.cross"].encode()
+    files[SIGNER] = replacement.pems["cluster.new"].encode()
     files[CONTROLLER_MANAGER] = f"- --cluster-signing-cert-file={SIGNER}".encode()
 
     switch, drop = (replacement_changes(read(cluster), replacement, phase) for phase in (Phase.SWITCH, Phase.DROP))

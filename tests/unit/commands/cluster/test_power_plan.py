@@ -88,7 +88,7 @@ def test_undo_starts_the_cluster_from_the_record_in_the_journal():
 
     release = plan.undo("run-1", stop, History({next(stop.steps_of(WriteRecord.Params)).id: {}}))
 
-    assert (release.kind, release.of_run) == ("release", "run-1")
+    assert (release.kind, release.undone_run) == ("release", "run-1")
     assert waves(release) == [
         "cp/record etcd/record",
         "etcd/wake:etcd",

@@ -38,7 +38,7 @@ def test_python_must_be_at_least_the_oldest_supported_version(version, level, ev
     ],
 )
 def test_a_mode_that_lets_other_users_in_is_a_warning(mode, directory, level, remedy):
-    found = checks.mode("kubeconfig", "/x", mode, directory=directory)
+    found = checks.file_mode("kubeconfig", "/x", mode, directory=directory)
 
     assert (found.check, found.severity, found.remedy) == ("kubeconfig", level, remedy)
     assert f"(mode {mode:04o})" in found.text

@@ -341,7 +341,7 @@ def test_metrics_file_is_stored_with_the_run(backup, apps, monkeypatch, tmp_path
 
 
 def test_resume_updates_the_metrics():
-    assert load(run_kind("backup").resume) is monitoring.resume
+    assert load(run_kind("backup").resume_wrapper) is monitoring.resume
 
 
 # ---- lists ----------------------------------------------------------------------------------------------------

@@ -4,12 +4,12 @@ import pytest
 
 from orchestrator.commands.etcd.rebuild import plan as rebuild
 from orchestrator.commands.etcd.rebuild.steps import (
-    BringFiles,
     FinishRebuild,
-    PlaceFiles,
+    InstallFiles,
     RestoreMemberData,
     StartKubelet,
     UndoRebuild,
+    UploadFiles,
     WaitForNodes,
 )
 from orchestrator.commands.etcd.restore.plan import initial_cluster
@@ -26,11 +26,11 @@ PLANES = [
     )
     for n in (1, 2)
 ]
-UPLOAD = BringFiles.Params(
-    plan="rebuild-1", cluster_name="prod", snapshot="staging/x.db.zst.age", set="staging/x.tar.zst.age",
-    identities=("/key",), members=tuple((p.member, p.peer, p.address) for p in PLANES), size_bytes=9,
+UPLOAD = UploadFiles.Params(
+    plan="rebuild-1", cluster_name="prod", snapshot="staging/x.db.zst.age", recovery_set_file="staging/x.tar.zst.age",
+    identities=("/key",), members=tuple((p.member, p.peer_url, p.address) for p in PLANES), size_bytes=9,
 )  # fmt: skip
-DATA = RestoreMemberData.Params(cluster=initial_cluster(PLANES), token="t", bump=1000, trailer=True)
+DATA = RestoreMemberData.Params(initial_cluster=initial_cluster(PLANES), token="t", bump=1000, trailer=True)
 OWN = ["rebuild.bring", "rebuild.place", "rebuild.data", "rebuild.kubelet"]
 
 
@@ -78,13 +78,13 @@ def test_every_member_is_restored_from_one_snapshot_with_one_token_under_its_own
 
     assert {(p.token, p.bump, p.trailer) for p in data} == {("t", 1000, True)}
     assert {p.cluster for p in data} == {"m1=https://198.18.0.1:2380,m2=https://198.18.0.2:2380"}
-    assert [(p.name, p.peer) for p in data] == [(p.member, p.peer) for p in PLANES]
+    assert [(p.name, p.peer) for p in data] == [(p.member, p.peer_url) for p in PLANES]
 
 
 def test_plan_has_the_cluster_name_to_confirm_and_the_host_addresses(plan):
     assert {s.params.cluster_name for s in plan.steps() if getattr(s.params, "cluster_name", None)} == {"prod"}
     found = {(s.node, s.params.address, s.params.provider) for s in plan.steps() if getattr(s.params, "provider", None)}
-    assert found == {(p.name, p.address, p.provider) for p in PLANES}
+    assert found == {(p.name, p.address, p.provider_id) for p in PLANES}
 
 
 def test_no_key_and_no_content_is_in_the_plan(plan):
@@ -100,7 +100,7 @@ def test_undo_removes_everything_but_keeps_data_that_etcd_ran_on(plan, wave, kee
     back = rebuild.undo("run-1", plan, past_until(plan, wave))
 
     assert waves(back) == [(ALL, ["rebuild.undo", "host.tidy"]), (["cp-1"], ["etcd.unstage"])]
-    assert back.of_run == "run-1"
+    assert back.undone_run == "run-1"
     undo = step(back, "rebuild.undo").params
     assert (undo.keep, undo.cluster_name, undo.plan) == (keep, "prod", "rebuild-1")
 
@@ -131,14 +131,14 @@ BEGUN = {"0/cp-1/rebuild.bring": {}}
     ],
 )
 def test_upload_needs_a_fresh_machine_or_one_that_this_plan_claimed(plan, now, kind):
-    assert isinstance(decision_of(BringFiles(), now, step(plan, "rebuild.bring"), {}), kind)
+    assert isinstance(decision_of(UploadFiles(), now, step(plan, "rebuild.bring"), {}), kind)
 
 
 @pytest.mark.parametrize(
     ("action", "doing", "now", "kind"),
     [
-        ("rebuild.place", PlaceFiles(), facts(own=True), Needed),
-        ("rebuild.place", PlaceFiles(), facts(own=True, placed=True), Done),
+        ("rebuild.place", InstallFiles(), facts(own=True), Needed),
+        ("rebuild.place", InstallFiles(), facts(own=True, placed=True), Done),
         ("rebuild.data", RestoreMemberData(), facts(own=True), Needed),
         ("rebuild.data", RestoreMemberData(), facts(member=True), Needed),  # somebody else's: its script refuses
         ("rebuild.data", RestoreMemberData(), facts(own=True, member=True), Done),

@@ -60,7 +60,7 @@ def test_old_member_stops_before_its_removal_and_the_new_one_votes_before_the_ap
 
 
 def test_alarm_is_cleared_right_after_its_member_is_removed():
-    made = planner.replace("cp-3", replace(MEMBER, without_api=True), "cp-2", alarms=True)
+    made = planner.replace("cp-3", replace(MEMBER, without_api=True), "cp-2", has_alarms=True)
     order = steps(made)
 
     assert order[order.index("cp-3 member.remove") + 1] == "cp-2 etcd.disarm"
@@ -104,7 +104,7 @@ def test_undo_checks_the_member_list_first_and_then_puts_back_what_was_moved(pla
     back = planner.undo("run-1", plan, past_until(plan, number))
 
     assert steps(back) == ["cp-3 member.listed", *wanted, "cp-2 host.tidy"]
-    assert back.of_run == "run-1"
+    assert back.undone_run == "run-1"
 
 
 @pytest.mark.parametrize("number", [6, 9])
@@ -343,7 +343,7 @@ def test_old_data_is_deleted_only_while_etcd_is_running(plan, now, kind):
 
 
 def test_member_of_another_cluster_stops_before_the_backup():
-    assert steps(planner.replace("cp-3", MEMBER, "cp-2", stray=True))[:4] == [
+    assert steps(planner.replace("cp-3", MEMBER, "cp-2", is_stray=True))[:4] == [
         *STOPS,
         "cp-2 etcd.snapshot",
         "cp-3 member.aside",
@@ -357,7 +357,7 @@ def test_hint_for_a_removed_learner_is_a_new_replacement(plan):
 
 
 def test_replacement_does_not_label_its_alarms_nospace():
-    plan = planner.replace("cp-3", MEMBER, "cp-2", alarms=True)
+    plan = planner.replace("cp-3", MEMBER, "cp-2", has_alarms=True)
 
     assert any(plan.steps_of(DisarmAlarms.Params))
     assert "NOSPACE" not in DisarmAlarms.label

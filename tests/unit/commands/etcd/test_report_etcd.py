@@ -136,7 +136,7 @@ def test_a_data_directory_that_cannot_be_seen_is_reported():
 
 def test_a_data_directory_that_is_a_mount_point_is_reported_as_one():
     host = seen().hosts["dev-control-plane"]
-    mounted = replace(host, data_directory=replace(host.data_directory, mount=True))
+    mounted = replace(host, data_directory=replace(host.data_directory, is_mount_point=True))
 
     assert "a mount point" in etcd.table(seen(hosts={"dev-control-plane": mounted}))
 
@@ -149,7 +149,7 @@ def test_a_host_without_binaries_of_etcd_says_so():
 
 @pytest.mark.parametrize(
     ("changes", "said"),
-    [({"defragmented_at": NOW - 3 * DAY}, "3d ago"), ({"defragmented": 2}, "2 times")],
+    [({"defragmented_at": NOW - 3 * DAY}, "3d ago"), ({"defrag_count": 2}, "2 times")],
 )
 def test_last_defragmentation_is_shown(changes, said):
     host = replace(seen().hosts["dev-control-plane"], **changes)
@@ -251,7 +251,7 @@ def test_list_shows_the_ca():
 
 
 def test_list_shows_the_last_verification():
-    two_days, later = held(record(age_s=2 * DAY), "/srv"), record(age_s=2 * DAY, verified=NOW - 3 * HOUR)
+    two_days, later = held(record(age_s=2 * DAY), "/srv"), record(age_s=2 * DAY, reverified_at=NOW - 3 * HOUR)
 
     first = backups.format_list((at("/srv", two_days),), (), NOW).splitlines()[1]
     then = backups.format_list((at("/srv", two_days), at("s3://b", held(later, "s3://b"))), (), NOW).splitlines()[1]
@@ -400,16 +400,16 @@ def test_a_snapshot_of_an_older_etcd_without_members_says_what_is_not_known():
 
 def test_verify_shows_each_copy_and_its_recovery_set(screen):
     copies = (
-        Copy("/srv", recovery_set=""),
-        Copy("s3://b", wrong="s3://b: x.db is missing"),
-        Copy("gs://c", there=False),
+        Copy("/srv", recovery_problem=""),
+        Copy("s3://b", problem="s3://b: x.db is missing"),
+        Copy("gs://c", exists=False),
         Copy("/old"),
-        Copy("/few", recovery_set="the recovery set lacks x"),
+        Copy("/few", recovery_problem="the recovery set lacks x"),
     )
 
     assert verified("x", snapshot(), copies) == screen
     found = shaped(backups.verified_document("x", snapshot(), copies)).copies
-    assert [(c.there, bool(c.wrong), c.recovery_set) for c in found] == [
+    assert [(c.exists, bool(c.problem), c.recovery_problem) for c in found] == [
         (True, False, ""),
         (True, True, None),
         (False, False, None),
@@ -419,7 +419,7 @@ def test_verify_shows_each_copy_and_its_recovery_set(screen):
 
 
 def test_single_copy_shows_only_its_recovery_set():
-    assert "  recovery set  complete\n" in verified("x", snapshot(), (Copy("/srv", recovery_set=""),))
+    assert "  recovery set  complete\n" in verified("x", snapshot(), (Copy("/srv", recovery_problem=""),))
 
 
 def test_many_prefixes_are_cut_to_the_largest_and_the_rest_is_counted():

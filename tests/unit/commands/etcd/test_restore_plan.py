@@ -10,8 +10,8 @@ from orchestrator.cluster.facts.pod_logs import CRASHES
 from orchestrator.commands.etcd.restore import plan as restore
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
 from orchestrator.commands.etcd.restore.steps import (
+    DeleteOldData,
     FetchOldData,
-    ForgetOldData,
     PutOldDataBack,
     RaiseRevision,
     RequireKeptData,
@@ -82,7 +82,7 @@ CLEAR = [(["host.tidy"], ALL), (["etcd.unstage"], ["cp-1"])]
 
 
 def test_moved_data_directory_is_written_to_kubeadm_config():
-    moved = [replace(plane, data="/var/lib/etcd-from-backup") for plane in PLANES]
+    moved = [replace(plane, data_dir="/var/lib/etcd-from-backup") for plane in PLANES]
 
     assert step(restore_plan(moved), "restore.datadir").params.path == "/var/lib/etcd-from-backup"
 
@@ -142,7 +142,7 @@ def test_new_path_is_in_every_step_and_written_to_kubeadm_config_once_the_api_is
     of_hosts = [s for s in made.steps() if s.action.startswith("restore.") and s.action != "restore.quorum"]
     assert {s.params.target for s in of_hosts} == {"/var/lib/new"}
     assert step(made, "restore.datadir").params.path == "/var/lib/new"
-    assert step(restore.confirm("run-1", made), "restore.forget").params.target == "/var/lib/new"
+    assert step(restore.cleanup("run-1", made), "restore.forget").params.target == "/var/lib/new"
 
 
 def test_undo_writes_the_old_path_to_kubeadm_config():
@@ -165,18 +165,18 @@ def test_plan_of_an_older_version_without_a_target_can_be_undone_and_cleaned_up(
     waves_ = tuple(Wave((Lane(s.node, (s,)),)) for s in old)
     older = Plan(plan.kind, plan.title, waves_)
 
-    assert step(restore.confirm("run-1", older), "restore.forget").params.target == ""
+    assert step(restore.cleanup("run-1", older), "restore.forget").params.target == ""
     assert step(restore.undo("run-1", older, {s.id: {} for s in old}), "restore.back").params.target == ""
 
 
 def test_plan_contains_what_a_resume_needs_for_the_report():
-    made = restore_plan(PLANES, source="cp-2", dead=("cp-9",), diff_args=("prod-1", "--from", "s3://b"))
+    made = restore_plan(PLANES, source="cp-2", skipped_nodes=("cp-9",), diff_args=("prod-1", "--from", "s3://b"))
 
     params = step(made, "restore.compare").params
-    assert (params.before, params.file) == ("restore-1-before.db", "staging/x.db")
-    assert (params.snapshot, params.diff_args) == ("prod-1", ("prod-1", "--from", "s3://b"))
-    assert params.dead == ("cp-9",)
-    assert step(restore_plan(PLANES), "restore.compare").params.before == ""
+    assert (params.backup_file, params.restored_file) == ("restore-1-before.db", "staging/x.db")
+    assert (params.snapshot_name, params.diff_args) == ("prod-1", ("prod-1", "--from", "s3://b"))
+    assert params.skipped_nodes == ("cp-9",)
+    assert step(restore_plan(PLANES), "restore.compare").params.backup_file == ""
 
 
 # ---- undo -------------------------------------------------------------------------------------------------------
@@ -217,7 +217,7 @@ def test_undo_uses_one_database_for_all_members_with_a_raised_revision(plan):
     raises = [s.params for s in back.steps() if s.action == "restore.raise"]
     assert {(p.file, p.bump, p.trailer) for p in raises} == {("staging/restore-1.old.db", 1_000_000_000, False)}
     assert {p.token for p in raises} == {"t-back"}  # neither the ids of the restored members nor the first ones
-    assert [(p.name, p.peer) for p in raises] == [(p.member, p.peer) for p in PLANES]
+    assert [(p.name, p.peer) for p in raises] == [(p.member, p.peer_url) for p in PLANES]
     assert step(back, "restore.fetch").params.file == "staging/restore-1.old.db"
     assert all(s.params.use_bumped_copy for s in back.steps() if s.action == "restore.back")
 
@@ -295,13 +295,13 @@ def test_nothing_is_stopped_where_the_old_data_is_already_back(plan):
 def test_undo_knows_its_run_and_the_host_addresses(plan):
     back = restore.undo("run-1", plan, past_until(plan, 6))
 
-    assert back.of_run == "run-1"
+    assert back.undone_run == "run-1"
     hosts = {(s.node, s.params.address, s.params.provider) for s in back.steps() if s.action.startswith("restore.b")}
-    assert hosts == {(p.name, p.address, p.provider) for p in PLANES}
+    assert hosts == {(p.name, p.address, p.provider_id) for p in PLANES}
 
 
 def test_cleanup_only_deletes_the_old_data_on_every_node(plan):
-    assert waves(restore.confirm("run-1", plan)) == [(["restore.forget"], ALL)]
+    assert waves(restore.cleanup("run-1", plan)) == [(["restore.forget"], ALL)]
 
 
 # ---- what steps decide by ---------------------------------------------------------------------------------------
@@ -392,7 +392,7 @@ def test_old_data_is_put_back_only_while_etcd_is_stopped(plan, now, kind):
 )
 def test_old_data_is_deleted_only_while_etcd_runs_on_the_restored_data(plan, now, kind):
     assert isinstance(
-        decision_of(ForgetOldData(), now, step(restore.confirm("run-1", plan), "restore.forget"), BEGUN), kind
+        decision_of(DeleteOldData(), now, step(restore.cleanup("run-1", plan), "restore.forget"), BEGUN), kind
     )
 
 

@@ -16,7 +16,7 @@ from orchestrator.maintenance.snapshot_format.contents import Key
 from orchestrator.maintenance.snapshot_format.diff import Change, ChangeGroup, RestoreDiff
 from orchestrator.output import bodies
 from orchestrator.output.run_result import OldDataShape
-from orchestrator.output.text import folded
+from orchestrator.output.text import wrap_long_lines
 from tests.fakes.terminal import COLUMNS, terminal
 
 WEB = OwnerRef("ReplicaSet", "web-1", "apps/v1", "rs")
@@ -221,7 +221,7 @@ def report(**changes):
 
 def on_screen(restored):
     with terminal():
-        return folded(restores.text(restored, took_s=48.0), COLUMNS) + "\n"
+        return wrap_long_lines(restores.text(restored, took_s=48.0), COLUMNS) + "\n"
 
 
 def test_screen_after_a_successful_restore(screen):

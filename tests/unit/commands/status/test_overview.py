@@ -56,14 +56,14 @@ def test_replica_sets_old_and_new_belong_to_one_deployment():
     (web,) = found.applications
 
     assert web.identity == ApplicationKey("shop", "Deployment", "web")
-    assert (web.pods, web.ready, web.wanted) == (2, 1, 2)
+    assert (web.pod_count, web.ready, web.wanted) == (2, 1, 2)
     assert web.nodes == (("n1", 1), ("n2", 1))
 
 
 def test_pods_that_wait_for_a_node_count_but_are_hosted_nowhere():
     (web,) = look(pods=[pod(node="", phase="Pending", ready=False)], workloads=[WEB, WEB_SET]).applications
 
-    assert (web.pods, web.nodes) == (1, ())
+    assert (web.pod_count, web.nodes) == (1, ())
 
 
 def test_a_deployment_without_pods_is_an_application_and_a_finished_job_is_not():
@@ -71,7 +71,7 @@ def test_a_deployment_without_pods_is_an_application_and_a_finished_job_is_not()
 
     found = look(workloads=[WEB, job]).applications
 
-    assert [(a.identity.name, a.pods) for a in found] == [("web", 0)]
+    assert [(a.identity.name, a.pod_count) for a in found] == [("web", 0)]
 
 
 def test_a_running_job_belongs_to_its_cron_job_though_cron_jobs_are_not_listed():

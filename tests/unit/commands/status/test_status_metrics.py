@@ -12,7 +12,7 @@ from orchestrator.commands.status.overview import LockHolder, NewestBackup
 from orchestrator.kube.server_info import Credentials
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.fleet.marks import RolloutMark, with_mark
-from orchestrator.maintenance.holds.model import CLUSTER, Hold, HoldState, with_hold
+from orchestrator.maintenance.holds.model import CLUSTER, HoldState, OperatorDecision, with_hold
 from tests.fakes.statuses import NOW, node, pod, status
 
 PAGE = (CHECKOUT / "docs/how-to/monitoring.md").read_text()
@@ -101,10 +101,10 @@ def test_the_page_lists_every_metric():
 
 def busy(state=HoldState.HELD):
     run = LockHolder("reboot-1", "reboot", "ann", "node 1 of 2", active=True)
-    unused = dict.fromkeys(("request", "identity", "state", "why", "approved_by"), "")
-    records = with_mark(RolloutMark(key="night", at=NOW, rollout_state="held", record=b"", **unused), {})
+    unused = dict.fromkeys(("portable_key", "cluster_uid", "state", "why", "approved_by"), "")
+    records = with_mark(RolloutMark(key="night", at=NOW, rollout_state="held", packed_record=b"", **unused), {})
     for subject in (CLUSTER, "night"):
-        records = with_hold(Hold(subject, state, "bob", NOW - DAY), records)
+        records = with_hold(OperatorDecision(subject, state, "bob", NOW - DAY), records)
     return status([node()], lock_holder=run, records=records, **KNOWN)
 
 

@@ -32,7 +32,7 @@ from orchestrator.kube.server_info import Credentials
 from orchestrator.maintenance.drain_rules.unmanaged import UnmanagedResult, unmanaged
 from orchestrator.maintenance.findings import Severity
 from orchestrator.output import bodies
-from orchestrator.output.text import WIDTH, columns, count, folded, limited
+from orchestrator.output.text import WIDTH, columns, count, limited, wrap_long_lines
 from orchestrator.text import names
 from tests.fakes.terminal import COLUMNS, ROWS, terminal
 
@@ -95,7 +95,7 @@ def section(text, title):
 
 def on_screen(render, *arguments, **options):
     with terminal():
-        return folded(render(*arguments, **options), COLUMNS) + "\n"
+        return wrap_long_lines(render(*arguments, **options), COLUMNS) + "\n"
 
 
 def shop(*, healthy=False):
@@ -393,7 +393,7 @@ def test_a_cordon_of_a_stopped_run_has_the_commands_that_resume_and_undo_it():
 def doctor_findings():
     return [
         checks.python((3, 11, 7)),
-        checks.mode("kubeconfig", "/home/jo/.kube/config", 0o644, directory=False),
+        checks.file_mode("kubeconfig", "/home/jo/.kube/config", 0o644, directory=False),
         checks.expiry("server certificate", "certificate", NOW + 200 * DAY, NOW, ""),
         *checks.permissions({"status": {}, "drain": {}, "cordon": {}, "release": {"patch nodes": ""}}),
     ]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, STATIC, KubeadmBackup
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, STATIC_PODS, KubeadmBackup
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import rollback_target
 from orchestrator.kube.versions import parse
 
@@ -12,7 +12,7 @@ SERVER, MANAGER, SCHEDULER = CONTROL_PLANE
 
 
 def of(version, *names):
-    return {name: ETCD[version] if name == "etcd" else version for name in names or STATIC}
+    return {name: ETCD[version] if name == "etcd" else version for name in names or STATIC_PODS}
 
 
 def kept(when, version, *names):
@@ -28,7 +28,7 @@ def test_single_backup_has_everything():
     found = rollback_target([kept("2", OLD), kept("1", OLDER)], of(NEW), NEW)
 
     assert (found.version, found.etcd, found.data) == (OLD, ETCD[OLD], "/kept/etcd-2/etcd")
-    assert files(found) == dict.fromkeys(STATIC, "2")
+    assert files(found) == dict.fromkeys(STATIC_PODS, "2")
     assert found.files["etcd"] == "/kept/manifests-2/etcd.yaml"
 
 

@@ -188,7 +188,7 @@ def test_api_server_of_another_cluster_is_ignored():
 
 def test_machines_of_cluster_api_are_not_upgraded_in_place():
     found = distribution.other_installation(
-        {"cp": host("cp", manifests=("kube-apiserver",), machines={"w1": "dev-md-0-x7"})}
+        {"cp": host("cp", manifests=("kube-apiserver",), capi_machines={"w1": "dev-md-0-x7"})}
     )
 
     assert "dev-md-0-x7" in found.evidence

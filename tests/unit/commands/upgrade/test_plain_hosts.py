@@ -54,9 +54,9 @@ def test_a_rollback_without_packages_changes_no_repository():
         None,
         "",
         takes_snapshot=False,
-        etcd="",
+        etcd_version="",
         updates_kubeadm_config=False,
-        packages=False,
+        uses_packages=False,
     )
 
     assert "packages.repository" not in actions(rollback("cp", parse("1.36.3"), None, request), "cp")
@@ -65,11 +65,15 @@ def test_a_rollback_without_packages_changes_no_repository():
 def test_a_host_reports_its_source_and_architecture():
     host = parse_host("w1", "@@architecture\n aarch64\n@@programs files\n@@readonly /usr/bin/kubelet\n")
 
-    assert (host.install_method, host.architecture, host.read_only) == ("files", "arm64", ("/usr/bin/kubelet",))
+    assert (host.install_method, host.architecture, host.read_only_binaries) == (
+        "files",
+        "arm64",
+        ("/usr/bin/kubelet",),
+    )
 
 
 def test_binaries_on_a_read_only_file_system_block_the_upgrade():
-    made = situation(plane(), worker(install_method="files", packages={}, read_only=("/usr/bin/kubelet",)))
+    made = situation(plane(), worker(install_method="files", packages={}, read_only_binaries=("/usr/bin/kubelet",)))
 
     assert [(f.severity, f.where) for f in findings(made, "ProgramsReadOnly")] == [(Severity.FORBIDDEN, "w1")]
     assert findings(made, "NotPackaged") == []

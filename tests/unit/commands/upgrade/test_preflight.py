@@ -59,8 +59,8 @@ def test_version_checks_are_skipped_without_a_target():
 def test_the_worst_comes_first_then_the_cluster_then_nodes_by_name():
     made = situation(
         plane(),
-        worker("w1", unfinished="kubelet"),
-        worker("a1", unfinished="kubelet"),
+        worker("w1", half_installed_packages="kubelet"),
+        worker("a1", half_installed_packages="kubelet"),
         api_problems={"cp1": "readyz: no answer"},
         deprecated_requests=("x/v1/ys@1.36", "x/v1/zs@1.99"),
     )
@@ -100,12 +100,12 @@ def test_accept_normalizes_our_names_and_leaves_workloads_to_the_drain():
 
 def test_every_finding_has_evidence_and_a_remedy():
     made = situation(
-        plane(swap=True, unfinished="x", cgroup="v1"),
+        plane(swap=True, half_installed_packages="x", cgroup="v1"),
         worker(packages={}),
         worker("w2"),
         api_problems={},
         etcd=EtcdFacts(),
-        available={},
+        available_packages={},
         configuration="",
         edits=ClusterEdits(absent_addons=("coredns",)),
         clocks={"cp1": 0.0, "w1": 0.0, "w2": 100.0},
@@ -301,7 +301,7 @@ def test_kubelet_with_a_newer_minor_version_is_an_error():
 
 @pytest.mark.parametrize(("to", "severity"), [((V137,), Severity.WARNING), ((parse("v1.36.9"),), Severity.ERROR)])
 def test_newer_kube_proxy_does_not_block_an_upgrade_that_resolves_the_skew(to, severity):
-    made = situation(plane(), worker(proxy=V137), to=to)
+    made = situation(plane(), worker(kube_proxy_version=V137), to=to)
 
     one = only(made, "Skew")
 
@@ -404,7 +404,7 @@ def test_kubelet_that_was_not_restarted_is_reported(changes, told):
 
 def test_skew_policy_covers_kube_proxy_and_kubectl():
     old = Package("kubectl", "1.34.1-1.1", held=False, fully_installed=True)
-    host = worker(proxy=parse("v1.32.1"), packages={**worker().packages, "kubectl": old})
+    host = worker(kube_proxy_version=parse("v1.32.1"), packages={**worker().packages, "kubectl": old})
 
     now = found(situation(plane(), host), "Skew")
 
@@ -414,7 +414,7 @@ def test_skew_policy_covers_kube_proxy_and_kubectl():
 
 
 def test_kube_proxy_follows_the_last_control_plane():
-    host = worker(proxy=V136)
+    host = worker(kube_proxy_version=V136)
     made = situation(plane(), host, to=(V137, parse("v1.38.1"), parse("v1.39.1"), parse("v1.40.1")))
 
     assert found(made, "SkewOnTheWay") == []
@@ -565,7 +565,7 @@ def test_empty_dirs_are_one_finding_for_all_nodes():
 def test_fewer_errors_block_without_a_new_version(upgrades, accept, expected):
     errors = [Finding(name, Severity.ERROR, "w1", "", "") for name in ("DiskSpace", "Repository", "ApplicationsAtRisk")]
 
-    assert [f.check for f in all_checks.blocking(errors, accept, upgrades=upgrades)] == expected
+    assert [f.check for f in all_checks.blocking(errors, accept, has_new_version=upgrades)] == expected
 
 
 def test_only_accepted_checks_with_findings_are_waived():

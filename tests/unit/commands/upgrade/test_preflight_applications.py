@@ -13,7 +13,7 @@ from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.findings import Severity
 from orchestrator.maintenance.forecast import drains
-from orchestrator.maintenance.forecast.plan import rebooted, stages_of
+from orchestrator.maintenance.forecast.plan import reboot_stages, stages_of
 from orchestrator.maintenance.node_membership.add.plan import WORKER, NewMachine
 from orchestrator.maintenance.node_membership.replace.plan import Replacement
 from tests.fakes import manifests as m
@@ -174,7 +174,7 @@ def test_manual_step_is_reported_although_other_replicas_keep_serving():
 @pytest.mark.parametrize(("workload", "blocks"), [(deployment, False), (stateful_set, True)])
 def test_closed_pdb_is_no_warning_if_the_replacement_starts_first(workload, blocks):
     facts = m.facts(THREE, workload("web", "w1"), budget("web", 1, of=1))
-    forecast = drains.forecast(facts, rebooted(["w1"]), DEFAULTS)
+    forecast = drains.forecast(facts, reboot_stages(["w1"]), DEFAULTS)
 
     found = pods(replace(situation(), forecast=forecast, pods=facts.pods, budgets=facts.budgets, upgrading=("w1",)))
 

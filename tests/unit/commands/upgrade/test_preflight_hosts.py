@@ -69,9 +69,13 @@ def test_skew_policy_covers_unreachable_hosts():
 
 def test_version_missing_on_a_node_blocks_the_upgrade():
     made = situation(plane(), worker("w1"), worker("w2"))
-    available = {**made.available, "w1": {"1.37": AvailablePackages({parse("v1.37.0"): "1.37.0-1.1"}, "")}, "w2": {}}
+    available = {
+        **made.available_packages,
+        "w1": {"1.37": AvailablePackages({parse("v1.37.0"): "1.37.0-1.1"}, "")},
+        "w2": {},
+    }
 
-    one = only(replace(made, available=available), "PackageVersion")
+    one = only(replace(made, available_packages=available), "PackageVersion")
 
     assert (one.severity, one.where) == (Severity.FORBIDDEN, "cluster")
     assert one.text == Mentions("v1.37.2", "w1", "v1.37.0", "w2")
@@ -81,9 +85,9 @@ def test_version_missing_on_a_node_blocks_the_upgrade():
 def test_unusable_repository_is_reported_with_apts_error():
     made = situation()
     error = "W: GPG error: http://x InRelease: NO_PUBKEY 234654DA9A296436"
-    available = {**made.available, "w1": {"1.37": AvailablePackages({}, error)}}
+    available = {**made.available_packages, "w1": {"1.37": AvailablePackages({}, error)}}
 
-    reported = found(replace(made, available=available))
+    reported = found(replace(made, available_packages=available))
 
     assert [(f.check, f.severity, f.where) for f in reported] == [
         ("PackageVersion", Severity.FORBIDDEN, "cluster"),
@@ -113,7 +117,7 @@ def test_expiring_key_is_reported_with_the_command_to_renew_it(sources, path, li
         available = {
             "1.37": AvailablePackages({V137: "1.37.2-1.1"}, error, key_expiry_by_file={path: NOW + days * DAY})
         }
-        return replace(made, available={**made.available, "w1": available})
+        return replace(made, available_packages={**made.available_packages, "w1": available})
 
     told = only(ending(5), "RepositoryKey")
 
@@ -129,9 +133,12 @@ def test_expiring_key_is_reported_with_the_command_to_renew_it(sources, path, li
 )
 def test_a_repository_that_offers_nothing_has_a_remedy_of_its_own(why, absent, remedy):
     made = situation()
-    available = {**made.available, "w1": {"1.37": AvailablePackages({}, f"/etc/apt/a.list {why}", not_released=absent)}}
+    available = {
+        **made.available_packages,
+        "w1": {"1.37": AvailablePackages({}, f"/etc/apt/a.list {why}", not_released=absent)},
+    }
 
-    one = only(replace(made, available=available), "Repository")
+    one = only(replace(made, available_packages=available), "Repository")
 
     assert f"/etc/apt/a.list {why}" in one.text
     assert one.remedy.startswith(remedy)
@@ -139,9 +146,12 @@ def test_a_repository_that_offers_nothing_has_a_remedy_of_its_own(why, absent, r
 
 def test_a_version_without_one_of_its_packages_is_not_offered():
     made = situation()
-    available = {**made.available, "w1": {"1.37": AvailablePackages({}, "", lacking={V137: ("kubelet", "kubectl")})}}
+    available = {
+        **made.available_packages,
+        "w1": {"1.37": AvailablePackages({}, "", lacking={V137: ("kubelet", "kubectl")})},
+    }
 
-    one = only(replace(made, available=available), "PackageVersion")
+    one = only(replace(made, available_packages=available), "PackageVersion")
 
     assert one.text == Mentions("w1", "kubelet", "kubectl")
 
@@ -162,9 +172,9 @@ def test_unreachable_repository_of_the_next_version_is_reported(available, told,
         "cp1": {"1.38": AvailablePackages({}, "", not_released=True)},
         "w1": {"1.38": available} if available else {},
     }
-    both = {name: {**minors, **mine[name]} for name, minors in made.available.items()}
+    both = {name: {**minors, **mine[name]} for name, minors in made.available_packages.items()}
 
-    reported = found(replace(made, available=both), "Repository")
+    reported = found(replace(made, available_packages=both), "Repository")
 
     assert [(f.where, f.severity) for f in reported] == ([("w1", severity)] if told else [])
     assert all("1.38" in f.text for f in reported)
@@ -172,17 +182,17 @@ def test_unreachable_repository_of_the_next_version_is_reported(available, told,
 
 def test_workers_need_only_the_versions_that_they_get():
     made = situation(*(at(h, V135) for h in (plane(), worker())), to=(V136, V137))
-    available = {**made.available, "w1": {"1.37": made.available["w1"]["1.37"]}}
+    available = {**made.available_packages, "w1": {"1.37": made.available_packages["w1"]["1.37"]}}
     lazy = (Stage(V136, workers=False), Stage(V137, workers=True))
 
-    assert "v1.36.3" in only(replace(made, available=available), "PackageVersion").text
-    assert found(replace(made, available=available, hops=lazy), "PackageVersion") == []
+    assert "v1.36.3" in only(replace(made, available_packages=available), "PackageVersion").text
+    assert found(replace(made, available_packages=available, hops=lazy), "PackageVersion") == []
 
 
 @pytest.mark.parametrize(
     ("changes", "check", "text"),
     [
-        ({"unfinished": "half configured:\n kubelet"}, "UnfinishedPackages", "half configured:"),
+        ({"half_installed_packages": "half configured:\n kubelet"}, "UnfinishedPackages", "half configured:"),
         (
             {
                 "packages": {
@@ -210,7 +220,7 @@ def test_packages_that_cannot_be_installed_now_are_an_error(changes, check, text
 
 def test_readiness_findings_are_included_without_duplicates():
     ready = tuple(Finding(check, Severity.ERROR, "w1", "why", "do") for check in ("SwapReturns", "UnfinishedPackages"))
-    made = replace(situation(plane(), worker(unfinished="x")), host_findings=ready)
+    made = replace(situation(plane(), worker(half_installed_packages="x")), host_findings=ready)
 
     assert only(made, "SwapReturns") == ready[0]
     assert "dpkg" in only(made, "UnfinishedPackages").text
@@ -293,7 +303,7 @@ def test_system_verification_is_a_note_in_a_container():
 def test_stray_manifest_is_reported_with_the_command_to_move_it():
     copy = "/etc/kubernetes/manifests/etcd.yaml.backup"
 
-    one = only(situation(plane(second_manifests=(copy,)), worker()), "StrayManifest")
+    one = only(situation(plane(stray_manifests=(copy,)), worker()), "StrayManifest")
 
     assert (one.severity, one.where) == (Severity.ERROR, "cp1")
     assert copy in one.text
@@ -301,7 +311,7 @@ def test_stray_manifest_is_reported_with_the_command_to_move_it():
 
 
 def test_unreadable_certificates_are_an_error():
-    one = only(situation(plane(certificates=(), certificates_unread="no such file"), worker()), "CertificatesUnread")
+    one = only(situation(plane(certificates=(), certificates_error="no such file"), worker()), "CertificatesUnread")
 
     assert (one.severity, one.where) == (Severity.ERROR, "cp1")
     assert "no such file" in one.text

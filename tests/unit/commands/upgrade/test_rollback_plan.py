@@ -27,11 +27,11 @@ def plan(kept=KEPT, **changes):
         "name": "back-1",
         "owner": "ann@laptop",
         "control_planes": ("cp-1", "cp-2"),
-        "flags": FLAGS,
+        "drain_params": FLAGS,
         "drain_timeout_s": 60.0,
         "etcd_data_copy": "",
         "takes_snapshot": True,
-        "etcd": "v3.6.8",
+        "etcd_version": "v3.6.8",
         "updates_kubeadm_config": True,
     }
     return rollback("cp-1", OLD, kept, RollbackRequest(**{**wish, **changes}))

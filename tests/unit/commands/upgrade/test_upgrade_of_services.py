@@ -42,7 +42,7 @@ def layout(*changed, planes=("a", "b", "c"), workers=("w",), without=(), **more)
 
 
 def files(service, to):
-    places = {service.component: service.service.binary, **service.tools}
+    places = {service.component: service.service.binary_path, **service.tools}
     return [BinaryFile(name, str(to), f"/files/{name}", "0", place) for name, place in places.items()]
 
 
@@ -242,9 +242,9 @@ NEWER = parse("1.34.0")
     ("situation", "expected"),
     [
         ({}, []),
-        ({"cluster": layout(placed("w", "kubelet", installed=None))}, ["forbidden ProgramUnknown w"]),
+        ({"cluster": layout(placed("w", "kubelet", installed_version=None))}, ["forbidden ProgramUnknown w"]),
         ({"cluster": layout(placed("w", "kube-proxy", pid=0))}, ["error ServiceDown w"]),
-        ({"cluster": layout(placed("w", "kubelet", installed=NEWER))}, ["warning NotRestarted w"]),
+        ({"cluster": layout(placed("w", "kubelet", installed_version=NEWER))}, ["warning NotRestarted w"]),
         ({"cluster": layout(placed("w", "kubelet", needs_reload=True))}, ["error UnitChanged w"]),
         ({"cluster": layout(placed("w", "kubelet", program={"readonly": True}))}, ["forbidden ReadOnly w"]),
         ({"cluster": layout(placed("b", "etcd", program={"package": "etcd-server"}))}, ["error Packaged b"]),
@@ -345,7 +345,7 @@ def test_only_the_newest_components_are_rolled_back():
 
 
 def test_a_service_that_was_switched_back_and_not_restarted_is_rolled_back_to_its_binary():
-    assert rolled_back(placed("b", "kube-scheduler", running=NEW))[:2] == ("v1.33.4", ["kube-scheduler"])
+    assert rolled_back(placed("b", "kube-scheduler", running_version=NEW))[:2] == ("v1.33.4", ["kube-scheduler"])
 
 
 def test_the_api_server_stays_while_components_elsewhere_would_be_newer():

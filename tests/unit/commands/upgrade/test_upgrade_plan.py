@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode, control_plane_order
-from orchestrator.commands.upgrade.options import PAUSES, UpgradeOptions, check, workers_mode
+from orchestrator.commands.upgrade.options import PAUSES, UpgradeOptions, check_strategy_and_pause, workers_mode
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Stage, WorkerOrder, parse
@@ -49,7 +49,7 @@ def plan(targets, *hops, **request):
     known = {
         "name": "upgrade-7",
         "owner": "ann@pc",
-        "flags": FLAGS,
+        "drain_params": FLAGS,
         "drain_timeout_s": 600.0,
         "configuration": CONFIGURATION,
     }
@@ -136,7 +136,7 @@ def test_steps_refer_only_to_earlier_steps(name):
 
 @pytest.mark.parametrize("name", PLANS)
 def test_plan_survives_json(name):
-    assert Plan.from_json(PLANS[name].to_json()).read(KINDS) == PLANS[name]
+    assert Plan.from_json(PLANS[name].to_json()).with_typed_params(KINDS) == PLANS[name]
 
 
 # ---- order ------------------------------------------------------------------------------------------------------
@@ -356,7 +356,7 @@ def test_hooks_are_around_every_node():
 
 
 def test_jobs_end_between_the_cordon_and_the_drain_of_each_node():
-    made = plan([*planes("cp"), *workers("a")], flags=msgspec.structs.replace(FLAGS, wait_for_jobs_s=60.0))
+    made = plan([*planes("cp"), *workers("a")], drain_params=msgspec.structs.replace(FLAGS, wait_for_jobs_s=60.0))
 
     assert shown(made).count("node.cordon, node.wait_for_jobs, node.drain") == 2
 
@@ -367,7 +367,7 @@ def test_options_reach_the_steps():
         accept=("Swap",),
         renews_certificates=False,
         close_connections=False,
-        lasts_s=40.0,
+        api_stable_s=40.0,
         gate_s=300.0,
         drain_timeout_s=None,
     )
@@ -415,7 +415,7 @@ def test_an_upgrade_of_no_node_is_refused():
 )
 def test_invalid_choice_is_refused_with_the_valid_ones(wanted, pause, why, known):
     with pytest.raises(BadUsage, match=why) as caught:
-        check(wanted, pause)
+        check_strategy_and_pause(wanted, pause)
 
     assert all(name in caught.value.remedy for name in known)
 
@@ -423,7 +423,7 @@ def test_invalid_choice_is_refused_with_the_valid_ones(wanted, pause, why, known
 @pytest.mark.parametrize("wanted", STRATEGIES)
 @pytest.mark.parametrize("pause", ["", *PAUSES])
 def test_valid_choices_are_accepted(wanted, pause):
-    check(wanted, pause)
+    check_strategy_and_pause(wanted, pause)
 
 
 def test_upgrade_without_a_target_is_an_empty_plan():
@@ -478,7 +478,7 @@ def test_control_plane_node_with_a_new_kubelet_is_not_drained_again(asks_itself)
 def test_upgrades_wait_longer_for_lasting_health_than_reboots():
     """A new kubelet restarts static pods up to 5 s after its first start."""
     upgrade, reboot = (
-        next(option.default for option in fields(options) if option.name == "lasts_s")
+        next(option.default for option in fields(options) if option.name == "api_stable_s")
         for options in (UpgradeOptions, SystemOptions)
     )
 

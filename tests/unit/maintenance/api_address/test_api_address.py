@@ -44,7 +44,7 @@ def host(*parts, has="198.18.0.11", resolves=VIP, url="https://api.example.org:6
     ],
 )
 def test_manager_is_the_running_program_that_has_the_address(parts, manager):
-    assert host(*parts).managers.get(VIP) == manager
+    assert host(*parts).manager_by_address.get(VIP) == manager
 
 
 def test_incomplete_answer_is_an_error():
@@ -97,7 +97,7 @@ def test_undo_starts_keepalived_only_where_the_handover_began():
 
 @pytest.mark.parametrize(("ids", "irreversible"), [(("a1",), "remove.member"), ((), "remove.reset")])
 def test_removal_disables_keepalived_only_after_the_first_irreversible_step(ids, irreversible):
-    address = ApiAddress(VIP, 6443, ("cp-1",), BOTH, configured=tuple(BOTH))
+    address = ApiAddress(VIP, 6443, ("cp-1",), BOTH, configured_nodes=tuple(BOTH))
     request = removal.RemoveRequest("ann", FLAGS, None, api_address=address)
 
     actions = [s.action for s in removal.remove("r", [removal.RemoveTarget("cp-1", member_ids=ids)], request).steps()]

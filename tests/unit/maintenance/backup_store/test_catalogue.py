@@ -46,7 +46,7 @@ class Shelf:
         self.files |= files
         self.read = []
 
-    def names(self):
+    def list_files(self):
         sizes = {name: each if isinstance(each, int) else len(each) for name, each in self.files.items()}
         return tuple(StoreEntry(name, size, AT) for name, size in sizes.items())
 
@@ -77,7 +77,7 @@ def test_snapshot_with_all_files_has_no_problem():
 
     [held] = catalogue.read(Shelf(one)).snapshots
 
-    assert (held.record, held.url, held.file, held.problem) == (one, "mem://backups", f"{one.name}.json", "")
+    assert (held.record, held.url, held.record_file, held.problem) == (one, "mem://backups", f"{one.name}.json", "")
 
 
 def test_the_record_is_the_last_of_its_files():
@@ -145,7 +145,7 @@ def test_record_under_another_name_is_invalid():
 
     found = catalogue.read(shelf)
 
-    assert [held.file for held in found.snapshots] == [f"{one.name}.json"]
+    assert [held.record_file for held in found.snapshots] == [f"{one.name}.json"]
     assert [name for name, _ in found.invalid_records] == ["other-20261124T120000Z-r9.json"]
 
 
@@ -212,7 +212,7 @@ def test_plain_file_keeps_the_name_that_the_user_chose():
 
     found = catalogue.read(shelf)
 
-    assert [(held.record, held.file, held.problem) for held in found.snapshots] == [(one, "mine.json", "")]
+    assert [(held.record, held.record_file, held.problem) for held in found.snapshots] == [(one, "mine.json", "")]
     assert found.files_without_record == ()
 
 
@@ -254,7 +254,7 @@ def test_read_only_view_limits_the_size_of_records():
 
 
 def test_record_from_a_newer_version_is_reported():
-    one = record(shape=records.FORMAT_VERSION + 1, tool="9.0.0")
+    one = record(format_version=records.FORMAT_VERSION + 1, tool="9.0.0")
 
     [(_, why)] = catalogue.read(Shelf(one)).invalid_records
 

@@ -54,7 +54,7 @@ def test_record_round_trips():
         tool="0.1.0",
         pin="before the migration",
         drill=Drill(at=AT + 60, ok=True, where="cp-1", text="200 keys"),
-        hashed=KeyHash(value=0xABC, compact_revision=-1),
+        key_hash=KeyHash(value=0xABC, compact_revision=-1),
     )
 
     read = records.decode(records.encode(whole), FILE, "there")
@@ -66,7 +66,7 @@ def test_optional_fields_have_defaults():
     read = records.decode(records.encode(record()), FILE, "there")
 
     assert read == record()
-    assert (read.shape, read.pin, read.drill, read.recovery, read.alarms) == (
+    assert (read.format_version, read.pin, read.drill, read.recovery, read.alarms) == (
         records.FORMAT_VERSION,
         "",
         None,
@@ -227,7 +227,7 @@ def test_record_without_a_hash_is_read():
 
 
 def test_newer_format_is_refused_with_its_version():
-    content = records.encode(record(shape=records.FORMAT_VERSION + 1, tool="9.0.0"))
+    content = records.encode(record(format_version=records.FORMAT_VERSION + 1, tool="9.0.0"))
 
     with pytest.raises(SnapshotInvalid, match=rf"there/{FILE} .* \(9\.0\.0\)") as err:
         records.decode(content, FILE, "there")

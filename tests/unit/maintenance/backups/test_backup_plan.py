@@ -118,7 +118,7 @@ def test_every_step_has_a_timeout():
 def test_plan_round_trips_through_the_journal():
     plan = backup(BackupRequest(NAME, "cp-2", ("/srv",), keep="daily=7", lock_node="cp-1"))
 
-    assert Plan.from_json(plan.to_json()).read(KINDS) == plan
+    assert Plan.from_json(plan.to_json()).with_typed_params(KINDS) == plan
 
 
 def test_undo_cleans_up_locally_and_on_the_host():
@@ -131,7 +131,7 @@ def test_undo_cleans_up_locally_and_on_the_host():
         ("cp-2", "etcd.unstage", "backup-1"),
         ("cp-2", "host.tidy", "backup-1"),
     ]
-    assert released.of_run == "run-1"
+    assert released.undone_run == "run-1"
     assert undo("run-1", plan, History()).waves == ()
 
 

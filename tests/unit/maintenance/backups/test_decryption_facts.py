@@ -7,7 +7,7 @@ import yaml
 
 from orchestrator.maintenance.backups.decryption import facts
 from orchestrator.maintenance.backups.decryption.facts import EncryptionConfiguration, group_stored, parse_configuration
-from orchestrator.maintenance.backups.decryption.samples import find_wrong_secrets
+from orchestrator.maintenance.backups.decryption.samples import find_mismatched_keys
 from tests.fakes.encryption import IDENTITY, NEW, OLD, PLAIN, SECRET, configuration, encrypted, provider
 
 PATH = "/etc/kubernetes/enc.yaml"
@@ -138,7 +138,7 @@ def test_another_secret_under_the_same_name_is_found(kind, secret, problems):
     parsed = parse_configuration(configuration(provider(kind, k1=secret)))
     stored = group_stored([(SECRET, encrypted(kind, "k1")), (DEPLOYMENT, PLAIN)])
 
-    found = find_wrong_secrets(parsed, PATH, stored)
+    found = find_mismatched_keys(parsed, PATH, stored)
 
     assert len(found) == problems
     assert secret not in repr((found, parsed, stored))

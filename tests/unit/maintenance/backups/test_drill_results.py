@@ -15,7 +15,7 @@ from orchestrator.maintenance.backups.drill.results import (
     check_decryption,
     compare,
     objects_by_resource,
-    only_encrypted,
+    only_decryption_failed,
     summary,
 )
 from orchestrator.maintenance.snapshot_format.contents import Kind
@@ -35,7 +35,7 @@ def hashes(**changes):
 
 def recorded(value=0xABC, compact_revision=7, etcd="3.6.8"):
     hashed = KeyHash(value=value, compact_revision=compact_revision)
-    return SimpleNamespace(node="cp-2", etcd=etcd, hashed=hashed)
+    return SimpleNamespace(node="cp-2", etcd=etcd, key_hash=hashed)
 
 
 def kind(name, resource, objects, group=""):
@@ -129,7 +129,7 @@ def test_decryption_only_failure_is_recognized(said, pods, sealed):
 
     result = add_api_server(compare("s", "cp-1", etcds(), EXPECTED, None), answer, kinds)
 
-    assert only_encrypted(result) == sealed
+    assert only_decryption_failed(result) == sealed
 
 
 # ---- etcd -----------------------------------------------------------------------------------------------------
@@ -181,7 +181,7 @@ def test_different_hash_fails_the_drill():
     ("answer", "record", "why"),
     [
         (hashes(), None, "unknown"),
-        (hashes(), SimpleNamespace(hashed=None), "unknown"),
+        (hashes(), SimpleNamespace(key_hash=None), "unknown"),
         (None, recorded(), "report"),
         (hashes(hash_revision=REVISION + 1), recorded(), "report"),
         (hashes(), recorded(1, compact_revision=9), "compacted up to 9"),

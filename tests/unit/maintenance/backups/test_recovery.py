@@ -14,12 +14,12 @@ from orchestrator.errors import BackupError, FactUnreadable, Refused, SnapshotIn
 from orchestrator.maintenance.backups import recovery_archive as sets
 from orchestrator.maintenance.backups.recovery_set import (
     CONFIGMAPS,
+    DEFAULT_PKI,
     ETCDCTL_PATH,
     ETCDUTL_PATH,
     MANIFESTS,
     PER_NODE_CERTIFICATES,
-    PKI,
-    SHARED,
+    SHARED_PKI_FILES,
     NewMember,
     encryption_config_path,
     file_for_node,
@@ -47,16 +47,21 @@ def known(**changes):
 def test_set_describes_its_node():
     found = known()
 
-    assert (found.node, found.address, found.data, found.port) == ("cp-1", "198.18.0.11", "/var/lib/etcd", "6443")
+    assert (found.node, found.address, found.etcd_data_dir, found.port) == (
+        "cp-1",
+        "198.18.0.11",
+        "/var/lib/etcd",
+        "6443",
+    )
     assert (found.configuration, found.api_version) == (CONFIGURATION, "kubeadm.k8s.io/v1beta4")
-    assert (found.runtime, found.provider) == ("unix:///run/containerd/containerd.sock", "kind://docker/x/cp-1")
+    assert (found.cri_socket, found.provider_id) == ("unix:///run/containerd/containerd.sock", "kind://docker/x/cp-1")
     assert not found.hostname_override
 
 
 def test_unspecified_settings_are_empty():
     found = known(config=None, kubeadm_flags=None, kube_apiserver=SERVER.format(**NODE).replace("secure-port", "x"))
 
-    assert (found.runtime, found.provider, found.port) == ("", "", "6443")
+    assert (found.cri_socket, found.provider_id, found.port) == ("", "", "6443")
 
 
 @pytest.mark.parametrize(
@@ -65,7 +70,7 @@ def test_unspecified_settings_are_empty():
         f"{MANIFESTS}/etcd.yaml",
         f"{MANIFESTS}/kube-apiserver.yaml",
         f"{MANIFESTS}/kube-scheduler.yaml",
-        *SHARED,
+        *SHARED_PKI_FILES,
         CONFIGMAPS,
         "/etc/kubernetes/enc/config.yaml",  # without it no Secret can be read
     ],
@@ -116,10 +121,12 @@ def test_complete_set_has_no_warnings():
     assert gathered() == ()
 
 
-KEYS = [path for path in SHARED if path.endswith("ca.key")]
+KEYS = [path for path in SHARED_PKI_FILES if path.endswith("ca.key")]
 
 
-@pytest.mark.parametrize("path", [*(p for p in SHARED if p not in KEYS), CONFIGMAPS, "/etc/kubernetes/enc/config.yaml"])
+@pytest.mark.parametrize(
+    "path", [*(p for p in SHARED_PKI_FILES if p not in KEYS), CONFIGMAPS, "/etc/kubernetes/enc/config.yaml"]
+)
 def test_missing_files_are_reported_at_backup_time(path):
     with pytest.raises(BackupError, match=path) as caught:
         gathered([path])
@@ -221,7 +228,7 @@ def test_external_ca_key_is_only_a_warning(path):
     assert path in said
 
 
-ETCDS = (f"{MANIFESTS}/etcd.yaml", f"{PKI}/etcd/ca.crt", f"{PKI}/etcd/ca.key")
+ETCDS = (f"{MANIFESTS}/etcd.yaml", f"{DEFAULT_PKI}/etcd/ca.crt", f"{DEFAULT_PKI}/etcd/ca.key")
 
 
 def test_etcd_service_needs_a_manual_rebuild():
@@ -257,7 +264,7 @@ def test_set_with_only_etcdctl_can_restore_up_to_etcd_3_5(tag, tool):
 
 
 def test_static_pod_etcd_needs_its_certificates():
-    with pytest.raises(BackupError, match=f"{PKI}/etcd/ca.crt"):
+    with pytest.raises(BackupError, match=f"{DEFAULT_PKI}/etcd/ca.crt"):
         gathered(ETCDS[1:])
 
 
@@ -374,7 +381,9 @@ def contents(packed):
 def test_a_set_is_read_with_owners_modes_and_times_and_no_links():
     found = opened()
 
-    assert found.files[f"{PKI}/ca.key"] == sets.ArchivedFile(f"{PKI}/ca.key\n".encode(), 0o640, 3, 4, 1000)
+    assert found.files[f"{DEFAULT_PKI}/ca.key"] == sets.ArchivedFile(
+        f"{DEFAULT_PKI}/ca.key\n".encode(), 0o640, 3, 4, 1000
+    )
     assert found.info == known()
     assert not any("link" in name for name in found.files)
 
@@ -383,8 +392,8 @@ def test_each_node_gets_shared_files_but_no_per_node_files():
     found = contents(sets.pack_for_node(opened(), TWO, [ONE, TWO], "/aside"))
 
     assert set(found) == {
-        *(f"host{path}" for path in SHARED),
-        *(f"host/aside/{name}.yaml" for name in kubeadm.STATIC),
+        *(f"host{path}" for path in SHARED_PKI_FILES),
+        *(f"host/aside/{name}.yaml" for name in kubeadm.STATIC_PODS),
         "host/etc/kubernetes/enc/config.yaml",
         "host/var/lib/kubelet/config.yaml",
         "host/var/lib/kubelet/kubeadm-flags.env",
@@ -392,7 +401,7 @@ def test_each_node_gets_shared_files_but_no_per_node_files():
         sets.CONFIGURATION,
     }
     assert not {f"host{path}" for path in PER_NODE_CERTIFICATES} & set(found)
-    assert found[f"host{PKI}/sa.key"] == (f"{PKI}/sa.key\n", 0o640, 3, 4, 1000)
+    assert found[f"host{DEFAULT_PKI}/sa.key"] == (f"{DEFAULT_PKI}/sa.key\n", 0o640, 3, 4, 1000)
     assert found["host/aside/kube-apiserver.yaml"] == (
         SERVER.format(name="cp-2", address="198.18.0.12"),
         0o640,
@@ -454,7 +463,7 @@ def test_progress_of_a_rebuild_is_detected():
             host.kubelet_runs,
         )
     )
-    assert (host.processes, host.manifests, host.aside) == (("etcd",), ("etcd",), ("a", "b"))
+    assert (host.processes, host.manifests, host.staged_manifests) == (("etcd",), ("etcd",), ("a", "b"))
 
 
 @pytest.mark.parametrize(

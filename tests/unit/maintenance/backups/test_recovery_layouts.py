@@ -8,7 +8,7 @@ import pytest
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.errors import BackupError, FactUnreadable, Refused
 from orchestrator.maintenance.backups import recovery_archive as sets
-from orchestrator.maintenance.backups.recovery_set import LAYOUT, PKI, NewMember
+from orchestrator.maintenance.backups.recovery_set import DEFAULT_PKI, LAYOUT, NewMember
 from tests.fakes.recoverysets import archive, texts
 
 KUBESPRAY = HostLayout(pki="/etc/kubernetes/ssl", kubelet_config="/etc/kubernetes/kubelet-config.yaml")
@@ -17,7 +17,7 @@ OWN_KUBELET = HostLayout(kubelet_config="/etc/kubelet.yaml")
 
 
 def packed(layout, without="", **more):
-    files = {path.replace(PKI, layout.pki): text for path, text in (texts() | more).items()}
+    files = {path.replace(DEFAULT_PKI, layout.pki): text for path, text in (texts() | more).items()}
     files.pop(without, None)
     return io.BytesIO(sets.with_layout(archive(files), layout))
 

@@ -22,7 +22,7 @@ def read(text):
 
 
 def test_builtin_checks_are_a_valid_settings_file():
-    assert settings_file.mistakes(BUILTIN) == []
+    assert settings_file.list_mistakes(BUILTIN) == []
     assert [check.name for check in settings.defaults().checks] == ["rook-ceph", "longhorn"]
 
 

@@ -8,7 +8,7 @@ import pytest
 from orchestrator.errors import Refused
 from orchestrator.kube.discovery import ResourceType
 from orchestrator.kube.openapi import OpenApiDocument
-from orchestrator.maintenance.custom_checks.ask import ask_all, first_results
+from orchestrator.maintenance.custom_checks.ask import run_checks, validate_and_run
 from orchestrator.maintenance.custom_checks.model import BUILT_IN, HealthCheck
 
 TEXT = {"type": "string"}
@@ -88,7 +88,7 @@ def check(text="create", objects="databases", **fields):
     ],
 )
 def test_is_an_error_before_the_run(given, why):
-    [result] = first_results(Source(), [given])
+    [result] = validate_and_run(Source(), [given])
 
     assert why in result.error
 
@@ -106,7 +106,7 @@ def test_is_an_error_before_the_run(given, why):
     ],
 )
 def test_what_may_exist_is_not_an_error(given):
-    [result] = first_results(Source(), [given])
+    [result] = validate_and_run(Source(), [given])
 
     assert not result.error
 
@@ -114,7 +114,7 @@ def test_what_may_exist_is_not_an_error(given):
 def test_missing_permissions_block_nothing_and_the_schema_is_requested_once():
     source = Source(forbidden=True)
 
-    results = first_results(source, [check(TYPO), check(reasons=".a"), check("delete", namespace="shpo")])
+    results = validate_and_run(source, [check(TYPO), check(reasons=".a"), check("delete", namespace="shpo")])
 
     assert ([each.error for each in results], source.schema_reads) == (["", "", ""], 1)
 
@@ -122,7 +122,9 @@ def test_missing_permissions_block_nothing_and_the_schema_is_requested_once():
 def test_builtin_passing_and_stored_checks_need_no_schema():
     source = Source()
 
-    first_results(source, [check(TYPO, source=BUILT_IN), check("jsonpath=.status.ready=2"), check("condition=Synced")])
-    [stored] = ask_all(source, [check(TYPO, preexisting_subjects=("db",))])
+    validate_and_run(
+        source, [check(TYPO, source=BUILT_IN), check("jsonpath=.status.ready=2"), check("condition=Synced")]
+    )
+    [stored] = run_checks(source, [check(TYPO, preexisting_subjects=("db",))])
 
     assert (source.schema_reads, stored.failure) == (0, "")

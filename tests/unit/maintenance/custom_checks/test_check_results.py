@@ -100,8 +100,8 @@ def test_matchers_select_alerts_that_are_not_silenced(matchers, expected):
 
 
 def test_alertmanager_that_just_started_is_not_trusted():
-    assert not firing().incomplete
-    assert firing(status=WebAnswer(STARTED.body, 60.0)).incomplete
+    assert not firing().why_incomplete
+    assert firing(status=WebAnswer(STARTED.body, 60.0)).why_incomplete
 
 
 def test_login_page_is_not_an_alertmanager():
@@ -179,7 +179,7 @@ def test_attaching_volume_is_waited_for_unless_it_was_stuck_from_the_start():
     stuck = objects.evaluate(planned(first), volumes)
 
     assert not list(preflight.findings([first]))
-    assert (first.undecided, stuck.undecided) == ("s/v: unknown", "")
+    assert (first.why_undecided, stuck.why_undecided) == ("s/v: unknown", "")
     assert old_problems([stuck]).remaining
     assert old_problems([objects.evaluate(planned(first), [])]).resolved
 

@@ -9,17 +9,17 @@ from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.drain.plan import drain
 from orchestrator.maintenance.host_updates.options import SystemOptions
-from orchestrator.maintenance.host_updates.plan import HostTask, system
+from orchestrator.maintenance.host_updates.plan import HostTask, build_plan
 from orchestrator.maintenance.node_membership.remove.plan import RemoveRequest, RemoveTarget, remove
 
 PLANNERS = {
     "drain": lambda flags: drain(["n1"], owner="ann", reason="", flags=flags, timeout_s=60.0),
-    "reboot": lambda flags: system([HostTask("n1", reboot=True)], (), SystemOptions("os-1", "ann", flags, 60.0)),
+    "reboot": lambda flags: build_plan([HostTask("n1", reboot=True)], (), SystemOptions("os-1", "ann", flags, 60.0)),
     "remove": lambda flags: remove("remove-1", [RemoveTarget("n1")], RemoveRequest("ann", flags, 60.0)),
     "rollback": lambda flags: rollback(
         "n1", parse("1.36.3"), None,
         RollbackRequest("back-1", "ann", ("n1",), flags, 60.0,
-                        etcd_data_copy="", takes_snapshot=False, etcd="", updates_kubeadm_config=False),
+                        etcd_data_copy="", takes_snapshot=False, etcd_version="", updates_kubeadm_config=False),
     ),
 }  # fmt: skip
 

@@ -10,7 +10,7 @@ from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, Gone, 
 from orchestrator.kube.selectors import Selector
 from orchestrator.maintenance.drain.eviction_queue import RETRY_MAX_S, TRY_ANYWAY_S, EvictionQueue, State
 from orchestrator.maintenance.drain.waits import RESPONSE, TURN
-from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S, explained
+from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S, describe_wait
 from orchestrator.maintenance.drain_rules.filters import FINALIZER_GRACE_S
 
 
@@ -391,7 +391,7 @@ def test_each_pod_that_waits_says_what_it_waits_for():
     found = {w.why: (w.budget, w.pods) for w in queue.progress().waiting}
 
     assert found == {
-        explained(queue.budget("default/web")): (
+        describe_wait(queue.budget("default/web")): (
             "default/web",
             ("default/web-0", "default/web-1"),
         ),

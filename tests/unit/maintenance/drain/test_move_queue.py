@@ -25,14 +25,14 @@ def isolated(old, serving):
     return replace(old, controller=None, labels={"app": "web"}, move=record)
 
 
-def moves(pods, others=(), *, surge=1, ends_at=math.inf, min_ready_s=0.0, unavailable=0, locks=None, **how):
+def moves(pods, others=(), *, surge=1, waits_end_at=math.inf, min_ready_s=0.0, unavailable=0, locks=None, **how):
     count = len(pods) + len(others)
     deployment = Deployment("shop", "web", count, count, "RollingUpdate", surge, min_ready_s, unavailable)
     strategy = EvictionStrategy(**{"moves_first": True, "deployment": deployment, **how})
     limits = {
         "max_starting": 16,
-        "wait_limit_s": 300.0,
-        "ends_at": ends_at,
+        "replacement_timeout_s": 300.0,
+        "waits_end_at": waits_end_at,
         "deployment_locks": {} if locks is None else locks,
     }
     return MoveQueue([(each, strategy) for each in pods], [*pods, *others], now=0.0, **limits)
@@ -68,12 +68,14 @@ def test_max_surge_limits_concurrent_moves():
 
 def test_slowest_workloads_move_first():
     pods = []
-    for name, start_s in {"unknown": None, "quick": 5.0, "slow": 30.0}.items():
+    for name, startup_s in {"unknown": None, "quick": 5.0, "slow": 30.0}.items():
         deployment = Deployment("shop", name, 1, 1, "RollingUpdate", 1, 0.0, 0)
         old = pod(name, controller=replace(OWNER, name=f"{name}-5d9c"))
-        pods.append((old, EvictionStrategy(moves_first=True, deployment=deployment, start_s=start_s)))
+        pods.append((old, EvictionStrategy(moves_first=True, deployment=deployment, startup_s=startup_s)))
 
-    queue = MoveQueue(pods, [], max_starting=2, wait_limit_s=300.0, ends_at=math.inf, now=0.0, deployment_locks={})
+    queue = MoveQueue(
+        pods, [], max_starting=2, replacement_timeout_s=300.0, waits_end_at=math.inf, now=0.0, deployment_locks={}
+    )
 
     assert begin(queue) == ["slow", "quick"]
 
@@ -147,7 +149,7 @@ def test_a_new_pod_without_a_node_is_given_up_soon_and_one_that_starts_is_not():
 
 
 def test_nobody_waits_longer_than_the_drain_has_time_unless_always():
-    short, always = moves([pod("a")], ends_at=5.0), moves([pod("a")], ends_at=5.0, move_required=True)
+    short, always = moves([pod("a")], waits_end_at=5.0), moves([pod("a")], waits_end_at=5.0, move_required=True)
     begin(short)
     begin(always)
 
@@ -251,7 +253,7 @@ def test_the_pods_that_stay_and_those_that_start_are_known():
         ({"restarts": 2}, {"unavailable": 1}, 60.0, True),
         ({"node": ""}, {"autoscaled": True}, 300.0, False),
         ({}, {"unavailable": 1}, 10.0, False),
-        ({}, {"unavailable": 1, "start_s": 20.0}, 60.0, False),
+        ({}, {"unavailable": 1, "startup_s": 20.0}, 60.0, False),
         ({"phase": "Pending", "waiting_reason": "ContainerCreating"}, {"unavailable": 1}, 300.0, False),
     ],
 )
@@ -314,7 +316,7 @@ def test_pods_stop_moving_if_their_deployment_is_gone_or_allows_no_extra_pod(dep
 
 
 def test_pods_that_only_leave_their_services_take_turns_by_max_surge():
-    queue = moves([pod("a"), pod("b"), pod("c")], [pod("d", "node-2")], surge=2, moves_first=False, ends_at=9.0)
+    queue = moves([pod("a"), pod("b"), pod("c")], [pod("d", "node-2")], surge=2, moves_first=False, waits_end_at=9.0)
 
     first = [old.name for old in queue.begin_disconnects(0.0)]
 
@@ -326,7 +328,7 @@ def test_pods_that_only_leave_their_services_take_turns_by_max_surge():
 
 
 def test_time_is_never_up_for_a_pod_that_must_move():
-    queue = moves([pod("a")], ends_at=1.0, move_required=True)
+    queue = moves([pod("a")], waits_end_at=1.0, move_required=True)
 
     assert (list(queue.pop_unstarted_after_deadline(2.0)), begin(queue, 2.0)) == ([], ["a"])
 

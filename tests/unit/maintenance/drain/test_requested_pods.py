@@ -23,7 +23,7 @@ def queue():
 
 
 def test_a_requested_pod_counts_for_its_pdb_and_holds_up_no_stop(queue):
-    queue.request_sent("a", 0.0)
+    queue.eviction_request_created("a", 0.0)
     queue.explain("a", "its responder")
 
     assert list(queue.pop_due(1.0)) == []
@@ -32,7 +32,7 @@ def test_a_requested_pod_counts_for_its_pdb_and_holds_up_no_stop(queue):
 
 
 def test_a_requested_pod_waits_no_more_once_it_terminates(queue):
-    queue.request_sent("a", 0.0)
+    queue.eviction_request_created("a", 0.0)
 
     queue.pod_changed(ENDING, 1.0)
 
@@ -43,13 +43,13 @@ def test_a_requested_pod_waits_no_more_once_it_terminates(queue):
 def test_a_pod_may_end_before_the_answer_to_its_request_is_there(queue, gone):
     queue.pod_changed(replace(ENDING, gone=gone), 1.0)
 
-    queue.request_sent("a", 1.0)
+    queue.eviction_request_created("a", 1.0)
 
     assert (tuple(queue.pods_in(State.REQUESTED)), queue.progress().gone) == ((), gone)
 
 
 def test_a_pod_that_is_taken_back_frees_its_place_in_the_pdb(queue):
-    queue.request_sent("a", 0.0)
+    queue.eviction_request_created("a", 0.0)
 
     queue.answered("a", TryLater("its turn", retry_after_s=0.0), 1.0)
 

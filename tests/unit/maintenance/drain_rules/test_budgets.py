@@ -4,7 +4,7 @@ import pytest
 
 from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.selectors import Selector
-from orchestrator.maintenance.drain_rules.budgets import OVERLAP_S, explained, misconfigured_pdb_blocker, why_closed
+from orchestrator.maintenance.drain_rules.budgets import OVERLAP_S, describe_wait, misconfigured_pdb_blocker, why_closed
 
 POD = Pod("shop", "web-1", "u", "n1", "Running", ready=True)
 FAILED = "jobs.batch does not implement the scale subresource"
@@ -24,7 +24,7 @@ def test_a_pdb_without_pods_or_with_room_is_not_closed():
 
 
 def test_a_pdb_with_room_that_somebody_waits_for_is_reported_with_its_numbers():
-    text = explained(budget(allowed=1, rule="maxUnavailable: 1"))
+    text = describe_wait(budget(allowed=1, rule="maxUnavailable: 1"))
 
     assert all(part in text for part in ("shop/web", "maxUnavailable: 1", "allows 1", "3 of 3"))
 

@@ -38,7 +38,9 @@ def budget(name, **labels):
 
 
 def verdict(subject, *, missing="", budgets=(), now=NOW, **flags):
-    return classify_pod(subject, Rules(**flags), missing={("default", "agent"): missing}, budgets=budgets, now=now)
+    return classify_pod(
+        subject, Rules(**flags), daemon_set_errors={("default", "agent"): missing}, budgets=budgets, now=now
+    )
 
 
 def test_a_pod_of_a_replica_set_is_evicted_without_a_word():

@@ -62,18 +62,18 @@ def kubectl(pod, rules, missing):
 
 @given(PODS, RULES, MISSING)
 def test_every_pod_gets_kubectls_outcome(pod, rules, missing):
-    found = classify_pod(pod, rules, missing={("default", "agent"): missing}, budgets=(), now=NOW)
+    found = classify_pod(pod, rules, daemon_set_errors={("default", "agent"): missing}, budgets=(), now=NOW)
 
     assert found.outcome is kubectl(pod, rules, missing)
 
 
 @given(PODS, RULES, MISSING)
 def test_a_refusal_has_a_reason_and_the_flags_that_it_suggests_lift_it(pod, rules, missing):
-    found = classify_pod(pod, rules, missing={("default", "agent"): missing}, budgets=(), now=NOW)
+    found = classify_pod(pod, rules, daemon_set_errors={("default", "agent"): missing}, budgets=(), now=NOW)
     named = {r.flag.removeprefix("--").replace("-", "_"): True for r in found.reasons if r.flag}
     lifted = Rules(**{**{f: getattr(rules, f) for f in Rules.__slots__}, **named})
 
-    again = classify_pod(pod, lifted, missing={("default", "agent"): missing}, budgets=(), now=NOW)
+    again = classify_pod(pod, lifted, daemon_set_errors={("default", "agent"): missing}, budgets=(), now=NOW)
 
     assert (found.outcome is PodAction.REFUSE) is bool(named)
     assert again.outcome is not PodAction.REFUSE

@@ -6,12 +6,12 @@ import pytest
 
 from orchestrator.kube.model import MoveRecord, OwnerRef, Pod
 from orchestrator.maintenance.drain_rules.moved_pods import (
+    deployment_key_of,
     deployment_of,
     reattach_command,
     record_of_move,
     replica_set_of,
     without_hash,
-    workload_of,
 )
 
 OWNER = OwnerRef("ReplicaSet", "web-5d9c", "apps/v1", "u1")
@@ -57,6 +57,6 @@ def test_the_record_of_an_earlier_run_is_kept_but_for_the_labels_of_services():
     out = replace(out, move=replace(first, labels={**first.labels, "app": "web"}))
 
     assert first == MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, 2, "run-1", 5.0)
-    assert workload_of(out) == "shop/web"
+    assert deployment_key_of(out) == "shop/web"
     assert record_of_move(out, 9, "run-2", 7.0) == first
     assert (replica_set_of(out), without_hash(out)) == ("web-5d9c", {"app": "web", "tier": "front"})

@@ -114,11 +114,11 @@ EMPTY_DIR = "--delete-emptydir-data"
 def test_outcomes_of_a_drain_a_forced_drain_and_a_node_loss(subject, outcomes, flags, data_lost):
     (found,) = judged(subject)
 
-    assert (found.drain.outcome, found.forced.outcome, found.lost.outcome) == outcomes
+    assert (found.drain.outcome, found.forced.outcome, found.on_node_loss.outcome) == outcomes
     assert found.drain.flags == flags
     assert all(flag in found.drain.text for flag in flags)
-    assert (found.drain.data_lost, found.forced.data_lost, found.lost.data_lost) == (False, False, data_lost)
-    assert ("emptyDir" in found.lost.text) is data_lost
+    assert (found.drain.data_lost, found.forced.data_lost, found.on_node_loss.data_lost) == (False, False, data_lost)
+    assert ("emptyDir" in found.on_node_loss.text) is data_lost
 
 
 def test_a_pod_under_two_pdbs_is_refused_even_with_force():

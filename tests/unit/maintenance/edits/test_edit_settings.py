@@ -129,5 +129,5 @@ def test_patch_gives_any_new_manifest_every_edit(current, old, new):
     [*text] = patches.patch_files(found, {SERVER: new}, {}).values()
     patched = patches.apply_json_patch(new, yaml.safe_load(text[0]) if text else [])
 
-    assert [edit for edit in found if not edit.holds_in(patched)] == []
+    assert [edit for edit in found if not edit.is_present_in(patched)] == []
     assert new == untouched

@@ -101,13 +101,13 @@ def test_a_control_plane_of_kubeadm_reports_how_its_member_runs_and_where_its_fi
     assert sorted(found.tools) == ["etcdctl", "etcdutl"]
     assert found.manifest.image == "registry.k8s.io/etcd:3.6.8-0"
     assert len(found.ca_sha256) == 64
-    assert (found.runs, found.external) == (True, False)
+    assert (found.is_running, found.uses_external_etcd) == (True, False)
 
 
 def test_data_directory_and_free_space_are_parsed():
     place = captured("dev-control-plane").data_directory
 
-    assert (place.path, place.owner, place.mode, place.mount) == ("/var/lib/etcd", "0:0", "700", False)
+    assert (place.path, place.owner, place.mode, place.is_mount_point) == ("/var/lib/etcd", "0:0", "700", False)
     assert place.disk == Disk("/var", 270553174016, 43838808064)
     assert place.size_bytes == 129916928
 
@@ -115,10 +115,10 @@ def test_data_directory_and_free_space_are_parsed():
 def test_latencies_are_in_seconds():
     found = captured("dev-control-plane")
 
-    assert (found.problem, found.took_s) == ("", pytest.approx(0.007902542))
+    assert (found.problem, found.health_check_s) == ("", pytest.approx(0.007902542))
     assert found.sync_s == pytest.approx(1.9409306750000004 / 1800)
     assert found.commit_s == pytest.approx(1.7647397019999986 / 1011)
-    assert (found.defragmented, found.defragmented_at) == (0, None)
+    assert (found.defrag_count, found.defragmented_at) == (0, None)
 
 
 def test_member_status_is_parsed():
@@ -138,14 +138,14 @@ def test_usage_is_relative_to_the_quota_or_2_gib(quota_bytes, share):
 def test_a_worker_has_no_etcd():
     found = captured("dev-worker")
 
-    assert (found.start_method, found.runs, found.manifest, found.data_directory, found.status) == (
+    assert (found.start_method, found.is_running, found.manifest, found.data_directory, found.status) == (
         "",
         False,
         None,
         None,
         None,
     )
-    assert not found.external
+    assert not found.uses_external_etcd
 
 
 # ---- hosts of other kinds -------------------------------------------------------------------------------------
@@ -154,10 +154,10 @@ def test_a_worker_has_no_etcd():
 def test_a_member_that_systemd_runs_is_a_service():
     found = parse_host("n1", SERVICE)
 
-    assert (found.start_method, found.runs, found.manifest, found.version) == ("service", True, None, "3.5.21")
+    assert (found.start_method, found.is_running, found.manifest, found.version) == ("service", True, None, "3.5.21")
     assert found.peer_urls == ("https://10.0.0.1:2380", "https://[fd00::1]:2380")
     assert found.tools == {"etcdctl": "/usr/local/bin/etcdctl"}
-    assert found.took_s == pytest.approx(0.00085)
+    assert found.health_check_s == pytest.approx(0.00085)
     assert found.defragmented_at == 1800000000.0
 
 
@@ -165,13 +165,13 @@ def test_a_data_directory_that_is_a_mount_point_is_reported_as_one():
     """It cannot be renamed, which a restore would do with it."""
     place = parse_host("n1", SERVICE).data_directory
 
-    assert (place.mount, place.owner, place.disk.mount) == (True, "998:998", "/srv/etcd")
+    assert (place.is_mount_point, place.owner, place.disk.mount) == (True, "998:998", "/srv/etcd")
 
 
 def test_latencies_are_unknown_without_metrics():
     found = parse_host("n1", SERVICE)
 
-    assert (found.sync_s, found.commit_s, found.defragmented) == (None, None, 0)
+    assert (found.sync_s, found.commit_s, found.defrag_count) == (None, None, 0)
 
 
 def test_latency_is_unknown_before_the_first_write():
@@ -191,7 +191,7 @@ def test_metrics_with_labels_and_exponents_are_read():
 def test_a_manifest_without_a_process_is_a_member_that_is_stopped():
     found = parse_host("cp-1", MANIFEST + PLACE)
 
-    assert (found.start_method, found.runs, found.external) == ("stopped", False, False)
+    assert (found.start_method, found.is_running, found.uses_external_etcd) == ("stopped", False, False)
     assert (found.member_name, found.peer_urls) == ("cp-1", ("https://10.0.0.1:2380",))
     assert found.flags["cert-file"] == f"{PKI}/server.crt"
     assert (found.problem, found.data_directory.path) == ("not running", "/var/lib/etcd")
@@ -208,14 +208,14 @@ def test_a_manifest_without_a_process_is_a_member_that_is_stopped():
     ],
 )
 def test_external_etcd_is_detected(servers, external):
-    assert parse_host("cp-1", f"@@servers\n {servers}\n@@end\n").external is external
+    assert parse_host("cp-1", f"@@servers\n {servers}\n@@end\n").uses_external_etcd is external
 
 
 def test_a_member_that_does_not_respond_is_unhealthy():
     found = parse_host("cp-1", f"{RUNS}@@status\n@@health\n@@metrics\n{PLACE}")
 
-    assert (found.start_method, found.runs) == ("static pod", True)
-    assert (found.problem, found.took_s, found.status) == ("not responding", None, None)
+    assert (found.start_method, found.is_running) == ("static pod", True)
+    assert (found.problem, found.health_check_s, found.status) == ("not responding", None, None)
 
 
 def test_a_member_that_says_why_it_is_unhealthy_is_quoted():
@@ -225,7 +225,7 @@ def test_a_member_that_says_why_it_is_unhealthy_is_quoted():
 
     found = parse_host("cp-1", f"{RUNS}@@health\n {health}\n{PLACE}")
 
-    assert (found.problem, found.took_s) == ("context deadline exceeded", 5.0012)
+    assert (found.problem, found.health_check_s) == ("context deadline exceeded", 5.0012)
 
 
 @pytest.mark.parametrize("section", ["status", "health"])
@@ -406,7 +406,7 @@ def with_entries(*entries):
     return EtcdHost(
         "cp-1",
         data_directory=DataDirectory(
-            "/data", "0:0", "700", mount=False, disk=Disk("/", 1, 1), size_bytes=0, entries=entries
+            "/data", "0:0", "700", is_mount_point=False, disk=Disk("/", 1, 1), size_bytes=0, entries=entries
         ),
     )
 

@@ -16,13 +16,13 @@ from orchestrator.maintenance.etcd.members import (
 )
 from orchestrator.maintenance.etcd.membership import (
     initial_cluster,
-    joins,
     manifest_for_join,
+    manifest_joins_cluster,
     members_of_node,
     obstacles_to_new_member,
-    quorum_problem_after,
-    quorum_problem_without,
     tolerates_new_member,
+    why_removal_loses_quorum,
+    why_restart_loses_quorum,
 )
 
 NAMES = {1: "cp-1", 2: "cp-2", 3: "cp-3"}
@@ -181,8 +181,8 @@ def test_only_two_flags_of_a_manifest_change_and_the_rest_stays_to_the_byte(line
 
     assert manifest_for_join(HEAD + lines + TAIL, ALL) == wanted
     assert manifest_for_join(wanted, ALL) == wanted
-    assert joins(wanted, ALL)
-    assert not joins(HEAD + lines + TAIL, ALL)
+    assert manifest_joins_cluster(wanted, ALL)
+    assert not manifest_joins_cluster(HEAD + lines + TAIL, ALL)
 
 
 def test_quotes_and_line_ends_stay_as_they_were():
@@ -210,7 +210,7 @@ def test_manifest_in_any_other_layout_is_rewritten_with_the_same_settings(contai
     flags = (("name", "initial-cluster"), ("initial-cluster", ALL), ("initial-cluster-state", "existing"))
     assert Manifest("etcd", joining).flags == flags
     assert ("command" in Manifest("etcd", joining).container) == ("command" in container)
-    assert joins(joining, ALL)
+    assert manifest_joins_cluster(joining, ALL)
 
 
 def test_manifest_without_the_flag_is_refused():
@@ -239,7 +239,7 @@ FIVE = tuple(member(number, name=f"cp-{number}") for number in range(1, 6))
 def test_the_member_that_a_quorum_needs_must_not_restart(members, well, mine, may):
     health = {client(m.id): "" if m.id in well else "context deadline exceeded" for m in members}
 
-    why = quorum_problem_without(EtcdFacts(members, [status(number) for number in well], health), mine)
+    why = why_restart_loses_quorum(EtcdFacts(members, [status(number) for number in well], health), mine)
 
     assert (why == "") is may
     if why and members == THREE and mine == [1]:
@@ -250,7 +250,7 @@ def test_the_member_that_a_quorum_needs_must_not_restart(members, well, mine, ma
 def test_unhealthy_member_does_not_count_toward_quorum():
     health = {client(1): "", client(2): "", client(3): "context deadline exceeded"}
 
-    why = quorum_problem_without(EtcdFacts(THREE, [status(number) for number in (1, 2, 3)], health), [1])
+    why = why_restart_loses_quorum(EtcdFacts(THREE, [status(number) for number in (1, 2, 3)], health), [1])
 
     assert why.startswith("member cp-3 is not healthy: context deadline exceeded: 1 of 3 ")
 
@@ -278,7 +278,7 @@ FIVE = (*THREE, member(4, name="cp-4"), member(5, name="cp-5"))
 def test_a_member_leaves_only_if_the_others_have_a_healthy_majority(members, well, removed, said):
     facts = EtcdFacts(members, [status(n) for n in well], {client(n): "" for n in well})
 
-    assert quorum_problem_after(facts, removed) == said
+    assert why_removal_loses_quorum(facts, removed) == said
 
 
 def status_of(cluster, revision):

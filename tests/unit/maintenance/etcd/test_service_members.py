@@ -13,10 +13,10 @@ from orchestrator.errors import Refused
 from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups import plan as backups
 from orchestrator.maintenance.components.static_pod_steps import KUBE_COMPONENTS, ControlPlane, parse_static_pods
-from orchestrator.maintenance.etcd.hosts import Etcd, parse_host, refuse_services
+from orchestrator.maintenance.etcd.hosts import Etcd, parse_host, require_restartable_services
 from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.maintenance.etcd.members import EtcdFacts
-from orchestrator.maintenance.undo import undo as plan_undo
+from orchestrator.maintenance.undo import plan_undo
 from tests.fakes.restores import restore_plan
 from tests.fakes.steps import decision_of, stored
 
@@ -32,24 +32,29 @@ def stopped(more="", *, flags="", holds=""):
 def test_a_stopped_service_is_known_by_its_unit():
     host = stopped("@@unit kube-apiserver api.service\n@@release\n Kubernetes v1.34.3\n@@servers\n https://a:2379\n")
 
-    assert (host.start_method, host.member_name, host.data, host.settings) == (
+    assert (host.start_method, host.member_name, host.data_path, host.config_source) == (
         "stopped",
         "etcd1",
         "/data/etcd",
         "etcd.service",
     )
-    assert (host.managed, host.stacked, host.external) == (True, False, False)
+    assert (host.is_static_pod_or_service, host.stacked, host.uses_external_etcd) == (True, False, False)
     assert (str(host.binary_version), str(host.api_server_version)) == ("v3.6.5", "v1.34.3")
     assert host.initial_cluster == (("etcd1", "https://a:2380"), ("etcd2", "https://b:2380"))
     assert host.unit_args == ("etcd=etcd.service", "kube-apiserver=api.service")
-    refuse_services(host)
+    require_restartable_services(host)
 
 
 def test_a_host_without_services_has_nothing_to_refuse():
     host = parse_host("a", "@@servers\n https://b:2379\n")
 
-    refuse_services(host)
-    assert (host.managed, host.external, host.data, host.settings) == (False, True, "", "etcd.yaml")
+    require_restartable_services(host)
+    assert (host.is_static_pod_or_service, host.uses_external_etcd, host.data_path, host.config_source) == (
+        False,
+        True,
+        "",
+        "etcd.yaml",
+    )
 
 
 @pytest.mark.parametrize(
@@ -63,18 +68,18 @@ def test_a_host_without_services_has_nothing_to_refuse():
 )
 def test_a_service_that_would_not_start_on_new_data_is_refused(host, why, remedy):
     with pytest.raises(Refused, match=why) as caught:
-        refuse_services(host)
+        require_restartable_services(host)
 
     assert remedy in caught.value.remedy
 
 
 def test_files_next_to_the_data_directory_are_fine():
-    refuse_services(stopped(flags=" key-file=/data/etcd-ssl/key.pem\n"))
+    require_restartable_services(stopped(flags=" key-file=/data/etcd-ssl/key.pem\n"))
 
 
 def test_service_that_another_run_holds_down_is_refused():
     with pytest.raises(Refused) as caught:
-        refuse_services(stopped(holds=f" {HOLD}\n"))
+        require_restartable_services(stopped(holds=f" {HOLD}\n"))
 
     assert f"rm {HOLD}" in caught.value.remedy
 
@@ -132,7 +137,7 @@ def test_restore_stops_and_starts_each_hosts_services_without_kubeadm():
     ]  # fmt: skip
     snapshot, stage, *_ = plan.steps()
     assert snapshot.params.control_planes == ("cp", "api")
-    assert (stage.params.cluster, stage.params.units) == ("ma=https://a:2380,mb=https://b:2380", UNITS)
+    assert (stage.params.initial_cluster, stage.params.units) == ("ma=https://a:2380,mb=https://b:2380", UNITS)
 
 
 def test_undo_also_stops_api_servers_on_hosts_without_old_data():
@@ -145,7 +150,7 @@ def test_undo_also_stops_api_servers_on_hosts_without_old_data():
         (s.node, s.params.only_if_old_data_saved, s.params.units) for s in undo.steps() if s.action == "restore.stop"
     ]
     assert stops == [("cp", False, ()), ("api", False, APART[1].units), ("a", True, UNITS), ("b", True, UNITS)]
-    assert waves(restores.confirm("run-1", plan)) == ["a b: restore.forget"]
+    assert waves(restores.cleanup("run-1", plan)) == ["a b: restore.forget"]
 
 
 def test_undo_does_not_mistake_held_units_for_held_packages():
@@ -172,7 +177,7 @@ MEMBER = MemberParams(
 
 
 def replacement():
-    return replacements.replace("c", MEMBER, "a", components_to_stop=(), servers=("cp",))
+    return replacements.replace("c", MEMBER, "a", components_to_stop=(), separate_api_hosts=("cp",))
 
 
 def step_of(action):
@@ -212,7 +217,12 @@ def test_a_service_that_does_not_respond_is_reported_with_its_journal():
 
 def test_promoting_a_learner_removes_an_earlier_runs_drop_in():
     plan = replacements.replace(
-        "c", replace(MEMBER, old_ids=()), "a", only_needs_promotion=True, components_to_stop=(), servers=("cp",)
+        "c",
+        replace(MEMBER, old_ids=()),
+        "a",
+        only_needs_promotion=True,
+        components_to_stop=(),
+        separate_api_hosts=("cp",),
     )
 
     assert waves(plan)[1:3] == ["c: member.promote", "c: member.joined"]

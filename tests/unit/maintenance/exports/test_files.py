@@ -24,7 +24,7 @@ def export(target, *names, text="x", keeps=lambda ref: False):
     with ExportWriter(target, private=False) as writer:
         for name in names:
             writer.add(f"shop/configmaps/{name}.yaml", as_file(config(name, text), FACTS))
-        writer.finish({"complete": True, "kinds": KINDS}, keeps=keeps)
+        writer.finish({"complete": True, "kinds": KINDS}, should_keep=keeps)
 
 
 @pytest.mark.parametrize("name", ["export", "export.tar.zst"])
@@ -84,7 +84,7 @@ def test_secrets_are_written_only_where_nobody_else_can_read(tmp_path):
 
     with ExportWriter(tmp_path / "new", private=True) as writer:
         writer.add("shop/secrets/a.yaml", b"a")
-        writer.finish({}, keeps=lambda ref: False)
+        writer.finish({}, should_keep=lambda ref: False)
 
     modes = {stat.S_IMODE(path.stat().st_mode) for path in (tmp_path / "new").rglob("*") if path.is_file()}
     assert (modes, stat.S_IMODE((tmp_path / "new").stat().st_mode)) == ({0o600}, 0o700)
@@ -158,7 +158,7 @@ def test_an_archive_that_ends_too_early_is_damaged(tmp_path):
     archive = tmp_path / "a.tar.zst"
     with ExportWriter(archive, private=False) as writer:
         writer.add("shop/configmaps/a.yaml", random.Random(1).randbytes(1_000_000))
-        writer.finish({}, keeps=lambda _: False)
+        writer.finish({}, should_keep=lambda _: False)
     archive.write_bytes(archive.read_bytes()[:500_000])
 
     with pytest.raises(BadUsage, match="damaged"):

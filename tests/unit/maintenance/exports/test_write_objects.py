@@ -26,7 +26,7 @@ def write(target, **options):
 
 
 def test_recreated_objects_are_skipped_and_the_rest_can_be_applied(tmp_path):
-    count = write(tmp_path / "shop", raw=False, unread="")
+    count = write(tmp_path / "shop", raw=False, why_incomplete="")
 
     export = read_export(tmp_path / "shop")
     assert count == 2
@@ -38,7 +38,7 @@ def test_recreated_objects_are_skipped_and_the_rest_can_be_applied(tmp_path):
 
 
 def test_raw_objects_are_unchanged_and_errors_are_in_the_index(tmp_path):
-    write(tmp_path / "shop.tar.zst", raw=True, unread="a webhook")
+    write(tmp_path / "shop.tar.zst", raw=True, why_incomplete="a webhook")
 
     export = read_export(tmp_path / "shop.tar.zst")
     assert sorted(found.manifest["kind"] for found in export.objects()) == ["Deployment", "Namespace", "Pod"]
@@ -46,7 +46,7 @@ def test_raw_objects_are_unchanged_and_errors_are_in_the_index(tmp_path):
 
 
 def test_another_export_is_not_replaced(tmp_path):
-    write(tmp_path / "shop", raw=False, unread="")
+    write(tmp_path / "shop", raw=False, why_incomplete="")
 
     with pytest.raises(BadUsage, match="already"):
         open_new_export(tmp_path / "shop")

@@ -10,8 +10,8 @@ def test_finished_rollouts_make_room_before_open_ones_and_holds_stay():
 
     for number, state in enumerate(("waiting", "finished", "waiting")):
         mark = RolloutMark(
-            key=f"r{number}", request="", identity="", at=number, rollout_state=state, state="", why="", approved_by="",
-            record=bytes(CAPACITY_BYTES // 3),
+            key=f"r{number}", portable_key="", cluster_uid="", at=number, rollout_state=state, state="", why="",
+            approved_by="", packed_record=bytes(CAPACITY_BYTES // 3),
         )  # fmt: skip
         records = with_mark(mark, records)
 

@@ -11,7 +11,7 @@ from orchestrator.kube.empty_dirs import DATA_ANNOTATION
 from orchestrator.kube.model import Webhook
 from orchestrator.kube.wire import ObjectMeta
 from orchestrator.maintenance.drain.order import webhooks_first
-from orchestrator.maintenance.drain_rules.budgets import explained, opening_on_demand
+from orchestrator.maintenance.drain_rules.budgets import describe_wait, reword_for_opening_on_demand
 from orchestrator.maintenance.drain_rules.unmanaged import unmanaged
 from orchestrator.maintenance.forecast import drains, output, plan
 from tests.fakes import manifests as m
@@ -70,7 +70,7 @@ def test_pending_revision(revision, partition, changes):
 def test_replica_that_waits_for_its_node_is_only_downtime_if_it_is_the_last(on, impact):
     found = reboot(NODES, m.stateful_set("db", *on, nodeSelector={m.HOSTNAME: "n1"}))["db"]
 
-    assert (found.label, found.impact.verdict) == (impact, "down meanwhile")
+    assert (found.label, found.worst_impact.verdict) == (impact, "down meanwhile")
 
 
 @pytest.mark.parametrize(
@@ -80,9 +80,9 @@ def test_replica_that_waits_for_its_node_is_only_downtime_if_it_is_the_last(on, 
 def test_istio_only_matters_for_pods_in_its_mesh(annotations, drops):
     cluster = facts(NODES, m.deployment("web", "n1", annotations=annotations), m.service("web", app="web"))
 
-    found = drains.forecast(replace(cluster, policy_engines=("Istio",)), plan.drained([["n1"]]), DEFAULTS)
+    found = drains.forecast(replace(cluster, policy_engines=("Istio",)), plan.drain_stages([["n1"]]), DEFAULTS)
 
-    assert by_name(found)["web"].impact.drops_requests is drops
+    assert by_name(found)["web"].worst_impact.drops_requests is drops
 
 
 @pytest.mark.parametrize(
@@ -99,15 +99,15 @@ def test_status_passes_a_pdb_that_an_operator_opens(owner, spec, healthy, needs_
     )
 
     assert ("PDB blocks" in attention.summary(seen)) is needs_attention
-    assert "never" not in opening_on_demand(explained(cluster.budgets[0]))
+    assert "never" not in reword_for_opening_on_demand(describe_wait(cluster.budgets[0]))
 
 
 def test_long_forecast_only_lists_what_matters():
     fine = [m.deployment(f"web{n}", "n1", **m.empty_dir("tmp", "/tmp")) for n in range(30)]
     harmed = m.deployment("cart", "n1", **m.empty_dir("data", "/data")), m.stateful_set("db", "n1")
-    found = through(plan.drained([["n1"]]), NODES, *fine, *harmed)
+    found = through(plan.drain_stages([["n1"]]), NODES, *fine, *harmed)
 
-    brief, verbose = (output.text(found, "drain", pods=pods) for pods in (False, True))
+    brief, verbose = (output.text(found, "drain", show_pods=pods) for pods in (False, True))
 
     assert all(text in brief for text in ("shop/cart", "shop/db", "30 other workloads", "--delete-emptydir-data"))
     assert ("/tmp" in brief, verbose.count("/tmp")) == (False, 30)
@@ -123,7 +123,7 @@ def test_last_healthy_longhorn_replica_is_refused(policy, failed_at, stops):
     owner = m.owned_by("InstanceManager", "manager", "longhorn.io/v1beta2")
     cluster = facts(NODES, m.pod("manager", "n1", owner=owner, labels={"app": "manager"}), m.budget("manager", 1, of=1))
 
-    [found] = drains.forecast(replace(cluster, last_replicas=last), plan.drained([["n1"]]), DEFAULTS).applications
+    [found] = drains.forecast(replace(cluster, last_replicas=last), plan.drain_stages([["n1"]]), DEFAULTS).applications
 
     assert (found.blocks_command, "pvc-1" in found.why) == (stops, stops)
 
@@ -132,7 +132,7 @@ def test_only_backend_of_a_webhook_moves_by_itself():
     cluster = facts(NODES, m.deployment("web", "n1"), m.deployment("hook", "n1"), m.service("hook", app="hook"))
     cluster = replace(cluster, webhooks=(Webhook("inject", "shop", "hook", required=False),))
 
-    handlings = drains.forecast(cluster, plan.drained([["n1"]]), DEFAULTS).eviction_strategies["n1"]
+    handlings = drains.forecast(cluster, plan.drain_stages([["n1"]]), DEFAULTS).eviction_strategies["n1"]
 
     assert [[pod.name for pod in phase] for phase in webhooks_first(cluster.pods, handlings)] == [["hook-0"], ["web-0"]]
 

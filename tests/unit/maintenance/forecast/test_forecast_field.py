@@ -35,7 +35,7 @@ def test_the_disks_of_a_node_wait_for_their_operator_who_widens_the_pdb_when_the
     found = command(NODES, *disks, budget("osd", 3, of=4, owner=ceph, **selecting(**{"is": "osd"})))
 
     assert not any(each.blocks_command for each in found.values())
-    assert {each.impact.verdict for each in found.values()} <= {Verdict.DOWN, Verdict.WAITS}
+    assert {each.worst_impact.verdict for each in found.values()} <= {Verdict.DOWNTIME, Verdict.DELAYED}
 
 
 def test_the_pdb_of_a_role_waits_for_another_pod_to_take_the_role():
@@ -45,11 +45,11 @@ def test_the_pdb_of_a_role_waits_for_another_pod_to_take_the_role():
 
     found = drain(NODES, controller, primary, replica, budget("db", 1, of=1, **selecting(role="master")))["db"]
 
-    assert_impact(found, Verdict.WAITS, "PDB db", "role", "db-1")
+    assert_impact(found, Verdict.DELAYED, "PDB db", "role", "db-1")
     assert not found.blocks_command
 
 
-@pytest.mark.parametrize(("replicas", "verdict"), [([], Verdict.NEVER), (["n2"], Verdict.WAITS)])
+@pytest.mark.parametrize(("replicas", "verdict"), [([], Verdict.BLOCKED), (["n2"], Verdict.DELAYED)])
 def test_the_only_instance_of_an_operators_database_blocks_the_drain(replicas, verdict):
     # Source: cloudnative-pg/cloudnative-pg#2570
     cluster = m.owned_by("Cluster", "main", "postgresql.cnpg.io/v1")
@@ -58,8 +58,8 @@ def test_the_only_instance_of_an_operators_database_blocks_the_drain(replicas, v
 
     found = drain(NODES, primary, others, m.volume("main-1"), budget("primary", 1, of=1, owner=cluster))["main"]
 
-    assert (found.impact.verdict, found.blocks_command) == (verdict, not replicas)
-    assert (f"--interrupt {found.name}" in found.impact.remedy) == (not replicas)
+    assert (found.worst_impact.verdict, found.blocks_command) == (verdict, not replicas)
+    assert (f"--interrupt {found.name}" in found.worst_impact.remedy) == (not replicas)
 
 
 def test_a_single_kafka_broker_only_delays_the_drain():
@@ -69,7 +69,7 @@ def test_a_single_kafka_broker_only_delays_the_drain():
 
     found = drain(NODES, broker, m.volume("main-0"), budget("kafka", 1, of=1, owner=owner))["main"]
 
-    assert (found.impact.verdict, found.blocks_command) == (Verdict.WAITS, False)
+    assert (found.worst_impact.verdict, found.blocks_command) == (Verdict.DELAYED, False)
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_pods_that_their_operator_moves_itself_wait_for_it(kind, api, on):
 
     found = drain(NODES, pods, budget("p", len(on), of=len(on)))["own"]
 
-    assert_impact(found, Verdict.WAITS, "PDB p", "operator", f"{kind} own")
+    assert_impact(found, Verdict.DELAYED, "PDB p", "operator", f"{kind} own")
 
 
 def test_a_job_that_its_pdb_protects_is_waited_for():
@@ -94,7 +94,7 @@ def test_a_job_that_its_pdb_protects_is_waited_for():
 
     found = drain(NODES, job, pod, budget("import", 1, of=1))["import"]
 
-    assert_impact(found, Verdict.WAITS, "PDB import", "Job", "3h")
+    assert_impact(found, Verdict.DELAYED, "PDB import", "Job", "3h")
 
 
 # ---- pods that wait for their node ----------------------------------------------------------------------------------
@@ -111,8 +111,8 @@ ONE_ON_EACH = [
 def test_a_workload_with_one_pod_on_each_node_serves_without_one_until_the_node_is_back(objects):
     found = drain(NODES, objects, budget("db", 2, of=3))["db"]
 
-    assert (found.impact.verdict, found.blocks_command) == (Verdict.DOWN, False)
-    assert_impact(found, Verdict.DOWN, "until n1", "other pods")
+    assert (found.worst_impact.verdict, found.blocks_command) == (Verdict.DOWNTIME, False)
+    assert_impact(found, Verdict.DOWNTIME, "until n1", "other pods")
 
 
 @pytest.mark.parametrize("objects", ONE_ON_EACH)
@@ -125,7 +125,7 @@ def test_one_pod_per_node_blocks_a_removal_a_full_drain_and_an_exhausted_pdb(obj
 def test_the_only_worker_is_not_said_to_come_back_from_its_removal():
     found = remove(node("n1"), m.control_plane("cp"), deployment("web", "n1"))["web"]
 
-    assert (found.impact.verdict, found.blocks_command) == (Verdict.NEVER, True)
+    assert (found.worst_impact.verdict, found.blocks_command) == (Verdict.BLOCKED, True)
 
 
 @pytest.mark.parametrize("command", [drain, reboot])
@@ -134,9 +134,9 @@ def test_a_pod_that_is_down_already_does_not_stop_the_repair_of_its_node(command
 
     found = command(node("n1", ready=False), NODES[1:], broken)["web"]
 
-    assert (found.impact.verdict, found.blocks_command) == (Verdict.DOWN, False)
-    assert found.impact.pending
-    assert "already not Ready" in found.impact.why
+    assert (found.worst_impact.verdict, found.blocks_command) == (Verdict.DOWNTIME, False)
+    assert found.worst_impact.pending
+    assert "already not Ready" in found.worst_impact.why
 
 
 def test_a_pod_that_its_operator_puts_on_the_node_takes_no_room_elsewhere():
@@ -146,22 +146,22 @@ def test_a_pod_that_its_operator_puts_on_the_node_takes_no_room_elsewhere():
 
     found = drain(node("n1"), node("n2", room={"cpu": "3"}), manager, deployment("web", "n1", cpu="2"))
 
-    assert (found["im"].impact.verdict, found["web"].impact.verdict) == (Verdict.STAYS, Verdict.MOVES)
+    assert (found["im"].worst_impact.verdict, found["web"].worst_impact.verdict) == (Verdict.STAYS, Verdict.RESCHEDULED)
 
 
 def test_pods_whose_template_sets_node_name_come_back_so_their_pdb_opens_again():
     found = drain(NODES, deployment("agent", "n1", "n1", template={"nodeName": "n1"}), budget("agent", 1, of=2))
 
-    assert (found["agent"].impact.verdict, found["agent"].blocks_command) == (Verdict.STAYS, False)
+    assert (found["agent"].worst_impact.verdict, found["agent"].blocks_command) == (Verdict.STAYS, False)
 
 
 def test_pods_do_not_move_first_for_a_user_who_may_not_patch_them():
     refused = {ApplicationKey("shop", "Deployment", "web"): Refusal(RefusedBy.RBAC, "cannot patch")}
     known = replace(m.facts(NODES, deployment("web", "n1"), budget("web", 1, of=1)), refused_moves=refused)
 
-    impact = by_name(drains.forecast(known, plan.drained([["n1"]]), DEFAULTS))["web"].impact
+    impact = by_name(drains.forecast(known, plan.drain_stages([["n1"]]), DEFAULTS))["web"].worst_impact
 
-    assert impact.verdict is Verdict.NEVER
+    assert impact.verdict is Verdict.BLOCKED
     assert "patch pods in shop" in impact.why
 
 
@@ -183,9 +183,10 @@ def test_a_pod_that_does_not_terminate_is_waited_for(ago_s, flags, waits):
 
     assert bool(found) is waits
     if waits:
-        assert_impact(found["es"], Verdict.WAITS, "es-0", "terminating", "60m")
+        assert_impact(found["es"], Verdict.DELAYED, "es-0", "terminating", "60m")
         assert (
-            "orchestrator drain n1 --ignore-daemonsets --skip-wait-for-delete-timeout 60" in found["es"].impact.remedy
+            "orchestrator drain n1 --ignore-daemonsets --skip-wait-for-delete-timeout 60"
+            in found["es"].worst_impact.remedy
         )
 
 
@@ -196,8 +197,8 @@ def test_a_pod_that_does_not_terminate_is_waited_for(ago_s, flags, waits):
 def test_an_autoscaler_is_known_by_its_deployment_in_any_namespace(name):
     found = drain(NODES, deployment(name, "n2", namespace="scaling"), stateful_set("db", "n1", cpu="5"))["db"]
 
-    assert (found.impact.verdict, found.blocks_command) == (Verdict.DOWN, False)
-    assert "autoscaler" in found.impact.why
+    assert (found.worst_impact.verdict, found.blocks_command) == (Verdict.DOWNTIME, False)
+    assert "autoscaler" in found.worst_impact.why
 
 
 @pytest.mark.parametrize("label", [HOSTNAME, "example.com/disk"])
@@ -206,20 +207,20 @@ def test_a_new_node_has_no_disk_of_the_old_one_whatever_label_the_volume_asks_fo
     stages = [NodeStage(replaced=("n1",), cordoned=("n1",), drained=("n1",), removed=("n1",))]
     db = [*stateful_set("db", "n1", claims=True), m.volume("db-0", among(label, "one"), local={"path": "/mnt"})]
 
-    assert by_name(through(stages, old, node("n2"), db))["db"].impact.verdict is Verdict.LOST
+    assert by_name(through(stages, old, node("n2"), db))["db"].worst_impact.verdict is Verdict.DATA_LOSS
 
 
 # ---- what was right to expect ---------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("move_first", "verdict"), [("auto", Verdict.MOVES), ("never", Verdict.NEVER)])
+@pytest.mark.parametrize(("move_first", "verdict"), [("auto", Verdict.RESCHEDULED), ("never", Verdict.BLOCKED)])
 def test_a_control_plane_of_a_mesh_with_one_pod_and_a_pdb_gets_through_only_by_moving_first(move_first, verdict):
     # Source: istio/istio#12602
     injector = m.webhook("istiod", namespaceSelector={"matchLabels": {"istio-injection": "enabled"}})
 
     found = drain(NODES, deployment("istiod", "n1"), budget("istiod", 1, of=1), injector, move_first=move_first)
 
-    assert found["istiod"].impact.verdict is verdict
+    assert found["istiod"].worst_impact.verdict is verdict
 
 
 def test_a_policy_engine_that_loses_all_its_nodes_and_admits_its_own_pods_is_blocked_even_with_an_autoscaler():
@@ -229,8 +230,8 @@ def test_a_policy_engine_that_loses_all_its_nodes_and_admits_its_own_pods_is_blo
 
     found = drain(NODES[:2], autoscaler, engine, nodes=("n1", "n2"))["kyverno"]
 
-    assert (found.impact.verdict, found.blocks_command) == (Verdict.NEVER, True)
-    assert "webhook kyverno.example.com" in found.impact.why
+    assert (found.worst_impact.verdict, found.blocks_command) == (Verdict.BLOCKED, True)
+    assert "webhook kyverno.example.com" in found.worst_impact.why
 
 
 SPREAD = deployment("web", *ALL, *ALL, topologySpreadConstraints=m.spread("web"))
@@ -242,11 +243,11 @@ def test_a_cordoned_node_counts_as_an_empty_place_for_topology_spread():
     found = drain(NODES[:3], SPREAD, SPREAD_BUDGET, move_first="never")["web"]
 
     assert found.blocks_command
-    assert "nodeTaintsPolicy: Honor" in found.impact.remedy
+    assert "nodeTaintsPolicy: Honor" in found.worst_impact.remedy
 
 
 def test_pods_that_move_first_together_get_through_because_the_old_ones_still_count():
-    assert_impact(drain(NODES[:3], SPREAD, SPREAD_BUDGET)["web"], Verdict.MOVES, "no downtime")
+    assert_impact(drain(NODES[:3], SPREAD, SPREAD_BUDGET)["web"], Verdict.RESCHEDULED, "no downtime")
 
 
 def test_spread_blocks_moves_if_max_surge_is_too_small():
@@ -261,4 +262,6 @@ def test_a_pdb_over_the_pods_of_a_workflow_waits_for_the_workflow():
     workflow = m.owned_by("Workflow", "night", "argoproj.io/v1alpha1")
     step = m.pod("step", "n1", owner=workflow, labels={"app": "night"})
 
-    assert drain(NODES, step, budget("night", 9999, of=1, owner=workflow))["night"].impact.verdict is Verdict.WAITS
+    assert (
+        drain(NODES, step, budget("night", 9999, of=1, owner=workflow))["night"].worst_impact.verdict is Verdict.DELAYED
+    )

@@ -8,7 +8,7 @@ import pytest
 from orchestrator.errors import ApiForbidden, ApiUnreachable
 from orchestrator.kube.admission import RefusedBy, is_refusal, read_refusal
 from orchestrator.kube.model import MoveRecord, PolicySelector
-from orchestrator.kube.policy_engines import CILIUM_SOCKET_LB, identity_engine, is_foreign_policy
+from orchestrator.kube.policy_engines import CILIUM_SOCKET_LB, identity_engine, is_unevaluated_policy
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.forecast import drains, plan
@@ -34,9 +34,9 @@ AVOIDS_ZONE = {
 def judge(*objects, nodes=("n1",), flags=None, unread=(), **facts):
     """The handling of web's pod on n1, and the impact of web."""
     known = replace(m.facts(NODES, *objects, unread=unread), **facts)
-    stages = plan.drained([each] for each in nodes)
+    stages = plan.drain_stages([each] for each in nodes)
     forecast = drains.forecast(known, stages, msgspec.structs.replace(DEFAULTS, **flags or {}))
-    return forecast.eviction_strategies["n1"]["shop/web-0"], by_name(forecast)["web"].impact
+    return forecast.eviction_strategies["n1"]["shop/web-0"], by_name(forecast)["web"].worst_impact
 
 
 def with_strategy(objects, *, pods=1, **rolling):
@@ -64,7 +64,7 @@ def mounting(source, *, read_only=False, on=("n1",)):
 def test_a_pod_moves_only_if_no_ready_pod_stays_in_service_or_its_pdb_is_closed(objects, nodes, moves):
     handling, impact = judge(*objects, nodes=nodes)
 
-    assert (handling.moves_first, handling.obstacle, impact.verdict) == (moves, None, Verdict.MOVES)
+    assert (handling.moves_first, handling.obstacle, impact.verdict) == (moves, None, Verdict.RESCHEDULED)
 
 
 @pytest.mark.parametrize(
@@ -138,10 +138,10 @@ def test_a_pod_is_evicted_immediately_if_only_its_own_place_takes_the_replacemen
 
     handling, impact = judge(deployment("web", "n1", **rules), autoscaled)
 
-    assert (handling.moves_first, handling.fits_elsewhere, impact.verdict) == (False, True, Verdict.DOWN)
+    assert (handling.moves_first, handling.fits_elsewhere, impact.verdict) == (False, True, Verdict.DOWNTIME)
 
 
-@pytest.mark.parametrize(("autoscaled", "verdict"), [(True, Verdict.WAITS), (False, Verdict.NEVER)])
+@pytest.mark.parametrize(("autoscaled", "verdict"), [(True, Verdict.DELAYED), (False, Verdict.BLOCKED)])
 def test_a_pod_without_room_moves_only_with_an_autoscaler(autoscaled, verdict):
     handling, impact = judge(deployment("web", "n1", cpu="5"), autoscaled=autoscaled)
 
@@ -154,13 +154,17 @@ def test_a_pdb_that_needs_all_pods_opens_for_a_move_once_they_are_ready():
 
     handling, impact = judge(objects, budget("web", 2, of=2, healthy=1))
 
-    assert (handling.moves_first, impact.verdict) == (True, Verdict.WAITS)
+    assert (handling.moves_first, impact.verdict) == (True, Verdict.DELAYED)
 
 
 def test_without_the_list_of_nodes_pods_still_move():
     known = replace(m.facts(NODES, deployment("web", "n1", cpu="5")), unread=frozenset({"nodes"}))
 
-    assert drains.forecast(known, plan.drained([["n1"]]), DEFAULTS).eviction_strategies["n1"]["shop/web-0"].moves_first
+    assert (
+        drains.forecast(known, plan.drain_stages([["n1"]]), DEFAULTS)
+        .eviction_strategies["n1"]["shop/web-0"]
+        .moves_first
+    )
 
 
 @pytest.mark.parametrize("unread", ["workloads", "services"])
@@ -174,9 +178,9 @@ def test_a_pod_does_not_move_if_other_selectors_are_unknown(unread):
 @pytest.mark.parametrize(
     ("message", "by", "verdict", "moves"),
     [
-        ('User "jo" cannot create resource "pods" in API group ""', RefusedBy.RBAC, Verdict.MOVES, True),
-        ('pods "web-x" is forbidden: exceeded quota: all', RefusedBy.QUOTA, Verdict.DOWN, False),
-        ('pods "web-x" is forbidden: violates PodSecurity', RefusedBy.KUBERNETES, Verdict.NEVER, True),
+        ('User "jo" cannot create resource "pods" in API group ""', RefusedBy.RBAC, Verdict.RESCHEDULED, True),
+        ('pods "web-x" is forbidden: exceeded quota: all', RefusedBy.QUOTA, Verdict.DOWNTIME, False),
+        ('pods "web-x" is forbidden: violates PodSecurity', RefusedBy.KUBERNETES, Verdict.BLOCKED, True),
         ('admission webhook "a" denied the request: no bare pods', RefusedBy.POLICY, Verdict.UNKNOWN, True),
         ("unable to validate against any security context constraint", RefusedBy.POLICY, Verdict.UNKNOWN, True),
     ],
@@ -185,7 +189,7 @@ def test_the_dry_run_of_a_new_pod_counts_as_far_as_it_holds_for_the_replica_set(
     handling, impact = judge(deployment("web", "n1"), refused_pods={WEB: read_refusal(message)})
 
     assert (read_refusal(message).by, impact.verdict, handling.moves_first) == (by, verdict, moves)
-    assert bool(impact.verdict_to_accept) == (verdict is Verdict.NEVER)
+    assert bool(impact.verdict_to_accept) == (verdict is Verdict.BLOCKED)
 
 
 def test_a_webhook_that_is_down_refuses_a_label_change_but_an_api_server_that_is_down_does_not():
@@ -205,7 +209,7 @@ def test_accept_evicts_a_pod_immediately_whose_replacement_is_known_to_be_refuse
 def test_a_pod_whose_labels_a_policy_protects_is_evicted():
     handling, impact = judge(deployment("web", "n1"), refused_moves={WEB: read_refusal("denied request: immutable")})
 
-    assert (handling.relabels, impact.verdict) == (False, Verdict.DOWN)
+    assert (handling.relabels, impact.verdict) == (False, Verdict.DOWNTIME)
     assert "immutable" in impact.why
 
 
@@ -325,10 +329,10 @@ def test_meshes_count_by_their_api_groups_and_other_policies_by_their_kinds():
     groups = ("cilium.io", "security.istio.io", "notistio.io", "crd.projectcalico.org")
 
     assert [identity_engine(group) for group in groups] == ["Cilium", "Istio", "", ""]
-    assert is_foreign_policy("crd.projectcalico.org", "globalnetworkpolicies")
-    assert not is_foreign_policy("networking.k8s.io", "networkpolicies")
-    assert is_foreign_policy("cilium.io", "ciliumegressgatewaypolicies")
-    assert not is_foreign_policy("kyverno.io", "policies")
+    assert is_unevaluated_policy("crd.projectcalico.org", "globalnetworkpolicies")
+    assert not is_unevaluated_policy("networking.k8s.io", "networkpolicies")
+    assert is_unevaluated_policy("cilium.io", "ciliumegressgatewaypolicies")
+    assert not is_unevaluated_policy("kyverno.io", "policies")
 
 
 # ---- data and work that do not come along ---------------------------------------------------------------------------
@@ -344,7 +348,7 @@ def test_meshes_count_by_their_api_groups_and_other_policies_by_their_kinds():
 def test_the_data_of_a_host_path_stays_on_the_node(objects):
     _, impact = judge(*objects)
 
-    assert impact.leaves_data
+    assert impact.leaves_host_path_data
     assert impact.why.endswith("stays on n1")
 
 
@@ -353,16 +357,20 @@ def test_an_ephemeral_volume_goes_with_its_pod_and_does_not_block_a_removal():
 
     assert [*found] == ["web"]
     assert not found["web"].blocks_command
-    assert "ephemeral volume data is deleted" in found["web"].impact.why
+    assert "ephemeral volume data is deleted" in found["web"].worst_impact.why
 
 
 @pytest.mark.parametrize(
     ("kind", "wait_s", "verdict"),
-    [("Runner", 0.0, Verdict.UNKNOWN), ("Runner", 60.0, Verdict.WAITS), ("VirtualMachineInstance", 60.0, Verdict.DOWN)],
+    [
+        ("Runner", 0.0, Verdict.UNKNOWN),
+        ("Runner", 60.0, Verdict.DELAYED),
+        ("VirtualMachineInstance", 60.0, Verdict.DOWNTIME),
+    ],
 )
 def test_a_pod_that_runs_to_completion_is_work_under_any_owner(kind, wait_s, verdict):
     runner = m.pod("runner", "n1", owner=m.owned_by(kind, "runner", "example.com/v1"), restartPolicy="Never")
 
     found = drain(NODES, runner, wait_for_jobs_s=wait_s)["runner"]
 
-    assert (found.impact.verdict, found.blocks_command) == (verdict, False)
+    assert (found.worst_impact.verdict, found.blocks_command) == (verdict, False)

@@ -16,7 +16,7 @@ def test_sealed_vault_gets_a_warning_instead_of_an_estimate(on):
     objects = NODES, m.stateful_set("vault", *on, containers=[VAULT])
 
     for found in (drain(*objects)["vault"], lose(*objects, fenced=True)["vault"]):
-        assert (found.impact.gap_s, found.has_side_effects, found.blocks_command) == (None, True, False)
+        assert (found.worst_impact.gap_s, found.has_side_effects, found.blocks_command) == (None, True, False)
         assert not found.drops_requests
         assert "unless auto-unseal" in found.why
 
@@ -36,7 +36,7 @@ def test_manual_step_follows_the_pod_and_its_annotation(containers, annotation, 
 
     found = drain(NODES, m.stateful_set("vault", "n1", containers=containers, annotations=annotations))["vault"]
 
-    assert (found.manual_step, found.impact.gap_s) == (step, None if step else 4.0)
+    assert (found.manual_step, found.worst_impact.gap_s) == (step, None if step else 4.0)
 
 
 @pytest.mark.parametrize(
@@ -51,13 +51,13 @@ def test_annotation_overrides_the_trait_of_a_kind(kind, value, expected):
     assert has_trait(pod, Trait.SERVES_VOLUMES) is expected
 
 
-@pytest.mark.parametrize(("value", "verdict"), [("true", Verdict.WAITS), ("false", Verdict.NEVER)])
+@pytest.mark.parametrize(("value", "verdict"), [("true", Verdict.DELAYED), ("false", Verdict.BLOCKED)])
 def test_only_instance_waits_if_its_operator_restarts_it(value, verdict):
     owner = m.owned_by("Broker", "queue", "example.com/v1")
     annotations = {"kube-orchestrator.io/restarted-by-operator": value}
     pod = m.pod("queue", "n1", owner=owner, labels={"app": "queue"}, claim="data", annotations=annotations)
 
-    assert drain(NODES, pod, m.volume("data"), m.budget("queue", 1, of=1))["queue"].impact.verdict is verdict
+    assert drain(NODES, pod, m.volume("data"), m.budget("queue", 1, of=1))["queue"].worst_impact.verdict is verdict
 
 
 @pytest.mark.parametrize(("component", "lost"), [("querier", ()), ("ingester", ("/var/loki",))])
@@ -81,7 +81,7 @@ def test_config_directory_that_another_container_fills_is_scratch_space():
 def test_broker_on_a_lost_node_is_stuck_until_the_node_is_fenced(fenced):
     broker = m.pod("kafka-0", "n1", owner=m.owned_by("StrimziPodSet", "kafka", "core.strimzi.io/v1beta2"))
 
-    assert lose(NODES, broker, fenced=fenced)["kafka"].impact.hangs is not fenced
+    assert lose(NODES, broker, fenced=fenced)["kafka"].worst_impact.hangs is not fenced
 
 
 @pytest.mark.parametrize(("needed", "impact"), [(1, "degraded"), (0, "downtime")])

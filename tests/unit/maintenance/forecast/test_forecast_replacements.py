@@ -153,9 +153,9 @@ def test_accepted_risk_leaves_the_others():
 def test_drain_warns_of_a_lowered_quota_and_continues():
     facts = facts_of(stateful_set("db", "n1"), refused=LOWERED)
 
-    found = by_name(drains.forecast(facts, plan.drained([["n1"]]), DEFAULTS))["db"]
+    found = by_name(drains.forecast(facts, plan.drain_stages([["n1"]]), DEFAULTS))["db"]
 
-    assert (found.impact.verdict, found.blocks_command) == (Verdict.UNKNOWN, False)
+    assert (found.worst_impact.verdict, found.blocks_command) == (Verdict.UNKNOWN, False)
 
 
 def test_csi_volume_has_the_name_under_which_a_node_reports_it():

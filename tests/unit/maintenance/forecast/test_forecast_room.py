@@ -50,9 +50,9 @@ def db(**of):
 def test_a_pod_that_no_node_can_run_is_blocked_with_the_reason(objects, reason):
     found = drain(N1, *objects)["db"]
 
-    assert (found.impact.verdict, found.blocks_command) == (Verdict.NEVER, True)
-    assert f": {reason} (" in found.impact.why
-    assert found.impact.remedy
+    assert (found.worst_impact.verdict, found.blocks_command) == (Verdict.BLOCKED, True)
+    assert f": {reason} (" in found.worst_impact.why
+    assert found.worst_impact.remedy
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_a_pod_that_no_node_can_run_is_blocked_with_the_reason(objects, reason):
 def test_a_pod_that_a_node_can_run_stops_nothing(objects):
     found = drain(N1, *objects)["db"]
 
-    assert not found.impact.pending
+    assert not found.worst_impact.pending
     assert not found.blocks_command
 
 
@@ -113,7 +113,7 @@ def test_anti_affinity_reaches_the_namespaces_that_it_suggests(term, labels, fit
 
     found = drain(N1, N2, db(affinity=m.away_from("web", **term)), web, m.namespace("other", **labels))["db"]
 
-    assert found.impact.pending is not fits
+    assert found.worst_impact.pending is not fits
 
 
 def test_fewer_domains_than_the_minimum_count_as_an_empty_one():
@@ -121,7 +121,7 @@ def test_fewer_domains_than_the_minimum_count_as_an_empty_one():
 
     found = drain(N1, N2, stateful_set("db", "n1", "n2", topologySpreadConstraints=rule))["db"]
 
-    assert (found.impact.verdict, found.impact.pending) == (Verdict.DOWN, True)
+    assert (found.worst_impact.verdict, found.worst_impact.pending) == (Verdict.DOWNTIME, True)
 
 
 def test_the_reasons_of_all_nodes_are_counted_and_those_that_can_be_fixed_come_first():
@@ -129,14 +129,14 @@ def test_the_reasons_of_all_nodes_are_counted_and_those_that_can_be_fixed_come_f
 
     found = drain(*nodes, stateful_set("db", "n1", "n1", cpu="2"))["db"]
 
-    assert found.impact.why.endswith(f"cpu (2 nodes), {scheduler.TAINT} (1 node), {scheduler.CORDONED} (1 node)")
-    assert "requests" in found.impact.remedy
+    assert found.worst_impact.why.endswith(f"cpu (2 nodes), {scheduler.TAINT} (1 node), {scheduler.CORDONED} (1 node)")
+    assert "requests" in found.worst_impact.remedy
 
 
 def test_pods_do_not_fit_on_a_node_that_is_drained_with_theirs():
     found = drain(N1, N2, db(), nodes=("n1", "n2"))["db"]
 
-    assert found.impact.why.endswith(f": {scheduler.CORDONED} (2 nodes)")
+    assert found.worst_impact.why.endswith(f": {scheduler.CORDONED} (2 nodes)")
 
 
 def test_in_a_large_cluster_the_one_node_with_room_is_found():
@@ -144,8 +144,8 @@ def test_in_a_large_cluster_the_one_node_with_room_is_found():
 
     found = drain(N1, *full, N2, db(cpu="2"), stateful_set("small", "n1"))
 
-    assert not found["db"].impact.pending
-    assert not found["small"].impact.pending
+    assert not found["db"].worst_impact.pending
+    assert not found["small"].worst_impact.pending
 
 
 @pytest.mark.parametrize(
@@ -165,15 +165,15 @@ def test_in_a_large_cluster_the_one_node_with_room_is_found():
 def test_what_only_the_scheduler_knows_is_unknown_and_stops_nothing(objects, unread, why):
     found = drain(N1, N2, *objects, unread=unread)["db"]
 
-    assert (found.impact.verdict, found.blocks_command) == (Verdict.UNKNOWN, False)
-    assert why in found.impact.why
+    assert (found.worst_impact.verdict, found.blocks_command) == (Verdict.UNKNOWN, False)
+    assert why in found.worst_impact.why
 
 
 @pytest.mark.parametrize("own", [{"cpu": "3", "preemptionPolicy": "Never"}, {"cpu": "5"}])
 def test_priority_does_not_help_if_the_pod_may_not_preempt_or_would_not_fit(own):
     found = drain(N1, N2, db(priority=10, **own), stateful_set("filler", "n2", cpu="2", priority=-1))["db"]
 
-    assert found.impact.verdict is Verdict.NEVER
+    assert found.worst_impact.verdict is Verdict.BLOCKED
 
 
 def test_a_pod_whose_room_another_may_take_is_unknown():
@@ -182,16 +182,16 @@ def test_a_pod_whose_room_another_may_take_is_unknown():
 
     found = drain(*nodes, picky, stateful_set("any", "n1", cpu="2"))
 
-    assert (found["db"].impact.verdict, found["db"].blocks_command) == (Verdict.UNKNOWN, False)
-    assert "order" in found["db"].impact.why
-    assert not found["any"].impact.pending
+    assert (found["db"].worst_impact.verdict, found["db"].blocks_command) == (Verdict.UNKNOWN, False)
+    assert "order" in found["db"].worst_impact.why
+    assert not found["any"].worst_impact.pending
 
 
 def test_room_for_one_of_two_workloads_stops_a_drain_though_nobody_knows_which():
     found = drain(N1, node("n2", room={"cpu": "3"}), db(cpu="2"), stateful_set("cache", "n1", cpu="1500m"))
 
-    assert {(each.impact.verdict, each.blocks_command) for each in found.values()} == {(Verdict.UNKNOWN, True)}
-    assert "Pending" in found["db"].impact.why
+    assert {(each.worst_impact.verdict, each.blocks_command) for each in found.values()} == {(Verdict.UNKNOWN, True)}
+    assert "Pending" in found["db"].worst_impact.why
 
 
 @pytest.mark.parametrize(
@@ -205,13 +205,13 @@ def test_room_for_one_of_two_workloads_stops_a_drain_though_nobody_knows_which()
 def test_with_an_autoscaler_pods_that_fit_nowhere_wait_for_a_node(autoscaler, budgets):
     found = drain(N1, node("n2", room={"cpu": "1"}), autoscaler, stateful_set("db", "n1", "n1", cpu="2"), budgets)["db"]
 
-    assert (found.impact.verdict, found.blocks_command) == (Verdict.WAITS, False)
-    assert "autoscaler" in found.impact.why
+    assert (found.worst_impact.verdict, found.blocks_command) == (Verdict.DELAYED, False)
+    assert "autoscaler" in found.worst_impact.why
 
 
-@pytest.mark.parametrize(("priority", "verdict"), [(9, Verdict.UNKNOWN), (10, Verdict.NEVER)])
+@pytest.mark.parametrize(("priority", "verdict"), [(9, Verdict.UNKNOWN), (10, Verdict.BLOCKED)])
 def test_only_pods_of_lower_priority_are_preempted(priority, verdict):
     small = stateful_set("small", "n2", cpu="100m", priority=-1)
     large = stateful_set("large", "n2", cpu="2", priority=priority)
 
-    assert drain(N1, N2, db(cpu="3", priority=10), small, large)["db"].impact.verdict is verdict
+    assert drain(N1, N2, db(cpu="3", priority=10), small, large)["db"].worst_impact.verdict is verdict

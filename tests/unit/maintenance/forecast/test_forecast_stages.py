@@ -2,7 +2,7 @@
 
 from orchestrator.engine.plan import Lane, Plan, Step, Wave
 from orchestrator.maintenance.drain import plan as drains
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, UncordonAfterMaintenance
 from orchestrator.maintenance.forecast import plan
 from orchestrator.maintenance.forecast.facts import NodeStage
 from orchestrator.maintenance.node_membership.add.steps import JoinCluster
@@ -23,14 +23,14 @@ def test_forecast_plays_the_stages_of_a_drain_and_of_a_removal():
     targets = [removals.RemoveTarget(name) for name in "ab"]
     removal = removals.remove("p", targets, removals.RemoveRequest("ann", FLAGS, None))
 
-    assert plan.stages_of(drain) == plan.drained(waves)
-    assert plan.stages_of(removal) == plan.drained([["a"], ["b"]], removed=True)
+    assert plan.stages_of(drain) == plan.drain_stages(waves)
+    assert plan.stages_of(removal) == plan.drain_stages([["a"], ["b"]], removed=True)
 
 
 def test_a_node_that_returns_in_its_lane_is_back_before_the_next_wave():
-    reboots = plan_of(*((node, Cordon.Params, FLAGS, RestoreCordonState.Params) for node in "ab"))
+    reboots = plan_of(*((node, Cordon.Params, FLAGS, UncordonAfterMaintenance.Params) for node in "ab"))
 
-    assert plan.stages_of(reboots) == plan.rebooted(["a"], 2, ["b"])
+    assert plan.stages_of(reboots) == plan.reboot_stages(["a"], 2, ["b"])
 
 
 def test_nodes_that_go_after_others_have_joined_are_replaced():
@@ -40,4 +40,4 @@ def test_nodes_that_go_after_others_have_joined_are_replaced():
 
 
 def test_nodes_that_are_not_there_yet_are_left_out():
-    assert NodeStage(drained=("a", "new"), back=("new",)).among({"a"}) == NodeStage(drained=("a",))
+    assert NodeStage(drained=("a", "new"), uncordoned=("new",)).among({"a"}) == NodeStage(drained=("a",))

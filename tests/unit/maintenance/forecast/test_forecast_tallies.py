@@ -24,7 +24,7 @@ CHANGES = [
 
 
 def fitting(scheduler, pod):
-    found = scheduler.find(pod)
+    found = scheduler.feasible_nodes(pod)
     return found if isinstance(found, Unfit) else sorted(found)
 
 
@@ -40,10 +40,10 @@ def fitting(scheduler, pod):
 )
 def test_counts_that_were_kept_give_the_same_nodes_as_new_ones(rule):
     lookup = Lookup(facts(NODES, deployment("web", "n1", "n2", "n3", **rule)))
-    kept, pods = Scheduler(lookup), lookup.pods
+    kept, pods = Scheduler(lookup), lookup.active_pods
 
     for done, change in enumerate(CHANGES, start=1):
-        kept.find(pods[0])
+        kept.feasible_nodes(pods[0])
         change(kept, pods)
         new = Scheduler(lookup)
         for each in CHANGES[:done]:
@@ -54,7 +54,7 @@ def test_counts_that_were_kept_give_the_same_nodes_as_new_ones(rule):
 
 def test_lookup_is_freed_without_the_garbage_collector():
     lookup = Lookup(facts(NODES, deployment("web", "n1", topologySpreadConstraints=spread("web", ZONE))))
-    Scheduler(lookup).find(lookup.pods[0])
+    Scheduler(lookup).feasible_nodes(lookup.active_pods[0])
     reference = weakref.ref(lookup)
 
     del lookup
@@ -66,4 +66,6 @@ def test_pods_of_a_large_namespace_are_found_by_label():
     lookup = Lookup(facts(NODES, deployment("web", "n1"), deployment("batch", *["n2"] * 101)))
     [web] = lookup.pods_on["n1"]
 
-    assert lookup.selected(Selector(web.labels), web.namespace) == lookup.selected(Selector(web.labels)) == [web]
+    assert (
+        lookup.selected_pods(Selector(web.labels), web.namespace) == lookup.selected_pods(Selector(web.labels)) == [web]
+    )

@@ -12,7 +12,7 @@ from orchestrator.maintenance.host_updates.host_command import (
     is_minor_upgrade,
 )
 from orchestrator.maintenance.host_updates.options import SystemOptions
-from orchestrator.maintenance.host_updates.plan import HostTask, system
+from orchestrator.maintenance.host_updates.plan import HostTask, build_plan
 from tests.fakes.world import FLAGS
 
 
@@ -54,7 +54,7 @@ def test_all_hosts_are_prepared_before_the_canary_is_drained():
     command = HostCommand(("go",), 60.0, prepare=("get",))
     hosts = [HostTask(name, reboot=False, restarts_node_services=True, command=command) for name in ("n1", "n2")]
 
-    plan = system(hosts, (), SystemOptions("plan", "ann", FLAGS, None, canary=1))
+    plan = build_plan(hosts, (), SystemOptions("plan", "ann", FLAGS, None, canary=1))
 
     first = {lane.node: [step.action for step in lane.steps] for lane in plan.waves[0].lanes}
     assert first == {name: ["command.send", "command.prepare"] for name in ("n1", "n2")}

@@ -8,12 +8,12 @@ from orchestrator.maintenance.host_updates.facts import (
     Update,
     UpdateFacts,
     UpdateSelection,
-    explain,
     no_longer_offered,
     parse_installed_updates,
     parse_updates,
     query_arguments,
     select,
+    summarize_failure,
 )
 
 DISK = """@@free
@@ -239,11 +239,11 @@ dpkg: error processing package grub-pc (--configure):
     ],
 )
 def test_failure_is_summarized_in_one_line(output, why):
-    assert explain(output) == why
+    assert summarize_failure(output) == why
 
 
 def test_failure_without_output_still_has_a_message():
-    assert explain("")
+    assert summarize_failure("")
 
 
 def test_spaces_and_duplicates_in_names_are_ignored():

@@ -5,7 +5,7 @@ import pytest
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.host_updates.facts import HostUpdates, Update, UpdateSelection
 from orchestrator.maintenance.host_updates.options import RebootPolicy, SystemOptions
-from orchestrator.maintenance.host_updates.plan import HostTask, NewWorkers, needs_reboot, system
+from orchestrator.maintenance.host_updates.plan import HostTask, NewWorkers, build_plan, needs_reboot
 from orchestrator.maintenance.node_membership.add.plan import WORKER, AddRequest, NewMachine
 from orchestrator.maintenance.node_membership.replace.plan import Replacement
 from orchestrator.maintenance.rolling.provisioning import Machines
@@ -16,7 +16,7 @@ CURL = Update("curl", "7.88.1-10", "7.88.1-11", 300_000, security=False)
 
 def plan(*targets, planes=("cp-1",), max_unavailable=1, new=None, **first):
     request = SystemOptions("os-1", "ann", FLAGS, None, max_unavailable, **first)
-    return system(targets, planes, request, new)
+    return build_plan(targets, planes, request, new)
 
 
 def worker(name="node-1", **how):

@@ -10,7 +10,7 @@ from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.node_membership.add.facts import (
     ClusterToJoin,
-    RoleNeeds,
+    NodeRequirements,
     dual_stack_addresses,
     machine_problem,
     parse_cluster,
@@ -41,7 +41,7 @@ def answer(*heads, **changes):
 def problem(*heads, control_plane=False, version="v1.36.3", accept=(), cluster=CLUSTER, files=False, **changes):
     machine = parse_machine("h", answer(*heads, **changes))
     found = machine_problem(
-        machine, {"node-1", "node-2"}, cluster, RoleNeeds(parse(version), control_plane, accept, files)
+        machine, {"node-1", "node-2"}, cluster, NodeRequirements(parse(version), control_plane, accept, files)
     )
     return found[0] if found else ""
 
@@ -105,7 +105,7 @@ def test_cgroup_v1_needs_kubelet_support_and_an_accept():
 
 def refusal(*, cluster=CLUSTER, **changes):
     return machine_problem(
-        parse_machine("h", answer(**changes)), (), cluster, RoleNeeds(parse("v1.36.3"), control_plane=False)
+        parse_machine("h", answer(**changes)), (), cluster, NodeRequirements(parse("v1.36.3"), control_plane=False)
     )
 
 

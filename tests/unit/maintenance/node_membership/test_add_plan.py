@@ -75,11 +75,11 @@ def test_undo_cleans_the_hosts_that_have_not_finished_joining():
     plan = add_nodes("p", [machine("w-1"), machine("w-2"), machine("w-3")], REQUEST)
     previous = {"0/w-1/machine.prepare": {}, "0/w-1/host.tidy": {}, "0/w-2/machine.prepare": {}}
 
-    release = undo("run-7", plan, previous).read(KINDS)
+    release = undo("run-7", plan, previous).with_typed_params(KINDS)
 
     assert [(step.node, step.action) for step in release.steps()] == [("w-2", "machine.undo")]
     assert next(release.steps()).params.plan == "p"
-    assert release.of_run == "run-7"
+    assert release.undone_run == "run-7"
 
 
 def test_undo_of_nothing_is_empty():

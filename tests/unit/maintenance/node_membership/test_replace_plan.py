@@ -102,7 +102,7 @@ def test_plan_survives_serialization_and_has_unique_step_ids(machines):
     made = plan(machines, max_unavailable=2)
     ids = [s.id for s in made.steps()]
 
-    assert Plan.from_json(made.to_json()).read(KINDS) == made
+    assert Plan.from_json(made.to_json()).with_typed_params(KINDS) == made
     assert len(ids) == len(set(ids))
 
 

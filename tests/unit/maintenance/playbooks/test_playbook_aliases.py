@@ -86,10 +86,10 @@ def test_old_and_new_key_give_the_same_command_line(old, new):
 
 def test_permissions_depend_on_the_current_names_of_flags():
     """An alias in a playbook becomes the current name before the permissions are looked up."""
-    commands = [command.name for feature in features() for command in feature.commands if not command.group]
+    commands = [command.name for feature in features() for command in feature.commands if not command.has_subcommands]
     for first, rules in permissions().items():
         options = [p for name in commands if name.split()[0] == first for p in command_of(name).params]
-        flags = {rule.flag.partition("=")[0] for rule in rules if rule.flag.startswith("--")}
+        flags = {rule.needed_for.partition("=")[0] for rule in rules if rule.needed_for.startswith("--")}
 
         assert [f for f in flags for p in options if f in p.opts and not is_current(f, p)] == []
 

@@ -236,19 +236,19 @@ def test_time_in_which_nobody_watched_is_named(begin):
     work.clock.sleep(30)
     work.emit("availability.ended")
 
-    assert re.search("1 PDB.*30s", formatting.available(report.load("upgrade-1")))
+    assert re.search("1 PDB.*30s", formatting.availability_summary(report.load("upgrade-1")))
 
 
 def test_a_long_list_is_cut_with_its_count_for_people_and_whole_for_programs(upgraded):
-    found = upgraded(*(short(f"shop/web-{number:02}") for number in range(formatting.SHORTAGES + 5)))
+    found = upgraded(*(short(f"shop/web-{number:02}") for number in range(formatting.MAX_SHORTAGES + 5)))
 
     for form in (text, markdown, junit):
         shown = form.render(found)
-        assert shown.count("shop/web-") == formatting.SHORTAGES
+        assert shown.count("shop/web-") == formatting.MAX_SHORTAGES
         assert "… and 5 more" in shown
-    assert len(found.availability) == formatting.SHORTAGES + 5
+    assert len(found.availability) == formatting.MAX_SHORTAGES + 5
     folded = html.render(found)
-    assert folded.count("<td>shop/web-") == formatting.SHORTAGES + 5
+    assert folded.count("<td>shop/web-") == formatting.MAX_SHORTAGES + 5
     assert re.search(r"<details>\n<summary>[^<]*25</summary>", folded)
 
 
@@ -287,13 +287,13 @@ def test_junit_has_the_workloads_of_a_playbook_s_commands(begin):
     [(0.04, "0.0s"), (9.94, "9.9s"), (41.2, "41s"), (59.7, "1m"), (192, "3m12s"), (7500, "2h5m")],
 )
 def test_time_spans_are_in_their_largest_units(seconds, shown):
-    assert formatting.span(seconds) == shown
+    assert formatting.format_duration(seconds) == shown
 
 
 def test_of_many_pods_a_few_are_named():
     waited = RunWait("no room", "", ["a", "b", "c"], count=9, start_s=0, took_s=60)
 
-    assert formatting.wait(waited).endswith("(a, b, c and 6 more)")
+    assert formatting.describe_wait(waited).endswith("(a, b, c and 6 more)")
 
 
 @pytest.mark.parametrize("form", [html, markdown])

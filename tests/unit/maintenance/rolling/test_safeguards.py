@@ -16,7 +16,7 @@ from orchestrator.maintenance.drain_rules import interrupts
 from orchestrator.maintenance.findings import refuse_unaccepted
 from orchestrator.maintenance.host_updates.host_command import HostCommand, has_version, skew_findings
 from orchestrator.maintenance.host_updates.options import SystemOptions
-from orchestrator.maintenance.host_updates.plan import HostTask, system, undo_command
+from orchestrator.maintenance.host_updates.plan import HostTask, build_plan, undo_command
 from orchestrator.maintenance.rolling.safeguards import Safeguards, describe
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import drain
@@ -37,7 +37,7 @@ COMMAND = HostTask(
 
 
 def roll(task):
-    return system([task], ("cp",), SystemOptions("run-1", "ann", INTERRUPTING, None, safeguards=SAFEGUARDS))
+    return build_plan([task], ("cp",), SystemOptions("run-1", "ann", INTERRUPTING, None, safeguards=SAFEGUARDS))
 
 
 def actions(plan):

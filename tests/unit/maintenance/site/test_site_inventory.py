@@ -35,10 +35,10 @@ def test_inventory_leaves_out_what_kubeadm_and_the_host_provide():
     found = take_inventory([server, etcd, own, *strays], PKI)
 
     assert found.pods == (own,)
-    assert found.settings == (
+    assert found.config_paths == (
         "/etc/kubernetes/enc", "/etc/kubernetes/lb.yaml", f"{PKI}/oidc.crt", "/srv/audit/policy.yaml",
     )  # fmt: skip
-    assert (found.pod_settings, found.directories) == (("/etc/haproxy",), ("/srv/audit",))
+    assert (found.pod_mount_paths, found.directories) == (("/etc/haproxy",), ("/srv/audit",))
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from orchestrator.maintenance.verification.facts import (
     cluster_health,
     compare,
     crash_looping,
-    with_earlier,
+    merge_baselines,
 )
 
 NODE = Node("n1", "", "", unschedulable=False, ready=True)
@@ -56,8 +56,8 @@ REDEPLOYED = health(workloads=[replace(WEB, wanted=0), replace(WEB, uid="rs2")])
         (HEALTHY, health(pod(), workloads=[WEB], restarting=["uid"]), {}, "stops"),
         (HEALTHY, health(pod(), workloads=[WEB]), {}, "still available"),
         (CRASHED, CRASHED, {}, "already before the run"),
-        (with_earlier(CRASHED, HEALTHY), CRASHED, {}, "stops"),
-        (with_earlier(HEALTHY, CRASHED), CRASHED, {}, "stops"),
+        (merge_baselines(CRASHED, HEALTHY), CRASHED, {}, "stops"),
+        (merge_baselines(HEALTHY, CRASHED), CRASHED, {}, "stops"),
         (HEALTHY, CRASHED, {"accepted": ["shop/web"]}, "accepted"),
         (HEALTHY, CRASHED, {"displaced": ["shop/web"]}, "stops"),
         (HEALTHY, health(pod(node="", ready=False), workloads=[WEB]), {"displaced": ["shop/web"]}, "as forecast"),
@@ -135,7 +135,7 @@ def test_crash_loop_is_recognized_in_the_baseline_while_the_pod_is_ready():
 
 
 def test_excuses_come_from_the_journal():
-    first = excuses.FirstRevisions(revisions={"a": "1", "b": "1"})
+    first = excuses.InitialRevisions(revisions={"a": "1", "b": "1"})
     previous = {first.NAME: msgspec.to_builtins(first), excuses.ACCEPTED: {"subjects": ["n1"]}}
 
     assert excuses.changed_workloads(previous, {"a": "1", "b": "2", "c": "1"}) == {"b", "c"}

@@ -15,12 +15,12 @@ from orchestrator.commands.etcd.rebuild import command as rebuilds
 from orchestrator.commands.etcd.rebuild import plan as planner
 from orchestrator.commands.etcd.rebuild.steps import (
     WORKERS_S,
-    BringFiles,
     FinishRebuild,
-    PlaceFiles,
+    InstallFiles,
     RestoreMemberData,
     StartKubelet,
     UndoRebuild,
+    UploadFiles,
     WaitForNodes,
 )
 from orchestrator.commands.etcd.restore.staging import clear
@@ -60,7 +60,7 @@ class Desk:
         self.app = SimpleNamespace(
             clock=FakeClock(),
             reader=self.world,
-            read_only=self.world,
+            read_client=self.world,
             machines=self.world,
             session=SimpleNamespace(ca_sha256=CA_SHA256),
         )
@@ -190,7 +190,7 @@ def test_local_files_are_used_in_place(desk):
 
     for found in (beside, named, alone):
         bring = next(found.plan.steps()).params
-        assert (bring.snapshot, bring.set) == (str(file), str(kept))
+        assert (bring.snapshot, bring.recovery_set_file) == (str(file), str(kept))
     assert desk.staged == []
     assert any("no record" in w for w in alone.warnings)
     assert next(alone.plan.steps()).params.cluster_name == "prod"  # of kubeadm's configuration
@@ -288,7 +288,7 @@ class Work:
         self.events, self.history = [], {}
         clock = self.desk.app.clock
         self.actions = {
-            "rebuild.bring": BringFiles(), "rebuild.place": PlaceFiles(),
+            "rebuild.bring": UploadFiles(), "rebuild.place": InstallFiles(),
             "rebuild.data": RestoreMemberData(),
             "rebuild.kubelet": StartKubelet(),
             "rebuild.finish": FinishRebuild(),
@@ -338,7 +338,7 @@ def test_uploaded_files_are_not_uploaded_again(desk):
     work.apply("rebuild.bring")
     there.files.clear()
     there.heads.remove("snapshot")
-    work.actions["rebuild.bring"] = BringFiles()  # another process
+    work.actions["rebuild.bring"] = UploadFiles()  # another process
     work.apply("rebuild.bring")
 
     assert [path.rpartition("/")[2] for path in there.files] == ["snapshot.db"]

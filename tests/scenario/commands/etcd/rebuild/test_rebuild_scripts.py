@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.commands.etcd.rebuild.facts import REBUILD, parse_machine
+from orchestrator.commands.etcd.rebuild.facts import MACHINE_STATE, parse_machine
 from tests.fakes.controlplanehost import DATA, ETCDUTL, MANIFEST
 from tests.fakes.shellhost import ShellHost
 
@@ -98,12 +98,12 @@ def test_data_goes_where_a_symlink_points_and_undo_keeps_the_link_usable(host, t
 def test_other_files_in_the_data_directory_are_reported_before_the_rebuild(host):
     host.write(f"{DATA}/ca.key")
 
-    assert parse_machine("cp-1", host.ask("cp-1", REBUILD, PLAN, DATA)).occupied == (f"other files in {DATA}",)
+    assert parse_machine("cp-1", host.ask("cp-1", MACHINE_STATE, PLAN, DATA)).occupied == (f"other files in {DATA}",)
 
 
 def test_listener_on_a_custom_api_port_is_reported_before_the_rebuild(host):
     host.write("/proc/net/tcp", "0: 00000000:20FB 00000000:0000 0A 0\n")
 
-    machine = parse_machine("cp-1", host.ask("cp-1", REBUILD, PLAN, DATA, "8443"))
+    machine = parse_machine("cp-1", host.ask("cp-1", MACHINE_STATE, PLAN, DATA, "8443"))
 
     assert machine.occupied == ("a process that listens on port 8443",)

@@ -18,7 +18,7 @@ from orchestrator.engine.plan import Blocked, Done
 from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable, HostUnreachable, Refused
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.maintenance.etcd.member_changes import MemberParams
-from orchestrator.maintenance.etcd.quorum import ask_members
+from orchestrator.maintenance.etcd.quorum import first_responding_member_list
 from orchestrator.operations import App
 from orchestrator.shell import command_line
 from tests.fakes.crash import Crash, Death, Life
@@ -577,13 +577,13 @@ def test_unreachable_members_are_an_error_not_an_empty_list(world):
         world.site.machines[name].cut = True
 
     with pytest.raises(HostUnreachable):
-        ask_members(world.site.reader(), ("cp-1", "cp-2"))
+        first_responding_member_list(world.site.reader(), ("cp-1", "cp-2"))
 
 
 def test_unreachable_member_is_skipped_if_another_responds(world):
     world.site.machines["cp-1"].cut = True
 
-    assert ask_members(world.site.reader(), ("cp-1", "cp-2"))[0] == "cp-2"
+    assert first_responding_member_list(world.site.reader(), ("cp-1", "cp-2"))[0] == "cp-2"
 
 
 @pytest.mark.parametrize("state", ["ended", "stopped"])

@@ -7,7 +7,7 @@ import pytest
 
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.commands.etcd.restore import plan as restore
-from orchestrator.commands.etcd.restore.hosts import control_plane
+from orchestrator.commands.etcd.restore.hosts import describe_control_plane
 from orchestrator.commands.etcd.restore.steps import UpdateKubeadmDataDir
 from orchestrator.errors import CommandFailed, Refused
 from orchestrator.maintenance.etcd.hosts import parse_host, refuse_foreign_data
@@ -46,7 +46,7 @@ def behind_a_symlink(tmp_path, target=""):
     host.path("/var/ssd").mkdir()
     host.data.rename(host.path("/var/ssd/etcd"))
     host.data.symlink_to("../ssd/etcd")
-    plane = control_plane(described(host), ("198.18.0.1", ""), api_serves=False, is_stacked=True)
+    plane = describe_control_plane(described(host), ("198.18.0.1", ""), api_server_up=False, is_stacked=True)
     restored.plan = restore_plan([plane], source="cp-1", target=target)
     return restored
 
@@ -58,7 +58,7 @@ def test_data_directory_does_not_depend_on_yaml_style(tmp_path, spelling):
     assert VOLUME in host.manifest
     host.write(ETCD_YAML, host.manifest.replace(VOLUME, VOLUMES[spelling]))
 
-    assert described(host).data == DATA
+    assert described(host).data_path == DATA
 
 
 @pytest.mark.parametrize("spelling", FLAGS)
@@ -94,7 +94,7 @@ def test_restored_data_stays_behind_a_symlink(tmp_path):
     assert host.read("/var/ssd/etcd/member/snap/db") == "new"
     assert host.read(f"/var/ssd/etcd.before-{PLAN}/member/snap/db") == "old"
 
-    restored.do(restore.confirm("run-1", restored.plan).steps())
+    restored.do(restore.cleanup("run-1", restored.plan).steps())
 
     assert [path.name for path in host.path("/var/ssd").iterdir()] == ["etcd"]
 
@@ -151,6 +151,6 @@ def test_cleanup_does_not_delete_a_directory_with_other_contents(tmp_path):
     (old / "member").rename(old / "pki")
 
     with pytest.raises(CommandFailed, match="pki"):
-        restored.do(restore.confirm("run-1", restored.plan).steps())
+        restored.do(restore.cleanup("run-1", restored.plan).steps())
 
     assert (old / "pki/snap/db").exists()

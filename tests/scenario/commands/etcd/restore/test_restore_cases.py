@@ -19,7 +19,7 @@ from orchestrator.errors import ApiUnreachable, BadUsage, HostUnreachable, Locke
 from orchestrator.maintenance.backup_store import records
 from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups.repository import Repository, default_directory
-from orchestrator.maintenance.components.static_pod_steps import RESTORE
+from orchestrator.maintenance.components.static_pod_steps import STATIC_POD_FACTS
 from orchestrator.maintenance.etcd.hosts import parse_host
 from orchestrator.maintenance.etcd.queries import ETCD_HOST, RESTORE_TOOL
 from orchestrator.maintenance.snapshot_format.snapshot import Peer, examine
@@ -64,7 +64,7 @@ class Desk:
         self.said, self.held = [], None
         self.file = root / f"{NAME}.db"
         self.app = SimpleNamespace(
-            settings=ConnectionSettings(dry_run=DryRun.CLIENT), read_only=self.reader, reader=self.reader,
+            settings=ConnectionSettings(dry_run=DryRun.CLIENT), read_client=self.reader, reader=self.reader,
             machines=self.reader.machines, use_offline_session=lambda _: None,
             clock=self.site.clock, check_not_locked=self.check_not_locked,
             session=SimpleNamespace(server="", ca_sha256="", choice=None),
@@ -152,7 +152,7 @@ def test_a_snapshot_of_this_cluster_is_restored_on_all_control_plane_nodes(desk)
     found = desk.prepare()
 
     assert found.plan.nodes() == ("cp-1", "cp-2", "cp-3")
-    assert staged(found).cluster == ",".join(f"{name}={url}" for name, url in OURS.items())
+    assert staged(found).initial_cluster == ",".join(f"{name}={url}" for name, url in OURS.items())
 
 
 def test_revision_is_raised_above_the_live_one_if_every_member_reports_it(desk):
@@ -242,7 +242,7 @@ def test_skipped_node_counts_as_a_common_member(desk):
     desk.site.machines["cp-3"].cut = True
     desk.stop("cp-2")
 
-    assert desk.prepare(dead=("cp-3",)).plan.nodes() == ("cp-1", "cp-2")
+    assert desk.prepare(skipped_nodes=("cp-3",)).plan.nodes() == ("cp-1", "cp-2")
 
 
 def test_snapshot_without_members_gets_a_warning(desk):
@@ -409,7 +409,7 @@ def test_run_has_the_id_that_the_old_data_carries(desk):
     prepared = desk.prepare()
 
     assert runs.id_for(prepared.plan, 0.0) == staged(prepared).plan
-    assert runs.id_for(planner.confirm("run", prepared.plan), 0.0).startswith("cleanup-")
+    assert runs.id_for(planner.cleanup("run", prepared.plan), 0.0).startswith("cleanup-")
 
 
 def test_unreachable_node_is_refused_unless_it_is_skipped(desk):
@@ -420,18 +420,18 @@ def test_unreachable_node_is_refused_unless_it_is_skipped(desk):
 
     assert "cp-3" in str(err)
     assert "--skip-node cp-3" in err.remedy
-    assert desk.prepare(dead=("cp-3",)).plan.nodes() == ("cp-1", "cp-2")
+    assert desk.prepare(skipped_nodes=("cp-3",)).plan.nodes() == ("cp-1", "cp-2")
 
 
 def test_only_control_plane_nodes_can_be_skipped(desk):
-    err = desk.refuses(BadUsage, dead=("node-1",))
+    err = desk.refuses(BadUsage, skipped_nodes=("node-1",))
 
     assert '--skip-node "node-1"' in str(err)
     assert "cp-1, cp-2, cp-3" in err.remedy
 
 
 def test_skipping_every_control_plane_node_is_refused(desk):
-    err = desk.refuses(dead=tuple(OURS))
+    err = desk.refuses(skipped_nodes=tuple(OURS))
 
     assert "--onto" in err.remedy
 
@@ -443,12 +443,12 @@ def test_skipping_every_control_plane_node_is_refused(desk):
 def test_single_lost_member_should_be_replaced_instead(desk, dead):
     desk.stop("cp-3")
 
-    err = desk.refuses(dead=dead)
+    err = desk.refuses(skipped_nodes=dead)
 
     assert "2 of 3" in str(err)
     assert "orchestrator etcd replace-member cp-3" in str(err)
     assert err.with_flags == ("--accept OneMemberLost",)
-    assert desk.prepare(dead=dead, accept=("one-member-lost",)).plan.waves
+    assert desk.prepare(skipped_nodes=dead, accept=("one-member-lost",)).plan.waves
 
 
 # ---- other runs -------------------------------------------------------------------------------------------------
@@ -540,8 +540,8 @@ def test_member_that_joined_after_the_snapshot_is_refused_while_the_api_is_down(
 
     assert "cp-3 (https://198.18.0.13:2380)" in str(err)
     assert "--skip-node cp-3" in err.remedy
-    assert '--skip-node "cp-7"' in str(desk.refuses(BadUsage, dead=("cp-3", "cp-7")))
-    assert desk.prepare(dead=("cp-3",)).plan.nodes() == ("cp-1", "cp-2")
+    assert '--skip-node "cp-7"' in str(desk.refuses(BadUsage, skipped_nodes=("cp-3", "cp-7")))
+    assert desk.prepare(skipped_nodes=("cp-3",)).plan.nodes() == ("cp-1", "cp-2")
 
 
 def test_member_that_joined_after_the_snapshot_is_found_through_the_api(desk):
@@ -580,7 +580,7 @@ def test_declined_restore_shows_the_summary_and_leaves_no_staged_file(desk, kube
     monkeypatch.chdir(desk.file.parent)
     desk.store(at=desk.site.clock.wall() - 3 * 3600)
     for name in OURS:
-        desk.site.machines[name].answers[RESTORE] = lambda: "@@member\n@@end\n"
+        desk.site.machines[name].answers[STATIC_POD_FACTS] = lambda: "@@member\n@@end\n"
     apps = SiteApps(desk.site, asks=True)
 
     session = on_terminal("etcd", "restore", desk.file.name, make_app=apps, typed="no\n")

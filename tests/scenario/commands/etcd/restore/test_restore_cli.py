@@ -147,7 +147,7 @@ def clean_up(plan, *words, state="ended"):
     class Cleaning(App):
         cluster_label = "prod"
         session = SimpleNamespace(server="https://cp-1:6443", choice=None)
-        read_only = SimpleNamespace(local_path=lambda name: runs.snapshots() / name)
+        read_client = SimpleNamespace(local_path=lambda name: runs.snapshots() / name)
 
         def use_cluster_of_run(self, run):
             pass

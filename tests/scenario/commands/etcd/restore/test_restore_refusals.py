@@ -17,7 +17,7 @@ from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, default_directory
 from orchestrator.maintenance.etcd.hosts import DataDirectory, EtcdHost
 
-PLACE = DataDirectory("/var/lib/etcd", "0:0", "700", mount=False, disk=Disk("/", 1, 1), size_bytes=1)
+PLACE = DataDirectory("/var/lib/etcd", "0:0", "700", is_mount_point=False, disk=Disk("/", 1, 1), size_bytes=1)
 HOST = EtcdHost("cp-1", "static pod", flags={"data-dir": "/var/lib/etcd"}, data_directory=PLACE)
 
 

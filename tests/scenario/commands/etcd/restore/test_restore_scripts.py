@@ -5,11 +5,11 @@ import stat
 
 import pytest
 
-from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.commands.etcd.restore import plan as restore
 from orchestrator.commands.etcd.restore.steps import (
+    DeleteOldData,
     FetchOldData,
-    ForgetOldData,
     PutOldDataBack,
     RaiseRevision,
     RequireKeptData,
@@ -31,7 +31,7 @@ ACTIONS = {
     "restore.stage": StageData(), "restore.stop": StopStaticPods(), "restore.start": StartStaticPods(),
     "restore.swap":
     SwapData(),
-    "restore.back": PutOldDataBack(), "restore.forget": ForgetOldData(), "restore.fetch": FetchOldData(),
+    "restore.back": PutOldDataBack(), "restore.forget": DeleteOldData(), "restore.fetch": FetchOldData(),
     "restore.raise": RaiseRevision(),
     "restore.kept": RequireKeptData(),
 }  # fmt: skip
@@ -48,7 +48,7 @@ class Restored:
         self.target = target
         (self.host.kept / "staging").mkdir(parents=True)
         (self.host.kept / "staging/x.db").write_bytes(b"new")
-        plane = ControlPlane("cp-1", "m1", "https://198.18.0.1:2380", "/var/lib/etcd", api_serves=hears)
+        plane = ControlPlane("cp-1", "m1", "https://198.18.0.1:2380", "/var/lib/etcd", api_server_up=hears)
         self.plan = restore_plan([plane], source="cp-1", target=target)
         self.host.bring_etcdutl(PLAN)
 
@@ -122,7 +122,7 @@ def on_one_layout(test):
 
 
 def forget_of(restored):
-    return next(s for s in restore.confirm("run-1", restored.plan).steps() if s.action == "restore.forget")
+    return next(s for s in restore.cleanup("run-1", restored.plan).steps() if s.action == "restore.forget")
 
 
 # ---- restore and undo -------------------------------------------------------------------------------------------
@@ -424,7 +424,7 @@ def test_undo_of_an_interrupted_stop_leaves_no_kubelet_stopped(tmp_path):
         restored.do(restored.steps("", back=True, previous=previous))
 
         assert not (restored.host.root / "run/halted").exists(), call
-        assert sorted(path.stem for path in restored.host.manifests.iterdir()) == sorted(STATIC), call
+        assert sorted(path.stem for path in restored.host.manifests.iterdir()) == sorted(STATIC_PODS), call
     assert call > 2
 
 

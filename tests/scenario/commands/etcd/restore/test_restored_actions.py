@@ -123,7 +123,7 @@ def test_the_old_state_is_compared_with_the_restored_one_once(site, trailer):
         ("lost", "ConfigMap", ("a",)),
         ("back", "ConfigMap", ("c",)),
     ]
-    assert (reported.before, reported.before_revision, reported.unknown) == (OLD, 70, "")
+    assert (reported.backup_name, reported.before_revision, reported.unknown) == (OLD, 70, "")
 
 
 @pytest.mark.parametrize(
@@ -251,7 +251,7 @@ class FakeApp:
     def __init__(self, directory):
         self.clock = FakeClock()
         self.clock.pass_to(0.0)
-        self.read_only = Cluster(directory, self.clock)
+        self.read_client = Cluster(directory, self.clock)
 
 
 @pytest.fixture
@@ -282,7 +282,7 @@ def test_temporary_problems_are_waited_out_until_the_cluster_is_stable(app):
 
 
 def test_remaining_problem_is_reported_after_the_timeout(app):
-    app.read_only.speaks["n2"] = 1e9
+    app.read_client.speaks["n2"] = 1e9
 
     reported = looked(app)
 
@@ -291,16 +291,16 @@ def test_remaining_problem_is_reported_after_the_timeout(app):
 
 
 def test_skipped_node_is_not_waited_for(app):
-    app.read_only.speaks["n2"] = 1e9
+    app.read_client.speaks["n2"] = 1e9
 
-    reported = looked(app, plan_of(dead=("n2",)))
+    reported = looked(app, plan_of(skipped_nodes=("n2",)))
 
     assert [each.check for each in reported.findings] == ["NodeDead"]
     assert app.clock.now() < 30.0
 
 
 def test_inspection_waits_for_the_api(app):
-    app.read_only.unread_until = 15.0
+    app.read_client.unread_until = 15.0
 
     assert looked(app).findings == []
 
@@ -310,7 +310,7 @@ def forbidden():
 
 
 def test_api_that_stays_down_is_one_finding(app):
-    app.read_only.unread_until = 1e9
+    app.read_client.unread_until = 1e9
 
     [only] = looked(app).findings
 
@@ -319,7 +319,7 @@ def test_api_that_stays_down_is_one_finding(app):
 
 
 def test_forbidden_request_is_not_retried(app):
-    app.read_only.nodes = forbidden
+    app.read_client.nodes = forbidden
 
     [only] = looked(app).findings
 
@@ -328,8 +328,8 @@ def test_forbidden_request_is_not_retried(app):
 
 
 def test_report_has_the_comparison_and_the_commands(app):
-    states(app.read_only)
-    apply(CompareStates(), app.read_only, compare_of())
+    states(app.read_client)
+    apply(CompareStates(), app.read_client, compare_of())
 
     reported = looked(app)
 
@@ -338,7 +338,10 @@ def test_report_has_the_comparison_and_the_commands(app):
     assert [(each.path, each.size_bytes) for each in reported.old_data] == [
         ("/var/lib/etcd.before-restore-1", 5000)
     ] * 2
-    assert (reported.confirm, reported.release) == ("orchestrator etcd cleanup run-1", "orchestrator undo run-1")
+    assert (reported.cleanup_command, reported.undo_command) == (
+        "orchestrator etcd cleanup run-1",
+        "orchestrator undo run-1",
+    )
 
 
 def test_no_diff_command_without_a_comparison(app):
@@ -356,7 +359,7 @@ def test_old_run_without_a_comparison_step_still_gets_a_report(app):
 
 
 def test_unreachable_host_does_not_hide_the_others(app):
-    app.read_only.unreachable = ("cp-2",)
+    app.read_client.unreachable = ("cp-2",)
 
     reported = looked(app)
 
@@ -367,11 +370,11 @@ def test_unreachable_host_does_not_hide_the_others(app):
 
 
 def test_cleanup_deletes_the_comparison(app):
-    states(app.read_only)
-    apply(CompareStates(), app.read_only, compare_of())
-    plan = restore.confirm("run-1", plan_of())
+    states(app.read_client)
+    apply(CompareStates(), app.read_client, compare_of())
+    plan = restore.cleanup("run-1", plan_of())
 
     verify.delete_comparison(app, plan)
     verify.delete_comparison(app, plan)
 
-    assert not comparison_path(app.read_only, "restore-1").exists()
+    assert not comparison_path(app.read_client, "restore-1").exists()
