@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from orchestrator.maintenance.drain.shared_state import SharedState
     from orchestrator.maintenance.drain_rules.params import DrainParams
 
-#: Pods wait for replacements and connections for a share of the drain's timeout that is between these two.
+#: The bounds on the share of the drain's timeout during which pods wait for replacements and connections.
 MIN_WAITING_SHARE = 1 / 3
 MAX_WAITING_SHARE = 1 / 2
 #: The time to send the last evictions.
@@ -62,7 +62,12 @@ class DrainContext:
 
     @cached_property
     def waits_end_at(self) -> float:
-        """When pods stop waiting for replacements and connections, so that they can terminate before the timeout."""
+        """When pods stop waiting for replacements and connections, so that they can terminate before the timeout.
+
+        They wait for the time that the grace period leaves over, clamped to between a third and a half of the timeout,
+        so that both the waits and the evictions always get some of it. With a timeout of 300 s, they wait for 150 s
+        if the grace period is 30 s, and for 100 s if it is 600 s.
+        """
         if self.run.deadline is None:
             return math.inf
         timeout_s = self.run.deadline - self.started_at

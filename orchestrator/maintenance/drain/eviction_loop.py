@@ -1,7 +1,7 @@
 """The loop that drains a node: send evictions, follow watches, report progress.
 
 `EvictionQueue` decides which pods are next, and only this loop changes it. The other parts read it, and report
-`drain.events`. Requests run in threads, and the loop handles their results one by one.
+`drain.events`. API calls run in threads, and the loop handles their results one by one.
 
 A move takes a pod out of its ReplicaSet by changing a label, so that its replacement starts before the eviction. If the
 replacement fails, the pod is "kept" on the node. A "disconnected" pod has left its Services, also by a label change.
@@ -26,19 +26,19 @@ from orchestrator.maintenance.drain.eviction_requests import Requester, withdraw
 from orchestrator.maintenance.drain.moves.give_back import finish_or_revert_moves
 from orchestrator.maintenance.drain.moves.mover import Mover
 from orchestrator.maintenance.drain.reporter import REPORT_S, Reporter, denial_error
-from orchestrator.maintenance.drain.watches import Watches
+from orchestrator.maintenance.drain.watches import OPTIONAL_WATCHES, Watches
 
 if TYPE_CHECKING:
     from orchestrator.maintenance.drain_rules.classification import ClassifiedPods
 
-#: The timeout of one eviction request. API servers have taken 11 s when many pods share a PDB.
+#: The timeout of one call to the eviction API. API servers have taken 11 s when many pods share a PDB.
 EVICTION_TIMEOUT_S = 30.0
 MIN_EVICTION_TIMEOUT_S = 1.0
 #: The pause between a replacement becoming ready and the next eviction. kube-proxy syncs at most once a second, so it
 #: would miss an immediate eviction, and send connections to a pod that has exited. kubectl waits up to 5 s.
 KUBE_PROXY_SYNC_PAUSE_S = 1.5
 #: The drain continues with a warning if one of these tasks fails.
-_OPTIONAL_TASKS = frozenset({"watch.budgets", "watch.replacements", "explain"})
+_OPTIONAL_TASKS = frozenset({*OPTIONAL_WATCHES, "explain"})
 
 
 class NodeDrain:
@@ -112,9 +112,9 @@ class NodeDrain:
         if deadline is None:
             return math.inf
         if self._queue.only_terminating:
-            # Add the time for which the drain itself has delayed evictions.
-            held_back_s = self._queue.last_delayed_at - self._drain.started_at
-            return deadline + held_back_s
+            # Restart the timeout at the last eviction that the drain delayed: kubectl would have sent it at the start.
+            delay_s = self._queue.last_delayed_at - self._drain.started_at
+            return deadline + delay_s
         return deadline
 
     def _idle_s(self, now: float) -> float:
@@ -145,7 +145,7 @@ class NodeDrain:
         for pod in due:
             if self._disconnector.needs_disconnect(pod):
                 drain.run.guard()
-                self._disconnector.disconnect(pod, self._request_timeout_s())
+                self._disconnector.disconnect(pod, self._api_timeout_s())
             elif self._must_wait_for_kube_proxy(pod):
                 self._evict_after_pause(pod, min(KUBE_PROXY_SYNC_PAUSE_S, drain.waits_end_at - now))
             else:
@@ -171,7 +171,7 @@ class NodeDrain:
 
     def _evict(self, pod: Pod) -> None:
         drain = self._drain
-        timeout_s = self._request_timeout_s()
+        timeout_s = self._api_timeout_s()
         drain.run.guard()
         drain.run.emit("pod.evicting", level="debug", pod=pod.key)
         if self._requester and self._requester.applies_to(pod):
@@ -181,12 +181,13 @@ class NodeDrain:
 
         def evict() -> events.Answered:
             answer = remove(pod, grace_s=drain.params.grace_period_s, timeout_s=timeout_s)
+            # If the pod was disconnected, restore its labels only now: any earlier, it would get connections again.
             self._disconnector.restore_service_labels(pod)
             return events.Answered(pod, answer)
 
         drain.workers.submit(pod.key, evict)
 
-    def _request_timeout_s(self) -> float:
+    def _api_timeout_s(self) -> float:
         # There is a minimum because pods that have left their Services are evicted even after the deadline.
         left_s = self._deadline() - self._drain.run.clock.now()
         return min(EVICTION_TIMEOUT_S, max(MIN_EVICTION_TIMEOUT_S, left_s))
@@ -278,7 +279,7 @@ class NodeDrain:
 
     def _await_in_flight_calls(self) -> None:
         """Wait for the answers to label changes and evictions, and evict the pods that have left their Services."""
-        # An eviction in flight would race with restoring labels or withdrawing requests. Otherwise, it does not matter.
+        # Evictions in flight only matter if they could race with restoring labels or withdrawing EvictionRequests.
         needs_clean_up = self._mover.has_relabeled or self._requester is not None
         while self._mover.is_relabeling or (needs_clean_up and self._queue.is_evicting):
             self._drain.run.guard()

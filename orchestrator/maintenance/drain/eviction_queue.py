@@ -2,12 +2,12 @@
 
 `drain.eviction_loop` reports events and the time to the queue, and sends the evictions that the queue returns.
 
-The queue follows the numbers of each PDB, so the API server rarely refuses an eviction (429), and the
-next pod is evicted as soon as its PDB allows it. A workload without a PDB has similar numbers
-(`accounts.WorkloadAllowance`). They come from a list of the pods in its namespace (`pop_due_namespaces`), and then
+An allowance is how many pods may be evicted now: a PDB's `disruptionsAllowed`, or our equivalent for a workload without
+a PDB. The queue tracks allowances, so the API server rarely refuses an eviction (429), and the next pod is evicted as
+soon as possible. A workload's allowance comes from a list of the pods in its namespace (`pop_due_namespaces`), and then
 from a watch if pods have to wait for replacements.
 
-These numbers may be stale, so an eviction is eventually tried even if they allow none.
+An allowance may be stale, so an eviction is eventually tried even if the allowance is used up.
 """
 
 from __future__ import annotations
@@ -76,21 +76,21 @@ class _Item:
 
     pod: Pod
     state: State
-    since: float
-    workload: WorkloadAllowance | None
-    counted_by: tuple[str, ...] = ()  # the keys of the allowances that count the pod
-    limited_by: QueueKey = ()  # `counted_by` while the pod serves; otherwise empty, because it needs no allowance
+    since: float  # when its current wait began
+    workload: WorkloadAllowance | None  # makes it wait for replacements although it has no PDB
+    allowance_keys: tuple[str, ...] = ()  # of all PDBs and workloads that cover the pod
+    queue_key: QueueKey = ()  # the queue that it was last put into
     tries: int = 0
     why: str = ""
     remedy: str = ""
     overlapping_since: float | None = None  # since when it is refused because several PDBs cover it
     budgets_at_eviction: tuple[Budget, ...] = ()  # its PDBs as they were when its eviction began
 
-    def limiting_allowances(self) -> QueueKey:
-        """Return what `limited_by` should be for the latest version of the pod."""
+    def required_allowances(self) -> QueueKey:
+        """Return the keys of the allowances that must permit its eviction now. They select its queue."""
         # Source: `eviction.go`: pending, finished and terminating pods bypass PDBs; pods that are not ready go when the
         # PDB is met, whatever it allows.
-        return self.counted_by if is_serving(self.pod) else ()
+        return self.allowance_keys if is_serving(self.pod) else ()
 
     def update_allowance(self) -> None:
         """Tell the workload whether this pod is ready and stays."""
@@ -171,11 +171,6 @@ class QueueView(Protocol):
         """Return when a PDB last allowed an eviction."""
 
 
-def _begin_waits(exhausted: Iterable[Allowance], now: float) -> float:
-    """Begin the wait for each allowance unless it is in progress, and return the last deadline."""
-    return max(allowance.begin_wait(now) for allowance in exhausted)
-
-
 class EvictionQueue:
     """The evictions of one node. `now` is always on the same clock."""
 
@@ -233,15 +228,12 @@ class EvictionQueue:
             self._enqueue(item)
 
     def release(self, uid: str, now: float, *, has_waited: bool = False) -> None:
-        """Evict a pod that was held back, as soon as its PDB allows it.
-
-        A pod that `has_waited` for a replacement does not wait for one again.
-        """
+        """Evict a pod that was held back, as soon as its PDB allows it."""
         item = self._items[uid]
         if item.state in _HELD_BACK:
             if has_waited:
-                item.workload = None
-            self._set_state(item, State.QUEUED, now)
+                item.workload = None  # so that it does not wait for a replacement a second time
+            self._set_state(item, State.QUEUED, restart_wait_at=now)
             self._enqueue(item)
 
     def keep(self, uid: str) -> None:
@@ -259,11 +251,11 @@ class EvictionQueue:
 
     def waited_for_replacement(self, pod: Pod) -> bool:
         """Return whether the pod had to wait for its PDB or its workload, until a new pod became ready."""
-        return self._items[pod.uid].limited_by in self._queues_that_waited
+        return self._items[pod.uid].queue_key in self._queues_that_waited
 
     def budgets_covering(self, pod: Pod) -> tuple[Budget, ...]:
         """Return the latest state of the PDBs that covered a pod when it was queued."""
-        return tuple(allowance.budget for allowance in self._budgets_of(self._items[pod.uid].counted_by))
+        return tuple(allowance.budget for allowance in self._budgets_of(self._items[pod.uid].allowance_keys))
 
     def left_services(self, uid: str) -> None:
         """Record that a pod has left its Services, and is evicted soon. It does not count toward `parallel`."""
@@ -275,7 +267,8 @@ class EvictionQueue:
         item = self._items[uid]
         if item.state in (State.EVICTING, State.DISCONNECTED):
             item.why = ""
-            self._set_state(item, State.REQUESTED if item.pod.deleting_since is None else State.TERMINATING, now)
+            state = State.REQUESTED if item.pod.deleting_since is None else State.TERMINATING
+            self._set_state(item, state, restart_wait_at=now)
 
     def explain(self, uid: str, why: str) -> None:
         """Record what a pod with an EvictionRequest waits for."""
@@ -285,22 +278,28 @@ class EvictionQueue:
         """Yield the pods to evict now. The caller reports each result with `answered`."""
         while self._retries and self._retries[0].at <= now:
             self._enqueue(heapq.heappop(self._retries).item)
-        for limited_by, queue in tuple(self._queues.items()):
+        for queue_key, queue in tuple(self._queues.items()):
             while queue and self._count[State.EVICTING] < self._current_parallel:
-                if queue[0].state is not State.QUEUED:
+                if queue[0].state is not State.QUEUED:  # it was deleted while it waited
                     queue.popleft()
                     continue
-                exhausted = [
-                    allowance for allowance in map(self._allowance, limited_by) if not allowance.allows_eviction()
-                ]
-                if exhausted:
-                    if now < _begin_waits(exhausted, now):
-                        self._record_wait(limited_by, exhausted)
-                        break
-                    self._override_allowances(exhausted, now)
+                if not self._try_acquire(queue_key, now):
+                    break
                 item = queue.popleft()
-                self._mark_evicting(item, limited_by)
+                self._mark_evicting(item, queue_key)
                 yield item.pod
+
+    def _try_acquire(self, queue_key: QueueKey, now: float) -> bool:
+        """Return True if the next pod of a queue may be evicted. Otherwise, begin or continue its wait."""
+        exhausted = [allowance for allowance in map(self._allowance, queue_key) if not allowance.allows_eviction()]
+        if not exhausted:
+            return True
+        wait_deadlines = [allowance.begin_wait(now) for allowance in exhausted]
+        if now < max(wait_deadlines):
+            self._record_wait(queue_key, exhausted)
+            return False
+        self._override_allowances(exhausted, now)
+        return True
 
     def pop_unreplaced(self) -> Iterator[WorkloadAllowance]:
         """Yield the workloads whose last ready pods are evicted without replacements. Each is yielded only once."""
@@ -334,9 +333,9 @@ class EvictionQueue:
             times += [self._queue_due_at(key, now) for key, queue in self._queues.items() if queue]
         return max(now, min(times)) if times else None
 
-    def _queue_due_at(self, limited_by: QueueKey, now: float) -> float:
+    def _queue_due_at(self, queue_key: QueueKey, now: float) -> float:
         """Return when the last wait of a queue expires; `now` if it waits for nothing."""
-        deadlines = (self._allowance(key).try_anyway_at for key in limited_by)
+        deadlines = (self._allowance(key).try_anyway_at for key in queue_key)
         return max((at for at in deadlines if at is not None), default=now)
 
     @property
@@ -363,8 +362,9 @@ class EvictionQueue:
     def answered(self, uid: str, answer: EvictionAnswer, now: float) -> None:
         """Record the API server's answer to an eviction."""
         item = self._items[uid]
+        # Only an accepted eviction uses up the PDB. That also holds if the watch has changed the state meanwhile.
         if not isinstance(answer, Evicted):
-            self._uncount(item)
+            self._release_pdb_reservation(item)
         if item.state not in _AWAITING_ANSWER:
             return
         match answer:
@@ -372,7 +372,7 @@ class EvictionQueue:
                 self._current_parallel = min(self._max_parallel, self._current_parallel + 1)
                 self._on_evicted(item, now)
             case Gone():
-                self._set_state(item, State.GONE, now)
+                self._set_state(item, State.GONE, restart_wait_at=now)
             case BudgetExhausted():
                 self._on_budget_exhausted(item, answer, now)
             case TryLater():
@@ -380,30 +380,37 @@ class EvictionQueue:
             case Denied():  # pragma: no branch  no other answer is left
                 item.why = answer.why
                 item.remedy = answer.remedy
-                self._set_state(item, State.DENIED, now)
+                self._set_state(item, State.DENIED, restart_wait_at=now)
 
     def pod_changed(self, change: PodChange, now: float) -> bool:
         """Record a change of a pod. Return True if a pod of this queue is gone."""
         item = self._items.get(change.pod.uid)
         if item is None or item.state is State.GONE:
-            for workload in self._workloads.values():
-                workload.pod_changed(change.pod, now, gone=change.gone)
+            self._on_other_pod_changed(change, now)
             return False
         item.pod = change.pod
         item.update_allowance()
         self._track_finalizers(item)
         if change.gone:
-            self._uncount(item)
-            self._set_state(item, State.GONE, now)
-            return True
-        if item.state in (State.REQUESTED, State.DISCONNECTED) and change.pod.deleting_since is not None:
+            self._release_pdb_reservation(item)
+            self._set_state(item, State.GONE, restart_wait_at=now)
+        else:
+            self._on_own_pod_updated(item, now)
+        return change.gone
+
+    def _on_other_pod_changed(self, change: PodChange, now: float) -> None:
+        """Tell the workloads about a pod that this queue does not evict: it may be a replacement."""
+        for workload in self._workloads.values():
+            workload.pod_changed(change.pod, now, gone=change.gone)
+
+    def _on_own_pod_updated(self, item: _Item, now: float) -> None:
+        is_terminating = item.pod.deleting_since is not None
+        if is_terminating and item.state in (State.REQUESTED, State.DISCONNECTED):
             self._on_evicted(item, now)
-        elif item.state in _EVICTION_NOT_STARTED:
-            if change.pod.deleting_since is not None and not self._evict_terminating:
-                self._set_state(item, State.TERMINATING, now)
-            elif item.state is State.QUEUED:
-                self._requeue(item)
-        return False
+        elif is_terminating and item.state in _EVICTION_NOT_STARTED and not self._evict_terminating:
+            self._set_state(item, State.TERMINATING, restart_wait_at=now)  # somebody else has deleted it
+        elif item.state is State.QUEUED:
+            self._requeue(item)
 
     def budget_changed(self, budget: Budget) -> None:
         """Record a change of a PDB."""
@@ -428,11 +435,11 @@ class EvictionQueue:
             if item.state is State.TERMINATING and is_stuck_on_finalizers(item.pod, wall):
                 del self._finalizing[uid]
                 stuck[item.pod.key] = describe_finalizers(item.pod)
-                self._uncount(item)
+                self._release_pdb_reservation(item)
                 self._set_state(item, State.GONE)
         for item in self._items.values():
             if item.state is State.TERMINATING and is_overdue(item.pod, self._skip_wait_s, wall):
-                self._uncount(item)
+                self._release_pdb_reservation(item)
                 self._set_state(item, State.GONE)
         return stuck
 
@@ -470,16 +477,16 @@ class EvictionQueue:
     def _enqueue(self, item: _Item) -> None:
         # Match PDBs against the labels that the pod had before its move.
         pod = replace(item.pod, labels=original_labels(item.pod)) if item.pod.move else item.pod
-        item.counted_by = tuple(key for key, allowance in self._budgets.items() if allowance.budget.covers(pod))
+        item.allowance_keys = tuple(key for key, allowance in self._budgets.items() if allowance.budget.covers(pod))
         if item.workload:
-            item.counted_by += (item.workload.key,)
-        item.limited_by = item.limiting_allowances()
-        self._queues.setdefault(item.limited_by, deque()).append(item)
+            item.allowance_keys += (item.workload.key,)
+        item.queue_key = item.required_allowances()
+        self._queues.setdefault(item.queue_key, deque()).append(item)
 
     def _requeue(self, item: _Item) -> None:
         """Move an item to the right queue after a change. Delayed items are queued when their time comes."""
-        queue = self._queues.get(item.limited_by, deque())
-        if item.limiting_allowances() != item.limited_by and item in queue:
+        queue = self._queues.get(item.queue_key, deque())
+        if item.required_allowances() != item.queue_key and item in queue:
             queue.remove(item)
             self._enqueue(item)
 
@@ -488,13 +495,13 @@ class EvictionQueue:
         if only_finalizers_remain:
             self._finalizing[item.pod.uid] = item
 
-    def _set_state(self, item: _Item, state: State, now: float | None = None) -> None:
+    def _set_state(self, item: _Item, state: State, *, restart_wait_at: float | None = None) -> None:
         self._count[item.state] -= 1
         self._count[state] += 1
         item.state = state
         item.update_allowance()
-        if now is not None:
-            item.since = now
+        if restart_wait_at is not None:
+            item.since = restart_wait_at
 
     def _override_allowances(self, exhausted: Iterable[Allowance], now: float) -> None:
         """Record that an eviction is tried although these allowances are used up, because their wait is over."""
@@ -503,38 +510,39 @@ class EvictionQueue:
             if isinstance(allowance, WorkloadAllowance):
                 self._unreplaced.append(allowance)
 
-    def _mark_evicting(self, item: _Item, limited_by: QueueKey) -> None:
+    def _mark_evicting(self, item: _Item, queue_key: QueueKey) -> None:
         self._set_state(item, State.EVICTING)
         item.tries += 1
         item.budgets_at_eviction = self.budgets_covering(item.pod)
-        for allowance in self._budgets_of(limited_by):
+        for allowance in self._budgets_of(queue_key):
             allowance.in_flight.add(item.pod.name)
 
-    def _record_wait(self, limited_by: QueueKey, exhausted: list[PdbAllowance | WorkloadAllowance]) -> None:
+    def _record_wait(self, queue_key: QueueKey, exhausted: list[PdbAllowance | WorkloadAllowance]) -> None:
         for allowance in exhausted:
             if isinstance(allowance, PdbAllowance):
-                self._queues_that_waited.add(limited_by)
+                self._queues_that_waited.add(queue_key)
             elif allowance.needs_replacements:  # otherwise its namespace is being read
-                self._queues_that_waited.add(limited_by)
+                self._queues_that_waited.add(queue_key)
                 self.needs_cluster_wide_watch = True
 
-    def _uncount(self, item: _Item) -> None:
-        for allowance in self._budgets_of(item.counted_by):
+    def _release_pdb_reservation(self, item: _Item) -> None:
+        """Stop subtracting the pod from what its PDBs allow. `_mark_evicting` made that reservation."""
+        for allowance in self._budgets_of(item.allowance_keys):
             allowance.uncount(item.pod.name)
 
     def _on_evicted(self, item: _Item, now: float) -> None:
         # A disconnected pod no longer matches its PDB's selector, so it never appears in `disruptedPods`.
-        if item.state is State.DISCONNECTED and self._pdb_already_excludes(item):
-            self._uncount(item)
-        for allowance in self._budgets_of(item.counted_by):
+        # Instead, take any update of the PDB as the sign that its status no longer counts the pod.
+        if item.state is State.DISCONNECTED and self._pdb_changed_since_eviction_began(item):
+            self._release_pdb_reservation(item)
+        for allowance in self._budgets_of(item.allowance_keys):
             allowance.granted_at = now
         is_paced_by_drain = item.workload is not None or item.pod.uid in self._held_back_states
         if is_paced_by_drain:
             self.last_delayed_at = now
-        self._set_state(item, State.TERMINATING, now)
+        self._set_state(item, State.TERMINATING, restart_wait_at=now)
 
-    def _pdb_already_excludes(self, item: _Item) -> bool:
-        """Return whether the PDB of a disconnected pod has been updated since the pod's eviction began."""
+    def _pdb_changed_since_eviction_began(self, item: _Item) -> bool:
         return item.budgets_at_eviction != self.budgets_covering(item.pod)
 
     def _on_budget_exhausted(self, item: _Item, answer: BudgetExhausted, now: float) -> None:
@@ -546,7 +554,9 @@ class EvictionQueue:
         else:
             allowance.has_refused = True
             allowance.try_anyway_at = now + (answer.retry_after_s or TRY_ANYWAY_S)
-        can_wait_for_pdb_update = answer.retry_after_s is None and key in item.limiting_allowances()
+        # The server sends Retry-After if the disruption controller has not processed the PDB yet. Without that header,
+        # the PDB is simply used up, and the watch reports when it allows an eviction again.
+        can_wait_for_pdb_update = answer.retry_after_s is None and key in item.required_allowances()
         if can_wait_for_pdb_update:
             self._set_state(item, State.QUEUED)
             self._enqueue(item)
@@ -562,13 +572,13 @@ class EvictionQueue:
         if answer.overlapping:  # several PDBs cover the pod: retry for a while, in case somebody replaces a PDB
             if item.overlapping_since is None:
                 item.overlapping_since = now
-            names = ", ".join(allowance.budget.name for allowance in self._budgets_of(item.counted_by))
+            names = ", ".join(allowance.budget.name for allowance in self._budgets_of(item.allowance_keys))
             if names:
                 why = f"matched by several PDBs ({names}), so the API server refuses to evict it"
             if now - item.overlapping_since > OVERLAP_S:
                 item.why = why
                 item.remedy = ONE_BUDGET
-                self._set_state(item, State.DENIED, now)
+                self._set_state(item, State.DENIED, restart_wait_at=now)
                 return
         self._schedule_retry(item, why, answer.retry_after_s, now)
 
@@ -635,7 +645,7 @@ class _WaitDescriber:
             return _WaitCause(is_moving=True)
         if item.state in _MOVE_REASONS:
             return _WaitCause(message=_MOVE_REASONS[item.state])
-        for key in item.limiting_allowances():
+        for key in item.required_allowances():
             allowance = self.budgets.get(key) or self.workloads[key]
             if item.state is State.QUEUED and not allowance.allows_eviction():
                 return _WaitCause(allowance_key=key)

@@ -44,8 +44,6 @@ HEARTBEAT_TIMEOUT_S = 25 * 60.0
 EVICTOR = "imperative-eviction.k8s.io/evictor"
 #: The longest report of a responder in a message.
 MAX_REPORT_LENGTH = 200
-#: Puts a pod back into the queue.
-_REQUEUE = TryLater(TURN, retry_after_s=0.0)
 
 
 class RequestMode(StrEnum):
@@ -85,16 +83,17 @@ class Requester:
         # Source: the evictor leaves the object of a finished pod in place.
         if pod.finished or pod.deleting_since is not None:
             return False
+        if pod.responders:  # they take precedence over `--grace-period`
+            return True
         # A request has no grace period, so only a direct eviction can apply `--grace-period`.
-        needs_direct_eviction = self._drain.params.grace_period_s is not None and not pod.responders
-        return not needs_direct_eviction
+        return self._drain.params.grace_period_s is None
 
     def request(self, pod: Pod, timeout_s: float) -> None:
         """Request the eviction of `pod`."""
 
         def create() -> TaskResult:
-            # The evictor repeats a refused eviction forever, with pauses of up to 10 minutes. So a pod that has no
-            # other responder waits in the queue, which follows PDBs and reports denials.
+            # The evictor repeats a refused eviction forever, with pauses of up to 10 minutes. So if it is the only
+            # responder, create the request only after a dry run passes. The queue retries or reports a refusal.
             if not pod.responders:
                 answer = self._drain.writer.would_evict(pod, grace_s=None, timeout_s=timeout_s)
                 if not isinstance(answer, Evicted):
@@ -133,7 +132,7 @@ class Requester:
         for pod in self._queue.pods_in(State.REQUESTED):
             request = by_pod.get(pod.uid)
             if request is None:  # somebody has deleted it, or it is newer than this list
-                self._notify(Answered(pod, _REQUEUE))
+                self._requeue(pod)
             elif request.failure:
                 self._fall_back(pod, request.failure)
             elif request.evicted:  # a responder has stopped the pod, but the Pod object still has to be deleted
@@ -159,7 +158,11 @@ class Requester:
         if why and pod.responders:
             self._drain.warn_continuing_without(f"the responders of {pod.key}", why)
         self._fallbacks.add(pod.uid)
-        self._notify(Answered(pod, _REQUEUE))
+        self._requeue(pod)
+
+    def _requeue(self, pod: Pod) -> None:
+        """Put the pod back into the queue, as if the API server had asked for an immediate retry."""
+        self._notify(Answered(pod, TryLater(TURN, retry_after_s=0.0)))
 
 
 def _is_being_handled(request: EvictionRequest, wall: float) -> bool:

@@ -34,8 +34,8 @@ class Expectations(StepFacts, frozen=True, kw_only=True):
     #: Pod -> why it cannot be replaced first, although `--move-first always` requires that.
     unmovable: dict[str, list[str]] = msgspec.field(default_factory=dict, name="stay")
     without_room: list[str] = []  # the workloads with a Ready pod that no other node can run
-    notes: list[str] = []
-    #: What the drain has to do without, such as `another node for 2 pods` -> why.
+    notes: list[str] = []  # one for each PDB that blocks the drain permanently
+    #: What the drain lacks -> why. Each key completes "without …", such as `another node for 2 pods`.
     degradations: dict[str, str] = msgspec.field(default_factory=dict, name="without")
 
 
@@ -75,19 +75,23 @@ def _needs_another_node(pod: Pod) -> bool:
 
 
 def _may_relabel(strategy: EvictionStrategy) -> bool:
-    """Return whether the drain changes a label of the pod, or may decide to when it reaches this node."""
+    """Return whether the drain changes a label of the pod, or still may.
+
+    Strategies are computed again when the drain starts, so a pod that needs no move now may need one then.
+    """
     deployment = strategy.deployment
     can_move = deployment is not None and deployment.max_surge > 0 and strategy.obstacle is None
     return strategy.relabels or can_move
 
 
 def _impacts_on(survey: DrainSurvey, node: str) -> list[tuple[str, PodImpact]]:
-    """Return the workload's name and the latest forecast for each pod on the node."""
+    """Return the workload's name and the forecast for each pod on the node, once for each pod."""
     by_pod = {}
     for workload in survey.forecast.applications:
         for impact in workload.impacts:
             if impact.node == node:
-                by_pod[impact.name] = (workload.name, impact)  # a later impact on the same pod wins
+                pod_key = impact.name
+                by_pod[pod_key] = (workload.name, impact)  # if a pod has several impacts, the last one counts
     return list(by_pod.values())
 
 

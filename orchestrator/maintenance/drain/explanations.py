@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -41,7 +41,7 @@ def _why_others_are_unschedulable(reader: KubeReader, drained: str) -> str | Non
     """Describe what keeps pods off the other nodes, if none of them is schedulable."""
     try:
         others = [node for node in reader.nodes() if node.name != drained]
-    except ApiForbidden:  # as when a run is resumed
+    except ApiForbidden:  # `resume` does not require the permission to list nodes
         return None
     has_schedulable_node = any(not obstacles(node) for node in others)
     return None if has_schedulable_node else why_no_node(others)
@@ -113,22 +113,30 @@ class Explanations:
         waiting_pods = [self._pods[key] for key in waiting.pods]
         if waiting.is_late:
             return Explanation(causes=find_warnings(reader, waiting_pods))
-        pods = reader.pods_of(budget) if budget else waiting.unready
-        unready = tuple(pod for pod in pods if not pod.ready and not pod.finished)
+        if budget:
+            return self._explain_unready(reader.pods_of(budget), waiting_pods)
+        explanation = self._explain_unready(waiting.unready, waiting_pods)
+        return replace(explanation, unready=())  # `why` takes them from `waiting`, which the watch keeps up to date
+
+    def _explain_unready(self, replicas: Iterable[Pod], waiting_pods: Iterable[Pod]) -> Explanation:
+        """Find out why some `replicas` are not ready, or else why `waiting_pods` get no replacements."""
+        reader = self._drain.writer
+        unready = tuple(pod for pod in replicas if not pod.ready and not pod.finished)
         unschedulable = any(pod.waiting_reason == "Unschedulable" for pod in unready)
         no_node = _why_others_are_unschedulable(reader, self._drain.node) if unschedulable else None
         causes = find_causes(reader, unready, waiting_pods)
-        unready_of_pdb = unready if budget else ()  # those of a workload are in `waiting.unready`, and more recent
-        return Explanation(unready_of_pdb, no_node, causes, cannot_create_pods=bool(causes) and not unready)
+        return Explanation(
+            unready=unready, no_node=no_node, causes=causes, cannot_create_pods=bool(causes) and not unready
+        )
 
     def of(self, waiting: Waiting) -> Explanation:
         """Return what has been found out so far."""
         return self.found.get(_explanation_key(waiting)) or Explanation()
 
-    def _lacks_pods(self, waiting: Waiting) -> bool:
-        """Return whether the PDB is blocked by missing replicas, and not by its spec."""
-        spec_allows_evictions = self._queue.granted_at(waiting.budget) > -math.inf  # it has allowed one in this drain
-        return self.of(waiting).cannot_create_pods or spec_allows_evictions
+    def _pdb_spec_is_not_the_cause(self, waiting: Waiting) -> bool:
+        """Return whether missing pods explain the wait. A spec that has allowed an eviction cannot be the cause."""
+        has_allowed_eviction = math.isfinite(self._queue.granted_at(waiting.budget))
+        return self.of(waiting).cannot_create_pods or has_allowed_eviction
 
     def _operator_will_open_pdb(self, waiting: Waiting) -> bool:
         """Return whether the PDB blocks evictions on purpose, until its operator has reacted to the drain."""
@@ -137,7 +145,7 @@ class Explanations:
     def why(self, waiting: Waiting) -> str:
         """Describe what pods wait for, with the unready pods of their PDB or workload."""
         found = self.of(waiting)
-        why = reword_for_missing_pods(waiting.why) if self._lacks_pods(waiting) else waiting.why
+        why = reword_for_missing_pods(waiting.why) if self._pdb_spec_is_not_the_cause(waiting) else waiting.why
         if self._operator_will_open_pdb(waiting):
             why = reword_for_opening_on_demand(why)
         parts = [why, describe_unready(found.unready or waiting.unready, self._clock.wall())]
@@ -164,7 +172,7 @@ class Explanations:
         for waiting in progress.waiting:
             budget = self._queue.budget(waiting.budget)
             blocker = why_closed(budget) if budget else None
-            may_open = self._lacks_pods(waiting) or self._operator_will_open_pdb(waiting)
+            may_open = self._pdb_spec_is_not_the_cause(waiting) or self._operator_will_open_pdb(waiting)
             if blocker and blocker.is_permanent and not may_open:
                 hints.append(f"PDB {waiting.budget}: {blocker.remedy}")
         hints += [waiting.remedy for waiting in progress.waiting if waiting.remedy]

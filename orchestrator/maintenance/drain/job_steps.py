@@ -26,20 +26,20 @@ from orchestrator.output.text import count, short_duration
 from orchestrator.text import elapsed, names
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from orchestrator.engine.actions import StepContext
     from orchestrator.kube.model import Pod
     from orchestrator.kube.protocols import KubeReader
 
 
-def describe_jobs(pods: Iterable[Pod], now: float) -> list[str]:
-    """Describe the Jobs that run in `pods`, the oldest first. `now` is wall-clock time."""
+def describe_jobs(pods: Iterable[Pod], now: float) -> dict[str, str]:
+    """Return name -> description of the Jobs that run in `pods`, the oldest first. `now` is wall-clock time."""
     jobs: dict[str, list[Pod]] = defaultdict(list)
     for pod in sorted(pods, key=lambda pod: pod.created):
         if pod.controller and runs_job(pod):
             jobs[f"{pod.namespace}/{pod.controller.name}"].append(pod)
-    return [f"{job} ({_details(own, now)})" for job, own in jobs.items()]
+    return {job: f"{job} ({_details(own, now)})" for job, own in jobs.items()}
 
 
 def _details(pods: Sequence[Pod], now: float) -> str:
@@ -70,7 +70,9 @@ class AwaitJobs(Wait):
         jobs: list[str]  # descriptions of the running Jobs
 
     def probe(self, reader: KubeReader, step: Step[Params]) -> Facts:
-        return self.Facts(unschedulable=reader.node(step.node).unschedulable, jobs=self._read_jobs(reader, step))
+        node = reader.node(step.node)
+        jobs = self._read_jobs(reader, step)
+        return self.Facts(unschedulable=node.unschedulable, jobs=list(jobs.values()))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Return Needed while a Job runs; Blocked if new Jobs can start on the node."""
@@ -85,25 +87,28 @@ class AwaitJobs(Wait):
         return Needed(what, again=True)
 
     def watch(self, reader: KubeReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        """Only poll, so that a timeout can list the Jobs and the flags that would evict them."""
-        jobs: list[str] = []
+        """Poll until the Jobs finish. On timeout, raise an error that lists them."""
+        jobs: dict[str, str] = {}  # from the latest poll, for the error
 
-        def check() -> str:
+        def describe_wait() -> str:
             nonlocal jobs
             jobs = self._read_jobs(reader, step)
-            return f"{count(len(jobs), 'Job')} to finish: {names(jobs)}" if jobs else ""
+            return f"{count(len(jobs), 'Job')} to finish: {names(list(jobs.values()))}" if jobs else ""
 
-        problem_after_polling(run, check, (run.deadline or 0.0) - run.clock.now())
+        remaining_s = (run.deadline or 0.0) - run.clock.now()
+        problem_after_polling(run, describe_wait, remaining_s)
         if jobs:
-            late = f"{count(len(jobs), 'Job')} on {step.node} did not finish within {elapsed(step.timeout_s or 0)}"
-            job_names = [description.partition(" ")[0] for description in jobs]
-            at_risk = accept_flag(AT_RISK, ",".join(job_names))
-            raise GoalNotReached(
-                "\n".join([f"{late}; no pod was evicted", *(f"  {job}" for job in jobs)]),
-                remedy="resume to wait that long again; the node stays cordoned\n"
-                "--wait-for-jobs 0 evicts the Jobs instead, and their work is lost",
-                with_flags=("--wait-for-jobs 0", at_risk),
-            )
+            raise _timeout_error(step, jobs)
 
-    def _read_jobs(self, reader: KubeReader, step: Step[Params]) -> list[str]:
+    def _read_jobs(self, reader: KubeReader, step: Step[Params]) -> dict[str, str]:
         return describe_jobs(reader.pods_on(step.node, step.params.pod_selector).pods, self.clock.wall())
+
+
+def _timeout_error(step: Step[AwaitJobs.Params], jobs: Mapping[str, str]) -> GoalNotReached:
+    late = f"{count(len(jobs), 'Job')} on {step.node} did not finish within {elapsed(step.timeout_s or 0)}"
+    return GoalNotReached(
+        "\n".join([f"{late}; no pod was evicted", *(f"  {description}" for description in jobs.values())]),
+        remedy="resume to wait that long again; the node stays cordoned\n"
+        "--wait-for-jobs 0 evicts the Jobs instead, and their work is lost",
+        with_flags=("--wait-for-jobs 0", accept_flag(AT_RISK, ",".join(jobs))),
+    )

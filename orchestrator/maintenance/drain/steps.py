@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import nullcontext
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -83,6 +83,14 @@ def _dry_run_eviction(
     return answer
 
 
+@dataclass(frozen=True, slots=True)
+class _RequestLookup:
+    """The result of listing a node's EvictionRequests."""
+
+    count: int | None = None  # None if the drain does not use them
+    permission_error: ApiForbidden | None = None
+
+
 class Drain(Converge):
     """`node.drain`: evict the pods of a node."""
 
@@ -114,6 +122,10 @@ class Drain(Converge):
         stranded: list[str] = []  # those of them that no other node can run
         has_storage_pods: bool = False  # some pods serve the volumes of others, and go last
 
+        @property
+        def uses_eviction_requests(self) -> bool:
+            return self.eviction_request_count is not None
+
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
         self._shared = self.tools.shared(SharedState)
@@ -132,32 +144,25 @@ class Drain(Converge):
         classified = classify_pods(reader, step.node, step.params, self.clock.wall())
         to_evict = [verdict.pod for verdict in classified.having(PodAction.EVICT)]
         node = reader.node(step.node)
-        requests, requests_error = _count_requests(reader, step)
-        expected = expectations(reader, read_survey(), step.node, to_evict) if to_evict else Expectations()
+        requests = _look_up_requests(reader, step)
+        expected = Expectations()
         if to_evict:
-            expected = _with_degradations(expected, node, requests_error)
+            expected = expectations(reader, read_survey(), step.node, to_evict)
+            expected = _with_degradations(expected, node, requests.permission_error)
 
         interrupted = [pod for pod in to_evict if is_interrupted(pod, step.params.interrupt)]
         stranded = _without_other_node(interrupted, read_survey(), step.node) if interrupted else []
+        refused_interrupts = interruption.refusals(reader, interrupted, classified.budgets)
 
-        blockers = classified.having(PodAction.REFUSE)
-        reasons = [reason for verdict in blockers for reason in verdict.reasons]
-        fixable = _reasons_by_pod(verdict for verdict in blockers if verdict.is_fixable_blocker)
-        refused = _reasons_by_pod(verdict for verdict in blockers if not verdict.is_fixable_blocker)
-        refused |= interruption.refusals(reader, interrupted, classified.budgets)
         _, *last_groups = groups(to_evict, step.params.evict_last)
-        return self.Facts(
+        facts = self.Facts(
             **msgspec.structs.asdict(expected),
             unschedulable=node.unschedulable,
             pods_to_evict=[pod.key for pod in to_evict],
-            refused=refused,
-            fixable_blockers=fixable,
-            flags=sorted({reason.flag for reason in reasons if reason.flag}),
-            remedies=sorted({reason.remedy for reason in reasons if reason.remedy}),
             ignoring_cordon=_ignoring_cordon(to_evict),
             pinned=[pod.key for pod in to_evict if pod.pinned],
             conditions_missing=step.params.node_conditions and self._conditions.missing(node),
-            eviction_request_count=requests,
+            eviction_request_count=requests.count,
             responders=sorted({name for pod in to_evict for name in pod.responders}),
             job_pods=list(classified.jobs),
             has_storage_pods=any(map(serves_volumes, to_evict)),
@@ -165,6 +170,7 @@ class Drain(Converge):
             interrupted=interruption.ready_pods(reader, _workload_names(interrupted)),
             stranded=_workload_names(stranded),
         )
+        return _with_blockers(facts, classified, refused_interrupts)
 
     def decide(self, facts: Facts, step: Step[DrainParams], history: History) -> Decision:
         """Return Blocked if a pod must not be evicted, or if the node is schedulable."""
@@ -175,8 +181,7 @@ class Drain(Converge):
             remedy = f"to evict these pods without replacing them first, use {flag}"
             return refusal(step.node, facts.unmovable, remedies=[remedy])
         recreated = _recreated_on_node(facts.ignoring_cordon, recorded(history, step.id, self.Facts))
-        awaited_job_pods = facts.refused  # any other refused pod has blocked the drain above
-        pods_left = len(facts.pods_to_evict) + len(facts.fixable_blockers) + len(awaited_job_pods) - len(recreated)
+        pods_left = _count_pods_left(facts, recreated)
         what = "; ".join(_describe(facts, step.params, pods_left, recreated))
         if not facts.unschedulable:
             return Blocked(
@@ -189,19 +194,25 @@ class Drain(Converge):
         return Needed(what, again=True) if unfinished else Done(what)
 
     def apply(self, writer: KubeWriter, step: Step[DrainParams], facts: Facts, run: StepContext) -> None:
+        """Remove the pods. Three orderings are nested, from the outside in.
+
+        1. Stages: ordinary pods, then those of `--interrupt`, then storage pods (`_evict_in_three_stages`).
+        2. Groups in a stage: the pods of `--evict-last` follow the others (`_evict_groups`).
+        3. Phases in a group: the only backend of an admission webhook goes first (`_run_eviction_loops`).
+        """
         for what, why in facts.degradations.items():
             run.emit("drain.degraded", level="warning", what=what, why=why)
         sets_conditions = step.params.node_conditions
         conditions = self._conditions.around_drain(writer, step.node, run) if sets_conditions else nullcontext()
         with self._shared.draining(step.node, step.id), conditions:
             if step.params.interrupt or facts.has_storage_pods:
-                self._evict_storage_pods_last(writer, step, run, facts)
+                self._evict_in_three_stages(writer, step, run, facts)
             else:
                 self._evict_groups(writer, step, run, facts)
-            if facts.eviction_request_count is not None:
+            if facts.uses_eviction_requests:
                 withdraw(writer, step.node, run)
 
-    def _evict_storage_pods_last(
+    def _evict_in_three_stages(
         self, writer: KubeWriter, step: Step[DrainParams], run: StepContext, facts: Facts
     ) -> None:
         """Remove the ordinary pods, then those of `--interrupt`, and last the pods that serve their volumes."""
@@ -220,29 +231,24 @@ class Drain(Converge):
         skip_storage_pods: bool = False,
     ) -> None:
         """Evict the pods in the order of `--evict-last`, except those of `--interrupt`."""
-        selectors = (None, *step.params.evict_last)  # the first group has the pods that no selector matches
-        for index, selector in enumerate(selectors):
+        selectors = step.params.evict_last
+        group_count = 1 + len(selectors)  # the first group has the pods that no selector matches
+        for index in range(group_count):
             # List the pods again: they may have changed while the previous group was evicted.
             classified = classify_pods(writer, step.node, step.params, run.clock.wall())
+            classified = replace(classified, uses_eviction_requests=facts.uses_eviction_requests)
             remaining = _remaining_pods(classified, step.params, run.first_facts(facts))
             if skip_storage_pods:
                 remaining = [pod for pod in remaining if not serves_volumes(pod)]
-            pod_groups = groups(remaining, step.params.evict_last)
-            pods = pod_groups[index]
+            pods, *later_groups = groups(remaining, selectors)[index:]
             if not pods:
                 continue
-            if selector is not None:
-                run.emit("drain.group", selector=selector, pods=len(pods))
+            if index > 0:
+                run.emit("drain.group", selector=selectors[index - 1], pods=len(pods))
             try:
-                self._evict_and_report(
-                    writer,
-                    step,
-                    run,
-                    replace(classified, uses_eviction_requests=facts.eviction_request_count is not None),
-                    pods,
-                )
+                self._evict_and_report(writer, step, run, classified, pods)
             except (GoalNotReached, Refused) as err:
-                if waiting := [pod.key for group in pod_groups[index + 1 :] for pod in group]:
+                if waiting := [pod.key for group in later_groups for pod in group]:
                     err.add_note(f"not evicted yet because of --evict-last: {names(waiting)}")
                 raise
 
@@ -298,29 +304,35 @@ class Drain(Converge):
         pods: tuple[Pod, ...],
         strategies: Mapping[str, EvictionStrategy],
     ) -> None:
-        """Evict the backends of admission webhooks first. Continue after a failed move, then fail if pods stay."""
-        for phase in webhooks_first(pods, strategies):
-            with self.tools.make_workers(step.params.parallel) as workers:
-                drain = DrainContext(
-                    node=step.node,
-                    pods=phase,
-                    strategies=strategies,
-                    params=step.params,
-                    started_at=run.clock.now(),
-                    writer=writer,
-                    run=run,
-                    workers=workers,
-                    shared=self._shared,
-                )
-                NodeDrain(drain, classified).run()
-        self._raise_if_pods_must_stay(writer, step.node, run, strategies)
+        """Evict the backends of admission webhooks first. Continue after a failed move, then fail if pods stay.
 
-        # Any pod that is still kept was waiting for a failed move that has since recovered, so it can go now.
-        kept = self._shared.kept[step.node]
-        kept_pods = tuple(pod for pod in pods if pod.key in kept.without_other_node)
-        if kept_pods:
-            kept.without_other_node.clear()
-            self._run_eviction_loops(writer, step, run, classified, kept_pods, strategies)
+        Repeat that for the pods that were kept because of a failed move that has since recovered.
+        """
+        while pods:
+            for phase in webhooks_first(pods, strategies):
+                with self.tools.make_workers(step.params.parallel) as workers:
+                    drain = DrainContext(
+                        node=step.node,
+                        pods=phase,
+                        strategies=strategies,
+                        params=step.params,
+                        started_at=run.clock.now(),
+                        writer=writer,
+                        run=run,
+                        workers=workers,
+                        shared=self._shared,
+                    )
+                    NodeDrain(drain, classified).run()
+            self._raise_if_pods_must_stay(writer, step.node, run, strategies)
+            pods = self._pop_kept_pods(step.node, pods)  # no failed move holds them any longer
+
+    def _pop_kept_pods(self, node: str, pods: Iterable[Pod]) -> tuple[Pod, ...]:
+        """Return those `pods` that were kept because no other node can run them, and stop keeping them."""
+        kept_keys = self._shared.kept[node].without_other_node
+        released = tuple(pod for pod in pods if pod.key in kept_keys)
+        if released:
+            kept_keys.clear()
+        return released
 
     def _raise_if_pods_must_stay(
         self, writer: KubeWriter, node: str, run: StepContext, strategies: Mapping[str, EvictionStrategy]
@@ -342,6 +354,22 @@ def _with_degradations(expected: Expectations, node: Node, requests_error: ApiFo
     return msgspec.structs.replace(expected, degradations=degradations)
 
 
+def _with_blockers(
+    facts: Drain.Facts, classified: ClassifiedPods, refused_interrupts: Mapping[str, list[str]]
+) -> Drain.Facts:
+    """Add the pods that must not be removed, and the flags and fixes that would change that."""
+    blockers = classified.having(PodAction.REFUSE)
+    reasons = [reason for verdict in blockers for reason in verdict.reasons]
+    refused = _reasons_by_pod(verdict for verdict in blockers if not verdict.is_fixable_blocker)
+    return msgspec.structs.replace(
+        facts,
+        refused={**refused, **refused_interrupts},
+        fixable_blockers=_reasons_by_pod(verdict for verdict in blockers if verdict.is_fixable_blocker),
+        flags=sorted({reason.flag for reason in reasons if reason.flag}),
+        remedies=sorted({reason.remedy for reason in reasons if reason.remedy}),
+    )
+
+
 def _without_other_node(pods: Iterable[Pod], survey: DrainSurvey, node: str) -> list[Pod]:
     strategies = survey.strategies_on(node)
     return [pod for pod in pods if not strategies.get(pod.key, PLAIN_EVICTION).fits_elsewhere]
@@ -354,14 +382,24 @@ def _remaining_pods(classified: ClassifiedPods, params: DrainParams, first_facts
 
 
 def _blocking_pods(facts: Drain.Facts, *, cordon_has_run: bool) -> dict[str, list[str]]:
-    """Return the pods that block the drain, with the reasons."""
-    if cordon_has_run:  # then the drain waits for problems that somebody can fix at any time
+    """Return the pods that make the step refuse the drain, with the reasons.
+
+    Before the cordon, fixable blockers also refuse it. After the cordon, the drain waits for somebody to fix them.
+    """
+    if cordon_has_run:
         return facts.refused
     blocking = facts.refused | facts.fixable_blockers
-    # Jobs finish before the drain, so they need no flag, and no PDB blocks them.
+    # The wait for Jobs follows the cordon, so it is still ahead: these pods will have finished before the drain.
     for key in facts.job_pods:
         blocking.pop(key, None)
     return blocking
+
+
+def _count_pods_left(facts: Drain.Facts, recreated: Mapping[str, str]) -> int:
+    """Count the pods that still have to leave the node: now, after a fix, or when their Jobs finish."""
+    evictable_count = len(facts.pods_to_evict) - len(recreated)
+    awaited_job_pods = [key for key in facts.job_pods if key in facts.refused]
+    return evictable_count + len(facts.fixable_blockers) + len(awaited_job_pods)
 
 
 def _recreated_on_node(ignoring_cordon: Mapping[str, str], before: Drain.Facts | None) -> Mapping[str, str]:
@@ -391,17 +429,16 @@ def _reasons_by_pod(verdicts: Iterable[PodVerdict]) -> dict[str, list[str]]:
     return {verdict.pod.key: [reason.text for reason in verdict.reasons] for verdict in verdicts}
 
 
-def _count_requests(reader: KubeReader, step: Step[DrainParams]) -> tuple[int | None, ApiForbidden | None]:
-    """Return the number of the node's EvictionRequests (None if the drain uses none), and any permission error."""
+def _look_up_requests(reader: KubeReader, step: Step[DrainParams]) -> _RequestLookup:
     if not step.params.eviction_requests or step.params.disable_eviction:
-        return None, None
+        return _RequestLookup()
     try:
         requests = reader.eviction_requests(step.node)
     except ApiForbidden as err:
-        return None, err
+        return _RequestLookup(permission_error=err)
     if requests is None:  # the API server does not serve them
-        return None, None
-    return len(requests), None
+        return _RequestLookup()
+    return _RequestLookup(count=len(requests))
 
 
 def _describe(facts: Drain.Facts, params: DrainParams, pods_left: int, recreated: Mapping[str, str]) -> Iterator[str]:
@@ -410,7 +447,7 @@ def _describe(facts: Drain.Facts, params: DrainParams, pods_left: int, recreated
     if pods_left and facts.evict_last_sizes:
         sizes = zip(params.evict_last, facts.evict_last_sizes, strict=True)
         yield "evicted last: " + ", then ".join(f"{count(size, 'pod')} with {selector}" for selector, size in sizes)
-    if pods_left and facts.eviction_request_count is not None:
+    if pods_left and facts.uses_eviction_requests:
         responders = f" (responders: {names(facts.responders)})" if facts.responders else ""
         yield f"using EvictionRequests{responders}"
     if facts.interrupted:

@@ -9,6 +9,11 @@ from orchestrator.maintenance.drain.context import DrainContext
 from orchestrator.maintenance.drain.events import NamespaceRead
 
 _ALL_NODES = ""
+_POD_WATCH = "watch.pods"
+_REPLACEMENT_WATCH = "watch.replacements"
+_PDB_WATCH = "watch.budgets"
+#: The names of the watches that a drain can continue without.
+OPTIONAL_WATCHES = (_REPLACEMENT_WATCH, _PDB_WATCH)
 
 
 class Watches:
@@ -23,27 +28,29 @@ class Watches:
         self._pending_reads = 0
 
     def watch_node_pods(self) -> None:
-        """Watch the pods of the node, unless a pending list may show that all pods have to be watched."""
-        if self._watches_node or self._watches_cluster or self._pending_reads:
+        """Watch the pods of the node."""
+        if self._watches_node or self._watches_cluster:
+            return
+        if self._pending_reads:  # wait for these namespaces: they may call for a cluster-wide watch instead
             return
         self._watches_node = True
         drain = self._drain
-        drain.workers.follow("watch.pods", drain.writer.watch_pods(drain.node, self._listed, drain.params.pod_selector))
+        drain.workers.follow(_POD_WATCH, drain.writer.watch_pods(drain.node, self._listed, drain.params.pod_selector))
 
     def watch_all_pods(self) -> None:
         """Watch the pods of all nodes, to see replacements."""
         if self._watches_cluster:
             return
         self._watches_cluster = True
-        # The loop tolerates a failure of `watch.replacements`, so the only watch of pods must not have that name.
-        name = "watch.replacements" if self._watches_node else "watch.pods"
+        is_optional = self._watches_node  # then the drain sees its own pods even if this watch fails
+        name = _REPLACEMENT_WATCH if is_optional else _POD_WATCH
         self._drain.workers.follow(name, self._drain.writer.watch_pods(_ALL_NODES, self._listed))
 
     def watch_budgets(self) -> None:
         """Watch all PDBs."""
         if not self._watches_budgets:
             self._watches_budgets = True
-            self._drain.workers.follow("watch.budgets", self._drain.writer.watch_budgets())
+            self._drain.workers.follow(_PDB_WATCH, self._drain.writer.watch_budgets())
 
     def read_namespace(self, namespace: str) -> None:
         """List the pods of a namespace. Call `read_finished` when the result arrives."""

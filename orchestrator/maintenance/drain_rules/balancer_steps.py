@@ -3,7 +3,8 @@
 Source: Kubernetes, "Well-Known Labels": service controllers and MetalLB follow the label. Since 1.19 they ignore a
 cordon (kubernetes#90823). No API reports when a balancer has noticed, so these steps wait for a fixed time.
 
-The label is `EXCLUDE_FROM_BALANCERS`. A node's `exclusion` records who set it, by the name in `params.plan`, and when.
+The label is `EXCLUDE_FROM_BALANCERS`. A node's `exclusion` records which run set it, and when. It identifies the run
+by the name of its plan, which every step inherits as `params.plan`.
 """
 
 from __future__ import annotations
@@ -31,11 +32,12 @@ def why_still_needed(node: str, nodes: Iterable[Node], balancers: Iterable[LoadB
     for balancer in balancers:
         if not balancer.local:  # without `externalTrafficPolicy: Local`, any other node can serve
             continue
-        if balancer.nodes is None:
+        endpoint_nodes = balancer.nodes
+        if endpoint_nodes is None:
             if drained:  # no endpoint is left on this node, so the unknown ones do not matter
                 continue
             return f"it may be the last node that serves {balancer.service}, whose endpoints cannot be read"
-        is_only_backend = node in balancer.nodes and others.isdisjoint(balancer.nodes)
+        is_only_backend = node in endpoint_nodes and others.isdisjoint(endpoint_nodes)
         if is_only_backend:
             return f"it is the last node that serves {balancer.service}"
     return ""
@@ -62,7 +64,8 @@ class LeaveBalancers(Converge):
         #: How long ago this run set the label; None if it did not.
         labeled_for_s: float | None = msgspec.field(default=None, name="since_s")
         why_must_stay: str = msgspec.field(default="", name="needed_because")
-        local: bool = False  # balancers send requests straight to pods on the node
+        #: Balancers send requests straight to pods on the node.
+        has_local_endpoints: bool = msgspec.field(default=False, name="local")
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
@@ -77,7 +80,7 @@ class LeaveBalancers(Converge):
             labeled=EXCLUDE_FROM_BALANCERS in node.labels,
             labeled_for_s=max(0.0, self.clock.wall() - own.at) if own else None,
             why_must_stay=why_still_needed(step.node, nodes, balancers, drained=step.params.drained),
-            local=any(step.node in (each.nodes or ()) for each in balancers),
+            has_local_endpoints=any(step.node in (each.nodes or ()) for each in balancers),
         )
 
     def probe_for_preview(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Facts:
@@ -102,7 +105,7 @@ class LeaveBalancers(Converge):
                 run.guard()
                 exclusion = BalancerExclusion(step.params.plan, self.clock.wall())
                 writer.exclude_from_balancers(writer.node(step.node), exclusion)
-                facts = self.Facts(labeled=True, labeled_for_s=0.0, local=facts.local)
+                facts = self.Facts(labeled=True, labeled_for_s=0.0, has_local_endpoints=facts.has_local_endpoints)
         _pause(run, _remaining_delay_s(facts, step), _waiting(step))
 
 
@@ -133,9 +136,9 @@ class RejoinBalancers(Converge):
         return self.Facts(excluded=excluded, at=self.clock.wall())
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        # Only in rolling maintenance does another node follow. Its preview runs before `LeaveBalancers` sets the label.
-        another_node_follows = step.params.delay_s > 0
-        will_be_excluded = another_node_follows and not history.has_started
+        is_preview = not history.has_started
+        is_rolling_maintenance = step.params.delay_s > 0  # no other plan has a next node to delay
+        will_be_excluded = is_preview and is_rolling_maintenance  # `LeaveBalancers` has yet to set the label
         if facts.excluded or will_be_excluded:
             return Needed("remove the label that the run set")
         first = recorded(history, step.id, self.Facts)
@@ -157,7 +160,7 @@ def _own_exclusion(node: Node, step: Step[Any]) -> BalancerExclusion | None:
 
 
 def _remaining_delay_s(facts: LeaveBalancers.Facts, step: Step[LeaveBalancers.Params]) -> float:
-    waits_in_this_step = step.params.drained or facts.local
+    waits_in_this_step = step.params.drained or facts.has_local_endpoints
     if facts.labeled_for_s is None or not waits_in_this_step:
         return 0.0
     return step.params.delay_s - facts.labeled_for_s

@@ -15,7 +15,8 @@ OVERLAP_S = 60.0
 #: The hint for pods that their PDB protects although they are not ready. Source: policy/v1
 #: `unhealthyPodEvictionPolicy`: by default, such pods may only go while enough others are healthy.
 ALLOW_UNHEALTHY = "set `unhealthyPodEvictionPolicy: AlwaysAllow` to let unready pods be evicted"
-#: What a PDB that needs all its pods says; `reword_for_missing_pods` corrects it.
+#: Part of the explanation of every permanently closed PDB. A PDB that requires all its pods may only look that way, so
+#: callers that know more replace this phrase, with the `reword_for_…` functions.
 _NEVER = "it can never allow an eviction"
 #: The hint for overlapping PDBs.
 ONE_BUDGET = "change the selectors so that only one PDB matches each pod"
@@ -64,7 +65,8 @@ def _explain_numbers(budget: Budget) -> ClosedBudget:
         return ClosedBudget(f"its pods have no controller, so {_NEVER}", "set its `minAvailable` to an integer")
     if budget.needed >= budget.expected:
         remedy = "relax the PDB to allow one unavailable pod"
-        if budget.rule.startswith("minAvailable") and not budget.rule.endswith("%"):
+        has_integer_min_available = budget.rule.startswith("minAvailable") and not budget.rule.endswith("%")
+        if has_integer_min_available:
             remedy = f"add a replica, or {remedy}"
         return ClosedBudget(f"{_NEVER} ({numbers})", remedy)
     if budget.healthy <= budget.needed:

@@ -4,7 +4,8 @@ A pod moves in these steps. Its Deployment does not change.
 
 1. The pod loses the label `pod-template-hash`. Its ReplicaSet releases it, and creates a replacement.
 2. The replacement becomes ready on another node. Both pods serve.
-3. The old pod is evicted.
+3. If necessary, the old pod leaves its Services: the labels that they select are changed.
+4. The old pod is evicted.
 
 From step 1 on, `pod.move` records the pod's ReplicaSet, and the original values of the labels that were changed.
 
@@ -26,7 +27,8 @@ if TYPE_CHECKING:
 #: The label that ties a pod to the ReplicaSet of a Deployment. Those of other owners, such as Argo Rollouts, have other
 #: names. Source: apps/v1 `DefaultDeploymentUniqueLabelKey`.
 HASH_LABEL = "pod-template-hash"
-#: The value of a label while the pod is out of its Services. Admission policies may require the label itself.
+#: The value of a selector label while the pod is out of its Services. The label is changed, not removed, because
+#: admission policies may require it.
 DISCONNECTED_VALUE = "moved"
 
 
@@ -82,12 +84,12 @@ def record_of_move(pod: Pod, serving: int, run: str, now: float) -> MoveRecord:
     `serving` is the number of its Deployment's pods that served before the move.
     """
     if pod.move:
-        return existing_record(pod)
+        return record_without_service_labels(pod)
     return MoveRecord(replica_set_of(pod), {HASH_LABEL: pod.labels[HASH_LABEL]}, serving, run, now)
 
 
-def existing_record(pod: Pod) -> MoveRecord:
-    """Return the record of a moving pod without Service labels, which it only has while it is out of its Services."""
+def record_without_service_labels(pod: Pod) -> MoveRecord:
+    """Return a copy of the pod's move record whose only label is the pod-template-hash."""
     assert pod.move is not None  # noqa: S101
     return replace(pod.move, labels={HASH_LABEL: original_labels(pod)[HASH_LABEL]})
 

@@ -21,26 +21,26 @@ if TYPE_CHECKING:
     from orchestrator.kube.protocols import KubeReader, KubeWriter
     from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 
-#: From the moment at which a pod has left its Services until it is evicted: its last connections arrive, and requests
-#: that have begun get their answers. Overloaded nodes have kept sending connections for another 2 s.
-QUIET_S = 3.0
+#: How long a pod keeps running after it has left its Services, so that it can accept its last connections and
+#: answer their requests. Overloaded nodes have kept sending connections for another 2 s.
+CONNECTION_DRAIN_S = 3.0
 #: The same for clients that find pods by DNS. Source: kubeadm's Corefile, `ttl 30`.
-DNS_S = 30.0
+DNS_TTL_S = 30.0
 #: The shortest pause. Source: kube-proxy's `minSyncPeriod` is 1 s by default.
-MIN_QUIET_S = 1.2
+MIN_CONNECTION_DRAIN_S = 1.2
 #: The polling interval for EndpointSlices, and how long to poll before the drain continues anyway.
 POLL_S = 0.1
 ENDPOINTS_TIMEOUT_S = 10.0
 
 
-def quiet_s(strategy: EvictionStrategy, rounds: int = 1) -> float:
+def connection_drain_s(strategy: EvictionStrategy, rounds: int = 1) -> float:
     """Return how long a pod serves after it has left its Services.
 
     If `maxSurge` makes a Deployment's pods leave in several `rounds`, each round gets a shorter pause.
     """
     if strategy.headless:
-        return max(MIN_QUIET_S, DNS_S / rounds)
-    return QUIET_S if rounds == 1 else MIN_QUIET_S
+        return max(MIN_CONNECTION_DRAIN_S, DNS_TTL_S / rounds)
+    return CONNECTION_DRAIN_S if rounds == 1 else MIN_CONNECTION_DRAIN_S
 
 
 def leave(
@@ -60,7 +60,10 @@ def leave(
 
 
 def _trigger_pdb_recount(writer: KubeWriter, pod: Pod, ready_siblings: Iterable[Pod]) -> None:
-    """Annotate any one sibling: a change to a pod makes its PDB count its pods again."""
+    """Annotate any one sibling, so that the disruption controller counts the PDB's pods again.
+
+    The change to `pod` itself does not do that: the controller finds a PDB by the new labels, which no longer match.
+    """
     for sibling in ready_siblings:
         still_exists = writer.note_replacement(sibling, pod)
         if still_exists:
@@ -79,14 +82,16 @@ def restore(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[st
 def await_connected(reader: KubeReader, pods: Sequence[Pod], clock: Clock, until: float) -> None:
     """Wait until these ready pods of a namespace get connections, but not beyond `until`."""
     uids = {pod.uid for pod in pods}
-    has_waited = _poll_endpoints(reader, pods[0].namespace, uids.issubset, clock, until)
+    has_waited = _poll_endpoints(reader, pods[0].namespace, lambda connected: uids <= connected, clock, until)
     if has_waited:  # otherwise, the move queue has already waited for PROPAGATION_S since they became ready
         clock.sleep(max(0.0, min(PROPAGATION_S, until - clock.now())))
 
 
 def await_disconnected(reader: KubeReader, pod: Pod, clock: Clock) -> None:
     """Wait until no EndpointSlice lists the pod."""
-    _poll_endpoints(reader, pod.namespace, lambda uids: pod.uid not in uids, clock, clock.now() + ENDPOINTS_TIMEOUT_S)
+    _poll_endpoints(
+        reader, pod.namespace, lambda connected: pod.uid not in connected, clock, clock.now() + ENDPOINTS_TIMEOUT_S
+    )
 
 
 def _poll_endpoints(

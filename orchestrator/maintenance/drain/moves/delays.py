@@ -23,7 +23,7 @@ _START_TIME_FACTOR = 3
 _MIN_START_S = 10.0
 
 
-class Delay(IntEnum):
+class DelayReason(IntEnum):
     """Why a replacement is not ready, the most hopeful first."""
 
     STARTING = auto()
@@ -39,53 +39,55 @@ class Delay(IntEnum):
 
 
 #: The delays in which the replacement does not exist.
-NOT_CREATED = frozenset({Delay.MISSING, Delay.QUOTA, Delay.WEBHOOK_DOWN, Delay.NOT_ADMITTED})
+NOT_CREATED = frozenset({DelayReason.MISSING, DelayReason.QUOTA, DelayReason.WEBHOOK_DOWN, DelayReason.NOT_ADMITTED})
 #: The delays that an eviction does not fix, so that the drain keeps the working pod.
 FAILURES = {
-    Delay.CRASHES: "its replacement is crashing, possibly because of a lock that the old pod holds",
-    Delay.CANNOT_START: "its replacement cannot start",
-    Delay.NO_IMAGE: "its replacement cannot pull its image",
-    Delay.WEBHOOK_DOWN: "its replacement cannot be created",
-    Delay.NOT_ADMITTED: "its replacement is rejected by admission control",
+    DelayReason.CRASHES: "its replacement is crashing, possibly because of a lock that the old pod holds",
+    DelayReason.CANNOT_START: "its replacement cannot start",
+    DelayReason.NO_IMAGE: "its replacement cannot pull its image",
+    DelayReason.WEBHOOK_DOWN: "its replacement cannot be created",
+    DelayReason.NOT_ADMITTED: "its replacement is rejected by admission control",
 }
 #: How long a delay may last. The kubelet repeats a pull or a start after 10, 20 and 40 s. A crash gets more time,
 #: because its cause may be a database that is leaving the same node.
 _WAIT_LIMITS_S = {
-    Delay.NO_NODE: 15.0,
-    Delay.CRASHES: 60.0,
-    Delay.CANNOT_START: 30.0,
-    Delay.NO_IMAGE: 30.0,
-    Delay.MISSING: 15.0,
-    Delay.QUOTA: 15.0,
-    Delay.NOT_ADMITTED: 10.0,
+    DelayReason.NO_NODE: 15.0,
+    DelayReason.CRASHES: 60.0,
+    DelayReason.CANNOT_START: 30.0,
+    DelayReason.NO_IMAGE: 30.0,
+    DelayReason.MISSING: 15.0,
+    DelayReason.QUOTA: 15.0,
+    DelayReason.NOT_ADMITTED: 10.0,
 }
-_REFUSALS = {RefusedBy.QUOTA: Delay.QUOTA, RefusedBy.OUTAGE: Delay.WEBHOOK_DOWN}
+_REFUSALS = {RefusedBy.QUOTA: DelayReason.QUOTA, RefusedBy.OUTAGE: DelayReason.WEBHOOK_DOWN}
 
 
-def delay_of_pod(pod: Pod) -> Delay:
+def delay_of_pod(pod: Pod) -> DelayReason:
     """Return why a pod is not ready."""
     if not pod.node:
-        return Delay.NO_NODE
+        return DelayReason.NO_NODE
     if pod.waiting_reason in _NO_IMAGE:
-        return Delay.NO_IMAGE
+        return DelayReason.NO_IMAGE
     if pod.waiting_reason in _CANNOT_START:
-        return Delay.CANNOT_START
+        return DelayReason.CANNOT_START
     if pod.waiting_reason == "CrashLoopBackOff" or pod.restarts >= _CRASH_LOOP_RESTARTS:
-        return Delay.CRASHES
+        return DelayReason.CRASHES
     # While a kubelet pulls images, mounts volumes or runs init containers, it gives a reason.
-    return Delay.STARTING if pod.phase == "Pending" and pod.waiting_reason else Delay.NOT_READY
+    return DelayReason.STARTING if pod.phase == "Pending" and pod.waiting_reason else DelayReason.NOT_READY
 
 
-def delay_of(new: Iterable[Pod], refusal: Refusal | None) -> Delay:
+def delay_of(new_pods: Iterable[Pod], refusal: Refusal | None) -> DelayReason:
     """Return why a workload waits: its most hopeful new pod counts, since a bad rollout may add failing ones."""
-    missing = _REFUSALS.get(refusal.by, Delay.NOT_ADMITTED) if refusal else Delay.MISSING
-    return min(map(delay_of_pod, new), default=missing)
+    reason_without_pods = _REFUSALS.get(refusal.by, DelayReason.NOT_ADMITTED) if refusal else DelayReason.MISSING
+    return min(map(delay_of_pod, new_pods), default=reason_without_pods)  # the most hopeful sorts first
 
 
-def max_delay_s(delay: Delay, strategy: EvictionStrategy, *, may_stop_first: bool) -> float:
-    """Return how long the delay may last. `may_stop_first`: a rollout would stop all old pods first."""
-    if delay is Delay.NO_NODE and strategy.autoscaled:
+def max_delay_s(delay: DelayReason, strategy: EvictionStrategy, *, rollout_may_stop_all: bool) -> float:
+    """Return how long the delay may last. `rollout_may_stop_all`: maxUnavailable covers all serving pods."""
+    if delay is DelayReason.NO_NODE and strategy.autoscaled:
         return math.inf
-    if delay is Delay.NOT_READY and may_stop_first:  # it may be waiting for the old pod's leader lease
+    if delay is DelayReason.NOT_READY and rollout_may_stop_all:
+        # Such a Deployment's rollouts work even if old and new pods cannot be ready together. So the new pod may be
+        # waiting for the old one's leader lease, and would only become ready after the eviction.
         return max(_MIN_START_S, _START_TIME_FACTOR * (strategy.startup_s or 0.0))
     return _WAIT_LIMITS_S.get(delay, math.inf)

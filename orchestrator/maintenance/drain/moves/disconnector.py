@@ -9,7 +9,7 @@ A pod goes through these stages:
 2. `disconnect` changes its labels, and `_on_left_services` tracks it as a `_DisconnectedPod`. A pod that must keep its
    labels goes to `_evict_without_relabeling` instead, and skips the other stages.
 3. `_on_endpoints_read` finds it in no EndpointSlice, and sets `evict_at` to the end of its pause.
-4. `pop_due` sets `is_evicting` and yields it for eviction, or reconnects it if its PDB is no longer met. A
+4. `pop_due` yields it for eviction, or reconnects it if its PDB is no longer met. A
    reconnected pod returns to stage 1, but only once.
 5. `restore_service_labels` puts its labels back, and stops tracking it.
 """
@@ -59,12 +59,12 @@ class _DisconnectedPod:
     pause_s: float
     left_at: float
     evict_at: float | None = None  # None while an EndpointSlice may list it
-    is_evicting: bool = False
+    is_dispatched: bool = False  # its eviction or its reconnection has begun
 
     @property
     def awaits_endpoints(self) -> bool:
         """Whether the pod still waits to disappear from the EndpointSlices."""
-        return self.evict_at is None and not self.is_evicting
+        return self.evict_at is None and not self.is_dispatched
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,8 +101,8 @@ class Disconnector:
         if self._drain.strategy(pod).in_service:
             self._marked.add(pod.uid)
 
-    def cancel_disconnect(self, pod: Pod) -> None:
-        """Record that the pod is evicted without `disconnect`."""
+    def unmark(self, pod: Pod) -> None:
+        """Record that the pod needs no `disconnect`, or no longer does."""
         self._marked.discard(pod.uid)
 
     def needs_disconnect(self, pod: Pod) -> bool:
@@ -112,8 +112,10 @@ class Disconnector:
     def disconnect(self, pod: Pod, timeout_s: float) -> None:
         """Wait until the replacement gets connections, and take the pod out of its Services if that is safe.
 
-        A pod that keeps its labels is evicted next; `pop_due` yields the others after a pause. A pod without these
-        labels counts for no PDB and may escape a webhook, so a dry run of the eviction has to succeed first.
+        Once the labels that its Services select have changed, PDBs and webhooks may no longer match the pod. So a dry
+        run of the eviction has to succeed first.
+
+        `pop_due` yields the pod after a pause. If it has to stay in its Services, it is evicted without one.
         """
         has_budget = bool(self._evictions.budgets_covering(pod))
         task = _DisconnectTask(
@@ -168,15 +170,15 @@ class Disconnector:
         self._evict_without_relabeling(pod)
 
     def _evict_without_relabeling(self, pod: Pod) -> None:
-        self.cancel_disconnect(pod)
+        self.unmark(pod)
         self._notify(EvictionDue(pod))
 
     def _on_left_services(self, pod: Pod, record: MoveRecord) -> None:
         strategy = self._drain.strategy(pod)
-        pause_s = connections.quiet_s(strategy, self._moves.surge_rounds(pod))
+        pause_s = connections.connection_drain_s(strategy, self._moves.surge_rounds(pod))
         self._disconnected[pod.uid] = _DisconnectedPod(pod, record, strategy.service_labels, pause_s, self._clock.now())
         self._dry_run_passed.add(deployment_key_of(pod))
-        self.cancel_disconnect(pod)
+        self.unmark(pod)
         self._notify(LeftServices(pod))
 
     def poll_endpoints(self, now: float) -> None:
@@ -193,16 +195,16 @@ class Disconnector:
         for entry in tuple(self._disconnected.values()):
             if self._due_at(entry) > now:
                 continue
-            entry.is_evicting = True
+            entry.is_dispatched = True
             pod = entry.pod
             if all(budget.healthy >= budget.needed for budget in self._evictions.budgets_covering(pod)):
                 yield pod
             else:
-                self._retry_disconnect_or_warn(pod)
+                self._mark_for_second_attempt(pod)
                 self._drain.workers.submit(pod.key, partial(self._reconnect, pod))
 
-    def _retry_disconnect_or_warn(self, pod: Pod) -> None:
-        """Mark a reconnected pod again, but only once, so that a flapping PDB cannot make the drain loop."""
+    def _mark_for_second_attempt(self, pod: Pod) -> None:
+        """Mark a pod that is about to be reconnected. Do so only once, or a flapping PDB would make the drain loop."""
         if pod.uid in self._retried:
             self._drain.warn_continuing_without(
                 f"removing {pod.key} from its Services before eviction", "its PDB was no longer met in two attempts"
@@ -232,7 +234,7 @@ class Disconnector:
         return Answered(pod, _PDB_NO_LONGER_MET)
 
     def _due_at(self, entry: _DisconnectedPod) -> float:
-        if entry.is_evicting:
+        if entry.is_dispatched:
             return math.inf
         evict_at = entry.evict_at
         if evict_at is None:  # do not wait forever for the EndpointSlices

@@ -6,17 +6,16 @@ A move takes a pod out of its ReplicaSet by changing a label, so that its replac
 
 from __future__ import annotations
 
-import math
 from typing import TYPE_CHECKING
 
 from orchestrator.kube.protocols import Evicted
 from orchestrator.maintenance.drain.moves import connections
-from orchestrator.maintenance.drain.moves.queue import MoveQueue
+from orchestrator.maintenance.drain.moves.queue import replaced_pods
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
-from orchestrator.maintenance.drain_rules.moved_pods import existing_record
+from orchestrator.maintenance.drain_rules.moved_pods import record_without_service_labels
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
     from orchestrator.engine.actions import StepContext
     from orchestrator.kube.model import Pod
@@ -44,9 +43,9 @@ def finish_or_revert_moves(
     ready first. If all are ready, the one that it deletes would lose requests.
     """
     pods = moving_pods(writer, node)
-    movable = [(pod, strategy) for pod in pods if (strategy := strategies.get(pod.key)) and strategy.deployment]
-    others = pods_in_namespaces(writer, {pod.namespace for pod, _ in movable})
-    replaced = _replaced_pods(movable, others)
+    deployment_pods = [(pod, strategy) for pod in pods if (strategy := strategies.get(pod.key)) and strategy.deployment]
+    namespace_pods = pods_in_namespaces(writer, {pod.namespace for pod, _ in deployment_pods})
+    replaced = replaced_pods(deployment_pods, namespace_pods)
     evicted = set()
     for pod in pods:
         run.guard()
@@ -60,15 +59,6 @@ def finish_or_revert_moves(
     return evicted
 
 
-def _replaced_pods(movable: Sequence[tuple[Pod, EvictionStrategy]], others: Iterable[Pod]) -> dict[str, Sequence[Pod]]:
-    """Return UID -> ready siblings, for each pod that has a ready replacement, however new."""
-    # The queue only counts pods here, so it gets no slots and no time to wait.
-    moves = MoveQueue(
-        movable, others, max_starting=0, replacement_timeout_s=0.0, waits_end_at=0.0, now=0.0, deployment_locks={}
-    )
-    return {pod.uid: moves.ready_siblings(pod) for pod in moves.pop_replaced(now=math.inf)}
-
-
 def _revert_move(writer: KubeWriter, pod: Pod) -> None:
     assert pod.move is not None  # noqa: S101  it is one of `moving_pods`
     writer.relabel(pod, pod.move.labels, record=None)
@@ -80,14 +70,14 @@ def _finish_move(
     """Evict a pod whose replacement serves, as a drain does. Return whether it is terminating or gone."""
     labels = strategy.service_labels
     if not labels:
-        return _evict_after_pause(writer, pod, connections.MIN_QUIET_S, run)
+        return _evict_after_pause(writer, pod, connections.MIN_CONNECTION_DRAIN_S, run)
 
-    record = existing_record(pod)
+    record = record_without_service_labels(pod)
     exists = connections.leave(writer, pod, record, labels, ready_siblings)
     if not exists:
         return True
     connections.await_disconnected(writer, pod, run.clock)
-    is_evicted = _evict_after_pause(writer, pod, connections.quiet_s(strategy), run)
+    is_evicted = _evict_after_pause(writer, pod, connections.connection_drain_s(strategy), run)
     connections.restore(writer, pod, record, labels)
     return is_evicted
 

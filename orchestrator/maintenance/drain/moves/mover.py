@@ -4,14 +4,14 @@ A move removes a pod's pod-template-hash label, so that its ReplicaSet starts a 
 `pod.move` is the record of that on the pod. The pod is then `Released` for eviction, or `Kept` on the node if the
 replacement fails. With `--move-first always`, `move_required` is set: the pod is never evicted without it.
 
-Requests run in workers, which return a callback that the loop runs in its own thread.
+The `…_in_worker` methods send the requests. Each returns a callback, which the loop runs in its own thread.
 """
 
 from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
@@ -28,7 +28,7 @@ from orchestrator.maintenance.drain.events import (
 from orchestrator.maintenance.drain.eviction_queue import QueueView, State
 from orchestrator.maintenance.drain.explanations import describe_unready
 from orchestrator.maintenance.drain.kept_pods import FailedMove
-from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, Delay
+from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, DelayReason
 from orchestrator.maintenance.drain.moves.disconnector import Disconnector
 from orchestrator.maintenance.drain.moves.queue import MoveQueue, Overdue, WorkloadKey, workload_key
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
@@ -36,20 +36,22 @@ from orchestrator.maintenance.drain.stranded import stranded_workloads
 from orchestrator.maintenance.drain_rules.moved_pods import (
     HASH_LABEL,
     deployment_key_of,
-    existing_record,
     lost_service_labels,
     record_of_move,
+    record_without_service_labels,
 )
 from orchestrator.text import names
 
 if TYPE_CHECKING:
-    from orchestrator.kube.model import Deployment, Pod, PodChange
+    from orchestrator.kube.model import Deployment, MoveRecord, Pod, PodChange
     from orchestrator.kube.protocols import EvictionAnswer
 
 #: How long a ReplicaSet and the disruption controller take to react to a change of pods.
 SETTLED_S = 2.0
 #: Between two reads of a Deployment whose pod is moving: it may be scaled, changed or deleted in the meantime.
 READ_S = 2.0
+#: Failing moves end this long before the drain's deadline, so that it reports the failure instead of a timeout.
+_KEEP_PODS_MARGIN_S = 2.0
 #: What a drain does without if pods may not leave their ReplicaSets.
 MOVES_DESCRIPTION = "starting replacements before eviction"
 
@@ -75,7 +77,7 @@ class Mover:
         self._notify = notify
         self._uids = {pod.uid for pod in pods}
         #: By UID, for the pods that have left their ReplicaSets, including those of an interrupted run.
-        self._records = {pod.uid: existing_record(pod) for pod in pods if pod.move}
+        self._records = {pod.uid: record_without_service_labels(pod) for pod in pods if pod.move}
         self._read_at: dict[WorkloadKey, float] = {}  # when to read each Deployment again
         self._warned_namespaces: set[str] = set()
         self._relabels_in_flight = 0  # requests in progress that change labels outside of an eviction
@@ -99,16 +101,15 @@ class Mover:
 
     def _submit_relabel(self, pod: Pod, request: WorkerTask) -> None:
         """Run a request in a worker, and count it until the loop has run the callback that it returns."""
-
-        def send() -> LoopCallback:
-            try:
-                callback = request()
-            except OrchestratorError as err:
-                return partial(self._on_relabel_failed, err)
-            return partial(self._on_relabel_done, callback)
-
         self._relabels_in_flight += 1
-        self._drain.workers.submit(pod.key, send)
+        self._drain.workers.submit(pod.key, partial(self._relabel_in_worker, request))
+
+    def _relabel_in_worker(self, request: WorkerTask) -> LoopCallback:
+        try:
+            callback = request()
+        except OrchestratorError as err:
+            return partial(self._on_relabel_failed, err)
+        return partial(self._on_relabel_done, callback)
 
     def _on_relabel_done(self, callback: LoopCallback | None) -> None:
         self._relabels_in_flight -= 1
@@ -128,15 +129,16 @@ class Mover:
         for pod in self._moves.pop_replaced(now):
             self.disconnector.mark_for_disconnect(pod)
             self._report_move_ended(pod, replaced=True)
-            self._notify(Released(pod, has_waited=True))
+            self._release(pod, skip_replacement_wait=True)
         for overdue in self._moves.pop_overdue(now):
             self._give_up(overdue)
-        self._release(self._moves.pop_unstarted_after_deadline(now))
+        for pod in self._moves.pop_unstarted_after_deadline(now):
+            self._release(pod)
         for pod in self._moves.begin_moves(now):
             self._leave_replica_set(pod)
         for pod in self._moves.begin_disconnects(now):
             self.disconnector.mark_for_disconnect(pod)
-            self._notify(Released(pod))
+            self._release(pod)
         self._read_deployments(now)
 
     def next_at(self, now: float) -> float | None:
@@ -149,15 +151,15 @@ class Mover:
         has_stopped_serving = self._moves.pod_changed(change, now)
         if has_stopped_serving:
             self._report_move_ended(pod)
-            self.disconnector.cancel_disconnect(pod)
-            self._notify(Released(pod))
+            self.disconnector.unmark(pod)
+            self._release(pod)
             is_deleted = pod.deleting_since is not None  # by somebody else, or through an EvictionRequest
             if is_deleted and self.disconnector.is_disconnected(pod):
                 self._submit_relabel(pod, partial(self.disconnector.restore_service_labels, pod))
 
     def starting_replacements(self) -> tuple[Pod, ...]:
         """Return the replacements that moving pods wait for."""
-        return self._moves.starting()
+        return self._moves.unready_replacements()
 
     def _leave_replica_set(self, pod: Pod) -> None:
         record = record_of_move(
@@ -167,18 +169,16 @@ class Mover:
         self._drain.run.emit("pod.moving", level="debug", pod=pod.key, deployment=deployment_key_of(pod))
         self._report_move_started(pod)
         self._records[pod.uid] = record  # the request may take effect even if it fails
+        self._submit_relabel(pod, partial(self._detach_in_worker, pod, record))
 
-        def leave() -> LoopCallback:
-            try:
-                stored = self._drain.writer.relabel(pod, {HASH_LABEL: None}, record)
-            except ApiError as err:
-                if not is_refusal(err) or self._drain.strategy(pod).move_required:
-                    raise
-                why = describe_error(err)
-                return lambda: self._on_move_refused(pod, why)
-            return lambda: self._on_left_replica_set(stored)
-
-        self._submit_relabel(pod, leave)
+    def _detach_in_worker(self, pod: Pod, record: MoveRecord) -> LoopCallback:
+        try:
+            detached = self._drain.writer.relabel(pod, {HASH_LABEL: None}, record)
+        except ApiError as err:
+            if not is_refusal(err) or self._drain.strategy(pod).move_required:
+                raise
+            return partial(self._on_move_refused, pod, describe_error(err))
+        return partial(self._on_left_replica_set, detached)
 
     def _on_left_replica_set(self, pod: Pod | None) -> None:
         if pod:  # otherwise, the watch reports that it is gone
@@ -191,11 +191,13 @@ class Mover:
             self._drain.warn_continuing_without(MOVES_DESCRIPTION, why)
         del self._records[pod.uid]
         self._report_move_ended(pod)
-        self._release((pod, *self._moves.abandon(pod)))
+        unstarted = self._moves.abandon(pod)
+        for each in (pod, *unstarted):
+            self._release(each)
 
-    def _release(self, pods: Iterable[Pod]) -> None:
-        for pod in pods:
-            self._notify(Released(pod))
+    def _release(self, pod: Pod, *, skip_replacement_wait: bool = False) -> None:
+        """Hand a pod to the eviction queue, which by default makes a workload's last ready pod wait for a new one."""
+        self._notify(Released(pod, has_waited=skip_replacement_wait))
 
     def _report_move_started(self, pod: Pod) -> None:
         self._reported_as_moving.add(pod.uid)
@@ -209,9 +211,14 @@ class Mover:
 
     def _read_deployments(self, now: float) -> None:
         """Read the Deployments of the moving pods again, with one request for each namespace."""
-        keys = [workload_key(pod) for pod in self._awaiting_eviction()]
-        awaiting_pods = dict(self._moves.deployments_awaiting_pods())
-        keys.extend(awaiting_pods)
+        for namespace, due in self._pop_due_deployments(now).items():
+            self._drain.workers.submit("read", partial(self._read_deployments_in_worker, namespace, due))
+
+    def _pop_due_deployments(self, now: float) -> dict[str, list[_DeploymentToRead]]:
+        """Return the Deployments to read now, by namespace. Their pods wait for an eviction or a replacement."""
+        keys = [workload_key(pod) for pod in self._detached_pods_awaiting_eviction()]
+        stalled_replica_set_by_deployment = dict(self._moves.deployments_awaiting_pods())
+        keys.extend(stalled_replica_set_by_deployment.keys())
 
         due_by_namespace: dict[str, list[_DeploymentToRead]] = defaultdict(list)
         for key in keys:
@@ -219,18 +226,17 @@ class Mover:
             if read_at <= now:
                 self._read_at[key] = math.inf  # not again until this read has finished
                 namespace, name = key
-                due_by_namespace[namespace].append(_DeploymentToRead(name, stalled_replica_set=awaiting_pods.get(key)))
-        for namespace, due in due_by_namespace.items():
-            self._drain.workers.submit("read", partial(self._read_namespace, namespace, due))
+                due_by_namespace[namespace].append(_DeploymentToRead(name, stalled_replica_set_by_deployment.get(key)))
+        return due_by_namespace
 
-    def _awaiting_eviction(self) -> list[Pod]:
+    def _detached_pods_awaiting_eviction(self) -> list[Pod]:
         """Return the pods outside their ReplicaSets that only wait for their eviction, such as for a PDB."""
         if not self.has_relabeled:
             return []
         return [pod for pod in self._evictions.pods_in(State.QUEUED) if pod.move and pod.uid in self._uids]
 
-    def _read_namespace(self, namespace: str, due: Sequence[_DeploymentToRead]) -> LoopCallback:
-        """In a worker, read these Deployments, and why their stalled ReplicaSets create no pods."""
+    def _read_deployments_in_worker(self, namespace: str, due: Sequence[_DeploymentToRead]) -> LoopCallback:
+        """Read these Deployments, and why their stalled ReplicaSets create no pods."""
         deployments = {each.name: each for each in self._drain.writer.deployments(namespace)}
         refusals = {}
         for each in due:
@@ -246,36 +252,48 @@ class Mover:
     def _on_deployment_read(self, key: WorkloadKey, deployment: Deployment | None, refusal: Refusal | None) -> None:
         now = self._drain.run.clock.now()
         self._read_at[key] = now + READ_S
-        stopped = self._moves.update_deployment(key, deployment, refusal, now)
+        cancelled = self._moves.update_deployment(key, deployment, refusal, now)
         if deployment is not None and deployment.replicas == 0:
             # Return the pods, so that the ReplicaSet deletes them. Their PDB would block an eviction.
-            blocked = [pod for pod in self._awaiting_eviction() if workload_key(pod) == key]
-            for pod in (*stopped, *blocked):
-                self.disconnector.cancel_disconnect(pod)
+            queued_for_eviction = [pod for pod in self._detached_pods_awaiting_eviction() if workload_key(pod) == key]
+            for pod in (*cancelled, *queued_for_eviction):
+                self.disconnector.unmark(pod)
                 self._return_to_replica_set(pod)
         else:
-            for pod in stopped:
-                self._release_without_replacement(pod)
+            for pod in cancelled:
+                self._end_move_unreplaced(pod)
 
     def _give_up(self, overdue: Overdue) -> None:
         """Keep the working pods of a Deployment whose replacement fails; evict them in all other cases."""
-        dependencies = self._dependencies_down_until_uncordon(overdue)
-        # Keeping the pods would deadlock if the replacement needs a workload that only returns after the drain.
-        keep = overdue.keep and not dependencies
+        stranded = self._stranded_dependencies(overdue)
+        # Stranded workloads only return after the drain, so keeping pods until their replacement works would deadlock.
+        evicts_to_break_deadlock = bool(stranded) and self._pdbs_allow_evicting(overdue.pods)
+        keep = overdue.keep and not evicts_to_break_deadlock
+
         name = f"{overdue.deployment.namespace}/{overdue.deployment.name}"
         if keep:
             self._record_failure(name, overdue)
-        elif why := self._why_unreplaced(overdue, dependencies):
-            self._drain.warn_continuing_without(f"a Ready new pod of Deployment {name}", why)
+        elif evicts_to_break_deadlock:
+            self._warn_unreplaced(
+                name, f"it is crashing, and may need what is down until the uncordon: {names(stranded)}"
+            )
+        elif why := self._why_unreplaced(overdue):
+            self._warn_unreplaced(name, why)
         for pod in overdue.pods:
-            if not self._drain.strategy(pod).moves_first:  # it has only waited for its turn
-                self._release([pod])
-            elif keep:
-                self._notify(Kept(pod))  # `finish_or_revert_moves` follows at the end of the drain
-            elif overdue.delay in NOT_CREATED:
-                self._return_to_replica_set(pod)
-            else:
-                self._release_without_replacement(pod)
+            self._end_overdue_move(pod, overdue.delay, keep=keep)
+
+    def _end_overdue_move(self, pod: Pod, delay: DelayReason, *, keep: bool) -> None:
+        if not self._drain.strategy(pod).moves_first:  # it has only waited for its turn
+            self._release(pod)
+        elif keep:
+            self._notify(Kept(pod))  # `finish_or_revert_moves` follows at the end of the drain
+        elif delay in NOT_CREATED:  # without a new pod, the PDB needs the old one to have a controller
+            self._return_to_replica_set(pod)
+        else:
+            self._end_move_unreplaced(pod)
+
+    def _warn_unreplaced(self, deployment: str, why: str) -> None:
+        self._drain.warn_continuing_without(f"a Ready new pod of Deployment {deployment}", why)
 
     def _record_failure(self, deployment: str, overdue: Overdue) -> None:
         why = f"{FAILURES[overdue.delay]}: {overdue.message}"
@@ -283,33 +301,25 @@ class Mover:
         self._drain.kept.failed[deployment] = FailedMove(working, why)
         self._drain.warn_continuing_without(f"evicting {deployment}", why)
 
-    def _why_unreplaced(self, overdue: Overdue, dependencies: list[str]) -> str:
-        if dependencies:
-            return f"it is crashing, and may need what is down until the uncordon: {names(dependencies)}"
-        if not overdue.new and overdue.delay is Delay.STARTING:
+    def _why_unreplaced(self, overdue: Overdue) -> str:
+        if not overdue.new and overdue.delay is DelayReason.STARTING:
             return ""  # time is up, but no new pod is unready or missing
         unready = describe_unready(overdue.new, self._drain.run.clock.wall())
         return unready or overdue.message or "no new pod was created"
 
-    def _dependencies_down_until_uncordon(self, overdue: Overdue) -> list[str]:
-        """Return the workloads that the run has taken down in the namespace of a crashing replacement.
+    def _stranded_dependencies(self, overdue: Overdue) -> list[str]:
+        """Return the workloads that a crashing replacement may need, and that finishing the drain would bring back.
 
-        They only return after the drain, so it has to finish. Return none if it cannot finish anyway.
+        Any workload counts that the run has taken down in the same namespace.
         """
+        if overdue.delay is not DelayReason.CRASHES:
+            return []
         pod = overdue.pods[0]
-        if overdue.delay is not Delay.CRASHES:
+        drain_cannot_finish = self._drain.strategy(pod).move_required or self._drain.shared.has_failed_move
+        if drain_cannot_finish:
             return []
-        cannot_finish = self._drain.strategy(pod).move_required or self._drain.shared.has_failed_move
-        if cannot_finish:
-            return []
-        stranded = self._stranded_in_namespace(pod.namespace)
-        if stranded and self._pdbs_allow_evicting(overdue.pods):
-            return stranded
-        return []
-
-    def _stranded_in_namespace(self, namespace: str) -> list[str]:
         stranded = stranded_workloads(self._drain.writer, self._drain.run.history())
-        return [name for name in stranded if name.startswith(f"{namespace}/")]
+        return [name for name in stranded if name.startswith(f"{pod.namespace}/")]
 
     def _pdbs_allow_evicting(self, pods: Sequence[Pod]) -> bool:
         """Return whether all these pods of one Deployment can go without a replacement."""
@@ -318,12 +328,12 @@ class Mover:
         covering = [budget for budget in self._drain.writer.budgets() if budget.covers(pods[0])]
         return all(budget.healthy - len(pods) >= budget.needed for budget in covering)
 
-    def _release_without_replacement(self, pod: Pod) -> None:
+    def _end_move_unreplaced(self, pod: Pod) -> None:
         """End a move, and queue the pod for eviction without another wait for a replacement."""
         self._report_move_ended(pod)
         if lost_service_labels(pod):  # a killed run has changed them, and they have to be restored
             self.disconnector.mark_for_disconnect(pod)
-        self._notify(Released(pod, has_waited=True))
+        self._release(pod, skip_replacement_wait=True)
 
     def _return_to_replica_set(self, pod: Pod) -> None:
         """Give a pod without a replacement back to its ReplicaSet, and evict it like any other.
@@ -332,14 +342,13 @@ class Mover:
         """
         record = pod.move or self._records.get(pod.uid)
         self._report_move_ended(pod)
-
-        def give_back() -> LoopCallback:
-            if record and self._drain.writer.relabel(pod, record.labels, record=None):
-                self._drain.run.clock.sleep(SETTLED_S)
-            return lambda: self._release([pod])
-
         self._drain.run.guard()
-        self._submit_relabel(pod, give_back)
+        self._submit_relabel(pod, partial(self._reattach_in_worker, pod, record))
+
+    def _reattach_in_worker(self, pod: Pod, record: MoveRecord | None) -> LoopCallback:
+        if record and self._drain.writer.relabel(pod, record.labels, record=None):
+            self._drain.run.clock.sleep(SETTLED_S)
+        return partial(self._release, pod)
 
     def answered(self, pod: Pod, answer: EvictionAnswer, now: float) -> None:
         """Record the API server's answer to an eviction."""
@@ -352,7 +361,7 @@ class Mover:
                 if self._drain.strategy(other).move_required:
                     self._notify(Kept(other))
                 else:
-                    self._notify(Released(other))
+                    self._release(other)
 
 
 def _create_queue(drain: DrainContext) -> MoveQueue:
@@ -364,7 +373,7 @@ def _create_queue(drain: DrainContext) -> MoveQueue:
         max_starting=drain.params.parallel,
         replacement_timeout_s=drain.params.replacement_timeout_s,
         waits_end_at=drain.waits_end_at,
-        failure_deadline=deadline - READ_S,
+        keep_pods_deadline=deadline - _KEEP_PODS_MARGIN_S,
         now=drain.run.clock.now(),
         deployment_locks=drain.shared.deployment_locks,
     )

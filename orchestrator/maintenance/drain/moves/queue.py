@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, Delay, delay_of, max_delay_s
+from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, DelayReason, delay_of, max_delay_s
 from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, replica_set_of
 
 if TYPE_CHECKING:
@@ -67,7 +67,7 @@ class _Workload:
     serving_before: int = 0  # how many pods served when the moves began
     progress_at: float = -math.inf  # when a move last began, or a replacement became ready
     refusal: Refusal | None = None  # why its ReplicaSet cannot create pods
-    delay: Delay = Delay.STARTING
+    delay: DelayReason = DelayReason.STARTING
     delayed_since: float = -math.inf
 
     @property
@@ -75,7 +75,7 @@ class _Workload:
         return self.deployment.namespace, self.deployment.name
 
     @property
-    def surge(self) -> int:
+    def surge_limit(self) -> int:
         """How many pods may be out of their ReplicaSets. Pods beyond `replicas` belong to a rollout, and count."""
         rollout_pods = max(0, self.deployment.pods - self.deployment.replicas)
         return max(1, self.deployment.max_surge - rollout_pods)  # one may go even if a rollout uses all of maxSurge
@@ -86,12 +86,12 @@ class _Workload:
         return max(PROPAGATION_S, self.deployment.min_ready_s)
 
     @property
-    def starting(self) -> tuple[Pod, ...]:
+    def unready_replacements(self) -> tuple[Pod, ...]:
         """The replacements that are not ready."""
         return tuple(pod for uid, pod in self.pods.items() if not pod.ready and uid not in self.unready_before)
 
     @property
-    def awaiting_replacement(self) -> int:
+    def awaiting_replacement_count(self) -> int:
         """How many of its pods wait for a replacement."""
         return len(self.moves_in(MoveState.DETACHING, MoveState.REPLACING))
 
@@ -99,18 +99,45 @@ class _Workload:
         return [move for move in self.moves.values() if move.state in states]
 
     def surplus_serving(self, now: float) -> int:
-        """Return by how many the serving pods exceed those before the moves. That many old pods may be evicted.
+        """Return how many more pods serve now than before the moves. That many old pods may be evicted.
 
         With 3 pods before, and now 2 detached ones and 2 in the ReplicaSet, the surplus is 1.
         """
         settled = sum(now - at >= self.min_ready_s for at in self.ready_at.values())
-        serving_now = settled + self.awaiting_replacement  # detached pods still serve
+        serving_now = settled + self.awaiting_replacement_count  # detached pods still serve
         return max(0, serving_now - self.serving_before)
 
     @property
     def has_ready_replacement(self) -> bool:
         """Whether a new pod is ready, even if not yet for `min_ready_s`."""
-        return len(self.ready_at) + self.awaiting_replacement > self.serving_before
+        return len(self.ready_at) + self.awaiting_replacement_count > self.serving_before
+
+    @property
+    def ready_siblings(self) -> tuple[Pod, ...]:
+        """Its ready pods that stay."""
+        return tuple(self.pods[uid] for uid in self.ready_at if uid not in self.moves)
+
+    def replaced_moves(self, now: float) -> list[_Move]:
+        """Return the moves whose old pods are no longer needed."""
+        return self.moves_in(MoveState.REPLACING)[: self.surplus_serving(now)]
+
+    def add_move(self, pod: Pod, strategy: EvictionStrategy) -> None:
+        """Add a pod that has to leave the node. If it is already detached, continue from the baseline in its record."""
+        state = MoveState.WAITING
+        if record := pod.move:
+            state = MoveState.REPLACING
+            self.serving_before = max(self.serving_before, record.serving)
+        self.moves[pod.uid] = _Move(pod, strategy, state)
+
+    def begin_round(self) -> None:
+        """Record the baseline against which the replacements of the next moves are counted."""
+        self.serving_before = len(self.ready_at)
+        self.unready_before = frozenset(uid for uid, pod in self.pods.items() if not pod.ready)
+
+    def restart_timers(self, now: float) -> None:
+        """Begin a new wait for replacements."""
+        self.progress_at = self.delayed_since = now
+        self.update_delay(now)
 
     def forget_pod(self, pod: Pod) -> None:
         """Stop counting a pod as one of its ReplicaSets."""
@@ -131,9 +158,17 @@ class _Workload:
             self.ready_at[pod.uid] = now
             self.progress_at = max(now, self.progress_at)
 
+    def delay_deadline(self, strategy: EvictionStrategy) -> float:
+        """Return when the current delay will have lasted too long."""
+        rollout_may_stop_all = self.deployment.max_unavailable >= self.serving_before
+        return self.delayed_since + max_delay_s(self.delay, strategy, rollout_may_stop_all=rollout_may_stop_all)
+
     def update_delay(self, now: float) -> None:
         """Find out why the replacements are late, and since when."""
-        delay = Delay.STARTING if self.has_ready_replacement else delay_of(self.starting, self.refusal)
+        if self.has_ready_replacement:
+            delay = DelayReason.STARTING
+        else:
+            delay = delay_of(self.unready_replacements, self.refusal)
         if delay is not self.delay:
             self.delay = delay
             self.delayed_since = now
@@ -145,7 +180,7 @@ class Overdue:
 
     deployment: Deployment
     pods: tuple[Pod, ...]  # the old pods
-    delay: Delay
+    delay: DelayReason
     new: tuple[Pod, ...]  # the replacements that are not ready
     refusal: Refusal | None  # why there are none
     keep: bool  # the old pods must not be evicted
@@ -164,51 +199,31 @@ class MoveQueue:
     def __init__(
         self,
         pods: Iterable[tuple[Pod, EvictionStrategy]],  # the pods whose labels change
-        others: Iterable[Pod],  # all pods of their namespaces
+        namespace_pods: Iterable[Pod],  # all pods of their namespaces, including themselves
         *,
         max_starting: int,  # how many pods may start concurrently, of all Deployments together
         replacement_timeout_s: float,  # how long a Deployment waits for its next replacement at most; 0 for no limit
         waits_end_at: float,  # when all stop waiting, to leave time for the evictions
-        failure_deadline: float = math.inf,  # for pods that are kept instead, because their replacements fail
+        keep_pods_deadline: float = math.inf,  # when those with failing replacements stop waiting
         now: float,
         deployment_locks: MutableMapping[WorkloadKey, object],  # the queue that holds each; drains share them
     ) -> None:
         self._max_starting = max_starting
         self._replacement_timeout_s = replacement_timeout_s
         self._waits_end_at = waits_end_at
-        self._failure_deadline = failure_deadline
+        self._keep_pods_deadline = keep_pods_deadline
         self._deployment_locks = deployment_locks
-        self._workload_by_pod_uid: dict[str, _Workload] = {}
-        self._workloads: dict[WorkloadKey, _Workload] = {}
-        self._add_moves(pods)
-        self._record_existing_pods(others, now)
-
-    def _add_moves(self, pods: Iterable[tuple[Pod, EvictionStrategy]]) -> None:
-        for pod, strategy in sorted(pods, key=_startup_s, reverse=True):  # the slowest get the first slots
-            assert strategy.deployment is not None  # noqa: S101  no other pod has its labels changed
-            workload = self._workloads.setdefault(workload_key(pod), _Workload(strategy.deployment))
-            self._workload_by_pod_uid[pod.uid] = workload
-            workload.moves[pod.uid] = _Move(pod, strategy, MoveState.REPLACING if pod.move else MoveState.WAITING)
-
-    def _record_existing_pods(self, pods: Iterable[Pod], now: float) -> None:
-        members = defaultdict(list)
-        for pod in pods:
-            members[workload_key(pod)].append(pod)
-        for key, workload in self._workloads.items():
-            for pod in members[key]:
-                workload.record_pod(pod, _LONG_AGO)
-            # An earlier run has recorded how many pods served.
-            old_pods = [move.pod for move in workload.moves.values()]
-            records = [pod.move for pod in old_pods if pod.move]
-            workload.serving_before = max((record.serving for record in records), default=0)
-            workload.progress_at = workload.delayed_since = now
-            workload.update_delay(now)
+        self._workloads = _group_by_deployment(pods, namespace_pods)
+        self._workload_by_pod_uid = {uid: workload for workload in self._workloads.values() for uid in workload.moves}
+        for workload in self._workloads.values():
+            workload.restart_timers(now)
 
     # ---- what to do now ----------------------------------------------------------------------------------------------
 
     def begin_moves(self, now: float) -> Iterator[Pod]:
         """Yield the pods that leave their ReplicaSets now."""
-        free_slots = self._max_starting - sum(workload.awaiting_replacement for workload in self._workloads.values())
+        used_slots = sum(workload.awaiting_replacement_count for workload in self._workloads.values())
+        free_slots = self._max_starting - used_slots
         for workload in self._workloads.values():
             waiting = [move for move in workload.moves_in(MoveState.WAITING) if move.strategy.moves_first]
             in_time = [move for move in waiting if now < self._waits_end_at or move.strategy.move_required]
@@ -222,8 +237,7 @@ class MoveQueue:
     def pop_replaced(self, now: float) -> Iterator[Pod]:
         """Yield the moving pods that may be evicted, because as many others serve as before."""
         for workload in self._workloads.values():
-            surplus = workload.surplus_serving(now)
-            for move in workload.moves_in(MoveState.REPLACING)[:surplus]:
+            for move in workload.replaced_moves(now):
                 move.state = MoveState.EVICTABLE
                 workload.update_delay(now)
                 yield move.pod
@@ -238,15 +252,17 @@ class MoveQueue:
                 yield move.pod
 
     def _reserve_surge(self, workload: _Workload, waiting: list[_Move]) -> list[_Move]:
-        """Lock the Deployment, and return the moves that fit into `maxSurge`; none if another drain has the lock."""
+        """Lock the Deployment, and return the moves that fit into `maxSurge`; none if another drain has the lock.
+
+        If no other move of the Deployment is in progress, these begin a new round.
+        """
         in_progress = workload.moves_in(*_IN_PROGRESS)
-        free_surge = max(0, workload.surge - len(in_progress))
+        free_surge = max(0, workload.surge_limit - len(in_progress))
         due = waiting[:free_surge]
         if not due or not self._try_lock(workload):
             return []
-        if not in_progress:  # a new round begins, so record its baseline
-            workload.serving_before = len(workload.ready_at)
-            workload.unready_before = frozenset(uid for uid, pod in workload.pods.items() if not pod.ready)
+        if not in_progress:
+            workload.begin_round()
         return due
 
     def pop_overdue(self, now: float) -> Iterator[Overdue]:
@@ -256,7 +272,9 @@ class MoveQueue:
                 strategy = workload.moves_in(MoveState.REPLACING)[0].strategy
                 keep = strategy.move_required or _is_unaccepted_failure(workload.delay, strategy)
                 pods = self._end_moves(workload, MoveState.WAITING, MoveState.REPLACING)
-                yield Overdue(workload.deployment, pods, workload.delay, workload.starting, workload.refusal, keep)
+                yield Overdue(
+                    workload.deployment, pods, workload.delay, workload.unready_replacements, workload.refusal, keep
+                )
 
     def pop_unstarted_after_deadline(self, now: float) -> Iterator[Pod]:
         """Yield the pods whose turn has not come in time. They are evicted as usual."""
@@ -275,7 +293,7 @@ class MoveQueue:
             if workload.moves_in(MoveState.REPLACING):
                 settle_times = (at + workload.min_ready_s for at in workload.ready_at.values())
                 times += [at for at in settle_times if at > now]
-                immediately = math.nextafter(now, math.inf)
+                immediately = math.nextafter(now, math.inf)  # even if it is overdue, the result must be after `now`
                 times.append(max(self._gives_up_at(workload), immediately))
             if workload.moves_in(MoveState.WAITING) and now < self._waits_end_at:
                 times.append(self._waits_end_at)
@@ -291,14 +309,13 @@ class MoveQueue:
         if not replacing:
             return math.inf
         strategy = replacing[0].strategy
-        # If a rollout may stop all old pods first, the new pod may be waiting for the old one's leader lease.
-        may_stop_first = workload.deployment.max_unavailable >= workload.serving_before
-        delay_deadline = workload.delayed_since + max_delay_s(workload.delay, strategy, may_stop_first=may_stop_first)
+        delay_deadline = workload.delay_deadline(strategy)
         if strategy.move_required:
             return delay_deadline if workload.delay in FAILURES else math.inf
         progress_deadline = workload.progress_at + (self._replacement_timeout_s or math.inf)
+        # Pods that will be kept need no time to terminate, so they can wait until the end of the drain.
         keeps_old_pods = _is_unaccepted_failure(workload.delay, strategy)
-        drain_deadline = self._failure_deadline if keeps_old_pods else self._waits_end_at
+        drain_deadline = self._keep_pods_deadline if keeps_old_pods else self._waits_end_at
         return min(delay_deadline, progress_deadline, drain_deadline)
 
     # ---- what has happened -------------------------------------------------------------------------------------------
@@ -310,11 +327,10 @@ class MoveQueue:
         if move.state is MoveState.DETACHING:
             move.pod = pod
             move.state = MoveState.REPLACING
-            workload.progress_at = workload.delayed_since = now
-            workload.update_delay(now)
+            workload.restart_timers(now)
 
     def finish(self, pod: Pod, now: float) -> None:
-        """Record that `pod` is terminating, so that the next pod of its Deployment may begin.
+        """Record that `pod` is terminating or no longer ready, so that the next pod of its Deployment may begin.
 
         Source: `pkg/controller/controller_utils.go`, FilterActivePods: a Deployment does not count terminating pods.
         """
@@ -322,14 +338,14 @@ class MoveQueue:
         workload.moves[pod.uid].state = MoveState.DONE
         self._unlock_if_idle(workload)
         for other in self._workloads.values():
-            if other.delay is Delay.QUOTA and other.deployment.namespace == pod.namespace:
+            if other.delay is DelayReason.QUOTA and other.deployment.namespace == pod.namespace:
                 other.delayed_since = now  # the quota will have room again
 
     def abandon(self, refused: Pod) -> tuple[Pod, ...]:
         """Record that a change of this pod is refused. Return the pods of its Deployment that have not begun."""
         workload = self._workload_by_pod_uid[refused.uid]
         workload.moves[refused.uid].state = MoveState.DONE
-        workload.record_pod(refused, _LONG_AGO)
+        workload.record_pod(refused, _LONG_AGO)  # if it is still in its ReplicaSet, it counts again at once
         return self._end_moves(workload, MoveState.WAITING)
 
     def pod_changed(self, change: PodChange, now: float) -> bool:
@@ -341,8 +357,8 @@ class MoveQueue:
             return False
         is_terminating = change.gone or pod.finished or pod.deleting_since is not None
         # An unready old pod ends its move, unless its replacement is failing too: then it is kept, and may recover.
-        is_lost = not pod.ready and workload.delay not in FAILURES
-        stopped = pod.uid in workload.moves and (is_terminating or is_lost)
+        ends_move_as_unready = not pod.ready and workload.delay not in FAILURES
+        stopped = pod.uid in workload.moves and (is_terminating or ends_move_as_unready)
         if stopped:
             self.finish(pod, now)
         workload.record_pod(pod, now, gone=change.gone)
@@ -398,23 +414,51 @@ class MoveQueue:
     def surge_rounds(self, pod: Pod) -> int:
         """Return in how many rounds `maxSurge` lets the Deployment's pods leave the node."""
         workload = self._workload_by_pod_uid[pod.uid]
-        return math.ceil(len(workload.moves) / workload.surge)
+        return math.ceil(len(workload.moves) / workload.surge_limit)
 
     def ready_siblings(self, pod: Pod) -> tuple[Pod, ...]:
         """Return the ready pods of the Deployment that stay."""
-        workload = self._workload_by_pod_uid[pod.uid]
-        return tuple(workload.pods[uid] for uid in workload.ready_at if uid not in workload.moves)
+        return self._workload_by_pod_uid[pod.uid].ready_siblings
 
-    def starting(self) -> tuple[Pod, ...]:
+    def unready_replacements(self) -> tuple[Pod, ...]:
         """Return the replacements that moving pods wait for."""
         pods: list[Pod] = []
         for workload in self._workloads.values():
             if workload.moves_in(MoveState.REPLACING):
-                pods += workload.starting
+                pods += workload.unready_replacements
         return tuple(pods)
 
 
-def _is_unaccepted_failure(delay: Delay, strategy: EvictionStrategy) -> bool:
+def replaced_pods(
+    detached: Iterable[tuple[Pod, EvictionStrategy]], namespace_pods: Iterable[Pod]
+) -> dict[str, tuple[Pod, ...]]:
+    """Return UID -> ready siblings, for each detached pod that has a ready replacement, however new."""
+    return {
+        move.pod.uid: workload.ready_siblings
+        for workload in _group_by_deployment(detached, namespace_pods).values()
+        for move in workload.replaced_moves(now=math.inf)  # by then, every ready pod is past `min_ready_s`
+    }
+
+
+def _group_by_deployment(
+    pods: Iterable[tuple[Pod, EvictionStrategy]], namespace_pods: Iterable[Pod]
+) -> dict[WorkloadKey, _Workload]:
+    workloads: dict[WorkloadKey, _Workload] = {}
+    for pod, strategy in sorted(pods, key=_startup_s, reverse=True):  # the slowest get the first slots
+        assert strategy.deployment is not None  # noqa: S101  no other pod has its labels changed
+        workload = workloads.setdefault(workload_key(pod), _Workload(strategy.deployment))
+        workload.add_move(pod, strategy)
+
+    members = defaultdict(list)
+    for pod in namespace_pods:
+        members[workload_key(pod)].append(pod)
+    for key, workload in workloads.items():
+        for pod in members[key]:
+            workload.record_pod(pod, _LONG_AGO)
+    return workloads
+
+
+def _is_unaccepted_failure(delay: DelayReason, strategy: EvictionStrategy) -> bool:
     """Return whether the replacement fails, and the user has not accepted an eviction despite that."""
     return delay in FAILURES and not strategy.accepts_outage
 

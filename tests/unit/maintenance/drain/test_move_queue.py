@@ -7,8 +7,8 @@ import pytest
 
 from orchestrator.kube.admission import read_refusal
 from orchestrator.kube.model import Deployment, MoveRecord, OwnerRef, Pod, PodChange
-from orchestrator.maintenance.drain.moves.delays import Delay
-from orchestrator.maintenance.drain.moves.queue import MoveQueue
+from orchestrator.maintenance.drain.moves.delays import DelayReason
+from orchestrator.maintenance.drain.moves.queue import MoveQueue, replaced_pods
 from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 
 OWNER = OwnerRef("ReplicaSet", "web-5d9c", "apps/v1", "u1")
@@ -239,7 +239,7 @@ def test_the_pods_that_stay_and_those_that_start_are_known():
     begin(queue)
     change(queue, new, 1.0)
 
-    assert (queue.ready_siblings(a), queue.starting()) == ((b,), (new,))
+    assert (queue.ready_siblings(a), queue.unready_replacements()) == ((b,), (new,))
 
 
 @pytest.mark.parametrize(
@@ -281,9 +281,9 @@ def test_the_failing_pod_of_a_bad_rollout_does_not_count_while_the_replacement_s
 @pytest.mark.parametrize(
     ("message", "delay", "until", "keep"),
     [
-        ("exceeded quota: pods", Delay.QUOTA, 17.0, False),
-        ("violates PodSecurity", Delay.NOT_ADMITTED, 12.0, True),
-        ("failed calling webhook", Delay.WEBHOOK_DOWN, 300.0, True),
+        ("exceeded quota: pods", DelayReason.QUOTA, 17.0, False),
+        ("violates PodSecurity", DelayReason.NOT_ADMITTED, 12.0, True),
+        ("failed calling webhook", DelayReason.WEBHOOK_DOWN, 300.0, True),
     ],
 )
 def test_a_replica_set_that_cannot_create_the_replacement_says_why(message, delay, until, keep):
@@ -355,7 +355,7 @@ def test_no_replacement_is_awaited_before_the_first_move():
     queue = moves([pod("a")], [pod("b", "node-2", ready=False)])
 
     assert list(queue.deployments_awaiting_pods()) == []
-    assert queue.starting() == ()
+    assert queue.unready_replacements() == ()
 
 
 def test_overdue_move_reports_the_new_pod_or_why_there_is_none():
@@ -367,3 +367,7 @@ def test_overdue_move_reports_the_new_pod_or_why_there_is_none():
 
     assert overdue.message == "ErrImagePull"
     assert replace(overdue, new=(), refusal=read_refusal("exceeded quota")).message == "exceeded quota"
+
+
+def test_no_pod_is_replaced_if_none_is_detached():
+    assert replaced_pods([], [pod("a")]) == {}
