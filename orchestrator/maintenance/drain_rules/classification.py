@@ -17,14 +17,15 @@ _STARTING = frozenset({"", "ContainerCreating", "PodInitializing", "ContainersNo
 
 
 def runs_job(pod: Pod) -> bool:
-    """Return whether the pod does work that completes, or is about to: for a Job, a CI runner or a workflow."""
+    """Return whether this is a running or starting batch pod: that of a Job, a CI runner or a workflow."""
     owner = pod.controller
     if owner is None or pod.mirror or has_trait(pod, Trait.RUNS_FOREVER) or serves_volumes(pod):
         return False
-    if not pod.completes and (owner.kind, owner.api_version) != ("Job", "batch/v1"):
+    is_batch_pod = pod.completes or (owner.kind, owner.api_version) == ("Job", "batch/v1")
+    if not is_batch_pod or pod.deleting_since is not None:
         return False
-    starts = pod.phase == "Pending" and pod.waiting_reason in _STARTING
-    return pod.deleting_since is None and (pod.phase == "Running" or starts)
+    is_starting = pod.phase == "Pending" and pod.waiting_reason in _STARTING
+    return pod.phase == "Running" or is_starting
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,12 +47,12 @@ def classify_pods(reader: KubeReader, node: str, params: DrainParams, now: float
     """Read the pods of `node`, and decide about each of them. `now` is wall-clock time."""
     pods = reader.pods_on(node, params.pod_selector)
     rules = params.rules()
-    missing = {key: reader.why_daemon_set_missing(*key) for key in daemon_sets(pods.pods)}
+    daemon_set_errors = {key: reader.why_daemon_set_missing(*key) for key in daemon_sets(pods.pods)}
 
     def classify(pod: Pod, budgets: tuple[Budget, ...]) -> PodVerdict:
         if is_interrupted(pod, params.interrupt):
             budgets = ()  # `--interrupt` deletes the pod, which bypasses its PDBs
-        return classify_pod(pod, rules, daemon_set_errors=missing, budgets=budgets, now=now)
+        return classify_pod(pod, rules, daemon_set_errors=daemon_set_errors, budgets=budgets, now=now)
 
     verdicts = tuple(classify(pod, budgets=()) for pod in pods.pods)
     if all(verdict.outcome is PodAction.LEAVE for verdict in verdicts):  # no need to read the PDBs

@@ -45,9 +45,9 @@ class CordonFacts(StepFacts, frozen=True, kw_only=True):
     run: str | None = None
 
 
-def was_unschedulable(history: History, cordon: str) -> bool:
+def was_unschedulable(history: History, cordon_step_id: str) -> bool:
     """Return whether the node was already cordoned when the run reached this cordon step."""
-    before = recorded(history, cordon, CordonFacts)
+    before = recorded(history, cordon_step_id, CordonFacts)
     return before is not None and before.unschedulable
 
 
@@ -179,14 +179,16 @@ class UncordonAfterMaintenance(_UncordonStep):
 
     def decide(self, facts: CordonFacts, step: Step[Params], history: History) -> Decision:
         """Leave a cordon that is older than the run, or that somebody took over since."""
-        cordon_step_has_run = step.params.cordon in history
-        if not facts.unschedulable and not cordon_step_has_run:  # a preview shows this as needed after that step
-            return Blocked(
-                "not cordoned yet", "resume the run", unblocked_by=step.params.cordon, preview_reason=_SCHEDULABLE
-            )
+        cordon_step_id = step.params.cordon
+        cordon_step_has_run = cordon_step_id in history
         if not facts.unschedulable:
-            return Done("not cordoned")
-        cordon_predates_run = not cordon_step_has_run or was_unschedulable(history, step.params.cordon)
+            if cordon_step_has_run:
+                return Done("not cordoned")
+            # In a preview, the cordon step has not run yet. `unblocked_by` shows this step as pending instead of done.
+            return Blocked(
+                "not cordoned yet", "resume the run", unblocked_by=cordon_step_id, preview_reason=_SCHEDULABLE
+            )
+        cordon_predates_run = not cordon_step_has_run or was_unschedulable(history, cordon_step_id)
         if cordon_predates_run:
             return Done("stays cordoned, as it was before this run")
         if facts.owner not in (None, step.params.owner):

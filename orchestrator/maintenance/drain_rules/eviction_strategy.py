@@ -1,4 +1,7 @@
-"""How a drain takes a pod off its node. The forecast decides, and the plan and the drain follow it. Pure."""
+"""How a drain takes a pod off its node. The forecast decides, and the plan and the drain follow it. Pure.
+
+To move a pod is to detach it from its ReplicaSet, so that its replacement starts before the eviction.
+"""
 
 from __future__ import annotations
 
@@ -39,15 +42,15 @@ class EvictionStrategy:
     # Its Services
     in_service: bool = False  # a Service selects it
     headless: bool = False  # a headless Service selects it
-    #: The labels that take it out of its Services before the eviction; none if it keeps all its labels.
+    #: The selector labels to change before the eviction, so that it leaves its Services; empty if it stays in them.
     service_labels: Mapping[str, str] = field(default_factory=dict)
-    #: It may exit immediately while it is in a Service, so its eviction may need a pause.
+    #: It may exit on SIGTERM before its endpoints are removed, so its eviction may need a pause.
     exits_immediately: bool = False
 
     # Its availability
     goes_down: bool = False  # its eviction leaves its workload without a Ready pod
     accepts_outage: bool = False  # the user accepts the eviction even if its replacement fails
-    operator_releases_pdb: bool = False  # its PDB is closed on purpose, and opens during the drain
+    operator_releases_pdb: bool = False  # an operator keeps its PDB at zero disruptions until the drain
 
     @property
     def relabels(self) -> bool:

@@ -33,18 +33,23 @@ class Reason:
 
     text: str  # the text for messages
     flag: str = ""  # the flag that would change the verdict, or ""
-    remedy: str = ""  # a fix that works at any time, so a drain that has started waits for it; "" if there is none
+    #: How to unblock the pod without restarting the drain. If it is set, a running drain waits instead of failing.
+    remedy: str = ""
 
 
+# Why a pod blocks the drain
 DAEMON_SET = Reason("managed by a DaemonSet", "--ignore-daemonsets")
-DAEMON_SET_LEFT = Reason("managed by a DaemonSet; left running")
-MIRROR = Reason("static pod; only its kubelet can remove it")
 EMPTY_DIR = Reason("has emptyDir data, which would be deleted", "--delete-emptydir-data")
-EMPTY_DIR_LOST = Reason("its emptyDir data is deleted")
 NO_CONTROLLER = Reason("has no controller, so nothing would recreate it", "--force")
-NO_CONTROLLER_LOST = Reason("has no controller, so it is deleted permanently")
+
+# Why a pod is left on the node
+DAEMON_SET_IGNORED = Reason("managed by a DaemonSet; left running")
+MIRROR = Reason("static pod; only its kubelet can remove it")
 TERMINATING_TOO_LONG = Reason("has been terminating for too long; the drain does not wait for it")
 
+# What an eviction destroys
+EMPTY_DIR_DELETED = Reason("its emptyDir data is deleted")
+UNMANAGED_POD_DELETED = Reason("has no controller, so it is deleted permanently")
 
 #: How long finalizers usually keep a pod that has ended. Their owners react to the end of the pod.
 FINALIZER_GRACE_S = 10.0
@@ -120,16 +125,16 @@ def classify_pod(
 
 def _daemon_set_verdict(pod: Pod, rules: Rules) -> PodVerdict:
     if rules.ignore_daemonsets:
-        return PodVerdict(pod, PodAction.LEAVE, (DAEMON_SET_LEFT,))
+        return PodVerdict(pod, PodAction.LEAVE, (DAEMON_SET_IGNORED,))
     return PodVerdict(pod, PodAction.REFUSE, (DAEMON_SET,))
 
 
 def _losses(pod: Pod) -> Iterator[Reason]:
     """Yield what the eviction of a running pod destroys."""
     if pod.empty_dir:
-        yield EMPTY_DIR_LOST
+        yield EMPTY_DIR_DELETED
     if _is_unmanaged(pod):
-        yield NO_CONTROLLER_LOST
+        yield UNMANAGED_POD_DELETED
 
 
 def _refusals(pod: Pod, rules: Rules, budgets: Iterable[Budget], now: float) -> Iterator[Reason]:

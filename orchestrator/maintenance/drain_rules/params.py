@@ -12,7 +12,7 @@ from orchestrator.engine.plan import StepParams
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.drain_rules.filters import Rules
 
-#: For `wait_for_jobs_s`. msgspec leaves a default out of a plan only if the value is this very object.
+#: Pass this as `wait_for_jobs_s` instead of 0.0: msgspec compares by identity when it omits defaults from a plan.
 NO_WAIT = 0.0
 #: The name by which `--accept` overrides the refusal to drain workloads that are blocked or would lose data.
 AT_RISK = "ApplicationsAtRisk"
@@ -39,7 +39,8 @@ class DrainParams(StepParams, frozen=True):
     pod_selector: str
     grace_period_s: int | None  # None keeps each pod's own
     parallel: int  # the number of evictions that are sent concurrently
-    #: How long workloads without a PDB keep their last ready pods. Runs of earlier versions do not wait.
+    #: How long to wait for a Ready replacement before evicting the last Ready pod of a workload without a PDB.
+    #: Runs of earlier versions do not wait.
     replacement_timeout_s: float = 0.0
     cordon: str = ""  # the id of the step that makes the node unschedulable
     node_conditions: bool = False  # set the node's conditions `DrainInProgress` and `Drained`
@@ -47,7 +48,8 @@ class DrainParams(StepParams, frozen=True):
     #: which is `never`.
     move_first: str = ""
     move_first_of: tuple[str, ...] = ()  # the same for single Deployments, such as `shop/db=never`
-    #: The subjects of `--accept ApplicationsAtRisk`: the verdicts `never` and `lost`, or workloads as `NAMESPACE/NAME`.
+    #: The values of `--accept ApplicationsAtRisk=…`: `never` (all workloads that block the drain), `lost` (all that
+    #: lose data), or one workload as `NAMESPACE/NAME`.
     accepted_risks: tuple[str, ...] = msgspec.field(default=(), name="despite")
     #: How long running Jobs may take to finish before any pod is evicted; 0 evicts them.
     wait_for_jobs_s: float = NO_WAIT

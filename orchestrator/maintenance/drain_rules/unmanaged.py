@@ -121,9 +121,9 @@ def _why(kind: UnmanagedKind, pod: Pod) -> str:
 def _after_drain(pod: Pod, kind: UnmanagedKind, rules: Rules, budgets: Sequence[Budget], now: float) -> Consequence:
     """Predict the effect of a drain by `rules`."""
     owner = pod.controller
-    # `classify_pod` looks up only DaemonSets in `missing`, and a DaemonSet's pod only gets here as an orphan.
-    missing = {(pod.namespace, owner.name): "not found"} if owner else {}
-    verdict = classify_pod(pod, rules, daemon_set_errors=missing, budgets=budgets, now=now)
+    # Pods of existing DaemonSets are managed, and never get here. So if the owner is a DaemonSet, it no longer exists.
+    daemon_set_errors = {(pod.namespace, owner.name): "not found"} if owner else {}
+    verdict = classify_pod(pod, rules, daemon_set_errors=daemon_set_errors, budgets=budgets, now=now)
     if verdict.outcome is PodAction.LEAVE:
         return Consequence(PodOutcome.STAYS, "stays: only its kubelet can remove it")
     if verdict.outcome is PodAction.REFUSE:

@@ -40,9 +40,17 @@ class _OpenWave:
     nodes: list[str] = field(default_factory=list)
     nodes_per_workload: Counter[ApplicationKey] = field(default_factory=Counter)
 
-    def can_add(self, at_risk: Mapping[ApplicationKey, int]) -> bool:
+    def can_add(self, node_count_by_workload: Mapping[ApplicationKey, int]) -> bool:
         """Return whether each of a node's workloads would keep a node outside this wave."""
-        return all(self.nodes_per_workload[workload] + 1 < total for workload, total in at_risk.items())
+        return all(
+            self.nodes_per_workload[workload] + 1 < nodes_in_cluster
+            for workload, nodes_in_cluster in node_count_by_workload.items()
+        )
+
+    def add(self, node: str, workloads: Iterable[ApplicationKey]) -> None:
+        self.nodes.append(node)
+        for workload in workloads:
+            self.nodes_per_workload[workload] += 1
 
 
 def waves(nodes: Sequence[str], size: WaveSize, pods: Iterable[Pod]) -> tuple[tuple[str, ...], ...]:
@@ -50,32 +58,31 @@ def waves(nodes: Sequence[str], size: WaveSize, pods: Iterable[Pod]) -> tuple[tu
     max_nodes = size.of(len(nodes))
     if max_nodes == 1:
         return tuple((node,) for node in nodes)
-    at_risk = _workloads_at_risk(set(nodes), max_nodes, pods)
+    at_risk_by_node = _workloads_at_risk(set(nodes), max_nodes, pods)
     all_waves: list[_OpenWave] = []
     unfilled: list[_OpenWave] = []
     for node in nodes:
-        wave = next((each for each in unfilled if each.can_add(at_risk[node])), None)
+        wave = next((each for each in unfilled if each.can_add(at_risk_by_node[node])), None)
         if wave is None:
             wave = _OpenWave()
             all_waves.append(wave)
             unfilled.append(wave)
-        wave.nodes.append(node)
-        wave.nodes_per_workload.update(at_risk[node].keys())
+        wave.add(node, at_risk_by_node[node].keys())
         if len(wave.nodes) == max_nodes:
             unfilled.remove(wave)
     return tuple(tuple(wave.nodes) for wave in all_waves)
 
 
 def _workloads_at_risk(drained: set[str], max_nodes: int, pods: Iterable[Pod]) -> dict[str, dict[ApplicationKey, int]]:
-    """Return for each node the workloads that a single wave could take down, with their numbers of nodes."""
+    """Return for each node the workloads that a single wave could take down, and on how many nodes each runs."""
     nodes_by_workload: dict[ApplicationKey, set[str]] = defaultdict(set)
     for pod in pods:
         if is_serving(pod) and (workload := replicated_application(pod)):
             nodes_by_workload[workload].add(pod.node)
-    at_risk: dict[str, dict[ApplicationKey, int]] = {node: {} for node in drained}
+    at_risk_by_node: dict[str, dict[ApplicationKey, int]] = {node: {} for node in drained}
     for workload, nodes in nodes_by_workload.items():
         # No grouping can help a workload that runs on a single node.
         if 1 < len(nodes) <= max_nodes and nodes.issubset(drained):
             for node in nodes:
-                at_risk[node][workload] = len(nodes)
-    return at_risk
+                at_risk_by_node[node][workload] = len(nodes)
+    return at_risk_by_node

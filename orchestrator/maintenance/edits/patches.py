@@ -115,7 +115,7 @@ def _is_patchable(edit: Edit) -> bool:
 
 
 def _set_flag(edit: Edit, pod: Document) -> Iterator[Operation]:
-    index = component_index(edit.target, pod)
+    index = component_index(pod, edit.target)
     container = _Location(f"/spec/containers/{index}", pod["spec"]["containers"][index])
     old_args = _existing_arguments(container, edit.flag)
     new_args = [f"{edit.flag}={value}" for value in edit.value or ()]

@@ -64,17 +64,20 @@ class NodeFiles:
         return pods if self.kubelet is None else {**pods, KUBELET: self.kubelet}
 
 
-def read_files(reader: ClusterReader, node: str, directory: str = "") -> NodeFiles:
-    """Read a node's files. `directory` has the user's patches; raise FactUnreadable if it does not exist."""
-    directory = directory.rstrip("/")
-    is_users_directory = directory not in ("", patches.DIRECTORY)
+def read_files(reader: ClusterReader, node: str, user_patch_dir: str = "") -> NodeFiles:
+    """Read a node's files. Raise FactUnreadable if the user's own patch directory does not exist.
+
+    `user_patch_dir` is the value of `--patches`. It may also point at the patches that the last upgrade saved.
+    """
+    user_patch_dir = user_patch_dir.rstrip("/")
+    is_separate_directory = user_patch_dir not in ("", patches.DIRECTORY)
     paths = [*_MANIFESTS.values(), KUBELET_CONFIG, patches.DIRECTORY]
-    if is_users_directory:
-        paths.append(directory)
+    if is_separate_directory:
+        paths.append(user_patch_dir)
     parts = sections(reader.ask(node, READ_FILES, *paths))
-    if is_users_directory and _is_missing(parts, directory):
+    if is_separate_directory and _is_missing(parts, user_patch_dir):
         raise FactUnreadable(
-            f"{node} has no directory {directory}",
+            f"{node} has no directory {user_patch_dir}",
             remedy=f"kubeadm reads --patches on every node, so create it on {node}, even if it stays empty",
         )
     files = _files(parts)
@@ -82,16 +85,16 @@ def read_files(reader: ClusterReader, node: str, directory: str = "") -> NodeFil
     return NodeFiles(
         manifests={name: Manifest(path, files[path]) for name, path in _MANIFESTS.items() if path in files},
         kubelet=load_configuration(files.get(KUBELET_CONFIG, "")) if uses_kubeadms_file else None,
-        user_patches=_user_patches(directory, files),
+        user_patches=_user_patches(user_patch_dir, files),
         saved_patches=None if _is_missing(parts, patches.DIRECTORY) else _below(patches.DIRECTORY, files),
     )
 
 
-def _user_patches(directory: str, files: Mapping[str, str]) -> PatchFiles:
-    if not directory:
+def _user_patches(user_patch_dir: str, files: Mapping[str, str]) -> PatchFiles:
+    if not user_patch_dir:
         return {}
-    found = _below(directory, files)
-    if directory == patches.DIRECTORY:  # it also contains the generated patches of the last upgrade
+    found = _below(user_patch_dir, files)
+    if user_patch_dir == patches.DIRECTORY:  # it also contains the generated patches of the last upgrade
         return {name: text for name, text in found.items() if not patches.is_generated(name)}
     return found
 
@@ -221,7 +224,8 @@ def _ask_with_input(reader: ClusterReader, node: str, query: Query, args: Iterab
 
 def _workload(printed: str) -> Any:
     """Return the Deployment or DaemonSet of an addon. kubeadm prints no line break after `---`."""
-    documents = (load_configuration(text) or {} for text in re.split(r"^---", printed, flags=re.MULTILINE)[1:])
+    _before_first_document, *texts = re.split(r"^---", printed, flags=re.MULTILINE)
+    documents = (load_configuration(text) or {} for text in texts)
     return next((document for document in documents if document.get("kind") in _ADDON_KINDS), None)
 
 

@@ -52,18 +52,16 @@ _UNORDERED_FLAGS = {"--feature-gates", "--runtime-config", "--enable-admission-p
 _TAG_AND_DIGEST = re.compile(r"(:[^:/@]+)?(@.*)?$")
 _SECRET_FLAG = re.compile(r"(password|secret|token)$")
 _MAX_VALUE_LENGTH = 200
-#: As a target, this selects no component's special rules.
-_NO_TARGET = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Edit:
-    """A setting and its value. Those from `find_edits` differ from what kubeadm would write."""
+    """The value that one setting has on a node or in an addon, and that an upgrade may overwrite."""
 
     target: str
     path: SettingPath
     value: Any  # None if the setting was removed. A flag has a list of values
-    replacement: Any = None  # what kubeadm would write; None for nothing
+    kubeadm_value: Any = None  # what kubeadm would write; None for nothing
 
     @property
     def flag(self) -> str:
@@ -73,7 +71,7 @@ class Edit:
     @property
     def digest(self) -> str:
         """Identifies the value without revealing it, because variables and flags may contain secrets."""
-        return hashlib.sha256(_comparable(self.target, self.path, self.value).encode()).hexdigest()[:16]
+        return hashlib.sha256(_canonical_json(self.target, self.path, self.value).encode()).hexdigest()[:16]
 
     @property
     def name(self) -> str:
@@ -95,7 +93,7 @@ def setting_name(target: str, path: SettingPath) -> str:
 
 
 def setting_in(target: str, path: SettingPath, document: Document) -> Edit:
-    """Return a setting with its value in a document."""
+    """Return the edit that would give a setting the value that it has in `document`."""
     return Edit(target, path, _value_at(_settings(target, document), path))
 
 
@@ -105,7 +103,7 @@ def find_edits(target: str, current: Document, planned: Document, default: Docum
     edits = []
     for edit in _differences(target, (), _settings(target, current), _settings(target, planned)):
         default_value = _value_at(default_settings, edit.path)
-        if _comparable(target, edit.path, edit.value) != _comparable(target, edit.path, default_value):
+        if not _are_equivalent(target, edit.path, edit.value, default_value):
             edits.append(edit)
     # Behind a wrapper such as `sh -c`, the flags are unknown, so only the changed command is reported.
     return [edit for edit in edits if edit.path == COMMAND] or edits
@@ -123,15 +121,18 @@ def as_manifest(target: str, pod: Document) -> Manifest:
     return Manifest(target, json.dumps(pod, default=str))
 
 
-def component_index(target: str, pod: Document) -> int:
-    """Return the position of a static pod's own container among its sidecars."""
-    manifest = as_manifest(target, pod)
+def component_index(pod: Document, name: str = "") -> int:
+    """Return the position of a static pod's own container among its sidecars.
+
+    That is the container that has this `name` or the pod's name, or else the first.
+    """
+    manifest = as_manifest(name, pod)
     return list(manifest.spec["containers"]).index(manifest.container)
 
 
 def component_container(pod: Document) -> dict[str, Any]:
     """Return a static pod's own container. Changing it changes the pod."""
-    container: dict[str, Any] = pod["spec"]["containers"][component_index(_NO_TARGET, pod)]
+    container: dict[str, Any] = pod["spec"]["containers"][component_index(pod)]
     return container
 
 
@@ -165,7 +166,7 @@ def _addon_settings(document: Document) -> Document:
 def _static_pod_settings(target: str, document: Document) -> Document:
     """Turn the command line into keys: `{"command": "etcd", "--name": ["cp-1"], "metadata": …, "spec": …}`."""
     containers = list(document["spec"]["containers"])
-    index = component_index(target, document)
+    index = component_index(document, target)
     args = command_and_args(containers[index])
     container = {key: value for key, value in containers[index].items() if key not in ("command", "args")}
     container["name"] = target  # containers are compared by name, and this one may have been renamed
@@ -187,10 +188,10 @@ def _static_pod_settings(target: str, document: Document) -> Document:
 
 def _differences(target: str, path: SettingPath, current: Any, planned: Any) -> Iterator[Edit]:
     """Yield the smallest settings that differ, with both values. An added item of a list is one setting."""
-    if _is_ignored(target, path, current) or _comparable(target, path, current) == _comparable(target, path, planned):
+    if _is_ignored(target, path, current) or _are_equivalent(target, path, current, planned):
         return
-    if _is_one_setting(target, path, current, planned):
-        yield Edit(target, path, value=current, replacement=planned)
+    if _is_reported_whole(target, path, current, planned):
+        yield Edit(target, path, value=current, kubeadm_value=planned)
         return
     current_children = _children(current)
     planned_children = _children(planned)
@@ -198,28 +199,38 @@ def _differences(target: str, path: SettingPath, current: Any, planned: Any) -> 
         yield from _differences(target, (*path, key), current_children.get(key), planned_children.get(key))
 
 
-def _is_one_setting(target: str, path: SettingPath, current: Any, planned: Any) -> bool:
+def _is_reported_whole(target: str, path: SettingPath, current: Any, planned: Any) -> bool:
     """Return whether a difference is reported as a whole, and not child by child. A value of None is absent."""
-    if _is_leaf(target, current) or _is_leaf(target, planned):
+    present_values = [value for value in (current, planned) if value is not None]
+    if not all(_is_divisible(target, value) for value in present_values):  # such as a changed flag
         return True
-    is_removed = current is None and not isinstance(planned, list)  # a removed list is compared item by item
-    is_new_item = planned is None and path[-1].startswith("[")
-    return is_removed or is_new_item
+    if current is None:  # a removed probe is one edit, but a removed list is one edit for each item
+        return not isinstance(planned, list)
+    # An added list item, such as a volume, is one edit. Any other added mapping is one edit for each key.
+    return planned is None and path[-1].startswith("[")
 
 
-def _is_ignored(target: str, path: SettingPath, value: Any) -> bool:
+def _is_divisible(target: str, value: Any) -> bool:
+    """Return whether a patch can change the parts of a value separately."""
+    if _is_list_of_objects(value):
+        return target != KUBELET  # the kubelet gets a merge patch, which can only replace a list as a whole
+    return isinstance(value, dict)
+
+
+def _is_ignored(target: str, path: SettingPath, current_value: Any) -> bool:
     if not path:
         return False
     key = path[-1]
     if key in _NOT_SETTINGS or _PROXY_VARIABLE.fullmatch(key):
         return True
-    is_data_volume = isinstance(value, dict) and value.get("name") == _ETCD_DATA
+    is_data_volume = isinstance(current_value, dict) and current_value.get("name") == _ETCD_DATA
     if target == "etcd" and (_IGNORED_ETCD_FLAGS.fullmatch(key) or is_data_volume):
         return True
-    # If only kubeadm has a kubelet setting or a volume, it just adds it, so no edit is overwritten. It mounts the CA
+    # A kubelet setting or a volume that the node lacks is not a manual removal. For example, kubeadm mounts only the CA
     # directories that exist at the time. Source: kubeadm 1.34, `getHostPathVolumesForTheControlPlane`.
     is_volume = len(path) > 1 and path[-2] in ("volumes", "volumeMounts")
-    return value is None and (target == KUBELET or is_volume)
+    is_missing_on_node = current_value is None
+    return is_missing_on_node and (target == KUBELET or is_volume)
 
 
 def item_key(item: Mapping[str, Any]) -> str:
@@ -230,12 +241,6 @@ def item_key(item: Mapping[str, Any]) -> str:
 
 def _is_list_of_objects(value: Any) -> bool:
     return isinstance(value, list) and all(isinstance(item, dict) for item in value)
-
-
-def _is_leaf(target: str, value: Any) -> bool:
-    if _is_list_of_objects(value):
-        return target == KUBELET  # it gets a merge patch, which can only replace a list as a whole
-    return value is not None and not isinstance(value, dict)
 
 
 def _children(value: Any) -> Mapping[str, Any]:
@@ -252,7 +257,11 @@ def _value_at(settings: Document, path: SettingPath) -> Any:
     return value
 
 
-def _comparable(target: str, path: SettingPath, value: Any) -> str:
+def _are_equivalent(target: str, path: SettingPath, first: Any, second: Any) -> bool:
+    return _canonical_json(target, path, first) == _canonical_json(target, path, second)
+
+
+def _canonical_json(target: str, path: SettingPath, value: Any) -> str:
     return json.dumps(_normalized(target, path, value), sort_keys=True, default=str)
 
 
@@ -265,8 +274,9 @@ def _normalized(target: str, path: SettingPath, value: Any) -> Any:
     if isinstance(value, list) and key in _UNORDERED_FLAGS:
         return sorted(item.strip() for listed in value for item in listed.split(","))
     if isinstance(value, list) and any(isinstance(item, dict) for item in value):
-        item_path = (*path, "")  # the item's own key does not affect how it is normalized
-        return sorted(_comparable(target, item_path, item) for item in value)
+        # The order of the items does not matter. Mappings cannot be sorted, so serialize them first.
+        item_path = (*path, "[*]")  # the same rules apply to every item
+        return sorted(_canonical_json(target, item_path, item) for item in value)
     return _normalized_scalar(target, path, value)
 
 
@@ -301,11 +311,12 @@ def describe_edit(edit: Edit) -> str:
     """Return a setting with its value. Values that may be secret, or are too long to read, are left out."""
     if edit.value is None:
         return f"{edit.name} removed"
-    value, replacement = (_shown(edit, each) for each in (edit.value, edit.replacement))
+    value = _shown(edit, edit.value)
+    kubeadm_value = _shown(edit, edit.kubeadm_value)
     if not value:
         return edit.name
     text = f"{edit.name}={value}" if edit.flag else f"{edit.name}: {value}"
-    return f"{text} (kubeadm: {replacement})" if replacement else text
+    return f"{text} (kubeadm: {kubeadm_value})" if kubeadm_value else text
 
 
 def _may_be_secret(edit: Edit) -> bool:

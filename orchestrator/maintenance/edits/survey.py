@@ -56,14 +56,17 @@ def kubeadm_of(reader: ClusterReader, node: str, version: str, files: NodeFiles)
 
 
 def compare_static_pods(kubeadm: Kubeadm, files: NodeFiles) -> FoundEdits:
-    """Compare a node's static pods. They may be older than its kubeadm, as during a trial."""
+    """Compare a node's static pods. They may be older than its kubeadm, as during an emulated upgrade."""
     current = {target: document for target, document in files.documents.items() if target != KUBELET}
     if invalid := sorted(files.manifests.keys() - current.keys()):
         return FoundEdits(problem=f"{invalid[0]}.yaml is not a valid pod")
     planned, default = _render_planned_and_default(kubeadm, current, files.user_patches)
     edits = []
     for target, pod in current.items():
-        edits += find_edits(target, pod, in_style_of(planned[target], pod), in_style_of(default[target], pod))
+        # Remove what differs only between kubeadm versions, so that it does not count as an edit.
+        planned_pod = in_style_of(planned[target], pod)
+        default_pod = in_style_of(default[target], pod)
+        edits += find_edits(target, pod, planned_pod, default_pod)
     return _try_patches(kubeadm, FoundEdits(tuple(edits), planned=planned), files.user_patches)
 
 
@@ -90,17 +93,20 @@ def compare_addons(
     edits = []
     rejected = {}
     for name, addon in current.items():
-        # A dry run of `kubectl replace` adds the API server's defaults, which the live addon has too.
-        stored, error = queries.dry_run(kubeadm.reader, kubeadm.node, planned[name], "replace")
-        if stored is None:
+        normalized_planned, error = _normalize_on_server(kubeadm, planned[name])
+        if normalized_planned is None:
             rejected[name] = error
             continue
-        stored_default = stored  # also the fallback if the API server rejects the default manifest
+        normalized_default = None  # if it is the same or is rejected, the planned manifest takes its place
         if default[name] != planned[name]:
-            accepted, _ = queries.dry_run(kubeadm.reader, kubeadm.node, default[name], "replace")
-            stored_default = accepted or stored
-        edits += _addon_edits(name, addon, stored, stored_default)
+            normalized_default, _ = _normalize_on_server(kubeadm, default[name])
+        edits += _addon_edits(name, addon, normalized_planned, normalized_default or normalized_planned)
     return _try_patches(kubeadm, FoundEdits(tuple(edits), planned=planned), user_patches), rejected
+
+
+def _normalize_on_server(kubeadm: Kubeadm, manifest: Document) -> tuple[Document | None, str]:
+    """Have the API server fill in omitted fields, as it did for the live addon. If it refuses, return None and why."""
+    return queries.dry_run(kubeadm.reader, kubeadm.node, manifest, "replace")
 
 
 def _addon_edits(name: str, addon: Document, planned: Document, default: Document) -> list[Edit]:
@@ -138,19 +144,19 @@ def _render_planned_and_default(
 
 def _try_patches(kubeadm: Kubeadm, comparison: FoundEdits, user_patches: PatchFiles) -> FoundEdits:
     """Find the edits that no patch can repeat. Raise FactUnreadable if kubeadm fails for another reason."""
-    trial = _PatchTrial(kubeadm, comparison.planned, user_patches)
+    tester = _PatchTester(kubeadm, comparison.planned, user_patches)
     rejected = []
     try:
-        rendered, silently_dropped = trial.render(comparison.edits)
+        rendered, silently_dropped = tester.render(comparison.edits)
     except FactUnreadable:
         # One value of the wrong type fails all patches, so try each edit alone to find the culprits.
-        rejected = [edit for edit in comparison.edits if trial.is_rejected(edit)]
-        rendered, silently_dropped = trial.render([edit for edit in comparison.edits if edit not in rejected])
+        rejected = [edit for edit in comparison.edits if tester.is_rejected(edit)]
+        rendered, silently_dropped = tester.render([edit for edit in comparison.edits if edit not in rejected])
     return replace(comparison, unkeepable=(*rejected, *silently_dropped), with_edits={**comparison.planned, **rendered})
 
 
 @dataclass(frozen=True, slots=True)
-class _PatchTrial:
+class _PatchTester:
     """Lets kubeadm apply the patches for some of the edits."""
 
     kubeadm: Kubeadm

@@ -62,7 +62,7 @@ class EtcdService:
     """A member that systemd starts."""
 
     unit: str
-    data: str  # the data directory, with symlinks resolved; it may not exist
+    data_dir: str  # with symlinks resolved; it may not exist
     home: str  # the directory of the etcd binary
     files: tuple[str, ...] = ()  # its --config-file, and its unit's environment files
     missing_files: tuple[str, ...] = ()  # configured certificates and keys that are missing
@@ -196,7 +196,7 @@ class EtcdHost:
     def data_path(self) -> str:
         """The data directory on the host; "" if it is unknown, or if a static pod's directory does not exist."""
         if self.service:
-            return self.service.data
+            return self.service.data_dir
         return self.data_directory.path if self.data_directory else ""
 
     @property
@@ -217,8 +217,8 @@ class EtcdHost:
     def install_hint(self, binary: str) -> str:
         """Return the hint for a missing etcdctl or etcdutl."""
         # Source: etcd's release archives contain etcd, etcdctl, and since 3.5 etcdutl.
-        home = self.service.home if self.service else "/usr/local/bin"
-        return f"copy {binary} from etcd-v{self.version or 'VERSION'}-linux-*.tar.gz to {home} on {self.node}"
+        binary_dir = self.service.home if self.service else "/usr/local/bin"
+        return f"copy {binary} from etcd-v{self.version or 'VERSION'}-linux-*.tar.gz to {binary_dir} on {self.node}"
 
     def is_foreign(self, known_cas: Collection[str]) -> bool:
         """Whether the host belongs to a different cluster, judging by its CA. False if either side's is unknown."""
@@ -308,27 +308,32 @@ def parse_host(node: str, output: str) -> EtcdHost:
     server_binary_version = text("release").rpartition(" ")[2]  # the last word of `kube-apiserver --version`
     host = EtcdHost(
         node=node,
+        # How etcd is installed
         start_method="stopped" if manifest or "etcd" in units else "",
         version=parse_etcd_version(text("version")),
         flags=_effective_flags(parts, manifest),
+        manifest=manifest,
+        service=_parse_service(units["etcd"], parts) if "etcd" in units else None,
         tools=tools,
+        data_directory=_parse_data_directory(parts["data"][0], text("entries")) if "data" in parts else None,
+        # The member's health
+        problem="not running",
+        # Addresses and certificates
+        addresses=tuple(_INTERFACE_ADDRESS.findall(text("addresses"))),
+        ca_sha256=text("authority").partition(" ")[0],
+        certificate_expires=of_certificate(text("certificate").encode()),
+        certificate_names=_certificate_names(text("certificate")),
+        # The API server on this host
+        api_server_etcd_urls=text("servers"),
+        api_server_version=server.version if server else parse(server_binary_version),
         etcd_prefix=text("prefix"),
+        trial=trial_in_manifests(manifests.values()),
+        # How the control plane components are started
         units=units,
         stop_drop_ins=tuple(file for section in parts.get("unit", ()) for file in section.text.split()),
         unmanaged_components=tuple(section.fields[0] for section in parts.get("loose", ())),
-        service=_parse_service(units["etcd"], parts) if "etcd" in units else None,
-        manifest=manifest,
-        api_server_etcd_urls=text("servers"),
-        api_server_version=server.version if server else parse(server_binary_version),
-        ca_sha256=text("authority").partition(" ")[0],
-        data_directory=_parse_data_directory(parts["data"][0], text("entries")) if "data" in parts else None,
-        problem="not running",
         duplicate_manifests=tuple((section.fields[0], section.fields[1]) for section in parts.get("copy", ())),
         moved_manifests={section.fields[0]: _moved_manifests(section) for section in parts.get("absent", ())},
-        certificate_expires=of_certificate(text("certificate").encode()),
-        certificate_names=_certificate_names(text("certificate")),
-        trial=trial_in_manifests(manifests.values()),
-        addresses=tuple(_INTERFACE_ADDRESS.findall(text("addresses"))),
     )
     if "process" not in parts:
         return host
@@ -452,17 +457,17 @@ def require_restartable_services(host: EtcdHost) -> None:
         )
     flag_files = (value for name, value in host.flags.items() if name.endswith("-file"))
     for path in (*service.files, f"{service.home}/etcd", *flag_files):
-        if path.startswith(f"{service.data.rstrip('/')}/"):
+        if path.startswith(f"{service.data_dir.rstrip('/')}/"):
             raise Refused(
                 f"{node}: {path} is in etcd's data directory, which will be moved aside",
-                remedy=f"move it out of {service.data}, and update the path in {service.unit}",
+                remedy=f"move it out of {service.data_dir}, and update the path in {service.unit}",
             )
 
 
 def _parse_service(unit: str, parts: Sections) -> EtcdService:
     return EtcdService(
         unit,
-        data=" ".join(parts["directory"][0].fields),
+        data_dir=" ".join(parts["directory"][0].fields),
         home=" ".join(parts["home"][0].fields),
         files=tuple(filter(None, parts.text("needs").splitlines())),
         missing_files=tuple(dict.fromkeys(" ".join(section.fields) for section in parts.get("lacks", ()))),

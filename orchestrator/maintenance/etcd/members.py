@@ -35,9 +35,9 @@ QUOTA_BYTES = 2 * 2**30
 #: in its health and errors, and still serves reads and snapshots.
 NOSPACE = "NOSPACE"
 CORRUPT = "CORRUPT"
-#: The health of an etcd that responds at a member's address with another cluster ID: a stray. Source: seen on etcd 3.5
-#: and 3.6: a member that lost its data starts a new cluster, unless it has `--initial-cluster-state=existing`. It is
-#: healthy as far as etcdctl is concerned, and may even have the ID of the lost member.
+#: A stray is an etcd at a member's address that belongs to a different cluster. This is its `EtcdFacts.health`.
+#: Source: seen on etcd 3.5 and 3.6. A member that lost its data starts a new cluster, unless it has
+#: `--initial-cluster-state=existing`. etcdctl reports it as healthy, and it may even have the ID of the lost member.
 STRAY_MESSAGE = "it serves a different etcd cluster"
 #: etcdctl's output if no endpoint responds. Seen on 3.6, on a member whose cluster was restored without it.
 _NO_ENDPOINTS = "null"
@@ -274,10 +274,10 @@ def quorum(voters: int) -> int:
 
 def find_problems(facts: EtcdFacts) -> tuple[str, ...]:
     """Return everything that must be fixed before a member may be changed."""
-    members = facts.members
     answered = facts.status_by_id
-    problems = [_describe_absence(member) for member in members if not member.started]
-    problems += [_describe_absence(member) for member in _absent(facts) if member.started]
+    never_started = [member for member in facts.members if not member.started]
+    not_responding = [member for member in _absent(facts) if member.started]
+    problems = [_describe_absence(member) for member in (*never_started, *not_responding)]
     problems += _describe_unhealthy(facts.health)
     for status in answered.values():
         problems += [f"{status.endpoint} reports: {error}" for error in status.errors]
@@ -290,6 +290,7 @@ def absent_members(facts: EtcdFacts) -> dict[str, str]:
 
 
 def _problems_of_absent(member: Member, facts: EtcdFacts) -> list[str]:
+    """Describe the absence, and the errors of the member's own endpoints and of those that no member advertises."""
     urls_of_others = {url for other in facts.members if other.id != member.id for url in other.client_urls}
     own_health = {url: why for url, why in facts.health.items() if url not in urls_of_others}
     return [_describe_absence(member), *_describe_unhealthy(own_health)]

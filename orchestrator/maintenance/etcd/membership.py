@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from orchestrator.cluster.facts.emulation import dump_as_kubeadm
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.errors import Refused
-from orchestrator.kube.versions import Version, parse
+from orchestrator.kube.versions import parse
 from orchestrator.maintenance.etcd.members import (
     NO_LEADER,
     EtcdFacts,
@@ -21,6 +21,8 @@ from orchestrator.maintenance.etcd.members import (
 
 #: A flag that makes etcd start a new cluster with its data. Some people leave it in the manifest after a disaster.
 FORCE_NEW_CLUSTER = "force-new-cluster"
+#: Minor version -> its first release in which a quorum is enough to add a member. From 3.7 on, it always is.
+_QUORUM_SUFFICES_SINCE_PATCH = {(3, 5): 30, (3, 6): 11}
 _EXISTING = "existing"
 _STATE_VARIABLE = "ETCD_INITIAL_CLUSTER_STATE"
 
@@ -39,14 +41,15 @@ def obstacles_to_new_member(facts: EtcdFacts, removed: Iterable[str]) -> tuple[s
     remaining = [m for m in facts.members if m.hex_id not in set(removed)]
     answered = facts.status_by_id
     voters = [m for m in remaining if not m.learner]
-    member_problems = _problems(remaining, facts)
+    member_problems = _problems(remaining, facts)  # one for each learner and each unhealthy voter
     healthy = len(remaining) - len(member_problems)
     version_requires_all_voters = any(_needs_all_voters(status) for status in answered.values())
     has_learners = len(voters) < len(remaining)  # then another membership change is in progress
     new_member_breaks_quorum = healthy < quorum(len(voters) + 1)
+    all_must_be_healthy_voters = version_requires_all_voters or new_member_breaks_quorum or has_learners
 
     obstacles: list[str] = []
-    if version_requires_all_voters or new_member_breaks_quorum or has_learners:
+    if all_must_be_healthy_voters:
         obstacles += member_problems
     leaders = {answered[m.id].leader for m in remaining if m.id in answered}
     if NO_LEADER in leaders or len(leaders) > 1:
@@ -59,12 +62,9 @@ def obstacles_to_new_member(facts: EtcdFacts, removed: Iterable[str]) -> tuple[s
 def _needs_all_voters(status: MemberStatus) -> bool:
     """Whether this version of etcd only adds a member while every voter is connected. True if it is unknown."""
     version = parse(status.version)
-    return version is None or _predates_quorum_check(version)
-
-
-def _predates_quorum_check(version: Version) -> bool:
-    first_patch = {(3, 5): 30, (3, 6): 11}.get(version.major_minor, 0)  # from 3.7 on, every release has it
-    return version.major_minor < (3, 5) or version.patch < first_patch
+    if version is not None and version.major_minor in _QUORUM_SUFFICES_SINCE_PATCH:
+        return version.patch < _QUORUM_SUFFICES_SINCE_PATCH[version.major_minor]
+    return version is None or version.major_minor < (3, 5)
 
 
 def why_restart_loses_quorum(facts: EtcdFacts, member_ids: Iterable[int]) -> str:

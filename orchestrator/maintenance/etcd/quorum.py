@@ -26,9 +26,11 @@ QUORUM_WAIT_S = 60.0
 
 
 def read_members(reader: ClusterReader, control_planes: Iterable[str]) -> EtcdFacts:
-    """Read all members from the first host that has one, unless that one is a stray.
+    """Ask the hosts in turn for etcd's member list, and return the first list with several members.
 
-    A stray is a member that lost its data and started a cluster of its own.
+    A list with one member may come from a stray: a member that lost its data and started a cluster of its own. So if
+    there are only such lists, return the one with the highest revision.
+
     If there are no members, `stacked` says whether etcd should be running on these hosts, or is external.
     """
     stacked = False
@@ -139,16 +141,16 @@ def why_not_restart(reader: ClusterReader, node: str, control_planes: Sequence[s
     """Return why the node's member must not restart."""
     if manifest := host_facts(reader, node).manifests.get("etcd"):
         peer_urls = manifest.flag("initial-advertise-peer-urls").split(",")
-        return _why_quorum_needs(reader, node, control_planes, manifest.flag("name"), peer_urls)
+        return _why_member_must_stay_up(reader, node, control_planes, manifest.flag("name"), peer_urls)
     if "embedded" in sections(reader.ask(node, ETCD)):  # k3s or RKE2
         return why_embedded_must_not_stop(read_embedded(reader, control_planes), node)
     host = parse_host(node, reader.ask(node, ETCD_HOST))
     if host.has_etcd:
-        return _why_quorum_needs(reader, node, control_planes, host.member_name, host.peer_urls)
+        return _why_member_must_stay_up(reader, node, control_planes, host.member_name, host.peer_urls)
     return ""
 
 
-def _why_quorum_needs(
+def _why_member_must_stay_up(
     reader: ClusterReader, node: str, control_planes: Sequence[str], member_name: str, peer_urls: Sequence[str]
 ) -> str:
     # Query the other hosts first, because the node's own member may be down.

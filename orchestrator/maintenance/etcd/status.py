@@ -1,7 +1,7 @@
 """Read etcd's members and their hosts.
 
 `unreached` maps the name of each unreachable host to its error. A *stray* is a member that serves a different etcd
-cluster, usually because it lost its data. A host is `managed` if its etcd is a static pod or a systemd service.
+cluster, usually because it lost its data.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.facts.kubeadm import cluster_name
+from orchestrator.cluster.facts import kubeadm
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, ClusterServices
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.topology import Topology, saved_hosts
@@ -48,7 +48,7 @@ def survey(app: Connection) -> Etcd:
         workers, unreached_workers = read_hosts(reader, [n.name for n in nodes if n.name not in (*hosts, *unreached)])
         hosts |= {name: host for name, host in workers.items() if host.has_etcd}
         unreached |= unreached_workers
-    return read_etcd(reader, cluster_name(reader.kubeadm_configuration()), app.clock.wall(), hosts, unreached)
+    return read_etcd(reader, kubeadm.cluster_name(reader.kubeadm_configuration()), app.clock.wall(), hosts, unreached)
 
 
 def read_nodes(app: Connection) -> tuple[Node, ...]:
@@ -90,35 +90,38 @@ def no_control_plane_error(unreached: Mapping[str, str]) -> Refused:
 
 
 def add_service_hosts(
-    cluster: Topology, hosts: dict[str, EtcdHost], unreached: dict[str, str]
+    topology: Topology, hosts: dict[str, EtcdHost], unreached: dict[str, str]
 ) -> tuple[dict[str, EtcdHost], dict[str, str]]:
     """Add API server and etcd hosts that have no role label, unless `hosts` run kubeadm's stacked etcd."""
     if any(host.stacked for host in hosts.values()):
         return hosts, unreached
     if unreached and not hosts:  # the control plane nodes are known, but none of them responds
         return hosts, unreached
-    if not hosts and managed_cluster(cluster.nodes):  # the addresses of its API servers are the provider's
+    if not hosts and managed_cluster(topology.nodes):  # the addresses of its API servers are the provider's
         return hosts, unreached
 
-    services = cluster.services(all_nodes=False)
+    services = topology.services(all_nodes=False)
     discovered = dict.fromkeys((*services.hosts_of(API_SERVER), *services.hosts_of(ETCD)))
     new_names = [name for name in discovered if name not in hosts and name not in unreached]
-    new_hosts, new_unreached = read_hosts(cluster.app.reader, new_names, all_may_be_off=True)
+    new_hosts, new_unreached = read_hosts(topology.app.reader, new_names, all_may_be_off=True)
 
     all_hosts = hosts | _without_duplicates(new_hosts, known=hosts)
-    errors = _discovery_errors(cluster, services) | new_unreached | unreached
+    errors = _discovery_errors(topology, services) | new_unreached | unreached
     return all_hosts, {name: why for name, why in errors.items() if name not in all_hosts}
 
 
 def _without_duplicates(hosts: Mapping[str, EtcdHost], known: Mapping[str, EtcdHost]) -> dict[str, EtcdHost]:
-    """Drop the machines that are known under another name. While the API is down, that may be their member's name."""
+    """Drop the machines that are known under another name.
+
+    Without the API, a host may already be listed under its etcd member's name, so compare addresses.
+    """
     known_addresses = {host.addresses for host in known.values() if host.addresses}
     return {name: host for name, host in hosts.items() if host.addresses not in known_addresses}
 
 
-def _discovery_errors(cluster: Topology, services: ClusterServices) -> dict[str, str]:
+def _discovery_errors(topology: Topology, services: ClusterServices) -> dict[str, str]:
     """Return host name -> why discovery could not reach it. Discovery itself may list a host by its SSH destination."""
-    name_by_destination = {destination_of(host): host.name for host in cluster.other_hosts}
+    name_by_destination = {destination_of(host): host.name for host in topology.other_hosts}
     return {name_by_destination.get(name, name): why for name, (why, _) in services.unreached.items()}
 
 
@@ -140,8 +143,8 @@ def read_hosts(
 def mark_strays(hosts: Mapping[str, EtcdHost]) -> dict[str, EtcdHost]:
     """Group the hosts by the ID of their etcd cluster, and mark those outside the main one as stray."""
     statuses = {name: host.status for name, host in hosts.items() if host.status and host.is_static_pod_or_service}
-    cluster = main_cluster(statuses.values())
-    strays = {name for name, status in statuses.items() if is_stray(status, cluster)}
+    main_cluster_id = main_cluster(statuses.values())
+    strays = {name for name, status in statuses.items() if is_stray(status, main_cluster_id)}
     return {name: replace(host, problem=STRAY_MESSAGE) if name in strays else host for name, host in hosts.items()}
 
 
@@ -178,7 +181,7 @@ def describe_stray(etcd: Etcd, node: str) -> str:
 
 
 def read_etcd(
-    reader: ClusterReader, cluster: str, at: float, hosts: dict[str, EtcdHost], unreached: dict[str, str]
+    reader: ClusterReader, cluster_name: str, at: float, hosts: dict[str, EtcdHost], unreached: dict[str, str]
 ) -> Etcd:
     """Add the members that these hosts report. If none lists any, use the API servers' etcd endpoints."""
     hosts = mark_strays(hosts)
@@ -187,7 +190,7 @@ def read_etcd(
     facts = read_members(
         reader, [name for name, host in hosts.items() if host.is_running and host.problem != STRAY_MESSAGE]
     )
-    etcd = Etcd(cluster, at, hosts, facts, external=endpoints, unreached=unreached)
+    etcd = Etcd(cluster_name, at, hosts, facts, external=endpoints, unreached=unreached)
     if facts.members:
         return etcd
     for name in clients:

@@ -7,10 +7,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-#: A field that replaces the values of a Secret in an export. It holds what is known: `type`, `keys` or `encrypted`.
+#: A field that replaces the values of a Secret in an export. It holds what is known: `type`, `keys` or a fingerprint.
 LEFT_OUT = "leftOut"
+#: The key in `LEFT_OUT` under which an encrypted export records a fingerprint of the Secret.
+_FINGERPRINT = "encrypted"
 #: The parts of a Secret that must not be shown. The `kubectl apply` annotation also contains the values.
-_SECRET_PARTS = (("data",), ("stringData",), ("metadata", "annotations"), ("encrypted",))
+_SECRET_PARTS = (("data",), ("stringData",), ("metadata", "annotations"), (_FINGERPRINT,))
 
 _Path = tuple[str, ...]
 
@@ -82,15 +84,11 @@ def compare(before: Iterable[Mapping[str, Any]], after: Iterable[Mapping[str, An
             continue
         before_object = json.loads(before_json_by_key[key])
         is_secret = key.group == "" and key.kind == "Secret"
-        if LEFT_OUT in before_object or LEFT_OUT in after_object:
-            before_fields, after_fields = _shared_secret_fields(before_object, after_object)
-            changes = tuple(compare_objects(before_fields, after_fields, secret=is_secret))
-            # An encrypted export records a fingerprint of each Secret.
-            both_have_fingerprints = "encrypted" in before_fields and "encrypted" in after_fields
-            if not both_have_fingerprints:
-                not_compared += 1
-        else:
-            changes = tuple(compare_objects(before_object, after_object, secret=is_secret))
+        old, new = _comparable_fields(before_object, after_object)
+        changes = tuple(compare_objects(old, new, secret=is_secret))
+        both_have_fingerprints = _FINGERPRINT in old and _FINGERPRINT in new
+        if _is_either_redacted(before_object, after_object) and not both_have_fingerprints:
+            not_compared += 1
         if changes:
             changed[key] = changes
     added = sorted(after_keys - before_json_by_key.keys())
@@ -106,11 +104,9 @@ def implied_namespaces(difference: Difference) -> dict[ObjectKey, str]:
     namespaces_by_key: dict[ObjectKey, list[str]] = {}
     for key in (*difference.added, *difference.removed):
         namespaces_by_key.setdefault(replace(key, namespace=""), []).append(key.namespace)
-    return {
-        key: namespaces[0] or namespaces[1]
-        for key, namespaces in namespaces_by_key.items()
-        if len(namespaces) == 2 and "" in namespaces
-    }
+    pairs = {key: namespaces for key, namespaces in namespaces_by_key.items() if len(namespaces) == 2}
+    with_one_omitted = {key: pair for key, pair in pairs.items() if "" in pair}
+    return {key: first or second for key, (first, second) in with_one_omitted.items()}
 
 
 def compare_objects(before: Mapping[str, Any], after: Mapping[str, Any], *, secret: bool) -> Iterator[FieldChange]:
@@ -130,10 +126,16 @@ def _redact(value: str | None) -> str | None:
     return None if value is None else ""
 
 
-def _shared_secret_fields(
+def _is_either_redacted(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
+    return LEFT_OUT in before or LEFT_OUT in after
+
+
+def _comparable_fields(
     before: Mapping[str, Any], after: Mapping[str, Any]
 ) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
-    """Reduce two versions of a Secret to what is known about both."""
+    """Return both objects. If either is a redacted Secret, reduce them to the fields that are known about both."""
+    if not _is_either_redacted(before, after):
+        return before, after
     old = _outline(before)
     new = _outline(after)
     shared = old.keys() & new.keys()
