@@ -32,16 +32,14 @@ def accepted_names(
     `with_subject` lists the names that take a subject. `accepted_subjects` reads those, and they are not returned.
     """
     known_by_key = {_normalize(name): name for name in known}
-    limited_by_key = {_normalize(name): name for name in with_subject}
+    with_subject_by_key = {_normalize(name): name for name in with_subject}
     names = []
     for name, subject in _parse(values):
         key = _normalize(name)
         if key in known_by_key and not subject:
             names.append(known_by_key[key])
-        elif key in limited_by_key:
-            continue
-        else:
-            choices = sorted({shown_name(each) for each in (*known_by_key.values(), *limited_by_key.values())})
+        elif key not in with_subject_by_key:
+            choices = sorted({shown_name(each) for each in (*known_by_key.values(), *with_subject_by_key.values())})
             raise _unknown(f"{name}={subject}" if subject else name, choices)
     return tuple(dict.fromkeys(names))
 
@@ -58,6 +56,7 @@ def _parse(values: Iterable[str] | None) -> list[tuple[str, str]]:
     items = [item for item in ",".join(values or ()).split(",") if item.strip()]
     for item in items:
         name, equals, subject = (part.strip() for part in item.partition("="))
+        # A subject is NAMESPACE/NAME, and a check's name never contains a slash.
         is_another_subject = "/" in name and not equals and bool(current_subject)
         if is_another_subject:
             current_subject = item.strip()

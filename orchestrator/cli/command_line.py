@@ -20,8 +20,9 @@ from orchestrator.features import run_kind
 from orchestrator.text import without_passwords
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Collection, Sequence
 
+    from orchestrator.engine.journal import Contents
     from orchestrator.kube.kubeconfig import Choice
     from orchestrator.operations import App
 
@@ -31,6 +32,7 @@ CONNECTION_OPTIONS = ("--kubeconfig", "--context", "--ssh", "--config", "--inven
 DISPLAY_OPTIONS = frozenset({"--output", "--verbose", "--log-format"})
 #: Options that select nodes. They are dropped if a suggestion lists its own nodes.
 _SELECTION_OPTIONS = frozenset({"--selector", "--allow-empty", "--all", "--skip-node"})
+_KUBECTL_OPTIONS = ("--kubeconfig", "--context")
 
 #: Errors of an unreadable kubeconfig or home directory. They must not hide the error that is being reported.
 _UNREADABLE = (OrchestratorError, OSError, RuntimeError)
@@ -100,7 +102,7 @@ class MetricsTarget(TypedDict):
 
 @dataclass
 class CommandLine:
-    """The command line of this process."""
+    """What the user typed, and the state that the command leaves for hints and for the reports at exit."""
 
     program: str  # `orchestrator` or `kubectl orchestrator`
     root: Any  # the tree of commands
@@ -113,17 +115,29 @@ class CommandLine:
     metrics: MetricsTarget | None = None
     reports_own_result: bool = False  # the command runs the `on-end` hook and writes its metrics, as a rollout does
     declined: bool = False  # the user answered no, which is not a failure to report
-    typed: ParsedCommand | None = field(init=False)
+    typed: ParsedCommand | None = field(init=False)  # `args`, parsed; None if they are invalid
 
     def __post_init__(self) -> None:
         self.typed = parse(self.root, self.args)
 
+
+class SuggestionRenderer:
+    """Turns suggested commands into shell lines that lead to the same cluster as a command line."""
+
+    def __init__(self, line: CommandLine) -> None:
+        self._line = line
+
     def repeat_with(self, flags: Sequence[str]) -> str:
         """Return a hint on how to try again with these flags; "" if the command does not have them."""
-        resumed_or_undone = self.app.origin if self.app else None
-        if resumed_or_undone and resumed_or_undone.run:
-            return self._undo_and_start_again(resumed_or_undone.run, flags)
-        return self._text_with_flags(self.typed, flags)
+        journal = self._resumed_journal
+        if journal and journal.run:
+            return self._undo_and_start_again(journal.run, flags)
+        return self._text_with_flags(self._line.typed, flags)
+
+    @property
+    def _resumed_journal(self) -> Contents | None:
+        """The journal of the run that this command resumes or undoes."""
+        return self._line.app.origin if self._line.app else None
 
     def _undo_and_start_again(self, run: str, flags: Sequence[str]) -> str:
         """Return the command that started a run with these flags added, after `undo RUN &&` if the run has an undo."""
@@ -135,65 +149,55 @@ class CommandLine:
         undo = self.render(suggest.orchestrator("undo", run, *undo_flags))
         original_command = self._original_command()
         if original_command is None:  # runs of 0.1.0 did not record their command
-            return self._text_with_flags(self.typed, flags) or f"{undo}, then start it again with {' '.join(flags)}"
+            if retry := self._text_with_flags(self._line.typed, flags):
+                return retry
+            return f"{undo}, then start it again with {' '.join(flags)}"
         start_again = self._text_with_flags(original_command, flags)
-        can_be_undone = bool(kind.undo)
-        return f"{undo} && {start_again}" if start_again and can_be_undone else start_again
+        if not start_again:
+            return ""
+        if not kind.undo:
+            return start_again
+        return f"{undo} && {start_again}"
 
     def _text_with_flags(self, command: ParsedCommand | None, flags: Sequence[str]) -> str:
         """Return a shell line for the command with these flags added; "" if it does not accept them."""
         if command is None:
             return ""
-        parsed_flags = parse(self.root, (*command.path, *_split_flags(flags)))
+        parsed_flags = parse(self._line.root, (*command.path, *_split_flags(flags)))
         if parsed_flags is None:
             return ""
-        extended = command.with_options([*self._connection_options(command), *parsed_flags.arguments])
-        return extended.text(self._kubeconfig_prefix(command) + self.program)
+        extended = command.with_options([*self._connection_options(command.supported_options), *parsed_flags.arguments])
+        return extended.text(self._kubeconfig_prefix(command.supported_options) + self._line.program)
 
     def render(self, suggestion: suggest.Suggestion) -> str:
         """Return a suggested command with the flags that lead it to the cluster of this command line."""
         if suggestion.program == suggest.KUBECTL:
             return f"{self._kubectl()} {shlex.join(suggestion.args)}"
-        args = [without_passwords(word) for word in suggestion.args]
-        command, path = find_command(self.root, args)
-        if not path or "--help" in args:
-            return f"{self.program} {shlex.join(args)}"
-        parsed = parse(self.root, args)
-        if parsed is None:  # an incomplete suggestion still has to lead to this cluster
-            parsed = ParsedCommand(path, arguments=(), options=option_names(command))
-        added = self._options_to_add(suggestion, parsed, args)
-        end = args.index("--") if "--" in args else len(args)
-        added_args = [without_passwords(word) for argument in added for word in argument.args]
-        all_args = [*args[:end], *added_args, *args[end:]]
-        return f"{self._kubeconfig_prefix(parsed)}{self.program} {shlex.join(all_args)}"
+        words = [without_passwords(word) for word in suggestion.args]
+        click_command, path = find_command(self._line.root, words)
+        if not path or "--help" in words:
+            return f"{self._line.program} {shlex.join(words)}"
+        command = parse(self._line.root, words)
+        if command is None:  # an incomplete suggestion still has to lead to this cluster
+            command = ParsedCommand(path, arguments=(), supported_options=option_names(click_command))
 
-    def _options_to_add(
-        self, suggestion: suggest.Suggestion, parsed: ParsedCommand, args: Sequence[str]
-    ) -> tuple[Argument, ...]:
-        """Return the options of this command line that a suggestion, with the words `args`, does not have yet."""
-        inherited = self._inherited_options(parsed, suggestion.dropped_options) if suggestion.keeps_options else []
-        present = {argument.option for argument in parsed.arguments}
-        present.update(args)  # if the suggestion could not be parsed, only its words show which options it has
-        missing = []
-        for argument in (*inherited, *self._connection_options(parsed)):
-            repeats_backup_location = argument.option == "--from" and argument.value in parsed.positional
-            if argument.option not in present and not repeats_backup_location:
-                missing.append(argument)
-        return without_duplicates(missing)
+        options = self._inherited_options(command, suggestion.dropped_options) if suggestion.keeps_options else []
+        options += self._connection_options(command.supported_options)
+        missing = [option for option in options if not _is_already_given(option, command, words)]
+        words = _insert_before_separator(words, _words_of(missing))
+        return f"{self._kubeconfig_prefix(command.supported_options)}{self._line.program} {shlex.join(words)}"
 
     def _kubectl(self) -> str:
         """Return `kubectl` with the flags that lead it to the cluster of this command line."""
-        kubectl = ParsedCommand(path=(), arguments=(), options=frozenset({"--kubeconfig", "--context"}))
-        options = self._connection_options(kubectl)
-        program = f"{self._kubeconfig_prefix(kubectl)}kubectl"
-        return kubectl.with_options(options).text(program)
+        options = self._connection_options(_KUBECTL_OPTIONS)
+        return self._kubeconfig_prefix(_KUBECTL_OPTIONS) + shlex.join(["kubectl", *_words_of(options)])
 
     def _inherited_options(self, suggested: ParsedCommand, dropped: Sequence[str]) -> list[Argument]:
         """Return the typed options that also belong to `suggested`, if `suggested` repeats the typed command.
 
-        `--yes` is left out, because the question is a different one now.
+        `--yes` is left out, because the user must confirm the new plan.
         """
-        typed = self._original_command() or self.typed
+        typed = self._original_command() or self._line.typed
         if typed is None or typed.path != suggested.path or not _has_same_targets(suggested, typed):
             return []
         excluded = {"--yes", *dropped, *(a.option for a in suggested.arguments)}
@@ -203,24 +207,25 @@ class CommandLine:
 
     def _original_command(self) -> ParsedCommand | None:
         """Return the command that started the run which is being resumed or undone, if the run recorded it."""
-        origin = self.app.origin if self.app else None
-        return parse(self.root, tuple(origin.meta.get("command") or ())) if origin else None
+        journal = self._resumed_journal
+        return parse(self._line.root, tuple(journal.meta.get("command") or ())) if journal else None
 
-    def _connection_options(self, command: ParsedCommand) -> list[Argument]:
-        """Return the options that lead `command` to the cluster, the hosts and the backups of this command line."""
-        typed = self.typed.arguments if self.typed else ()
+    def _connection_options(self, supported_options: Collection[str]) -> list[Argument]:
+        """Return the supported options that lead to the cluster, the hosts and the backups of this command line."""
+        typed = self._line.typed.arguments if self._line.typed else ()
         arguments = [a for a in typed if a.option in CONNECTION_OPTIONS]
-        # A repeatable --to is a backup destination, which other commands read with --from.
+        # Other commands read a backup's --to with --from. Unlike an upgrade's `--to VERSION`, it is repeatable.
         arguments += [
             Argument("--from", a.value, repeatable=True) for a in typed if a.option == "--to" and a.repeatable
         ]
-        ssh_is_in_settings_file = self.settings.get("ORCHESTRATOR_SSH")
-        if self.app and self.app.settings.ssh and not ssh_is_in_settings_file:
+        # SSH may come from $ORCHESTRATOR_SSH or an earlier run. A pasted command can only rely on the settings file.
+        ssh_is_in_settings_file = self._line.settings.get("ORCHESTRATOR_SSH")
+        if self._line.app and self._line.app.settings.ssh and not ssh_is_in_settings_file:
             arguments.append(Argument("--ssh", value=True))
         if choice := self._kubeconfig_in_use():
             arguments += self._implicit_cluster_options(choice)
         ordered = sorted(dict.fromkeys(arguments), key=lambda a: CONNECTION_OPTIONS.index(a.option))
-        return [a for a in ordered if a.option in command.options]
+        return [a for a in ordered if a.option in supported_options]
 
     def _implicit_cluster_options(self, choice: Choice) -> list[Argument]:
         """Return `--kubeconfig` and `--context` if they were not typed, but another shell could choose differently."""
@@ -231,25 +236,26 @@ class CommandLine:
             arguments.append(Argument("--context", choice.context))
         return arguments
 
-    def _kubeconfig_prefix(self, command: ParsedCommand) -> str:
+    def _kubeconfig_prefix(self, supported_options: Collection[str]) -> str:
         """Return `KUBECONFIG=… ` if several files are in use, which no flag accepts; otherwise ""."""
-        choice = self._kubeconfig_in_use() if "--kubeconfig" in command.options else None
+        choice = self._kubeconfig_in_use() if "--kubeconfig" in supported_options else None
         if choice is None or len(choice.files) < 2 or not _overrides_default_kubeconfig(choice):
             return ""
         return f"KUBECONFIG={shlex.quote(os.pathsep.join(map(str, choice.files)))} "
 
     def _typed_value(self, option: str) -> str:
-        return self.typed.value_of(option) if self.typed else ""
+        return self._line.typed.value_of(option) if self._line.typed else ""
 
     def _kubeconfig_in_use(self) -> Choice | None:
         """Return the kubeconfig and context in use. An open connection takes precedence: the files may have changed."""
-        return self.app.session.choice if self.app and self.app.connected else self._kubeconfig_on_disk
+        app = self._line.app
+        return app.session.choice if app and app.connected else self._kubeconfig_on_disk
 
     @cached_property
     def _kubeconfig_on_disk(self) -> Choice | None:
         from orchestrator.kube import kubeconfig  # noqa: PLC0415  only for suggested commands
 
-        if self.typed is None or "--context" not in self.typed.options:
+        if self._line.typed is None or "--context" not in self._line.typed.supported_options:
             return None
         with contextlib.suppress(*_UNREADABLE):
             return kubeconfig.choose(self._typed_value("--kubeconfig") or None, self._typed_value("--context") or None)
@@ -263,6 +269,24 @@ class CommandLine:
         with contextlib.suppress(*_UNREADABLE):
             return len(kubeconfig.contexts(self._typed_value("--kubeconfig") or None)) > 1
         return False
+
+
+def _is_already_given(argument: Argument, command: ParsedCommand, words: Sequence[str]) -> bool:
+    """Whether a suggested command has this option. If it could not be parsed, only its `words` show that."""
+    if argument.option in words or any(given.option == argument.option for given in command.arguments):
+        return True
+    return argument.option == "--from" and argument.value in command.positional  # the same backup location
+
+
+def _words_of(options: Sequence[Argument]) -> list[str]:
+    """Return options as words of a command line, without duplicates or passwords."""
+    return [without_passwords(word) for option in without_duplicates(options) for word in option.args]
+
+
+def _insert_before_separator(words: Sequence[str], added: Sequence[str]) -> list[str]:
+    """Insert words before `--`, or at the end if there is none."""
+    end = words.index("--") if "--" in words else len(words)
+    return [*words[:end], *added, *words[end:]]
 
 
 def _has_same_targets(suggested: ParsedCommand, typed: ParsedCommand) -> bool:
@@ -290,11 +314,13 @@ class Process:
     """Holds the command line of this process, for code that suggests commands or reads settings."""
 
     line: CommandLine | None = None  # None in tests of single parts
+    renderer: SuggestionRenderer | None = None
 
     def use(self, line: CommandLine | None) -> None:
         """Set the command line, and with it how suggested commands are rendered."""
         self.line = line
-        suggest.rendering.render = line.render if line else suggest.Suggestion.plain
+        self.renderer = SuggestionRenderer(line) if line else None
+        suggest.rendering.render = self.renderer.render if self.renderer else suggest.Suggestion.plain
 
 
 process = Process()
@@ -320,11 +346,11 @@ def typed_arguments() -> Sequence[Argument]:
 def retry_command(err: OrchestratorError) -> str:
     """Return the typed command with the flags that the error asks for; "" if it asks for none."""
     line = process.line
-    if not line or not err.with_flags:
+    if not line or not process.renderer or not err.with_flags:
         return ""
     if step := os.environ.get(STEP_POSITION_VARIABLE):
         from orchestrator.cli.step_hints import as_play_flags  # noqa: PLC0415  only in playbooks
 
         command, _ = find_command(line.root, line.args)
         return f"add to the play command: {as_play_flags(err.with_flags, step, command)}"
-    return line.repeat_with(err.with_flags)
+    return process.renderer.repeat_with(err.with_flags)

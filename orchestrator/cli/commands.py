@@ -17,7 +17,7 @@ from orchestrator.errors import BadUsage
 from orchestrator.features import Command, features, load
 
 #: Typer's own flags. If one has no default, typer imports pydantic to read it, which doubles the time of a help text.
-_FLAGS = {"help": False, "install_completion": False, "show_completion": False}
+_BUILTIN_FLAG_DEFAULTS = {"help": False, "install_completion": False, "show_completion": False}
 #: The top-level help, with the most used commands first.
 _HEADINGS = {
     "Everyday commands": ("status", "drain", "cordon", "uncordon", "upgrade", "os-upgrade", "reboot"),
@@ -53,7 +53,7 @@ class Group(TyperGroup):
 
     def __init__(self, *, group: str = "", extras: HelpExtras | None = None, **settings: Any) -> None:
         super().__init__(**settings)
-        self.context_settings = {**self.context_settings, "default_map": _FLAGS}
+        self.context_settings = {**self.context_settings, "default_map": _BUILTIN_FLAG_DEFAULTS}
         self._group = group
         self.extras = extras or HelpExtras(examples=() if group else _EXAMPLES)
         self.commands = _Commands(group)  # type: ignore[assignment]  # a mapping that imports commands on use
@@ -62,7 +62,7 @@ class Group(TyperGroup):
         """Return the names of the commands, without the hidden aliases."""
         if not self._group:
             return [name for names in _HEADINGS.values() for name in names]
-        return [_last_word(command) for command in _commands_in(self._group) if not command.hidden]
+        return [_last_word(declaration) for declaration in _declarations_in(self._group) if not declaration.hidden]
 
     def format_help_text(self, ctx: Any, formatter: Any) -> None:
         """Write the description and the examples."""
@@ -71,7 +71,9 @@ class Group(TyperGroup):
     def format_options(self, ctx: Any, formatter: Any) -> None:
         """Write the commands under their headings, then the options."""
         summaries = {
-            _last_word(command): command.summary for command in _commands_in(self._group) if not command.hidden
+            _last_word(declaration): declaration.summary
+            for declaration in _declarations_in(self._group)
+            if not declaration.hidden
         }
         longest = max(map(len, summaries))
         headings = {"Commands": tuple(summaries)} if self._group else _HEADINGS
@@ -82,8 +84,8 @@ class Group(TyperGroup):
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
         """Return a stub for completion, without importing the command. `resolve_command` returns the real one."""
-        command = _find(self._group, cmd_name)
-        return TyperCommand(cmd_name, short_help=command.summary) if command else None
+        declaration = _find_declaration(self._group, cmd_name)
+        return TyperCommand(cmd_name, short_help=declaration.summary) if declaration else None
 
     def resolve_command(self, ctx: Any, args: list[str]) -> tuple[str | None, Any, list[str]]:
         """Return the command that is to run, and its arguments."""
@@ -108,41 +110,43 @@ class _Commands(Mapping[str, Any]):
         self._group = group
 
     def __getitem__(self, name: str) -> Any:
-        declaration = _find(self._group, name)
+        declaration = _find_declaration(self._group, name)
         if declaration is None:
             raise KeyError(name)
         if declaration.function:
             click_command = _import_command(declaration.function)
-        else:
+        else:  # a group that cannot run by itself only has a help text
             click_command = TyperCommand(name, help=f"{declaration.summary}.")
-        has_subcommands = declaration.has_subcommands
-        if not has_subcommands:
-            return click_command
-        return Group(
-            name=name,
-            group=declaration.name,
-            help=click_command.help,
-            extras=getattr(click_command, "extras", None),
-            params=click_command.params,
-            callback=click_command.callback,
-            invoke_without_command=bool(declaration.function),
-            rich_markup_mode=None,
-        )
+        return _as_group(declaration, click_command) if declaration.has_subcommands else click_command
 
     def __contains__(self, name: object) -> bool:
-        return _find(self._group, str(name)) is not None
+        return _find_declaration(self._group, str(name)) is not None
 
     def __iter__(self) -> Iterator[str]:
-        return (_last_word(command) for command in _commands_in(self._group))
+        return (_last_word(declaration) for declaration in _declarations_in(self._group))
 
     def __len__(self) -> int:
         return sum(1 for _ in self)
 
 
-def _commands_in(group: str) -> Iterator[Command]:
+def _as_group(declaration: Command, click_command: Any) -> Group:
+    """Return a group with the declared subcommands, and with the help, options and function of `click_command`."""
+    return Group(
+        name=_last_word(declaration),
+        group=declaration.name,
+        help=click_command.help,
+        extras=getattr(click_command, "extras", None),
+        params=click_command.params,
+        callback=click_command.callback,
+        invoke_without_command=bool(declaration.function),
+        rich_markup_mode=None,
+    )
+
+
+def _declarations_in(group: str) -> Iterator[Command]:
     """Yield the commands of a group; "" is the program."""
-    commands = (command for feature in features() for command in feature.commands)
-    return (command for command in commands if _parent_group(command) == group)
+    declarations = (declaration for feature in features() for declaration in feature.commands)
+    return (declaration for declaration in declarations if _parent_group(declaration) == group)
 
 
 def _similar_commands(group: str, word: str) -> list[str]:
@@ -150,22 +154,22 @@ def _similar_commands(group: str, word: str) -> list[str]:
 
     Other groups are left out: someone who types `upgrade stop` does not mean `cluster stop`.
     """
-    commands = (command for feature in features() for command in feature.commands if not command.hidden)
-    within = (command for command in commands if not group or command.name.startswith(f"{group} "))
-    return [command.name for command in within if _last_word(command) == _SYNONYMS.get(word, word)]
+    declarations = (declaration for feature in features() for declaration in feature.commands if not declaration.hidden)
+    within = (declaration for declaration in declarations if not group or declaration.name.startswith(f"{group} "))
+    return [declaration.name for declaration in within if _last_word(declaration) == _SYNONYMS.get(word, word)]
 
 
-def _parent_group(command: Command) -> str:
-    group, _, _ = command.name.rpartition(" ")
+def _parent_group(declaration: Command) -> str:
+    group, _, _ = declaration.name.rpartition(" ")
     return group
 
 
-def _last_word(command: Command) -> str:
-    return command.name.rpartition(" ")[2]
+def _last_word(declaration: Command) -> str:
+    return declaration.name.rpartition(" ")[2]
 
 
-def _find(group: str, name: str) -> Command | None:
-    return next((command for command in _commands_in(group) if _last_word(command) == name), None)
+def _find_declaration(group: str, name: str) -> Command | None:
+    return next((declaration for declaration in _declarations_in(group) if _last_word(declaration) == name), None)
 
 
 @cache

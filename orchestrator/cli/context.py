@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import sys
+from collections.abc import Callable
 from datetime import UTC, datetime
 from getpass import getpass
 from typing import Any
@@ -20,26 +21,13 @@ from orchestrator.operations import App
 from orchestrator.output.console import Lines, notice
 
 
-def create_app(common: Common, *, quiet: bool = False, live: bool = True, **settings: Any) -> App:
-    """Return the application for these options and additional connection `settings`.
+def create_app(common: Common, *, quiet: bool = False, live: bool = True, **overrides: Any) -> App:
+    """Return the application for these options. `overrides` are fields of `ConnectionSettings`.
 
     `quiet` hides the progress, and the result on success. `live` allows a table that is redrawn in place: turn it off
     if other programs write to the same terminal.
     """
-    values: dict[str, Any] = {
-        "ssh": common.ssh,
-        "owner": common.owner,
-        "yes": common.yes,
-        "window": common.window,
-        "quiet": quiet,
-        "verbose": common.verbose,
-        "dry_run": DryRun(common.dry_run.value),
-        "service_hosts": _list_setting("ORCHESTRATOR_SERVICE_HOSTS"),
-        "service_units": _list_setting("ORCHESTRATOR_SERVICE_UNITS"),
-        "backup_recipients": _list_setting("ORCHESTRATOR_BACKUP_RECIPIENTS"),
-    }
-    kubeconfig = str(common.kubeconfig) if common.kubeconfig else None
-    connection_settings = ConnectionSettings(kubeconfig, common.context, **(values | settings))
+    settings = _connection_settings(common, quiet=quiet, **overrides)
     is_interactive = has_terminal()
     confirm_plan = confirm if is_interactive else None
     prompt_for_secret = ask_secret if is_interactive else None
@@ -53,16 +41,38 @@ def create_app(common: Common, *, quiet: bool = False, live: bool = True, **sett
         from orchestrator.cli.detach import DetachingSink  # noqa: PLC0415  only for this flag
 
         progress = DetachingSink(progress, common.output)
-    text_notice = getattr(progress, "notice", notice)  # some sinks show notices themselves
-    show_notice = event_notice if common.log_format is LogFormat.JSON else text_notice
+    show_notice = _notice_writer(progress, common.log_format)
 
     line = command_line.process.line
     make_app = line.make_app if line and line.make_app is not None else App
     typed_args = line.args if line else ()
-    app = make_app(connection_settings, progress, confirm_plan, show_notice, prompt_for_secret, command=typed_args)
+    app = make_app(settings, progress, confirm_plan, show_notice, prompt_for_secret, command=typed_args)
     if line:
         line.app = app
     return app
+
+
+def _connection_settings(common: Common, **overrides: Any) -> ConnectionSettings:
+    values: dict[str, Any] = {
+        "ssh": common.ssh,
+        "owner": common.owner,
+        "yes": common.yes,
+        "window": common.window,
+        "verbose": common.verbose,
+        "dry_run": DryRun(common.dry_run.value),
+        "service_hosts": _list_setting("ORCHESTRATOR_SERVICE_HOSTS"),
+        "service_units": _list_setting("ORCHESTRATOR_SERVICE_UNITS"),
+        "backup_recipients": _list_setting("ORCHESTRATOR_BACKUP_RECIPIENTS"),
+    }
+    kubeconfig = str(common.kubeconfig) if common.kubeconfig else None
+    return ConnectionSettings(kubeconfig, common.context, **(values | overrides))
+
+
+def _notice_writer(progress: Sink, log_format: LogFormat) -> Callable[[str], None]:
+    """Return the function that tells the user what happens after Ctrl-C."""
+    if log_format is LogFormat.JSON:
+        return event_notice
+    return getattr(progress, "notice", notice)  # some sinks show notices themselves
 
 
 def _list_setting(variable: str) -> tuple[str, ...]:
@@ -95,7 +105,7 @@ def progress_sink(log_format: LogFormat, *, live: bool = True, verbose: bool = F
 
 
 def event_notice(text: str) -> None:
-    """Write a notice as a JSON event. It bypasses the sink, so that a signal handler can call it."""
+    """Write the JSON event `run.stopping`. It bypasses the sink, so that a signal handler can call it."""
     event = {"event": "run.stopping", "level": "warning", "at": datetime.now(UTC).isoformat(), "why": text}
     with contextlib.suppress(OSError):  # stderr is closed
         os.write(2, json.dumps(event).encode() + b"\n")
@@ -113,7 +123,10 @@ def ask_to_proceed(name: str = "") -> bool:
 
 
 def ask(question: str, expected: str = "") -> bool:
-    """Ask on the terminal, and return whether the answer is `expected`; by default, a yes."""
+    """Ask on the terminal, and return whether the answer is `expected`; by default, a yes.
+
+    Any other answer is recorded in `CommandLine.declined`, so that the exit is not reported as a failure.
+    """
     sys.stderr.write(question)
     sys.stderr.flush()
     answer = sys.stdin.readline().strip()

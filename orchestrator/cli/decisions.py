@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Annotated
 
 import typer
-from msgspec import structs
 
 from orchestrator import suggest
 from orchestrator.cli import command_line
@@ -71,21 +70,22 @@ def decide(state: HoldState, target: str, reason: str, fleet_flags: FleetFlags, 
         raise BadUsage(f"--reason has {len(reason)} characters", remedy=f"use at most {_MAX_REASON}")
     app = create_app(common)
     target, _ = resolve_last(target, include_undos=False)  # here, `last` never means an undo
-    decision = OperatorDecision(subject=CLUSTER, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
+    new_decision = partial(OperatorDecision, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
     if key := _rollout_key(target):
-        lines = _decide_for_rollout(app, structs.replace(decision, subject=key), fleet_flags, common)
+        lines = _decide_for_rollout(app, new_decision(subject=key), fleet_flags, common)
         _show_result(common, key, state, lines)
         return
     if fleet_flags.given:
         raise BadUsage("--fleet and --contexts are only for rollouts", remedy="pass a rollout, or use --context")
 
-    run = _resolve_run(app, target, state) if target else next(iter(_runs_in_cluster(app)), "")
+    run = _resolve_run(app, target, state) if target else _active_run(app)
     if state is HoldState.ABANDONED:
-        lines = _abandon_run(app, structs.replace(decision, subject=run))
-    else:  # a run is held and continued through the hold on its cluster
+        lines = _abandon_run(app, new_decision(subject=run))
+    else:
+        # A run has no hold of its own. The whole cluster is held, and the hold records which run has to pause.
         if target:
             _refuse_abandoned_run(app, run)
-        lines = _store_cluster_decision(app, structs.replace(decision, run=run))
+        lines = _store_cluster_decision(app, new_decision(subject=CLUSTER, run=run))
     _show_result(common, run, state, lines)
 
 
@@ -109,6 +109,11 @@ def _resolve_run(app: App, target: str, state: HoldState) -> str:
         _refuse_finished_run(local_run)
     app.use_cluster_of_run(local_run)
     return _enclosing_playbook_run(local_run) or local_run.run
+
+
+def _active_run(app: App) -> str:
+    """Return the run that is in progress or on hold in the cluster, or ""."""
+    return next(iter(_runs_in_cluster(app)), "")
 
 
 def _runs_in_cluster(app: App) -> list[str]:
@@ -138,8 +143,13 @@ def _unknown_run_hint(target: str, err: BadUsage) -> str:
     return f"{err.remedy}\n{status_hint}" if runs.listing() else status_hint
 
 
+def _abandonment_of(records: Records, run: str) -> OperatorDecision | None:
+    """Return the decision to abandon a run, if any. No other decision has a run as its subject."""
+    return blocking_decision(records, run)
+
+
 def _refuse_abandoned_run(app: App, run: str) -> None:
-    if decision := blocking_decision(app.records.read(), run):
+    if decision := _abandonment_of(app.records.read(), run):
         raise Refused(f"run {run} was {decision}", remedy="to hold or continue the whole cluster, leave out the run")
 
 
@@ -155,7 +165,12 @@ def _store_cluster_decision(app: App, decision: OperatorDecision) -> list[str]:
         lines = _describe_hold(app.cluster_label, decision, records)
     else:
         lines = _describe_lifted_hold(app.cluster_label, records)
-    app.records.update(lambda current: with_hold(superseding(decision, decision_for(current, CLUSTER)), current))
+
+    def replace_earlier_decision(current: Records) -> Records:
+        earlier = decision_for(current, CLUSTER)
+        return with_hold(superseding(decision, earlier), current)
+
+    app.records.update(replace_earlier_decision)
     return lines
 
 
@@ -182,8 +197,7 @@ def _describe_lifted_hold(cluster: str, records: Records) -> list[str]:
     earlier = decision_for(records, CLUSTER)
     if earlier and earlier.blocks_work:
         lines = [f"Maintenance of {cluster} may continue."]
-        is_abandoned = earlier.run and blocking_decision(records, earlier.run)
-        if earlier.run and not is_abandoned:
+        if earlier.run and not _abandonment_of(records, earlier.run):
             resume = suggest.orchestrator("resume", earlier.run)
             lines.append(f"If its run has paused, resume it where it ran: {resume}")
     else:
@@ -225,17 +239,22 @@ def _local_rollouts() -> list[runs.RunSummary]:
 def _rollout_key(target: str) -> str:
     """Return the key of the rollout that `target` refers to; "" if it refers to something else."""
     rollouts = _local_rollouts()
-    if target == runs.ROLLOUT_KIND:  # the user typed the word `rollout`
-        keys = list(dict.fromkeys(run.rollout for run in rollouts if run.open))
-        if len(keys) > 1:
-            raise BadUsage(f"{len(keys)} rollouts are unfinished", remedy=f"pass one of: {', '.join(keys)}")
-        if keys:
-            return keys[0]
-        # None is unfinished, so `runs.resolve` picks the newest.
-    with suppress(BadUsage):  # the target is not a run of this machine
+    # The word `rollout` means the unfinished one. If there is none, `runs.resolve` picks the newest.
+    if target == runs.ROLLOUT_KIND and (key := _only_open_rollout(rollouts)):
+        return key
+    try:
         run_id = runs.resolve(target)
-        return next((run.rollout for run in rollouts if run.id == run_id), "")
-    return target if _ROLLOUT_KEY.fullmatch(target) else ""
+    except BadUsage:  # not a run of this machine, but it may be a key itself
+        return target if _ROLLOUT_KEY.fullmatch(target) else ""
+    return next((run.rollout for run in rollouts if run.id == run_id), "")
+
+
+def _only_open_rollout(rollouts: Sequence[runs.RunSummary]) -> str:
+    """Return the key of the unfinished rollout, or "". Raise BadUsage if there are several."""
+    keys = list(dict.fromkeys(run.rollout for run in rollouts if run.open))
+    if len(keys) > 1:
+        raise BadUsage(f"{len(keys)} rollouts are unfinished", remedy=f"pass one of: {', '.join(keys)}")
+    return keys[0] if keys else ""
 
 
 def _clusters_to_tell(key: str, fleet_flags: FleetFlags, common: Common) -> list[FleetCluster]:
@@ -250,7 +269,12 @@ def _clusters_to_tell(key: str, fleet_flags: FleetFlags, common: Common) -> list
     except BadUsage as err:  # a broken fleet file must not prevent a hold
         warn(f"warning: only this machine is told: {err}")
         return []
-    return listed or [FleetCluster(common.context or "the current cluster", common.context or "", common.kubeconfig)]
+    return listed or [_current_cluster(common)]
+
+
+def _current_cluster(common: Common) -> FleetCluster:
+    context = common.context or ""
+    return FleetCluster(name=context or "the current cluster", context=context, kubeconfig=common.kubeconfig)
 
 
 def _clusters_in_fleet_file(key: str, common: Common) -> list[FleetCluster]:
@@ -307,22 +331,32 @@ def _store_rollout_decision(decision: OperatorDecision, clusters: Sequence[Fleet
     dated_decision = superseding(decision, earlier)
     if is_local_rollout:
         save_local_hold(dated_decision)
-        members = list(cluster_records)
-    else:
-        members = [name for name, records in cluster_records.items() if _includes_rollout(records, key)]
+    members = _member_clusters(key, cluster_records, is_local_rollout=is_local_rollout)
     write_errors = _store_in_clusters(dated_decision, [by_name[name] for name in members])
 
     failures = read_errors | write_errors
     updated = [name for name in members if name not in failures]
     if not updated and not is_local_rollout:
-        if failures:
-            raise merge_errors(list(failures.values()))
-        remedy = f"to list a cluster's rollouts: {suggest.orchestrator('status')}"
-        raise BadUsage(f'rollout "{key}" not found', remedy=remedy)
+        raise _not_stored_error(key, list(failures.values()))
     for name, error in failures.items():
         warn(f"warning: {name} was not told: {error}")
     may_have_other_clusters = not is_local_rollout and len(clusters) == 1
     return _describe_rollout_decision(decision, updated, may_have_other_clusters=may_have_other_clusters)
+
+
+def _member_clusters(key: str, cluster_records: Mapping[str, Records], *, is_local_rollout: bool) -> list[str]:
+    """Return the clusters in which to store a decision about a rollout."""
+    if is_local_rollout:  # it is known to exist, even where it has left no progress mark yet
+        return list(cluster_records)
+    return [name for name, records in cluster_records.items() if _includes_rollout(records, key)]
+
+
+def _not_stored_error(key: str, failures: list[OrchestratorError]) -> OrchestratorError:
+    """Return why a decision was stored neither on this machine nor in any cluster."""
+    if failures:
+        return merge_errors(failures)
+    remedy = f"to list a cluster's rollouts: {suggest.orchestrator('status')}"
+    return BadUsage(f'rollout "{key}" not found', remedy=remedy)
 
 
 def _describe_rollout_decision(

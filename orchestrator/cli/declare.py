@@ -17,7 +17,7 @@ from orchestrator.cli.help_layout import COMMON, HelpExtras, LaidOutCommand
 from orchestrator.paths import user_directory
 
 #: Key of click's `context.meta`: the settings file that the user chose, if any.
-_NAMED_SETTINGS = __name__
+_EXPLICIT_SETTINGS_KEY = __name__
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,7 @@ def command(
     def declare(function: Callable[..., None]) -> typer.Typer:
         signature = inspect.signature(function, eval_str=True)
         parameters, groups = _flatten_parameters(signature, has_option)
-        # Keep this order: the callback of the last one falls back to the default settings file.
+        # `--inventory` must be last: its callback applies the default file if neither option is given.
         settings_options = [_CONFIG, _INVENTORY] if settings else []
 
         def wrapper(**values: Any) -> None:
@@ -127,25 +127,25 @@ def settings_path() -> Path:
 
 def named_settings(context: typer.Context) -> Path | None:
     """Return the settings file from the command line or the environment."""
-    path: Path | None = context.meta.get(_NAMED_SETTINGS)
+    path: Path | None = context.meta.get(_EXPLICIT_SETTINGS_KEY)
     return path
 
 
-def _on_config_option(context: typer.Context, value: str | None) -> None:
+def _apply_explicit_settings(context: typer.Context, value: str | None) -> None:
     """Apply the settings file that the user chose, unless `--config` or `--inventory` has applied one already."""
     is_shell_completion = context.resilient_parsing
     if value and not is_shell_completion and named_settings(context) is None:
         path = Path(value)
-        context.meta[_NAMED_SETTINGS] = path
+        context.meta[_EXPLICIT_SETTINGS_KEY] = path
         _apply_settings(context, path)
 
 
-def _on_inventory_option(context: typer.Context, value: str | None) -> None:
+def _apply_inventory_or_default_settings(context: typer.Context, value: str | None) -> None:
     """Handle the old name of `--config`, and apply the default file if the user chose none.
 
     Click also calls this if the option is not given, and then after the callback of `--config`.
     """
-    _on_config_option(context, value)
+    _apply_explicit_settings(context, value)
     _apply_default_settings(context)
 
 
@@ -190,7 +190,7 @@ _CONFIG = _parameter(
     Annotated[
         str | None,
         typer.Option(
-            "--config", metavar="FILE", envvar="ORCHESTRATOR_CONFIG", is_eager=True, callback=_on_config_option,
+            "--config", metavar="FILE", envvar="ORCHESTRATOR_CONFIG", is_eager=True, callback=_apply_explicit_settings,
             rich_help_panel=COMMON, help="Use this settings file, not ~/.config/orchestrator/orchestrator.yaml.",
         ),
     ],
@@ -201,7 +201,7 @@ _INVENTORY = _parameter(
         str | None,
         typer.Option(
             "--inventory", metavar="FILE", envvar="ORCHESTRATOR_INVENTORY", is_eager=True, hidden=True,
-            callback=_on_inventory_option, help="The old name of --config.",
+            callback=_apply_inventory_or_default_settings, help="The old name of --config.",
         ),
     ],
 )  # fmt: skip

@@ -147,7 +147,7 @@ class DrainFlags:
     """The options of every command that drains nodes.
 
     Only `ApplicationsAtRisk` is read from `accept`. The command must reject unknown names itself, with
-    `accepted_names(drains.accept, ITS_OWN_NAMES, with_subject=[AT_RISK])`.
+    `accepted_names(flags.accept, ITS_OWN_NAMES, with_subject=[AT_RISK])`.
     """
 
     force: Force = False
@@ -165,26 +165,26 @@ class DrainFlags:
     despite: Despite = None
 
 
-def drain_params(drains: DrainFlags) -> DrainParams:
-    """Return the parameters of the drains. Options that only `drain` has get the values that maintenance needs."""
+def drain_params(flags: DrainFlags) -> DrainParams:
+    """Return the parameters of the drains. Options specific to the `drain` command have fixed values here."""
     return DrainParams(
-        force=drains.force,
+        force=flags.force,
         ignore_daemonsets=True,
-        delete_emptydir_data=drains.delete_emptydir_data,
-        grace_period_s=drains.grace_period if drains.grace_period >= 0 else None,
+        delete_emptydir_data=flags.delete_emptydir_data,
+        grace_period_s=flags.grace_period if flags.grace_period >= 0 else None,
         pod_selector="",
         disable_eviction=False,
         skip_wait_for_delete_timeout_s=0,
-        replacement_timeout_s=duration(drains.replacement_timeout, "--replacement-timeout"),
+        replacement_timeout_s=duration(flags.replacement_timeout, "--replacement-timeout"),
         parallel=DEFAULT_PARALLEL,
         node_conditions=_sets_node_conditions(),
-        move_first=drains.move_first.value,
-        move_first_of=_move_first_overrides(drains.move_first_of),
-        wait_for_jobs_s=_jobs_wait_s(drains.wait_for_jobs),
-        evict_last=_evict_last_selectors(drains.evict_last),
-        eviction_requests=drains.eviction_requests is RequestMode.AUTO,
-        accepted_risks=_accepted_risks(drains.accept, drains.despite),
-        interrupt=parse_workloads(split_commas(drains.interrupt)),
+        move_first=flags.move_first.value,
+        move_first_of=_move_first_overrides(flags.move_first_of),
+        wait_for_jobs_s=_jobs_wait_s(flags.wait_for_jobs),
+        evict_last=_evict_last_selectors(flags.evict_last),
+        eviction_requests=flags.eviction_requests is RequestMode.AUTO,
+        accepted_risks=_accepted_risks(flags.accept, flags.despite),
+        interrupt=parse_workloads(split_commas(flags.interrupt)),
     )
 
 
@@ -197,7 +197,9 @@ def _move_first_overrides(texts: list[str] | None) -> tuple[str, ...]:
 def _jobs_wait_s(text: str) -> float:
     """Return the seconds of `--wait-for-jobs`."""
     wait_s = duration(text, "--wait-for-jobs")
-    return wait_s or NO_WAIT  # also 0.0, but msgspec only omits this very object from a stored plan
+    if wait_s == 0:
+        return NO_WAIT  # keeps the default out of stored plans: msgspec's `omit_defaults` compares by identity
+    return wait_s
 
 
 def _evict_last_selectors(texts: list[str] | None) -> tuple[str, ...]:

@@ -120,7 +120,7 @@ def _with_defaults(cluster: FleetCluster, common: Common) -> FleetCluster:
 
 def _typed_command() -> ParsedCommand:
     line = command_line.process.line
-    return line.typed if line and line.typed else ParsedCommand(path=(), arguments=(), options=frozenset())
+    return line.typed if line and line.typed else ParsedCommand(path=(), arguments=(), supported_options=frozenset())
 
 
 def refuse_conflicting_options(*options: str) -> None:

@@ -89,7 +89,7 @@ class WorkerStrategy:
 
     name: str
     machines: Machines = NO_MACHINES
-    files: tuple[str, ...] = ()
+    binary_sources: tuple[str, ...] = ()  # where to find the binaries for new workers
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,9 +135,9 @@ def maintain_hosts(
     accept = _accepted(flags.accept)
     wording = _wording_for(host_options)
     node_hooks = read_hooks(hooks)
-    settings = roll_settings()
+    health_settings = roll_settings()
     reboot_timeout_s = _parse_reboot_timeout(flags.reboot_timeout)
-    drain = drain_params(drains)
+    params_of_drains = drain_params(drains)
     drain_timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None  # 0 means no timeout
 
     metadata = run_metrics.write_on_exit(flags.metrics_file, common, command=wording.command)
@@ -145,7 +145,7 @@ def maintain_hosts(
     options = SystemOptions(
         name=runs.plan_name(wording.kind, app.clock.wall()),
         owner=app.owner,
-        drain_params=drain,
+        drain_params=params_of_drains,
         drain_timeout_s=drain_timeout_s,
         max_unavailable=flags.max_unavailable,
         reason=wording.reason,
@@ -155,12 +155,12 @@ def maintain_hosts(
         hosts=host_options,
         strategy=strategy.name,
         machines=strategy.machines,
-        files=strategy.files,
+        files=strategy.binary_sources,
         accept=accept,
         canary=flags.canary,
         soak_s=soak_s,
         hooks=node_hooks,
-        settings=settings,
+        settings=health_settings,
     )
     _plan_and_run(app, options, common, metadata, quiet=flags.quiet)
 
@@ -235,38 +235,42 @@ def _accepted(values: list[str] | None) -> tuple[str, ...]:
 
     Any well-formed name is valid, because it may be one of the checks that kubeadm runs on new machines.
     """
-    typed_names = [name for name in split_commas(values) if "=" not in name and name != AT_RISK]
-    check_accepted(typed_names)
-    own_names = (*ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW)
-    return accepted_names(values, known=(*typed_names, *own_names), with_subject=(AT_RISK,))
+    typed_checks = [name for name in split_commas(values) if "=" not in name and name != AT_RISK]
+    check_accepted(typed_checks)
+    own_checks = (*ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW)
+    # What is left is to reject an unknown `NAME=SUBJECT`, and to normalize the spelling. The last match decides that,
+    # so our own checks are spelled as in the code, and kubeadm's as typed.
+    spellings = (*typed_checks, *own_checks)
+    return accepted_names(values, known=spellings, with_subject=(AT_RISK,))
 
 
 def result_text(app: App, work: HostWork, outcome: RunOutcome, command: HostCommand | None = None) -> str:
     """Return the result of a run; "" to use the generic result of a dry run."""
     if work.nothing_to_do:
-        if command:
-            state = f"already at {command.kubelet_version}"
-        elif any(
-            host.system for host in work.updates_by_host.values()
-        ):  # the OS name is only read along with the updates
-            state = "already up to date"
-        else:
-            state = "no reboot is pending"
+        state = _why_nothing_to_do(work, command)
         return f"Nothing to do on {names(list(work.updates_by_host))}: {state}.{perform.result_suffix(app)}"
     if not outcome.run:
         return ""
-    return _result(work, outcome, outcome.took_s)
+    return _finished_run_text(work, outcome, outcome.took_s)
+
+
+def _why_nothing_to_do(work: HostWork, command: HostCommand | None) -> str:
+    if command:
+        return f"already at {command.kubelet_version}"
+    # The name of a host's OS is only read along with its updates.
+    checked_for_updates = any(host.system for host in work.updates_by_host.values())
+    return "already up to date" if checked_for_updates else "no reboot is pending"
 
 
 def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
     """Return the additional JSON fields, the last lines and the exit code of a resumed run."""
-    text = _result(work_of(outcome.plan), outcome, took_s=None) if shown else ""
+    text = _finished_run_text(work_of(outcome.plan), outcome, took_s=None) if shown else ""
     return {}, text, 0
 
 
-def _result(work: HostWork, outcome: RunOutcome, took_s: float | None) -> str:
+def _finished_run_text(work: HostWork, outcome: RunOutcome, took_s: float | None) -> str:
     applied = journal.read(runs.directory(outcome.run)).history
     deleted_nodes = noted_nodes(applied, DELETED)
-    work = replace(work, tasks=tuple(target for target in work.tasks if target.name not in deleted_nodes))
+    work = replace(work, tasks=tuple(task for task in work.tasks if task.name not in deleted_nodes))
     rebooted = {step.node for step in outcome.plan.steps_of(Reboot.Params) if step.id in applied}
     return f"{host_output.result(work, rebooted, took_s)}\nReport: {perform.report_command(outcome)}"

@@ -89,6 +89,7 @@ def _report_exit(code: int, error: str) -> None:
 
 def _update_metrics(line: command_line.CommandLine, code: int, *, ran_or_refused: bool) -> None:
     if line.reports_own_result:
+        # A rollout writes its own metrics, so only remove those of an earlier call that failed to start.
         from orchestrator.cli.run_metrics import clear_refusal  # noqa: PLC0415  only for rollouts
 
         clear_refusal(line)
@@ -123,18 +124,19 @@ def _is_refusal(line: command_line.CommandLine, code: int, error: str) -> bool:
     return is_refusal(line, code, error)
 
 
-def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int, str]:
+def _run(typed_args: list[str], make_app: Callable[..., App] | None) -> tuple[int, str]:
     """Run a command line. Return the exit code and the error, "" without one."""
-    name = "kubectl orchestrator" if os.path.basename(sys.argv[0]) == "kubectl-orchestrator" else "orchestrator"  # noqa: PTH119
-    command = _command_tree()
-    arguments = command_line.with_trailing_command(command, arguments)
-    expanded_args = [_expand_dry_run(a) for a in arguments]
-    command_line.process.use(command_line.CommandLine(name, command, tuple(arguments), make_app=make_app))
+    program = "kubectl orchestrator" if os.path.basename(sys.argv[0]) == "kubectl-orchestrator" else "orchestrator"  # noqa: PTH119
+    tree = _command_tree()
+    typed_args = command_line.with_trailing_command(tree, typed_args)
+    # Click needs a value for `--dry-run`. Hints and journals keep the flag as it was typed.
+    expanded_args = [_expand_dry_run(a) for a in typed_args]
+    command_line.process.use(command_line.CommandLine(program, tree, tuple(typed_args), make_app=make_app))
     try:
-        code: int = command(args=expanded_args, prog_name=name, standalone_mode=False) or 0
+        code: int = tree(args=expanded_args, prog_name=program, standalone_mode=False) or 0
     except typer.TyperException as err:
-        _, path = command_line.find_command(command, expanded_args)
-        mistake = _as_bad_usage(err, " ".join([name, *path]))
+        _, path = command_line.find_command(tree, expanded_args)
+        mistake = _as_bad_usage(err, " ".join([program, *path]))
         write_stderr(explain(mistake))
         return BadUsage.exit_code, str(mistake)
     except OrchestratorError as err:
@@ -147,10 +149,10 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
         message = f"cannot write the result: {err}"
         write_stderr(f"error: {message}\nhint: free some disk space, or write it somewhere else\n")
         return WRITE_FAILED, message
-    if code == INTERRUPTED:
+    if code == INTERRUPTED:  # Typer turns Ctrl-C into this code
         write_stderr("interrupted\n")
         return code, "stopped"
-    if not arguments:  # the help was shown instead
+    if not typed_args:  # the help was shown instead
         code = BadUsage.exit_code
     return code, ""
 

@@ -36,7 +36,7 @@ class ParsedCommand:
 
     path: tuple[str, ...]  # the names of the command, such as `etcd`, `status`
     arguments: tuple[Argument, ...]
-    options: frozenset[str]  # the names of all options that the command has
+    supported_options: frozenset[str]
 
     @property
     def positional(self) -> tuple[str, ...]:

@@ -28,13 +28,13 @@ from orchestrator.output import previews as preview_output
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names
 
-#: Results that read well after "would be", such as `drained`.
+#: Results that read well after "would be", such as `drained` and `rebuilt`, but not `partly restored`.
 _PARTICIPLE = re.compile(r"\w+(ed|built)\b")
 #: A longer list of steps needs -v, so that the confirmation fits on one screen.
 _MAX_STEPS = 12
 _DRAIN = "node.drain"
 _RESTORE_SCHEDULING = "node.restore_scheduling"
-#: The values of `outcome` in the JSON result of an undo.
+#: The values of `outcome` in the JSON result of an undo. Scripts compare them, so their wording cannot change.
 _OUTCOME_UNDONE = "as it was found"
 _OUTCOME_NOT_UNDONE = "not released"
 
@@ -62,7 +62,7 @@ def run_plan(app: App, plan: Plan, *, summary: str = "", metadata: Mapping[str, 
 
     def show_preview(previews: tuple[Preview, ...]) -> None:
         _show_steps(app, previews, summarized=bool(summary))
-        if not _hides_plan(app) and not isinstance(app.sink, JsonLines):
+        if not _hides_plan(app) and not _logs_json(app):
             show_hooks(plan)
 
     return app.perform(
@@ -183,6 +183,11 @@ def _dry_run_found_work(outcome: RunOutcome) -> bool:
     return outcome.exit_code != 0  # failures are raised, so nothing else sets an exit code
 
 
+def _logs_json(app: App) -> bool:
+    """Return whether stderr is reserved for JSON events."""
+    return isinstance(app.sink, JsonLines)
+
+
 def _hides_plan(app: App) -> bool:
     """Return whether `--quiet` hides the plan. The plan is always shown before a confirmation."""
     return app.settings.quiet and (app.settings.yes or not has_terminal())
@@ -214,10 +219,20 @@ def _announce_plan(app: App, plan: Plan, summary: str = "") -> None:
 def describe_plan(plan: Plan, cluster: str) -> str:
     """Return a line with the cluster, the plan's title, and the nodes unless the title already has them."""
     title = display_title(plan.title)
-    in_title = set(plan.nodes()) <= set(title.replace(",", "").split())
-    if not in_title and all(step.params.ON_NODE for step in plan.steps()):  # a playbook's lanes are not nodes
+    if not _title_lists_nodes(title, plan.nodes()) and _lanes_are_nodes(plan):
         title += f" ({names(plan.nodes(), preview_output.NAMES)})"
     return f"Cluster {cluster}: {title}{run_kind(plan.kind).prompt_suffix}"
+
+
+def _title_lists_nodes(title: str, nodes: Sequence[str]) -> bool:
+    """Return whether a title such as `drain node-1, node-2` mentions all of these nodes."""
+    words = set(title.replace(",", "").split())
+    return words.issuperset(nodes)
+
+
+def _lanes_are_nodes(plan: Plan) -> bool:
+    """Return whether `plan.nodes()` are real nodes, which those of a playbook are not."""
+    return all(step.params.ON_NODE for step in plan.steps())
 
 
 def finish(
@@ -231,25 +246,25 @@ def finish(
     footer: str = "",
     text_outcome: str = "",
 ) -> None:
-    """Show the result, and exit with its code.
+    """Show the result, and exit with its code. With `--dry-run=server`, first raise Refused if an eviction is denied.
 
-    `json_outcome` is the JSON outcome, and the word after each node's name unless `text_outcome` gives another.
-    `result_text` replaces the line for each node and the line with the duration. `footer` follows the table.
-    `json_fields` adds fields to the document.
+    As JSON, the result has `json_outcome`, such as `drained`, and the additional `json_fields`.
+
+    As text, it is `result_text` and then `footer`. Without a `result_text`, each node gets a line such as
+    `node/node-1 drained`, and the duration follows. `text_outcome` is that line's verb if it differs from the JSON.
     """
-    answers = app.server_dry_run(outcome.previews) if app.settings.dry_run is DryRun.SERVER else ()
-    if answers:
-        write_stderr(preview_output.answers_text(answers))
-        _refuse_denied(answers)
+    if app.settings.dry_run is DryRun.SERVER:
+        _check_server_dry_run(app, outcome.previews)
     is_quiet = app.settings.quiet and output.for_people
     if is_quiet and not _dry_run_found_work(outcome):
         _say_ignored_problems(outcome)
     else:
-        result = result_text or _default_result_text(app, outcome, text_outcome or json_outcome)
+        main_text = result_text or _default_result_text(app, outcome, verb=text_outcome or json_outcome)
         verification_fields, verification_text = verification_result(outcome)
         document = {**_document(app, outcome, json_outcome), **(json_fields or {}), **verification_fields}
-        show(output, document, "\n".join(filter(None, (result, footer, verification_text))))
-        if output.for_people and not result_text and not isinstance(app.sink, JsonLines):  # stderr is for events then
+        show(output, document, "\n".join(filter(None, (main_text, footer, verification_text))))
+        showed_default_text = output.for_people and not result_text
+        if showed_default_text and not _logs_json(app):
             _say_duration(outcome)
     if outcome.exit_code:
         raise typer.Exit(outcome.exit_code)
@@ -277,6 +292,13 @@ def _say_duration(outcome: RunOutcome) -> None:
     kinds = (action_type(step.action) for step in outcome.plan.steps())
     if outcome.run and not all(kind and kind.quick for kind in kinds):
         say(f"Finished in {elapsed(outcome.took_s)}. Report: {report_command(outcome)}")
+
+
+def _check_server_dry_run(app: App, previews: tuple[Preview, ...]) -> None:
+    """Let the API server check the changes, and show its answers. Raise Refused if it denies an eviction."""
+    if answers := app.server_dry_run(previews):
+        write_stderr(preview_output.answers_text(answers))
+        _refuse_denied(answers)
 
 
 def _refuse_denied(answers: Sequence[tuple[str, EvictionAnswer]]) -> None:
@@ -310,14 +332,21 @@ def _default_result_text(app: App, outcome: RunOutcome, verb: str) -> str:
 def _node_result(app: App, node: str, previews: Sequence[Preview], default_verb: str) -> str:
     """Return a line such as `node/node-1 drained`."""
     changes = [p for p in previews if p.step.node == node and not p.step.params.ONLY_VERIFIES]
-    skip_reasons = (p.decision.why for p in changes if p.step.params.SHOWS_DONE_REASON and isinstance(p.decision, Done))
-    if skip_reason := next(skip_reasons, ""):
+    if skip_reason := _skip_reason(changes):
         return f"node/{node}: {skip_reason}{result_suffix(app)}"
     step_verbs = [p.step.params.RESULT_VERB for p in changes if p.step.params.RESULT_VERB]  # such as `added`
     verb = step_verbs[-1] if step_verbs else default_verb
     if _all_done(changes):
         return f"node/{node} already {verb}{result_suffix(app)}"
     return f"node/{node} {_describe_change(app, verb)}"
+
+
+def _skip_reason(changes: Sequence[Preview]) -> str:
+    """Return why a step had nothing to do, if it wants that shown instead of a text like `already drained`; else ""."""
+    for change in changes:
+        if change.step.params.SHOWS_DONE_REASON and isinstance(change.decision, Done):
+            return change.decision.why
+    return ""
 
 
 def _all_done(previews: Sequence[Preview]) -> bool:

@@ -56,33 +56,35 @@ class LocalSettings:
     @property
     def omitted_variables(self) -> list[str]:
         """The variables of the settings that `without_secrets` leaves out."""
-        keys = set(_confidential_keys(self.environment))
+        variables = _confidential_variables(self.environment)
         if not self.is_explicit_file:
-            keys.update(_confidential_keys(self.file_values))
-        return sorted(VARIABLE_BY_KEY[key] for key in keys)
+            variables |= _confidential_variables(self.file_values)
+        return sorted(variables)
 
     def with_secrets(self) -> PodSettings:
         """Return all settings, for a Secret."""
-        files = self._pod_files(dropped_keys=_LOCAL_ONLY_KEYS)
+        files = self._pod_files(drop_from_default_file=_LOCAL_ONLY_KEYS)
         return self._with_recipients(files, self.environment)
 
     def without_secrets(self) -> PodSettings:
         """Return the settings for a ConfigMap and the spec of a pod. An explicit file keeps even its secrets."""
-        hidden = {VARIABLE_BY_KEY[key] for key in _confidential_keys(self.environment)}
+        hidden = _confidential_variables(self.environment)
         environment = {variable: value for variable, value in self.environment.items() if variable not in hidden}
-        files = self._pod_files(dropped_keys={*_LOCAL_ONLY_KEYS, *_confidential_keys(self.file_values)})
+        files = self._pod_files(drop_from_default_file={*_LOCAL_ONLY_KEYS, *_confidential_keys(self.file_values)})
         return self._with_recipients(files, environment)
 
     def warnings(self) -> Iterator[str]:
         """Say which settings may depend on this machine."""
         for destination in self.items_of(VARIABLE_BY_KEY["backup.to"]):
-            if ":" not in destination and not PurePosixPath(destination).is_relative_to(BACKUPS):
+            is_local_path = ":" not in destination
+            if is_local_path and not PurePosixPath(destination).is_relative_to(BACKUPS):
                 yield f"backup.to: a pod cannot keep backups in {destination}; use {BACKUPS} or a URL"
-        commands = [hook for hook in _HOOK_KEYS if self.items_of(VARIABLE_BY_KEY[hook])]
+        settings_with_commands = [hook for hook in _HOOK_KEYS if self.items_of(VARIABLE_BY_KEY[hook])]
         checks = self.file_values.get(CHECKS, RollSettings()).enabled_checks
-        commands += [f"health check {check.name}" for check in checks if check.command]
-        if commands:
-            yield f"{', '.join(commands)}: the pod has none of this machine's files or programs, such as kubectl"
+        settings_with_commands += [f"health check {check.name}" for check in checks if check.command]
+        if settings_with_commands:
+            listed = ", ".join(settings_with_commands)
+            yield f"{listed}: the pod has none of this machine's files or programs, such as kubectl"
 
     def items_of(self, variable: str) -> list[str]:
         """Return the items of a setting, or its only value. The variable overrides the file."""
@@ -91,13 +93,13 @@ class LocalSettings:
         value = self.file_values.get(variable) or []
         return value if isinstance(value, list) else [str(value)]
 
-    def _pod_files(self, dropped_keys: Collection[str]) -> dict[str, str]:
-        """Return the pod's settings file by name, unless it is empty. Keys are only dropped from the default file."""
+    def _pod_files(self, drop_from_default_file: Collection[str]) -> dict[str, str]:
+        """Return the pod's settings file by name, unless it is empty."""
         if not self.path:
             return {}
         text = read_text(self.path, kind="settings file", remedy="check its path")
         if not self.is_explicit_file:
-            text = _without_keys(text, dropped_keys)
+            text = _without_keys(text, drop_from_default_file)
         return {SETTINGS_FILE: text} if text else {}
 
     def _with_recipients(self, files: dict[str, str], environment: Mapping[str, str]) -> PodSettings:
@@ -111,6 +113,10 @@ class LocalSettings:
             files = {**files, _RECIPIENTS_FILE: public_keys}
             environment = {**environment, variable: f"@{FILES_DIRECTORY}/{_RECIPIENTS_FILE}"}
         return PodSettings(files, environment)
+
+
+def _confidential_variables(values: Mapping[str, Any]) -> set[str]:
+    return {VARIABLE_BY_KEY[key] for key in _confidential_keys(values)}
 
 
 def _confidential_keys(values: Mapping[str, Any]) -> Iterator[str]:

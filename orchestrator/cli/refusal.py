@@ -21,7 +21,8 @@ def is_refusal(line: CommandLine, exit_code: int, error: str) -> bool:
         return False
     if line.declined or (exit_code == Interrupted.exit_code and has_terminal()):  # Ctrl-C is a way to decline
         return False
-    # With --detach, the child process reports its own failure.
+    # With --detach, the child reports its own failure. The parent only passes on the exit code, so it has neither
+    # an error message nor an App.
     is_detach_parent = "--detach" in line.args and not error and line.app is None
     return not is_detach_parent
 
@@ -32,8 +33,10 @@ def _starts_run(line: CommandLine) -> bool:
     is_dry_run = any(word.partition("=")[0] == "--dry-run" and word != "--dry-run=none" for word in line.args)
     if is_dry_run:
         return False
+    if path == ("resume",):  # it has neither --yes nor --dry-run, because its run keeps its options
+        return True
     options_of_changing_commands = {"--yes", "--dry-run"}
-    return path == ("resume",) or options_of_changing_commands <= option_names(command)
+    return options_of_changing_commands <= option_names(command)
 
 
 def title_of(line: CommandLine) -> str:

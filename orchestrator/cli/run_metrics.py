@@ -56,23 +56,21 @@ def write(line: command_line.CommandLine, exit_code: int) -> None:
 
 
 def clear_refusal(line: command_line.CommandLine) -> None:
-    """Remove the series of an earlier refusal. A rollout writes other series, which would never replace them."""
+    """Remove the series of a call that failed before its rollout began. The rollout's own would not replace them."""
     if target := _target_of(line):
         add_to_file(Path(target["file"]), new="", without=_series(target["labels"]))
 
 
 def _target_of(line: command_line.CommandLine) -> MetricsTarget | None:
-    target = line.metrics or _fallback_target(line)
-    return None if line.declined else target  # answering no at the confirmation is not a result
-
-
-def _fallback_target(line: command_line.CommandLine) -> MetricsTarget | None:
-    """Return the target of a command that has not set one: it resumed a run, or failed early."""
-    journal = line.app.started_journal if line.app else None
-    if not journal:
-        return _target_from_arguments(line)
-    stored_target: MetricsTarget | None = journal.meta.get(_METADATA_KEY)
-    return stored_target
+    """Return where to write the command's result; None if nowhere."""
+    if line.declined:  # answering no at the confirmation is not a result
+        return None
+    if line.metrics:
+        return line.metrics
+    if line.app and line.app.started_journal:  # a resumed run has stored its target
+        stored_target: MetricsTarget | None = line.app.started_journal.meta.get(_METADATA_KEY)
+        return stored_target
+    return _target_from_arguments(line)
 
 
 def _target_from_arguments(line: command_line.CommandLine) -> MetricsTarget | None:

@@ -26,7 +26,7 @@ from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.backup_store import retention
-from orchestrator.maintenance.custom_checks import settings as check_settings
+from orchestrator.maintenance.custom_checks import settings as custom_checks
 from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
 from orchestrator.maintenance.drain_rules.interrupts import parse_workloads
@@ -121,15 +121,16 @@ VARIABLE_BY_KEY = {
 def read_settings(path: Path) -> dict[str, Any]:
     """Read a settings file. Return its values, keyed by the equivalent environment variables.
 
-    The `RollSettings` have no variable, and are under `health-checks`. An error includes the file and the line number.
+    Health checks, their timeouts and the other keys without a variable form one `RollSettings`, which is returned
+    under `health-checks`. An error includes the file and the line number.
     """
-    parsed, roll_settings, problems = _parse(path)
-    if problems:
-        line, problem = problems[0]
+    parsed, roll_settings, mistakes = _parse(path)
+    if mistakes:
+        line, problem = mistakes[0]
         raise BadUsage(f"{path}:{line + 1}: {problem}", remedy=suggest.orchestrator("help settings"))
     values = {variable: _value_of(parsed, key) for key, variable in VARIABLE_BY_KEY.items()}
     if roll_settings != RollSettings():
-        values[check_settings.CHECKS] = roll_settings
+        values[custom_checks.CHECKS] = roll_settings
     return {
         variable: list(value) if isinstance(value, tuple) else value
         for variable, value in values.items()
@@ -151,7 +152,7 @@ def list_mistakes(path: Path) -> list[str]:
 def schema() -> dict[str, Any]:
     """Return the JSON Schema of the file."""
     generated = msgspec.json.schema(SettingsFile)
-    generated["$defs"]["SettingsFile"]["properties"] |= check_settings.schema()
+    generated["$defs"]["SettingsFile"]["properties"] |= custom_checks.schema()
     return {"$schema": "https://json-schema.org/draft/2020-12/schema", "title": "orchestrator.yaml", **generated}
 
 
@@ -166,30 +167,30 @@ def _parse(path: Path) -> _ParsedSettings:
     text = read_text(
         path, kind="settings file", remedy=f"check the path, or create it: {suggest.orchestrator('config init', path)}"
     )
-    root, data, syntax_errors = load(text)
-    roll_settings, roll_mistakes = check_settings.read(root, path)
+    root, data, syntax_mistakes = load(text)
+    roll_settings, roll_mistakes = custom_checks.read(root, path)
     if isinstance(data, dict):
-        data = {key: value for key, value in data.items() if key not in check_settings.KEYS}
-    parsed, type_errors = _convert(root, {} if data is None else data)
+        data = {key: value for key, value in data.items() if key not in custom_checks.KEYS}
+    parsed, type_mistakes = _convert(root, {} if data is None else data)
     return _ParsedSettings(
-        parsed, roll_settings, [*syntax_errors, *type_errors, *_unusable_values(root, parsed), *roll_mistakes]
+        parsed, roll_settings, [*syntax_mistakes, *type_mistakes, *_unusable_values(root, parsed), *roll_mistakes]
     )
 
 
 def _convert(root: yaml.Node | None, data: Any) -> tuple[SettingsFile, list[Mistake]]:
     """Check the types. A value with a mistake is left out, so that the next mistake is found, too."""
-    problems: list[Mistake] = []
+    mistakes: list[Mistake] = []
     while True:
         try:
-            return convert(data, SettingsFile), problems
+            return convert(data, SettingsFile), mistakes
         except msgspec.ValidationError as err:
             problem, key_path = _explain(str(err))
-            problems.append((_line_number(root, key_path), problem))
-            if len(problems) >= MAX_MISTAKES:
-                return SettingsFile(), problems
+            mistakes.append((_line_number(root, key_path), problem))
+            if len(mistakes) >= MAX_MISTAKES:
+                return SettingsFile(), mistakes
             was_removed = _remove_value(data, key_path)
             if not was_removed:
-                return SettingsFile(), problems
+                return SettingsFile(), mistakes
 
 
 def _remove_value(data: Any, key_path: list[str | int]) -> bool:
@@ -216,7 +217,7 @@ def _indexed_items(values: tuple[str, ...] | msgspec.UnsetType) -> list[tuple[in
 
 def _unusable_values(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mistake]:
     """Find values that commands would refuse later, when the line number is no longer known."""
-    yield from _parser_errors(root, parsed)
+    yield from _parser_mistakes(root, parsed)
     backup = parsed.backup
     for index, destination in _indexed_items(backup.to):
         if not (_REMOTE.match(destination) or destination.startswith("/")):
@@ -233,7 +234,7 @@ def _unusable_values(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[M
         yield _line_number(root, ["backup", "keep"]), str(err)
 
 
-def _parser_errors(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mistake]:
+def _parser_mistakes(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mistake]:
     """Pass values to the parsers that commands use, and yield their errors."""
     for key, parse_item in _ITEM_PARSERS.items():
         for index, text in _indexed_items(_value_of(parsed, key)):
@@ -251,8 +252,12 @@ def _parser_errors(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mis
 
 def _explain(message: str) -> tuple[str, list[str | int]]:
     """Return an error of msgspec in plain words, and the path to the value."""
-    match = _VALIDATION_ERROR.fullmatch(message)
-    problem, path = (match["what"], match["path"] or "") if match else (message, "")
+    if match := _VALIDATION_ERROR.fullmatch(message):
+        problem = match["what"]
+        path = match["path"] or ""
+    else:
+        problem = message
+        path = ""
     key_path: list[str | int] = [name or int(index) for name, index in _PATH_SEGMENT.findall(path)]
     if unknown := re.fullmatch(r"Object contains unknown field `(.*)`", problem):
         key = unknown[1]
@@ -267,7 +272,7 @@ def _explain(message: str) -> tuple[str, list[str | int]]:
 
 
 def _unknown_key_message(key: str) -> str:
-    known_keys = set(check_settings.KEYS)
+    known_keys = set(custom_checks.KEYS)
     for section in (SettingsFile, Backup, Services):
         known_keys.update(section.__struct_encode_fields__)
     normalized = key.strip().lower().replace("_", "-")
