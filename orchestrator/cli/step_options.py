@@ -18,49 +18,55 @@ from orchestrator.maintenance.playbooks.file import Task, Text, option_name
 STEP_OPTION = re.compile(r"(drain|step[0-9]+)\.[a-z][a-z0-9-]*")
 
 
-def with_options(tasks: Sequence[Task], given: Mapping[str, str], root: Any) -> tuple[Task, ...]:
-    """Return a playbook's steps (`tasks`) with these options. Repeated values are joined with newlines."""
+def with_options(tasks: Sequence[Task], overrides: Mapping[str, str], root_command: Any) -> tuple[Task, ...]:
+    """Return a playbook's steps (`tasks`) with these options.
+
+    `overrides` maps `SCOPE.KEY` to its values, one per line. `root_command` is Click's tree of all commands.
+    """
     changed = list(tasks)
-    for name, value in sorted(given.items()):  # `stepN` comes after `drain`, and overrides it
+    for name, value in sorted(overrides.items()):  # `stepN` comes after `drain`, and overrides it
         scope, _, key = name.partition(".")
         if scope == "drain" and key not in DRAIN_VARIABLES:
             raise BadUsage(f"--var {name}: unknown drain option", remedy=f"use one of: {', '.join(DRAIN_VARIABLES)}")
         values = value.split("\n")
-        updates = [_apply_to_task(task, number, name, values, root) for number, task in enumerate(changed, start=1)]
-        if not any(updates):
+        matched = False
+        for index, task in enumerate(changed):
+            if updated := _apply_to_task(task, index + 1, name, values, root_command):
+                changed[index] = updated
+                matched = True
+        if not matched:
             steps = ", ".join(f"step{number} ({task.name})" for number, task in enumerate(tasks, start=1))
             raise BadUsage(f"--var {name}: no matching step has this option", remedy=f"the steps are: {steps}")
-        changed = [update or task for update, task in zip(updates, changed, strict=True)]
     return tuple(changed)
 
 
-def _apply_to_task(task: Task, step_number: int, name: str, values: list[str], root: Any) -> Task | None:
+def _apply_to_task(task: Task, step_number: int, name: str, values: list[str], root_command: Any) -> Task | None:
     """Return the step with the option `SCOPE.KEY` set; None if that is not one of its options."""
     if not task.command:
         return None
     scope, _, key = name.partition(".")
-    command, _ = find_command(root, task.command.split())
-    for option in command.params:
-        if flag := _matching_flag(option, scope, key, step_number=step_number):
-            return _with_option(task, option, flag, values)
+    command, _ = find_command(root_command, task.command.split())
+    for click_option in command.params:
+        if flag := _matching_flag(click_option, scope, key, step_number=step_number):
+            return _with_option(task, click_option, flag, values)
     return None
 
 
-def _matching_flag(option: Any, scope: str, key: str, *, step_number: int) -> str | None:
+def _matching_flag(click_option: Any, scope: str, key: str, *, step_number: int) -> str | None:
     """Return the flag of a step's option if `SCOPE.KEY` refers to it."""
     # Drain options are matched by their environment variable: other commands use the same flags differently.
-    if scope == "drain" and option.envvar == DRAIN_VARIABLES[key]:
-        return str(option.opts[0])
-    if scope == f"step{step_number}" and f"--{key}" in (*option.opts, *option.secondary_opts):
+    if scope == "drain" and click_option.envvar == DRAIN_VARIABLES[key]:
+        return str(click_option.opts[0])
+    if scope == f"step{step_number}" and f"--{key}" in (*click_option.opts, *click_option.secondary_opts):
         return f"--{key}"
     return None
 
 
-def _with_option(task: Task, option: Any, flag: str, texts: list[str]) -> Task:
+def _with_option(task: Task, click_option: Any, flag: str, texts: list[str]) -> Task:
     """Extend a repeatable option, or replace the value of any other."""
     values = tuple(Text(text, task.line) for text in texts)
-    if option.multiple:
+    if click_option.multiple:
         return replace(task, flags={**task.flags, flag: (*task.flags.get(flag, ()), *values)})
-    spellings = (*option.opts, *option.secondary_opts)
+    spellings = (*click_option.opts, *click_option.secondary_opts)
     others = {key: value for key, value in task.flags.items() if option_name(key) not in spellings}
     return replace(task, flags={**others, flag: values[-1:]})

@@ -38,16 +38,25 @@ def add_checks(app: App, plan: Plan, mode: Verification) -> Plan:
 
 
 def _earlier_baseline(app: App, plan: Plan, mode: Verification) -> RunBaseline | None:
-    """Return the baseline of the run that this one reverses or repeats, and tell the user about a repeated one.
-
-    Refuse an empty plan if the unfinished run has not passed its health checks.
-    """
-    if import_path := run_kind(plan.kind).find_baseline_run:
-        find_reversed_run = load(import_path)
-        reversed_run = find_reversed_run(plan, app.session.server)
-        return inherited_baseline(reversed_run) if reversed_run else None
+    """Return the baseline of an earlier run, if this one reverses or repeats it."""
+    if finder_path := run_kind(plan.kind).find_baseline_run:
+        return _baseline_of_reversed_run(app, plan, finder_path)
     if mode in (Verification.AFTER_A_REPAIR, Verification.BY_A_LATER_RUN):
         return None  # a repair may start on a broken cluster, and a run such as `cluster stop` compares nothing
+    return _adopt_baseline_of_unfinished_run(app, plan)
+
+
+def _baseline_of_reversed_run(app: App, plan: Plan, finder_path: str) -> RunBaseline | None:
+    find_reversed_run = load(finder_path)
+    reversed_run = find_reversed_run(plan, app.session.server)
+    return inherited_baseline(reversed_run) if reversed_run else None
+
+
+def _adopt_baseline_of_unfinished_run(app: App, plan: Plan) -> RunBaseline | None:
+    """If an earlier run of the same kind did not finish, return its baseline, and tell the user that checks use it.
+
+    Refuse an empty plan if that run has not passed its health checks.
+    """
     unfinished = unfinished_run(plan.kind, app.session.server)
     if unfinished is None:
         return None

@@ -17,7 +17,7 @@ from orchestrator.kube.kubeconfig import selection_hint
 from orchestrator.kube.model import Node
 
 #: An older run may not know all current control plane nodes.
-RECENT_S = 86400.0
+MAX_TRUSTED_RUN_AGE_S = 86400.0
 
 
 def reuse_ssh_settings(app: Connection, run: Contents) -> None:
@@ -91,6 +91,7 @@ def _read_cluster(app: Connection, known: _KnownNodes, control_plane: str, run: 
     reads = attempt_all(workers, lambda worker: _read_kubelet_version(app, worker.name))
     reachable = [replace(read.item, kubelet_version=read.value) for read in reads if read.value is not None]
     control_plane_node = next(node for node in known.nodes if node.name == control_plane)
+    # An upgrade lists the nodes when it starts, so the list counts as current while a recent one is unfinished.
     is_upgrading = run is not None and _is_upgrading(app, run, control_plane)
     return CachedCluster(
         nodes=(control_plane_node, *reachable),
@@ -126,7 +127,7 @@ def _is_upgrading(app: Connection, run: Contents, node: str) -> bool:
     """Whether a recent run started to change that control plane node, and has not finished."""
     kubeadm_steps = (step for step in run.plan.steps() if step.node == node and step.action.startswith("kubeadm."))
     has_started = any(step.id in run.history for step in kubeadm_steps)
-    return has_started and not run.ended and app.clock.wall() - run.started < RECENT_S
+    return has_started and not run.ended and app.clock.wall() - run.started < MAX_TRUSTED_RUN_AGE_S
 
 
 def _why_not_only_control_plane(node: str, nodes: Collection[str], control_planes: Collection[str]) -> str:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from orchestrator.cluster import created
+from orchestrator.cluster import created as created_machines
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.sections import DEFINED, Query, remembered_arguments
 from orchestrator.cluster.inventory import NodeListSaver
@@ -140,10 +140,10 @@ class NodeHosts:
         try:
             return reader.node(node)
         except ApiNotFound:
-            machine = created.read(self.download_dir / created.file_name(node))
-            if machine is None:
+            record = created_machines.read(self.download_dir / created_machines.file_name(node))
+            if record is None:
                 raise
-            return Node.at(node, machine.address)
+            return Node.at(node, record.address)
 
     def add_nodes(self, nodes: Sequence[Node]) -> None:
         for node in nodes:
@@ -317,16 +317,17 @@ class WriteClient(ReadClient, ApiWriter):
         The host keeps the result of a job, and returns that until `detached.clean` has removed it.
         """
         self._machines.invalidate_cache(node)
-        machine = self._unrecorded_host(node)
+        unrecorded_host = self._unrecorded_host(node)
         unit = detached.Unit(job.plan, job.step)
-        state, rc = detached.state(machine, unit)
-        host = self._host(node)
+        state, rc = detached.state(unrecorded_host, unit)
+        recorded_host = self._host(node)
+        # To report an earlier failure, keep its result: `run_detached` returns that instead of starting again.
         if not report_earlier_failure and _should_start_again(JobStatus(state, rc), restart=restart):
-            detached.clean(host, unit)
+            detached.clean(recorded_host, unit)
 
         def run(line_handler: Callable[[str], None] | None) -> Completed:
             return detached.run_detached(
-                machine,
+                unrecorded_host,
                 argv,
                 unit=unit,
                 timeout_s=timeout_s,
@@ -336,14 +337,14 @@ class WriteClient(ReadClient, ApiWriter):
             )
 
         try:
-            if isinstance(host, RecordingHost):  # noqa: SIM108
-                done = host.recording(argv, run, on_line=on_line)
+            if isinstance(recorded_host, RecordingHost):
+                done = recorded_host.recording(argv, run, on_line=on_line)
             else:
                 done = run(on_line)
         finally:
             self._machines.invalidate_cache(node)
         if report_earlier_failure and done.rc:  # the caller now learns of the failure, so the next call may start again
-            detached.clean(host, unit)
+            detached.clean(recorded_host, unit)
         return done
 
     def probes(self) -> ApiProbes:

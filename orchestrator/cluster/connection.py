@@ -87,16 +87,17 @@ class Connection:
         settings: ConnectionSettings,
         sink: Sink,
         confirm: Callable[[Plan], bool] | None = None,  # shows a plan and asks; None if nobody can answer
-        say: Callable[[str], None] = notice,  # explains what happens after Ctrl-C; see `stopping`
+        say: Callable[[str], None] = notice,  # explains what happens after Ctrl-C
         ask_secret: Callable[[str], str] | None = None,  # reads a line without echo; None if nobody can answer
         command: Sequence[str] = (),  # the command line, for the records of runs
     ) -> None:
         self.settings = settings
         self.sink = sink
         self.clock = SystemClock()
+        self._ask_secret = ask_secret
+        # For the subclass `operations.App`, which runs plans.
         self._confirm = confirm
         self._say = say
-        self._ask_secret = ask_secret
         self._command = list(command)
 
     # ---- the API server ----------------------------------------------------------------------------------------------
@@ -270,8 +271,10 @@ class Connection:
         self._adopt_settings(run)
         steps = [step.with_typed_params(StepParams) for step in run.plan.steps()]
         without_api = any(step.params.without_api for step in steps)
+        # Only an explicit "" shows that the run itself began without a URL. A missing key does not.
+        needs_server_url = run.meta.get("server") != ""
         try:
-            self._open_session(without_api=without_api, had_server=run.meta.get("server") != "")
+            self._open_session(without_api=without_api, needs_server_url=needs_server_url)
         except ApiUnreachable as err:  # there is no kubeconfig
             err.remedy, err.with_flags = _kubeconfig_hint(run)
             raise
@@ -310,15 +313,15 @@ class Connection:
         remedy, flags = _kubeconfig_hint(run)
         raise BadUsage(f"run {run.run} belongs to {which}", remedy=remedy, with_flags=flags)
 
-    def _open_session(self, *, without_api: bool, had_server: bool) -> None:
-        """Open the session. A run without the API only needs the server's URL, if it began with one."""
+    def _open_session(self, *, without_api: bool, needs_server_url: bool) -> None:
+        """Open the session. Fall back to an offline session if the run needs no API."""
         try:
             _ = self.session
         except ApiError as err:
             if not without_api:
                 raise
             self.use_offline_session(err)
-            if had_server and not self.session.server:
+            if needs_server_url and not self.session.server:
                 raise  # without a URL, there is no way to verify that this is the run's cluster
 
 

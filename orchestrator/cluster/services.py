@@ -54,8 +54,8 @@ def find_services(
 ) -> ClusterServices:
     """Read the services of a cluster. Afterwards, `ask` and steps reach each host by its name in the result.
 
-    `nodes` are all nodes. Without `all_nodes`, only those that may run an API server or etcd are asked. Without `api_is_up`,
-    the saved hosts are used instead of asking the API server.
+    Pass the complete node list. With `all_nodes=False`, a worker is only asked if it may run an API server or etcd.
+    If the API is down, the saved hosts replace the addresses that it advertises.
     """
     search = _HostSearch(app, nodes)
     configured_hosts = [check_destination(text) for text in app.settings.service_hosts]
@@ -63,7 +63,7 @@ def find_services(
     api_addresses = _api_server_addresses(app) if api_is_up else ()
 
     search.ask_nodes(node for node in nodes if all_nodes or node.control_plane)
-    search.ask_destinations(configured_hosts)
+    search.ask_ssh_destinations(configured_hosts)
     saved = saved_other_hosts(app.session)
     if api_is_up:
         cluster_hosts = _search_with_api(search, saved, api_addresses)
@@ -84,15 +84,17 @@ def _search_with_api(
     search.ask_saved(saved, ignore_errors=True)
     search.ask_addresses(api_addresses)
     reached = _follow_etcd_urls(search)
-    return _cluster_hosts(reached, api_addresses, search.app.session.ca_sha256, assumed=())
+    return _cluster_hosts(reached, api_addresses, search.app.session.ca_sha256, known_member_names=())
 
 
 def _search_without_api(search: _HostSearch, saved: Sequence[Node]) -> dict[str, HostServices]:
     """Finish the search at the saved hosts. With no addresses to check them against, all are assumed to belong."""
     search.ask_saved(saved, ignore_errors=False)
     reached = _follow_etcd_urls(search)
-    assumed = [host.name for host in saved]
-    return _cluster_hosts(reached, api_addresses=(), ca_sha256=search.app.session.ca_sha256, assumed=assumed)
+    known_member_names = [host.name for host in saved]
+    return _cluster_hosts(
+        reached, api_addresses=(), ca_sha256=search.app.session.ca_sha256, known_member_names=known_member_names
+    )
 
 
 def _follow_etcd_urls(search: _HostSearch) -> dict[str, HostServices]:
@@ -123,7 +125,7 @@ def _api_server_addresses(app: Connection) -> tuple[str, ...]:
 
 
 def _cluster_hosts(
-    hosts: dict[str, HostServices], api_addresses: Sequence[str], ca_sha256: str, assumed: Sequence[str]
+    hosts: dict[str, HostServices], api_addresses: Sequence[str], ca_sha256: str, known_member_names: Sequence[str]
 ) -> dict[str, HostServices]:
     """Return the hosts that belong to the cluster: nodes, its API servers, their etcd, and the peers of that etcd.
 
@@ -135,7 +137,7 @@ def _cluster_hosts(
         return any(_owns_address(host, address) for address in api_addresses) or has_cluster_ca
 
     nodes_and_api_servers = {
-        name for name, host in hosts.items() if host.is_node or name in assumed or is_api_server(host)
+        name for name, host in hosts.items() if host.is_node or name in known_member_names or is_api_server(host)
     }
     with_etcd = nodes_and_api_servers | _etcd_hosts_used_by(nodes_and_api_servers, hosts)
     with_etcd_peers = with_etcd | _etcd_hosts_used_by(with_etcd, hosts)
@@ -168,7 +170,11 @@ def _owns_address(host: HostServices, address: str) -> bool:
 
 
 class _HostSearch:
-    """Collects the services of hosts, and queries each host only once."""
+    """Collects the services of hosts, and queries each host only once.
+
+    Every host is asked either as a node, or at an SSH destination (`[USER@]HOST[:PORT]`). Saved hosts have a
+    destination. An IP address or DNS name that a component advertises is first looked up among the nodes.
+    """
 
     def __init__(self, app: Connection, nodes: Sequence[Node]) -> None:
         self.app = app
@@ -192,7 +198,7 @@ class _HostSearch:
 
     def ask_saved(self, saved: Sequence[Node], *, ignore_errors: bool) -> None:
         destinations = [destination_of(host) for host in saved if host.name not in self.hosts]
-        self.ask_destinations(destinations, ignore_errors=ignore_errors)
+        self.ask_ssh_destinations(destinations, ignore_errors=ignore_errors)
 
     def ask_addresses(self, addresses: Iterable[str]) -> None:
         """Ask the hosts with these addresses or names, unless they have answered."""
@@ -203,7 +209,7 @@ class _HostSearch:
 
         others = [address for address in new if address not in node_by_address]
         # An IPv6 address is only a valid destination in brackets, which `format_destination` adds along with a port.
-        self.ask_destinations(format_destination(address, 22) if ":" in address else address for address in others)
+        self.ask_ssh_destinations(format_destination(address, 22) if ":" in address else address for address in others)
 
     def _nodes_at(self, addresses: Sequence[str]) -> dict[str, Node]:
         """Return the node of each of these addresses or names that belongs to one."""
@@ -219,7 +225,7 @@ class _HostSearch:
             return False
         return not any(_owns_address(host, address) for host in self.hosts.values())
 
-    def ask_destinations(self, destinations: Iterable[str], *, ignore_errors: bool = False) -> None:
+    def ask_ssh_destinations(self, destinations: Iterable[str], *, ignore_errors: bool = False) -> None:
         """Ask hosts by `[USER@]HOST[:PORT]`. Each is named after its hostname, unless that name is taken.
 
         With `ignore_errors`, those that do not respond are left out of `unreached`.

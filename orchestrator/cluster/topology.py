@@ -56,7 +56,7 @@ class Topology:
     @property
     def hosts(self) -> dict[str, Node]:
         """All hosts by name."""
-        # `other_hosts` are saved with the node list. Any other source replaces both.
+        # The API's list and the saved list only have nodes. Other sources put all their hosts into `nodes`.
         others = self.other_hosts if self.source in (API, SAVED) else ()
         return {host.name: host for host in (*self.via_hosts, *self.nodes, *others)}
 
@@ -178,7 +178,10 @@ def known_hosts(app: Connection) -> Mapping[str, Node]:
 
 
 def find_host(app: Connection, name: str, record: RecordedHosts | None) -> tuple[Node, str] | None:
-    """Find one host without the API, in the usual order. Return it, and where its address comes from."""
+    """Find one host without the API. Return it, and where its address comes from.
+
+    The sources are, in order: the saved hosts, a record of this cluster, earlier runs, and any other record.
+    """
     if saved := saved_hosts(app).get(name):
         return saved, SAVED
     from_run = inventory.nodes_of_runs(app.session).get(name)

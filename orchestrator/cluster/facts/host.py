@@ -249,17 +249,19 @@ def parse_endpoint(answer: str) -> str:
 def parse_outdated_static_pods(answer: str, *, mirrors_may_lag: bool = False) -> tuple[str, ...]:
     """Return the components in the answer of `queries.STATIC_PODS` that still run as an earlier pod.
 
-    A pod is outdated if the kubelet or the API lists pod hashes, but not this pod's. With `mirrors_may_lag`, the API's
-    mirror pods count only if the kubelet did not respond.
+    A running pod is outdated if its hash is unknown to the kubelet or to the API. One that lists no hashes is ignored.
+    With `mirrors_may_lag`, the API's mirror pods count only if the kubelet did not respond.
     """
     parts = sections(answer)
-    at_kubelet = parts.text("wanted").split()
-    in_api = [] if mirrors_may_lag and at_kubelet else parts.text("mirror").split()
-    listings = [hashes for hashes in (at_kubelet, in_api) if hashes]
+    kubelet_hashes = parts.text("wanted").split()
+    ignores_mirrors = mirrors_may_lag and bool(kubelet_hashes)
+    mirror_hashes = [] if ignores_mirrors else parts.text("mirror").split()
     outdated = []
     for section in parts.get("pod", ()):
         pod_hash = section.text.strip()
-        if pod_hash and any(pod_hash not in hashes for hashes in listings):
+        unknown_to_kubelet = bool(kubelet_hashes) and pod_hash not in kubelet_hashes
+        unknown_to_api = bool(mirror_hashes) and pod_hash not in mirror_hashes
+        if pod_hash and (unknown_to_kubelet or unknown_to_api):
             outdated.append(section.fields[0])
     return tuple(outdated)
 

@@ -124,7 +124,10 @@ def parse_host_manifests(answer: str) -> HostManifests:
 
 
 def script_environment(argv: Sequence[str], ask: Callable[..., str]) -> dict[str, str]:
-    """Return the variables that a command needs from its host's files. `ask(query, *words)` runs a query there."""
+    """Return the environment variables that a script needs from its host's files.
+
+    A script gets a variable if its text mentions the variable's name. `ask(query, *words)` runs a query on the host.
+    """
 
     def script_uses(text: str) -> bool:
         return any(text in arg for arg in argv)  # `argv` is `sh -c SCRIPT …`, with the script's whole text
@@ -138,7 +141,7 @@ def script_environment(argv: Sequence[str], ask: Callable[..., str]) -> dict[str
         manifests = parse_host_manifests(answer)
         variables[VALUES] = manifests.script_values()
         etcd_manifest = manifests.of("etcd")
-    # Only etcd's manifest can rule out a config file. There may be none, or it may not have been read.
+    # Without etcd's manifest, assume that there is a config file.
     may_have_config_file = (
         etcd_manifest is None or etcd_manifest.flag("config-file") or "ETCD_CONFIG_FILE" in etcd_manifest.variables
     )

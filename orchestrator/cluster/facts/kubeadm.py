@@ -151,7 +151,8 @@ def parse_preflight(answer: str) -> tuple[tuple[PreflightError, ...], str]:
 
 def parse_required_images(answer: str) -> tuple[str, ...]:
     """Parse the images in the answer of `preflight.sh` that the new version needs. A worker needs none."""
-    return tuple(image for section in sections(answer).get("wanted", ()) for image in section.text.split())
+    image_lists = sections(answer).get("wanted", ())
+    return tuple(image for section in image_lists for image in section.text.split())
 
 
 def parse_image_list_error(answer: str) -> str:
@@ -160,7 +161,8 @@ def parse_image_list_error(answer: str) -> str:
     image_listing_failed = any(map(has_failed, parts.get("wanted", ())))
     if not image_listing_failed:
         return ""
-    return "\n".join(section.text for section in parts.get("unlisted", ())).strip() or NO_MESSAGE
+    listing_errors = parts.get("unlisted", ())
+    return "\n".join(section.text for section in listing_errors).strip() or NO_MESSAGE
 
 
 # ---- certificates ----------------------------------------------------------------------------------------------------
@@ -272,12 +274,12 @@ class DataDirMismatch:
 
     current_dir: str  # the current data directory
     new_dir: str  # the directory in the new manifest
-    written: str  # when the data there was last written; "" if there is none
+    new_dir_modified: str  # when the data in `new_dir` was last written; "" if there is none
 
     @property
     def state(self) -> str:
-        """What is in the other directory, as the end of a sentence."""
-        return f"whose data dates from {self.written}" if self.written else "which contains no data"
+        """What is in `new_dir`, as the end of a sentence."""
+        return f"whose data dates from {self.new_dir_modified}" if self.new_dir_modified else "which contains no data"
 
     def __str__(self) -> str:
         """Describe both directories."""
@@ -289,21 +291,26 @@ def parse_data_dir_mismatch(answer: str, current_dir: str) -> DataDirMismatch | 
     others = sections(answer).get("other", [])
     if not others or not others[0].fields:
         return None
-    return DataDirMismatch(current_dir, new_dir=others[0].fields[0], written=others[0].text.strip())
+    return DataDirMismatch(current_dir, new_dir=others[0].fields[0], new_dir_modified=others[0].text.strip())
 
 
-def keep_data_instructions(node: str, data: DataDirMismatch, configuration: str, directories: Iterable[str]) -> str:
-    """Return the commands that make kubeadm keep etcd's data. `directories` lists those of all members."""
-    # ClusterConfiguration has one directory for all control plane nodes.
-    if set(directories) == {data.current_dir}:
-        configmap = ("-n", "kube-system", "configmap", "kubeadm-config")
-        if re.search(rf"(?m)^ +dataDir: {re.escape(data.new_dir)}$", configuration):
-            return (
-                f"{suggest.kubectl('get', *configmap, '-o', 'yaml')} |\n"
-                f"  sed 's#dataDir: {data.new_dir}$#dataDir: {data.current_dir}#' | {suggest.kubectl('replace -f -')}"
-            )
-        return f"set etcd.local.dataDir to {data.current_dir}: {suggest.kubectl('edit', *configmap)}"
-    return _move_data_instructions(node, data.current_dir, data.new_dir)
+def keep_data_instructions(
+    node: str, mismatch: DataDirMismatch, configuration: str, member_data_dirs: Iterable[str]
+) -> str:
+    """Return the commands that resolve a mismatch, so that kubeadm starts etcd on its current data."""
+    current_dir = mismatch.current_dir
+    new_dir = mismatch.new_dir
+    all_members_agree = set(member_data_dirs) == {current_dir}
+    if not all_members_agree:  # ClusterConfiguration has one directory for all control plane nodes
+        return _move_data_instructions(node, current_dir, new_dir)
+    configmap = ("-n", "kube-system", "configmap", "kubeadm-config")
+    has_data_dir_line = re.search(rf"(?m)^ +dataDir: {re.escape(new_dir)}$", configuration)
+    if has_data_dir_line:
+        return (
+            f"{suggest.kubectl('get', *configmap, '-o', 'yaml')} |\n"
+            f"  sed 's#dataDir: {new_dir}$#dataDir: {current_dir}#' | {suggest.kubectl('replace -f -')}"
+        )
+    return f"set etcd.local.dataDir to {current_dir}: {suggest.kubectl('edit', *configmap)}"
 
 
 def _move_data_instructions(node: str, current_dir: str, new_dir: str) -> str:

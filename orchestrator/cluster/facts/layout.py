@@ -94,8 +94,9 @@ def _directory_from_kubelet(parts: Sections) -> str:
     config = load_document(parts["kubelet-config"][0].text if "kubelet-config" in parts else "")
     in_config = str(value_at(config, "authentication", "x509", "clientCAFile") or "")
     ca_file = kubelet.get("client-ca-file") or in_config
-    # Source: Kubespray, `preinstall/tasks/0050-create_directories.yml`: `pki` is a link to the real directory.
-    # So if the default ca.crt exists and does not resolve to the kubelet's client CA, that CA is a custom one.
+    # A client CA other than the default ca.crt is a custom CA, and says nothing about `certificatesDir`.
+    # Compare the resolved path, because `pki` may be a link to the real directory.
+    # Source: Kubespray, `preinstall/tasks/0050-create_directories.yml`.
     resolved_default_ca = parts.text("default-ca")  # where /etc/kubernetes/pki/ca.crt leads, if it exists
     if resolved_default_ca and resolved_default_ca != ca_file:
         return ""

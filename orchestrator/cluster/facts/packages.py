@@ -102,7 +102,7 @@ class AvailablePackages:
     lacking: Mapping[Version, tuple[str, ...]] = field(default_factory=dict)
     #: File with the repository's key -> when the key expires, unless it never does.
     key_expiry_by_file: Mapping[str, float] = field(default_factory=dict)
-    keyrings: Mapping[str, tuple[PgpKey, ...]] = field(default_factory=dict)  # file -> all keys that apt trusts by it
+    keyrings: Mapping[str, tuple[PgpKey, ...]] = field(default_factory=dict)  # keyring path -> its keys
     published: tuple[PgpKey, ...] = ()  # the keys that the repository offers for download
     #: The repository's key in base64, if the host's copy has to be renewed before apt accepts the repository.
     renewed_key: str = ""
@@ -201,16 +201,21 @@ def _offered_without_vendor(madison: str, package: str) -> dict[Version, str]:
 
 
 def key_expiries(keyrings: Mapping[str, Sequence[PgpKey]], published: Sequence[PgpKey]) -> dict[str, float]:
-    """Return when the repository's key expires in each file. Without the published key, any Signed-By key counts."""
+    """Return when the repository's key expires in each file. Files in which it never expires are left out."""
     fingerprints = {key.fingerprint for key in published}
     expiries = {}
     for path, keys in keyrings.items():
-        published_keys = [key for key in keys if key.fingerprint in fingerprints]
-        is_global_keyring = path.startswith(GLOBAL_KEYRING_PREFIX)  # it also has the keys of other repositories
-        signed_by_keys = () if is_global_keyring else keys
-        repository_keys = published_keys or signed_by_keys
+        repository_keys = _repository_keys(path, keys, fingerprints)
         expiries[path] = max((key.expires for key in repository_keys), default=math.inf)
     return {path: at for path, at in expiries.items() if at < math.inf}
+
+
+def _repository_keys(path: str, keys: Sequence[PgpKey], published_fingerprints: set[str]) -> Sequence[PgpKey]:
+    """Return the keys of a keyring that belong to the Kubernetes repository."""
+    matching = [key for key in keys if key.fingerprint in published_fingerprints]
+    if path.startswith(GLOBAL_KEYRING_PREFIX):  # it also has the keys of other repositories
+        return matching
+    return matching or keys  # the repository refers to this file with Signed-By, so any of its keys may be the one
 
 
 def _why_no_packages(source: RepositoryFile, minor_version: str) -> str:

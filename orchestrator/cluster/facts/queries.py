@@ -9,8 +9,8 @@ from orchestrator.cluster.facts.sections import define
 from orchestrator.shell import script
 
 #: Versions, packages, manifests and processes.
-#: A component runs if it has a process; a record in the API or the container runtime does not count. A static Go
-#: program prints its version when it is started through /proc.
+#: A component runs if it has a process; a record in the API or the container runtime does not count. The running
+#: version comes from `/proc/PID/exe --version`.
 #: Source: proc(5): the path of an executable that was replaced ends with ` (deleted)`.
 HOST_VERSIONS = define("look", script(__file__, "look.sh"), 30.0, remembers=True)
 #: Like HOST_VERSIONS, plus disks, certificates, images and configuration, for the preflight checks.
@@ -35,7 +35,7 @@ API = define("api", script(__file__, "api.sh"), 60.0)
 ENDPOINT = define("endpoint", script(__file__, "endpoint.sh"), 60.0)
 #: The argument of `API` and `ENDPOINT` for a single request: keep checking for zero seconds.
 CHECK_ONCE = "0"
-#: The hashes of the static pods that the kubelet should run, that the API has as mirror pods, and that run.
+#: Three lists of static pod hashes: the kubelet's desired pods, the API's mirror pods, and the running processes.
 #: Source: kubelet, `/pods`: the UID of a static pod is the hash of its manifest, also in its annotation
 #: `kubernetes.io/config.hash`. proc(5): a process's control group has the UID of its pod. The kubelet makes the mirror
 #: pod when it syncs the pod, up to 90 s later while the API server is down.

@@ -1,6 +1,6 @@
-"""Read a cluster's unfinished states, and refuse a command that cannot run in them.
+"""Find a cluster's unfinished work, and refuse a command that it blocks.
 
-An unfinished state is work that has begun and not ended, such as a restore, a CA replacement or a trial upgrade.
+Examples are a restore, a CA replacement or a trial upgrade. The `state` of such work decides which commands it blocks.
 """
 
 from __future__ import annotations
@@ -25,13 +25,15 @@ IGNORE_VARIABLE = "ORCHESTRATOR_IGNORE_STATES"
 
 
 def read_states(reader: ClusterReader, hosts: Iterable[str], nodes: Iterable[Node] = ()) -> tuple[UnfinishedWork, ...]:
-    """Return the states that these hosts and Node objects show, in the order in which they must be resolved.
+    """Return the unfinished work that these hosts and Node objects show, in the order in which it must be resolved.
 
     This needs no API. A host that cannot be read shows nothing: each command has its own rules for such hosts.
     """
     answers = attempt_all(hosts, lambda host: facts.states_of_host(host, reader.ask(host, facts.STATES)))
-    host_states = [each for answer in answers for each in answer.value or ()]
-    return tuple(_with_run_to_resume(each) for each in facts.merge([*host_states, *facts.states_of_nodes(nodes)]))
+    host_work = [work for answer in answers for work in answer.value or ()]
+    node_work = facts.states_of_nodes(nodes)
+    merged = facts.merge([*host_work, *node_work])
+    return tuple(_link_restore_to_run(work) if work.run else work for work in merged)
 
 
 def refuse_unfinished(
@@ -57,9 +59,10 @@ def refuse_unfinished(
         raise Refused("\n".join(lines), remedy=remedy_for(listed))
 
 
-def remedy_for(states: Sequence[UnfinishedWork]) -> str:
-    """Return the commands that resolve the first of these states, as an error's hint."""
-    remedies = (remedy for each in states if each.state is states[0].state for remedy in each.remedies)
+def remedy_for(work_items: Sequence[UnfinishedWork]) -> str:
+    """Return an error's hint: the commands that resolve the first item, and all others in the same state."""
+    first_state = work_items[0].state
+    remedies = [remedy for work in work_items if work.state is first_state for remedy in work.remedies]
     return "\n".join([*remedies, f"if that is not possible: {suggest.orchestrator('help states')}"])
 
 
@@ -71,18 +74,16 @@ def _ignored_states() -> set[UnfinishedState]:
     return {UnfinishedState(name) for name in named}
 
 
-def _with_run_to_resume(unfinished: UnfinishedWork) -> UnfinishedWork:
-    """Replace the plan name that hosts report in `unfinished.run` with the ID of the run to resume.
+def _link_restore_to_run(restore: UnfinishedWork) -> UnfinishedWork:
+    """Describe a restore, the only work that has a `run`, again with a run ID that the user can resume.
 
-    That is the last unfinished run with steps of this plan, which may be its undo.
+    Hosts only know the name of its plan. The run is the last unfinished one with steps of that plan, possibly an undo.
     """
-    plan_name = unfinished.run
-    if not plan_name:
-        return unfinished
-    for run in runs.journals():
-        if not run.ended and _has_steps_of_plan(run, plan_name):
-            return replace(facts.restoring(run.run), nodes=unfinished.nodes)
-    return replace(unfinished, text=f"{unfinished.text}; only the user and machine that started it have its journal")
+    plan_name = restore.run
+    for journal in runs.journals():
+        if not journal.ended and _has_steps_of_plan(journal, plan_name):
+            return replace(facts.restoring(journal.run), nodes=restore.nodes)
+    return replace(restore, text=f"{restore.text}; only the user and machine that started it have its journal")
 
 
 def _has_steps_of_plan(run: Contents, plan_name: str) -> bool:
