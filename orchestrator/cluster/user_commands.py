@@ -18,7 +18,7 @@ from orchestrator.errors import CommandFailed
 from orchestrator.kube import kubeconfig
 from orchestrator.shell import invocation, script
 
-#: The setting `on-end`. Commands that a run starts do not inherit it: it runs once for the whole run.
+#: The variable of the hook `on-end`, which runs once when a run ends. A playbook clears it for its steps.
 ON_END = "ORCHESTRATOR_ON_END"
 #: Names and values, as a step stores them for a resume.
 Variables = tuple[tuple[str, str], ...]
@@ -39,6 +39,7 @@ _QUOTED = re.compile(
     """,
     re.VERBOSE,
 )
+#: The ? and & of an unquoted URL do not count as shell syntax.
 #: Hooks of earlier releases had no shell, so their URLs may lack quotes: `curl https://host/path?a=1&b=2`.
 _URL_WITH_QUERY = re.compile(
     r"""
@@ -105,27 +106,32 @@ def used_variables(text: str, environment: Mapping[str, str] = os.environ) -> Va
 
 @contextmanager
 def local_environment(choice: kubeconfig.Choice | None, variables: Mapping[str, str]) -> Iterator[dict[str, str]]:
-    """Return the environment of a command on this machine, in which kubectl uses the chosen context.
-
-    The file that selects the context has no credentials. Each command gets its own, as `use-context` writes to it.
-    """
+    """Return the environment of a command on this machine, in which kubectl uses the chosen context."""
     environment = dict(os.environ)
     with ExitStack() as stack:
-        if choice and kubeconfig.is_only_context(choice):
+        if choice and kubeconfig.is_only_context(choice):  # there is nothing to select
             environment["KUBECONFIG"] = str(choice.files[0].absolute())
         elif choice and choice.files:
-            try:
-                directory = stack.enter_context(tempfile.TemporaryDirectory())
-                file = Path(directory, kubeconfig.CONTEXT_FILE)
-                content, kubeconfig_value = kubeconfig.context_override(choice, file)
-                file.touch(mode=0o600)
-                file.write_text(content, encoding="utf-8")
-            except OSError as err:
-                raise CommandFailed(
-                    f"cannot write a temporary kubeconfig: {err}", remedy="set TMPDIR to a writable directory"
-                ) from err
-            environment["KUBECONFIG"] = kubeconfig_value
+            environment["KUBECONFIG"] = _write_context_override(choice, stack)
         yield {**environment, **variables}
+
+
+def _write_context_override(choice: kubeconfig.Choice, stack: ExitStack) -> str:
+    """Write a temporary kubeconfig that selects the context, and return the value for $KUBECONFIG.
+
+    The file has no credentials. Each command gets its own, because `kubectl config use-context` writes to it.
+    """
+    try:
+        directory = stack.enter_context(tempfile.TemporaryDirectory())
+        file = Path(directory, kubeconfig.CONTEXT_FILE)
+        content, kubeconfig_value = kubeconfig.context_override(choice, file)
+        file.touch(mode=0o600)
+        file.write_text(content, encoding="utf-8")
+    except OSError as err:
+        raise CommandFailed(
+            f"cannot write a temporary kubeconfig: {err}", remedy="set TMPDIR to a writable directory"
+        ) from err
+    return kubeconfig_value
 
 
 def exports(variables: Variables) -> bytes:

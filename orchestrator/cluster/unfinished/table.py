@@ -12,19 +12,19 @@ from orchestrator.cluster.unfinished.facts import UnfinishedState, UnfinishedWor
 _COMPONENTS_DOWN = frozenset({UnfinishedState.STOPPED, UnfinishedState.RESTORING})
 _ANY = frozenset(UnfinishedState)
 
-#: Command -> the states in which it is refused. All other commands run in every state.
+#: Command -> the states in which it is refused. Other commands never call `blocking`, and run in every state.
 REFUSED_IN: Mapping[str, frozenset[UnfinishedState]] = {
     "upgrade apply": _ANY,
     "upgrade apply --trial": _ANY - {UnfinishedState.TRIAL},
     "upgrade finish": _ANY - {UnfinishedState.TRIAL},
-    # A start cannot finish if the new version is what is broken.
+    # Allowed in PARTLY_STOPPED, because `cluster start` cannot finish if the new version is broken.
     "upgrade rollback": _ANY - {UnfinishedState.TRIAL, UnfinishedState.PARTLY_STOPPED},
     "node add": _ANY - {UnfinishedState.STRAY_MANIFEST},
     "os-upgrade": _COMPONENTS_DOWN | {UnfinishedState.PARTLY_STOPPED},
     "node run": _COMPONENTS_DOWN | {UnfinishedState.PARTLY_STOPPED},
     "reboot": _COMPONENTS_DOWN | {UnfinishedState.PARTLY_STOPPED},
     "certificates replace-ca": _ANY - {UnfinishedState.REPLACING_CA},
-    # Neither a start nor a restore can finish with expired certificates.
+    # Allowed in PARTLY_STOPPED and RESTORING, because neither can finish with expired certificates.
     "certificates renew": frozenset({UnfinishedState.STOPPED}),
     "etcd restore": _COMPONENTS_DOWN | {UnfinishedState.STRAY_MANIFEST},
     "etcd replace-member": _COMPONENTS_DOWN | {UnfinishedState.STRAY_MANIFEST},

@@ -27,10 +27,10 @@ from orchestrator.commands.certificates import output as listing
 from orchestrator.commands.certificates.clients import describe_not_restarted
 from orchestrator.commands.certificates.cluster_steps import RestartPods
 from orchestrator.commands.certificates.command import Options, PreparedRun, describe_skipped, read_own_kubeconfig
-from orchestrator.commands.certificates.facts import BACKUP_DIRECTORY, CaKind, Phase
+from orchestrator.commands.certificates.facts import BACKUP_DIRECTORY, CaKind
 from orchestrator.commands.certificates.fleet import show_fleet
 from orchestrator.commands.certificates.renewal import prepare_renewal
-from orchestrator.commands.certificates.replacement import ReplacementOptions, prepare_replacement
+from orchestrator.commands.certificates.replacement import REPAIR_ONLY_PHASES, ReplacementOptions, prepare_replacement
 from orchestrator.commands.certificates.steps import (
     BeginPhase,
     FinishReplacement,
@@ -55,7 +55,7 @@ from orchestrator.text import elapsed
 _NOT_RESTARTED = "not_restarted"
 #: In a renewal's metadata: the nodes that it knew about, if the API could not list them.
 _KNOWN_NODES = "seen"
-#: A replacement without the API is followed by a run for the nodes that only the API knows, and one for the pods.
+#: Runs 2 and 3 of `_run_follow_ups`.
 _MAX_FOLLOW_UP_RUNS = 2
 #: The `outcome` of `replace-ca` in JSON. Scripts compare it, so it keeps its wording.
 _REPLACED = "switched to the new authorities"
@@ -210,17 +210,16 @@ def renew(
     app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
     survey = hosts.survey_hosts(app, flags.via or (), split_commas(flags.skip_nodes), say)
     selected = _selected_nodes(survey, selection)
-    renews_all = not selected
-    involved = [node for node, host in survey.hosts.items() if renews_all or node in selected or host.is_control_plane]
-    refuse_unfinished(app.reader, "certificates renew", involved)
+    refuse_unfinished(app.reader, "certificates renew", _involved_nodes(survey, selected))
     prepared = prepare_renewal(app, survey, selected, options)
 
     # Without the API, the list of nodes may be incomplete. A second run renews the rest once the API is back.
+    renews_all = not selected
     may_miss_nodes = not survey.has_all_nodes and renews_all
     metadata = {_KNOWN_NODES: sorted(survey.nodes), "accept": accepted} if may_miss_nodes else {}
     first = _run(app, prepared, accepted, metadata)
     outcomes = [first]
-    if may_miss_nodes and first.run:
+    if may_miss_nodes and _has_run(first):
         second = _renew_remaining_nodes(app, first, list(survey.nodes), accepted)
         if second:
             outcomes.append(second)
@@ -246,6 +245,18 @@ def _selected_nodes(survey: hosts.Survey, selection: NodeSelection) -> tuple[str
     raise typer.Exit
 
 
+def _involved_nodes(survey: hosts.Survey, selected: Sequence[str]) -> list[str]:
+    """Return the nodes that a renewal changes, and the control plane nodes, which have the CAs and the run's lock."""
+    if not selected:
+        return list(survey.hosts)
+    return [node for node, host in survey.hosts.items() if node in selected or host.is_control_plane]
+
+
+def _has_run(outcome: RunOutcome) -> bool:
+    """Return whether the plan was executed. A dry run, or a plan with nothing to do, gets no run ID."""
+    return bool(outcome.run)
+
+
 def _is_dry_run_with_changes(outcome: RunOutcome) -> bool:
     """Failures raise, so only such a dry run returns an exit code other than 0."""
     return outcome.exit_code != 0
@@ -256,19 +267,19 @@ def _finish_renewal(app: App, outcomes: Sequence[RunOutcome]) -> str:
     nodes = [step.node for outcome in outcomes for step in outcome.plan.steps_of(WriteFiles.Params)]
     if _is_dry_run_with_changes(outcomes[0]):
         return "\n".join(f"node/{node} would be renewed{perform.result_suffix(app)}" for node in nodes)
-    if not outcomes[0].run:
+    if not _has_run(outcomes[0]):
         return "No certificate needs to be renewed."
     took = elapsed(sum(outcome.took_s for outcome in outcomes))
     lines = [f"node/{node} renewed" for node in nodes]
     lines.append(f"Renewed the certificates on {count(len(nodes), 'node')} in {took}.")
-    next_steps = _save_nodes_and_summarize(app, outcomes[0])
+    next_steps = _wrap_up_run(app, outcomes[0])
     return "\n".join([*lines, next_steps])
 
 
 def resume_renewal(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
     """Resume a renewal, and then renew the nodes that the run could not know about."""
     outcome = resume_run(run)
-    resumed_run = app.origin
+    resumed_run = app.origin  # `resume_run` has set this to the run's journal
     if resumed_run and (known := resumed_run.meta.get(_KNOWN_NODES)):
         _renew_remaining_nodes(app, outcome, known, tuple(resumed_run.meta.get("accept", ())))
     return outcome
@@ -369,14 +380,21 @@ def replace_ca(
     if _is_dry_run_with_changes(outcome):
         text = f"The CAs would be replaced{perform.result_suffix(app)}."
     else:
-        text = _save_nodes_and_summarize(app, outcome)
+        text = _wrap_up_run(app, outcome)
     perform.finish(app, outcome, common.output, _REPLACED, result_text=text or "There is nothing to do.")
 
 
 def _run_follow_ups(app: App, outcome: RunOutcome, flags: CertificateFlags, options: ReplacementOptions) -> RunOutcome:
-    """Continue a replacement that has only repaired hosts. Return the last outcome, with the total duration."""
+    """Finish a replacement that began without the API. Return the last outcome, with the total duration.
+
+    If invalid CAs have taken the API down, a replacement takes up to three runs:
+
+    1. Install the new CAs on the known hosts, which brings the API back. `outcome` is that of this run.
+    2. Do the same on any other nodes that the API then lists.
+    3. Restart the pods.
+    """
     for _ in range(_MAX_FOLLOW_UP_RUNS):
-        if not outcome.run or not _needs_another_run(outcome):
+        if not _has_run(outcome) or not _needs_another_run(outcome):
             break
         app.settings = replace(app.settings, yes=True)  # the user has confirmed the whole replacement
         survey = hosts.survey_hosts(app, flags.via or (), split_commas(flags.skip_nodes), say=discard)
@@ -386,9 +404,9 @@ def _run_follow_ups(app: App, outcome: RunOutcome, flags: CertificateFlags, opti
 
 
 def _needs_another_run(outcome: RunOutcome) -> bool:
-    """Return whether a replacement has only repaired hosts, so that other nodes or the pods are left."""
-    # Without the API, a replacement goes straight to the phase that drops the old CAs.
-    return {step.params.phase for step in outcome.plan.steps_of(BeginPhase.Params)} == {Phase.DROP}
+    """Return whether this was run 1 or 2 of `_run_follow_ups`."""
+    phases = {step.params.phase for step in outcome.plan.steps_of(BeginPhase.Params)}
+    return phases == set(REPAIR_ONLY_PHASES)
 
 
 def _run(app: App, prepared: PreparedRun, accepted: Sequence[str], metadata: dict[str, Any]) -> RunOutcome:
@@ -413,19 +431,29 @@ def _run(app: App, prepared: PreparedRun, accepted: Sequence[str], metadata: dic
 
 
 def resumed_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:  # noqa: ARG001
-    """Wrap up a resumed run. Return its additional JSON fields, its text, and its exit code."""
-    return {}, _save_nodes_and_summarize(app, outcome), 0
+    """Implement `RunKind.result`: return additional JSON fields, the text and the exit code of a resumed run.
+
+    `shown` is ignored, because the node list has to be saved in any case.
+    """
+    return {}, _wrap_up_run(app, outcome), 0
 
 
-def _save_nodes_and_summarize(app: App, outcome: RunOutcome) -> str:
+def _wrap_up_run(app: App, outcome: RunOutcome) -> str:
     """Save the node list, and return the last lines of a run, with what is left to do; "" if nothing restarted."""
-    step = next(outcome.plan.steps_of(RestartComponents.Params), None)
-    if not outcome.run or not step:
+    restarts_components = any(outcome.plan.steps_of(RestartComponents.Params))
+    if not _has_run(outcome) or not restarts_components:
         return ""
-    with contextlib.suppress(OrchestratorError):  # the saved list is keyed by the kubeconfig's CA, which may be new
-        if nodes := hosts.list_nodes(app, step.params.source):
-            save_nodes(connect(app.settings.kubeconfig, app.settings.context), nodes)
+    _refresh_saved_nodes(app, _ca_node_of(outcome.plan))
     return _describe_result(outcome)
+
+
+def _refresh_saved_nodes(app: App, control_plane: str) -> None:
+    """Save the node list if possible. The run has succeeded either way."""
+    with contextlib.suppress(OrchestratorError):
+        if nodes := hosts.list_nodes(app, control_plane):
+            # Connect again: the saved list is keyed by the kubeconfig's CA, which may be new.
+            session = connect(app.settings.kubeconfig, app.settings.context)
+            save_nodes(session, nodes)
 
 
 def _describe_result(outcome: RunOutcome) -> str:

@@ -58,16 +58,20 @@ def plan_pod_restarts(
     phase_starts = source.replacement.phase_starts
     tokens = parse_tokens(_query_api(app, source, queries.TOKENS))
     pods_answer = _query_api(app, source, queries.PODS)
-    # Pods from before the `pods` phase are restarted if possible. Of those that keep running, only the ones from before
-    # the new CAs were published are reported.
-    to_restart = find_stale_pods(pods_answer, phase_starts.get(Phase.PODS, ""), tokens).workloads
-    to_report = find_stale_pods(pods_answer, trusts_new_cas_since(phase_starts), tokens)
+    # Each of these times is "", which selects all pods, until the replacement gets that far.
+    restart_cutoff = phase_starts.get(Phase.PODS, "")
+    new_cas_published_at = trusts_new_cas_since(phase_starts)
+    workloads_to_restart = find_stale_pods(pods_answer, restart_cutoff, tokens).workloads
+    # A pod that keeps running is only reported if it lacks the new CAs.
+    without_new_cas = find_stale_pods(pods_answer, new_cas_published_at, tokens)
 
     if restart:
-        restarts = _plan_safe_restarts(app, source, to_restart, to_report, delete_emptydir_data=delete_emptydir_data)
+        restarts = _plan_safe_restarts(
+            app, source, workloads_to_restart, without_new_cas, delete_emptydir_data=delete_emptydir_data
+        )
     else:
-        reasons = dict.fromkeys(to_report.workloads, _RESTARTS_DISABLED)
-        restarts = PodRestarts(not_restarted=reasons | _pods_without_rollout(to_report))
+        reasons = dict.fromkeys(without_new_cas.workloads, _RESTARTS_DISABLED)
+        restarts = PodRestarts(not_restarted=reasons | _pods_without_rollout(without_new_cas))
     if tokens and CaKind.SERVICE_ACCOUNTS in cas:
         warning = f"copies of the tokens in these Secrets will stop working: {names(list(tokens), 10)}"
         restarts = replace(restarts, warnings=(warning, *restarts.warnings))
@@ -77,24 +81,24 @@ def plan_pod_restarts(
 def _plan_safe_restarts(
     app: Connection,
     source: HostCertificates,
-    to_restart: Sequence[str],
-    to_report: StalePods,
+    workloads_to_restart: Sequence[str],
+    without_new_cas: StalePods,
     *,
     delete_emptydir_data: bool,
 ) -> PodRestarts:
     """Roll out the workloads for which the forecast finds no risk, and give the reason for the others."""
     api = read_through(app, source.node)
     all_pods = api.pods()
-    forecast = survey_replacements(api, _pods_of(set(to_restart), all_pods), app.clock.wall(), rollout=True)
+    forecast = survey_replacements(api, _pods_of(set(workloads_to_restart), all_pods), app.clock.wall(), rollout=True)
     if delete_emptydir_data:
         forecast = forecast.accepting(RiskKind.EMPTY_DIR)
     risks = {_name_of(workload): risk for workload, risk in forecast.by_application().items()}
 
-    at_risk = [name for name in to_report.workloads if name in risks]
-    not_restarted = {name: risks[name].why for name in at_risk} | _pods_without_rollout(to_report)
+    at_risk = [name for name in without_new_cas.workloads if name in risks]
+    not_restarted = {name: risks[name].why for name in at_risk} | _pods_without_rollout(without_new_cas)
     infrastructure = _find_infrastructure(api, all_pods) if not_restarted else set()
     return PodRestarts(
-        rollouts=tuple(name for name in to_restart if name not in risks),
+        rollouts=tuple(name for name in workloads_to_restart if name not in risks),
         not_restarted=not_restarted,
         infrastructure=tuple(name for name in not_restarted if name in infrastructure),
         with_empty_dir=tuple(name for name in at_risk if risks[name].kind is RiskKind.EMPTY_DIR),
@@ -147,11 +151,12 @@ def describe_copies(app: Connection, source: HostCertificates, cas: Sequence[CaK
         return
     answer = sections(app.reader.ask(source.node, queries.COPIES))
     for part in answer.get("unread", ()):
-        yield f"{part.fields[0]}s could not be searched for copies of the old CAs and their certificates"
-    staged = source.replacement
+        object_kind = part.fields[0]
+        yield f"{object_kind}s could not be searched for copies of the old CAs and their certificates"
+    is_in_progress = bool(source.replacement.cas)
     for ca in with_certificate:
-        new = staged.certificate(ca, "new") if staged.cas else None
-        if copies := find_copies(answer, old_ca(source, ca), new):
+        new_ca = source.replacement.certificate(ca, "new") if is_in_progress else None
+        if copies := find_copies(answer, old_ca(source, ca), new_ca):
             listed = "".join(f"\n  {name}" for name in copies)
             yield (
                 f"these contain the old {ca} CA or a certificate from it, and will stop working:{listed}\n"
@@ -161,12 +166,12 @@ def describe_copies(app: Connection, source: HostCertificates, cas: Sequence[CaK
 
 def describe_users(app: Connection, source: HostCertificates) -> str:
     """Return the warning about other kubeconfigs, with the users and groups that have roles."""
-    bound = set()
+    subjects_with_roles = set()
     for subject in _query_api(app, source, queries.SUBJECTS).text("people").splitlines():
-        _kind, _, name = subject.partition(" ")
+        _kind, _, name = subject.partition(" ")  # such as `User alice`
         if subject and not name.startswith(_BUILT_IN):
-            bound.add(subject)
-    who = f" (roles are bound to {names(sorted(bound), 10)})" if bound else ""
+            subjects_with_roles.add(subject)
+    who = f" (roles are bound to {names(sorted(subjects_with_roles), 10)})" if subjects_with_roles else ""
     return f"all other kubeconfigs for this cluster will stop working, including those in CI{who}"
 
 

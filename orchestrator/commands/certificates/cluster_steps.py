@@ -1,8 +1,9 @@
 """The steps that wait for the cluster or change its objects, through the API server of a control plane node.
 
-If that API server fails, a query's answer has the error in the section `broken`. `history.has_started` is false in the
-preview, when earlier steps have not yet repaired the API server or staged the new CAs. Once it is true, missing staged
-files mean that another run has `superseded` this one.
+- If that API server fails, a query's answer has the error in the section `broken`.
+- `history.has_started` is false in the preview, when earlier steps have not yet repaired the API server.
+- A replacement stages its new CAs in a directory on each control plane node until it ends. If a running step misses
+  these files, another run has finished the replacement, and the step is `superseded`.
 """
 
 from __future__ import annotations
@@ -234,31 +235,32 @@ class RestartPods(Converge):
             return self.restart and (self.workloads is None or workload in self.workloads)
 
     class Facts(ApiFacts, frozen=True, kw_only=True):
-        since: str = ""  # when the phase began; pods that started earlier are stale
-        controllers: list[str] = []  # the workloads that still have to be rolled out
+        phase_start: str = msgspec.field(default="", name="since")  # pods that started earlier are stale
+        pending_rollouts: list[str] = msgspec.field(default_factory=list, name="controllers")  # workloads, in order
         #: The stale workloads and pods that are not restarted; None if unknown.
         not_restarted: list[str] | None = msgspec.field(default=None, name="left")
-        rereading: bool = False  # the pods that keep running may not have reloaded their tokens yet
+        #: The pods that keep running may not have reloaded their tokens yet.
+        awaiting_token_reload: bool = msgspec.field(default=False, name="rereading")
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         phase_starts = read_replacement(reader, step.node).phase_starts
-        since = phase_starts.get(Phase.PODS, "")
+        phase_start = phase_starts.get(Phase.PODS, "")
         tokens_answer = sections(reader.ask(step.node, queries.TOKENS))
         pods_answer = sections(reader.ask(step.node, queries.PODS))
         if api_error := tokens_answer.text("broken") or pods_answer.text("broken"):
             return self.Facts(api_error=api_error)
         token_secrets = parse_tokens(tokens_answer)
 
-        stale = find_stale_pods(pods_answer, since, token_secrets)
-        to_restart = [name for name in stale.workloads if step.params.restarts(name)]
-        some_keep_running = bool(_not_restarted(stale, step.params))
+        with_old_token = find_stale_pods(pods_answer, phase_start, token_secrets)
+        to_restart = [name for name in with_old_token.workloads if step.params.restarts(name)]
+        some_keep_running = bool(_not_restarted(with_old_token, step.params))
         # Only pods that started before the new CAs were published are reported as not restarted.
         without_new_cas = find_stale_pods(pods_answer, trusts_new_cas_since(phase_starts), token_secrets)
         return self.Facts(
-            since=since,
-            controllers=to_restart,
+            phase_start=phase_start,
+            pending_rollouts=to_restart,
             not_restarted=_not_restarted(without_new_cas, step.params),
-            rereading=some_keep_running and _phase_age_s(pods_answer, since) < TOKEN_RELOAD_S,
+            awaiting_token_reload=some_keep_running and _phase_age_s(pods_answer, phase_start) < TOKEN_RELOAD_S,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -267,39 +269,39 @@ class RestartPods(Converge):
             if history.has_started:
                 return _retry_after_api_error(facts, step)
             return Needed("those with a service account token")
-        staged_files_are_gone = history.has_started and not facts.since
+        staged_files_are_gone = history.has_started and not facts.phase_start
         if staged_files_are_gone:
             return superseded()
-        if facts.controllers:
-            return Needed(names(facts.controllers), again=True)
-        if facts.rereading:
+        if facts.pending_rollouts:
+            return Needed(names(facts.pending_rollouts), again=True)
+        if facts.awaiting_token_reload:
             return Needed("giving the remaining pods a minute to reload their tokens")
         return Done("no rollout is left" if step.params.restart else "none (--no-restart-pods)")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        """Replace the pods of the first controller."""
-        if not facts.controllers:
+        """Replace the pods of the first workload."""
+        if not facts.pending_rollouts:
             return
-        controller = facts.controllers[0]
+        workload = facts.pending_rollouts[0]
         run.raise_if_stopping()
         # Source: kubectl, `polymorphichelpers/objectrestarter.go`. Repeating the same time starts no second rollout.
-        template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": facts.since}}}
-        _patch(writer, step.node, controller, {"spec": {"template": template}})
-        self._wait_for_rollout(writer, step, controller, run)
+        template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": facts.phase_start}}}
+        _patch(writer, step.node, workload, {"spec": {"template": template}})
+        self._wait_for_rollout(writer, step, workload, run)
 
-    def _wait_for_rollout(self, reader: ClusterReader, step: Step[Params], controller: str, run: StepContext) -> None:
-        throttled_cause = _ThrottledCause(reader, controller, run.clock)
+    def _wait_for_rollout(self, reader: ClusterReader, step: Step[Params], workload: str, run: StepContext) -> None:
+        throttled_cause = _ThrottledCause(reader, workload, run.clock)
 
         def poll_rollout() -> str:
             """Return what the rollout waits for; "" once it is done."""
             latest = self.probe(reader, step)
-            if not latest.api_error and controller not in latest.controllers:
+            if not latest.api_error and workload not in latest.pending_rollouts:
                 return ""
             cause = throttled_cause.read()
-            return f"{controller} still has old pods" + (f" ({cause})" if cause else "")
+            return f"{workload} still has old pods" + (f" ({cause})" if cause else "")
 
         if why := problem_after_polling(run, poll_rollout, ROLLOUT_S):
-            namespace, name = controller.split("/", 1)
+            namespace, name = workload.split("/", 1)
             watch = suggest.kubectl("rollout status", name, "-n", namespace)
             raise GoalNotReached(
                 f"{why} after {elapsed(ROLLOUT_S)}",
@@ -325,29 +327,30 @@ def _phase_age_s(pods_answer: Sections, phase_start: str) -> float:
 class _ThrottledCause:
     """Why a rollout is slow. It is looked up after each CAUSE_INTERVAL_S, and is empty before the first."""
 
-    def __init__(self, reader: ClusterReader, controller: str, clock: Clock) -> None:
+    def __init__(self, reader: ClusterReader, workload: str, clock: Clock) -> None:
         self._reader = reader
-        self._controller = controller
+        self._workload = workload
         self._clock = clock
         self._cause = ""
         self._read_at = clock.now()
 
     def read(self) -> str:
         if self._clock.now() - self._read_at >= CAUSE_INTERVAL_S:
-            self._cause = _why_stuck(self._reader, self._controller)
+            self._cause = _why_stuck(self._reader, self._workload)
             self._read_at = self._clock.now()
         return self._cause
 
 
-def _why_stuck(reader: ClusterReader, controller: str) -> str:
+def _why_stuck(reader: ClusterReader, workload_key: str) -> str:
     """Return what Kubernetes says about the missing pods of `NAMESPACE/KIND/NAME`; "" if nothing can be read."""
-    namespace, kind, name = controller.split("/")
+    namespace, kind, name = workload_key.split("/")
     try:
         for workload in reader.workloads():
+            # A Deployment's failures are reported on its ReplicaSets. Other workloads create their pods themselves.
             owner = workload.controller if workload.kind == "ReplicaSet" and workload.controller else workload
-            belongs_to_controller = (workload.namespace, owner.kind, owner.name) == (namespace, kind, name)
+            is_part_of_rollout = (workload.namespace, owner.kind, owner.name) == (namespace, kind, name)
             creates_pods = workload.kind != "Deployment" and workload.wanted != 0
-            if belongs_to_controller and creates_pods and (reason := why_short_of_pods(reader, workload)):
+            if is_part_of_rollout and creates_pods and (reason := why_short_of_pods(reader, workload)):
                 return shorten(reason, 200)
     except ApiError:  # this uses the user's own credentials, which may no longer work
         pass

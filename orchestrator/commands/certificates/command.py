@@ -128,15 +128,10 @@ def plan_rollout(
     api_is_down = not serving
     now = app.clock.wall()
 
-    # With invalid certificates, each call of etcdctl would only wait for its timeout.
-    serving_first = sorted(with_valid_certificates, key=lambda node: node not in serving)
-    etcd = preflight.read_etcd(app.reader, serving_first)
-    # Never delay the repair of invalid certificates, because `etcd disarm` may need them too.
-    accepts_alarm = _uses_invalid_certificates(survey, now) or preflight.ETCD_ALARM in options.accept
-    notes.warnings += preflight.check_alarms(etcd, accepted=accepts_alarm)
+    etcd = preflight.read_etcd(app.reader, _etcd_query_order(with_valid_certificates, serving))
+    notes.warnings += preflight.check_alarms(etcd, accepted=_accepts_etcd_alarm(survey, options, now))
+    leader = _etcd_leader_node(control_planes, serving, leader_member_names(etcd))
 
-    leaders = [node for node in serving if node in leader_member_names(etcd)]
-    leader = leaders[0] if leaders and len(control_planes) > 1 else ""
     restart_order = _restart_order(control_planes, serving, leader)
     workers = [node for node, host in survey.hosts.items() if node not in control_planes and host.kubelet_name]
     rollout = planner.NodeRollout(
@@ -166,6 +161,26 @@ def _serving_nodes(app: Connection, nodes: Sequence[str]) -> list[str]:
     return [node for node in nodes if responds[node]]
 
 
+def _etcd_query_order(with_valid_certificates: Sequence[str], serving: Collection[str]) -> list[str]:
+    """Return the nodes on which to read etcd's status, those with a working API server first.
+
+    On a node with invalid certificates, each call of etcdctl would only wait for its timeout.
+    """
+    return sorted(with_valid_certificates, key=lambda node: node not in serving)
+
+
+def _etcd_leader_node(control_planes: Collection[str], serving: Sequence[str], leader_names: Collection[str]) -> str:
+    """Return the node that restarts last because it has the etcd leader, or ""."""
+    if len(control_planes) <= 1:  # there is no order to choose
+        return ""
+    return next((node for node in serving if node in leader_names), "")
+
+
+def _accepts_etcd_alarm(survey: Survey, options: Options, now: float) -> bool:
+    # Never delay the repair of invalid certificates, because `etcd disarm` may need them too.
+    return _uses_invalid_certificates(survey, now) or preflight.ETCD_ALARM in options.accept
+
+
 def _uses_invalid_certificates(survey: Survey, now: float) -> bool:
     files_in_use = [file for file in survey.files if file.users and not file.is_kubelet_generated]
     return not all(file.is_valid(now) for file in files_in_use)
@@ -193,15 +208,14 @@ def _describe_downtime(rollout: planner.NodeRollout, *, stacked_etcd: bool) -> l
         return ["API downtime: already down, so all control plane nodes restart at once"]
     if servers == 1 or (servers == 2 and stacked_etcd):  # with two members, etcd loses its quorum when one restarts
         return [f"API downtime: during each restart, with only {count(servers, 'control plane node')}"]
-    # The API's address, such as a virtual IP, is only worth a note if it moves to another node, or if there is no
-    # detour to redirect its clients.
     address = rollout.api_address
-    moves = address is not None and any(map(address.can_hand_over, address.holders))
-    address_matters = moves or not rollout.detour
-    if address_matters and (notes := api_address.describe(address, rollout.control_planes)):
-        return notes
     if not rollout.detour:
-        return ["API downtime: none, but requests to a restarting node fail (--no-detour)"]
+        lines = api_address.describe(address, rollout.control_planes)
+        return lines or ["API downtime: none, but requests to a restarting node fail (--no-detour)"]
+    # Clients are redirected, so the API's address, such as a virtual IP, only matters if it moves to another node.
+    address_moves = address is not None and any(address.can_hand_over(holder) for holder in address.holders)
+    if address_moves and (lines := api_address.describe(address, rollout.control_planes)):
+        return lines
     return ["API downtime: none; clients of a restarting node are redirected (iptables)"]
 
 

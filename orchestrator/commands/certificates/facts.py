@@ -37,7 +37,7 @@ SIGNER_FILE = "ca-signer.crt"
 SIGNER_FLAG = "cluster-signing-cert-file"
 #: Source: client-go `util/certificate`, `jitteryDuration`: a kubelet renews after 70 to 90 % of the lifetime.
 ROTATED_AFTER = 0.9
-#: The same fraction for a certificate that the kubelet has generated, and never renews: `renew` replaces it then.
+#: `renew` replaces a kubelet's self-signed certificate after this fraction of its lifetime. The kubelet never does.
 _REGENERATED_AFTER = 0.5
 NODE_PREFIX = "system:node:"
 #: Source: minikube, `vmpath.GuestKubernetesCertsDir`; `bootstrapper/certs.go`, `SetupCerts`: each `minikube start`
@@ -355,7 +355,11 @@ def parse_host_certificates(node: str, text: str) -> HostCertificates:
 
 
 def _parse_files(answer: Sections) -> tuple[list[CertificateFile], list[str]]:
-    """Return the certificate files and kubeconfigs of a host, and the paths of the damaged ones."""
+    """Return the certificate files and kubeconfigs of a host, and the paths of the damaged ones.
+
+    The headings are `file PATH REAL_PATH [KEY_PATH]`, `embedded PATH REAL_PATH` for a kubeconfig, and
+    `uses COMPONENT REAL_PATH`. REAL_PATH has no symbolic links.
+    """
     uses = [section.fields for section in answer.get("uses", ())]
     files = []
     damaged = []
@@ -365,9 +369,9 @@ def _parse_files(answer: Sections) -> tuple[list[CertificateFile], list[str]]:
             path, real_path, *optional_key = section.fields
             if chain := parse_certificates(section.text):
                 users = sorted({user for user, used_path in uses if used_path == real_path})
-                key_file = optional_key[0] if optional_key else ""
-                key = path if embedded else key_file
-                files.append(CertificateFile(path, chain, key_path=key, embedded=embedded, users=tuple(users)))
+                separate_key_path = optional_key[0] if optional_key else ""
+                key_path = path if embedded else separate_key_path  # a kubeconfig contains its key
+                files.append(CertificateFile(path, chain, key_path, embedded=embedded, users=tuple(users)))
             elif section.text or not embedded:  # a kubeconfig does not have to embed a certificate
                 damaged.append(path)
     return files, damaged
@@ -395,7 +399,7 @@ class FileChange:
 
     path: str
     edit: FileEdit
-    value: str = ""
+    value: str = ""  # the argument of `edit`, as described in `FileEdit`
 
 
 def should_renew(file: CertificateFile, now: float) -> bool:
@@ -419,13 +423,12 @@ def renewal_of(file: CertificateFile, cas_with_key: Iterable[CertificateFile]) -
 
 
 def trust_bundle_for(chain: Iterable[PemCertificate], replacement: StagedReplacement, phase: Phase) -> str:
-    """Return a list of trusted CAs as it has to be in a phase. CAs that are not replaced stay."""
+    """Return the PEM text that a bundle of trusted CAs must have in a phase. CAs that are not replaced stay."""
     trusted = list(chain)
     for ca in replacement.cas:
         old_and_new = replacement.old_and_new(ca)
-        others = [certificate for certificate in trusted if not certificate.shares_key_with_any(old_and_new)]
-        contains_this_ca = others != trusted
-        if contains_this_ca:
+        if any(certificate.shares_key_with_any(old_and_new) for certificate in trusted):
+            others = [certificate for certificate in trusted if not certificate.shares_key_with_any(old_and_new)]
             trusted_in_phase = parse_certificates("".join(replacement.trusted(ca, phase)))
             trusted = [*trusted_in_phase, *others]
     return "".join(certificate.pem for certificate in trusted)

@@ -6,7 +6,7 @@ from orchestrator.kube import permissions as need
 _RESULT = "commands.certificates.cli:resumed_result"
 _NO_UNDO = ""
 #: To verify the cluster after a change: compare workloads with their earlier state, and start probe pods.
-#: `only_with` keeps these out of the role that only lists certificates.
+#: Both subcommands need these. Marking them with one, `renew`, keeps them out of the role that only lists certificates.
 _VERIFICATION = need.only_with("renew", *need.COMPARISON, *need.PROBE)
 
 
@@ -36,7 +36,8 @@ FEATURE = Feature(
             resume_wrapper="commands.certificates.cli:resume_renewal",
         ),
         "certificates-replace-ca": RunKind(
-            holding=Holding.BY_NAME,  # a hold pauses this run only if the hold records its ID
+            # `orchestrator hold` can pause this run, but an earlier hold on the cluster does not keep it from starting.
+            holding=Holding.BY_NAME,
             verification=Verification.AT_THE_END,
             undo=_NO_UNDO,
             result=_RESULT,

@@ -36,8 +36,8 @@ from orchestrator.transport.locate import destination_of
 class Survey:
     """The hosts of a cluster."""
 
-    nodes: dict[str, Node] = field(default_factory=dict)  # including hosts that are not nodes
-    hosts: dict[str, HostCertificates] = field(default_factory=dict)
+    nodes: dict[str, Node] = field(default_factory=dict)  # every known machine, including external etcd hosts
+    hosts: dict[str, HostCertificates] = field(default_factory=dict)  # the certificates of those that were read
     unreached: dict[str, OrchestratorError] = field(default_factory=dict)
     skipped: set[str] = field(default_factory=set)
     has_all_nodes: bool = False  # an API server has listed the nodes, so none is missing
@@ -94,13 +94,19 @@ def survey_hosts(app: Connection, via: Sequence[str], skip: Collection[str], say
         survey.has_all_nodes = True
         survey.read(app, cluster.nodes, skip)
         if not _has_stacked_etcd(survey):
-            with contextlib.suppress(ApiError):
-                survey.read(app, cluster.services(all_nodes=False).nodes_by_host.values(), skip)
+            _read_external_hosts(cluster, survey, skip)
     if unknown := sorted(set(skip) - survey.skipped):
         raise BadUsage(
             f'invalid --skip-node "{unknown[0]}": not found', remedy=f"the nodes are {names(list(survey.nodes), 20)}"
         )
     return survey
+
+
+def _read_external_hosts(cluster: Topology, survey: Survey, skip: Collection[str]) -> None:
+    """Add the hosts that run etcd or an API server, but are not nodes. If the API fails, continue without them."""
+    with contextlib.suppress(ApiError):
+        systemd_services = cluster.services(all_nodes=False)
+        survey.read(cluster.app, systemd_services.nodes_by_host.values(), skip)
 
 
 def _has_stacked_etcd(survey: Survey) -> bool:
@@ -114,8 +120,8 @@ def _read_without_api(
 ) -> None:
     """Read the control plane nodes from `--via` and the saved list, and then find the other hosts through them."""
     app = cluster.app
-    saved = _without_boot_ids(cluster.nodes)
-    if not cluster.hosts:
+    saved = _without_boot_ids(cluster.nodes)  # without the API, these are the nodes that this machine has saved
+    if not cluster.hosts:  # nothing is saved, and there is no --via
         api_error.remedy = "to continue over SSH, pass a control plane node with --via [USER@]HOST"
         raise api_error
     say(f"the API is unavailable ({api_error}); continuing over SSH")
@@ -125,7 +131,7 @@ def _read_without_api(
     _refuse_other_cluster(app, survey)  # before these hosts are asked for more hosts
 
     _read_remaining_nodes(app, survey, saved, skip)
-    survey.read(app, cluster.other_hosts, skip)
+    survey.read(app, cluster.other_hosts, skip)  # saved hosts that are not nodes, such as external etcd
     _refuse_other_cluster(app, survey)
 
 

@@ -27,9 +27,8 @@ class TokenSecret:
 
 def trusts_new_cas_since(phase_starts: Mapping[str, str]) -> str:
     """Return the time from which new containers trust the new CAs, or ""."""
-    return phase_starts.get(Phase.SWITCH) or phase_starts.get(
-        Phase.DROP, ""
-    )  # a replacement without the API has no switch
+    # The CAs are published just before SWITCH begins. Without the API, a replacement starts at DROP.
+    return phase_starts.get(Phase.SWITCH) or phase_starts.get(Phase.DROP, "")
 
 
 def find_stale_pods(answer: Sections, since: str, token_secrets: Collection[str]) -> StalePods:
@@ -74,8 +73,10 @@ def _restartable_workloads(answer: Sections) -> dict[str, str]:
 
 
 def _rollout_order(workload: str) -> tuple[bool, bool, str]:
-    """The network and DNS come first: other pods need them to become ready."""
-    return "/DaemonSet/" not in workload, not workload.startswith("kube-system/"), workload
+    """Sort DaemonSets (the network) first, then kube-system (DNS): other pods need them to become ready."""
+    is_daemon_set = "/DaemonSet/" in workload
+    is_system = workload.startswith("kube-system/")
+    return not is_daemon_set, not is_system, workload
 
 
 def _is_stale(start_time: str, since: str) -> bool:

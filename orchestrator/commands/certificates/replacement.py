@@ -48,12 +48,16 @@ class ReplacementOptions(Options):
     delete_emptydir_data: bool = False
 
 
-_PHASES = {
+_PHASE_DESCRIPTIONS = {
     Phase.TRUST: "Trust both the old and the new CAs; restart the control plane and kubelets",
     Phase.SWITCH: "Issue new certificates; restart the control plane and kubelets",
     Phase.PODS: "Give pods their new tokens and CAs",
     Phase.DROP: "Trust only the new CAs; restart the control plane and kubelets",
 }
+#: The phases if invalid CAs have taken the API down. DROP then also issues the new certificates.
+_EMERGENCY_PHASES = (Phase.DROP, Phase.PODS)
+#: The first part of that, which brings the API and the nodes back. A later run restarts the pods.
+REPAIR_ONLY_PHASES = (Phase.DROP,)
 
 
 def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOptions) -> PreparedRun:
@@ -68,7 +72,7 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
     rollout = plan_rollout(app, survey, source, planner.REPLACE, options, notes, restarts_servers=True)
     phases = _choose_phases(app, survey, source, rollout, keep_old=options.keep_old)
     # If invalid CAs have taken the API down, this run only repairs the hosts. Clients are checked in the next one.
-    only_repairs_hosts = phases == (Phase.DROP,)
+    only_repairs_hosts = phases == REPAIR_ONLY_PHASES
     _check_can_verify(app, source, repairs_api=only_repairs_hosts or rollout.api_is_down, is_new=is_new)
 
     settings = read_settings(app, survey, notes)
@@ -82,7 +86,9 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
     else:
         if CaKind.CLUSTER in cas:
             rollout = _plan_kubeconfig_update(app, rollout, source, notes, wanted=options.kubeconfig)
-        pod_restarts = _plan_restarts_and_warn(app, source, cas, options, notes)
+        pod_restarts = _plan_and_check_pod_restarts(app, source, cas, options)
+        _note_pod_restarts(pod_restarts, source, options, notes)
+        notes.warnings += _warnings_about_other_clients(app, source, cas, options)
 
     restart_params = RestartPods.Params(restart=options.restart_pods, workloads=pod_restarts.rollouts)
     plan = planner.replace_cas(rollout, cas, phases, restart_params, create=is_new)
@@ -111,7 +117,7 @@ def _describe_scope(
     return [
         f"CAs{'' if is_new else ' (in progress)'}: {', '.join(cas)}",
         f"Hosts: {names([*rollout.control_planes, *rollout.workers])}",
-        *(f"{number}. {_PHASES[phase]}" for number, phase in enumerate(phases, start=1)),
+        *(f"{number}. {_PHASE_DESCRIPTIONS[phase]}" for number, phase in enumerate(phases, start=1)),
     ]
 
 
@@ -142,12 +148,11 @@ def _choose_phases(
     if Phase.DROP in phases:
         _check_can_drop_old_cas(survey, source, api_is_down=rollout.api_is_down, keep_old=keep_old)
 
-    is_emergency_order = phases == (Phase.DROP, Phase.PODS)
-    if not is_emergency_order:
+    if phases != _EMERGENCY_PHASES:
         return phases
-    # Only once the API and all nodes work can the forecast tell whether restarted pods would come back.
+    # Pods are only restarted if they would come back. Checking that needs a working API, and working nodes.
     can_restart_pods = _hosts_have_dropped_old_cas(survey, source, rollout) and survey.has_all_nodes
-    return phases if can_restart_pods else (Phase.DROP,)
+    return phases if can_restart_pods else REPAIR_ONLY_PHASES
 
 
 def _refuse_unrelated_outage(source: HostCertificates, now: float) -> None:
@@ -161,7 +166,7 @@ def _refuse_unrelated_outage(source: HostCertificates, now: float) -> None:
 
 
 def _check_can_drop_old_cas(survey: Survey, source: HostCertificates, *, api_is_down: bool, keep_old: bool) -> None:
-    if keep_old:
+    if keep_old:  # with this flag, a run only includes DROP if the API is down or DROP has already begun
         raise Refused(
             "the old CAs cannot be kept: they are not valid, or are already being removed",
             remedy=f"continue without --keep-old: {hints.replace_ca()}",
@@ -207,37 +212,46 @@ def _plan_kubeconfig_update(
     return rollout
 
 
-def _plan_restarts_and_warn(
-    app: Connection,
-    source: HostCertificates,
-    cas: Sequence[CaKind],
-    options: ReplacementOptions,
-    notes: PlanNotes,
+def _plan_and_check_pod_restarts(
+    app: Connection, source: HostCertificates, cas: Sequence[CaKind], options: ReplacementOptions
 ) -> clients.PodRestarts:
-    """Decide which pods restart, and say who loses access when the old CAs are removed."""
-    phase_starts = source.replacement.phase_starts
+    """Decide which pods restart. Refuse if system workloads would be left with only a removed CA."""
     pods = clients.plan_pod_restarts(
         app, source, cas, restart=options.restart_pods, delete_emptydir_data=options.delete_emptydir_data
     )
     removes_ca = CaKind.CLUSTER in cas and not options.keep_old
     leaves_stale_infrastructure = bool(pods.infrastructure)
     if removes_ca and leaves_stale_infrastructure and preflight.STALE_PODS not in options.accept:
-        _refuse_stale_infrastructure(pods, phase_starts)
+        _refuse_stale_infrastructure(pods, source.replacement.phase_starts)
+    return pods
+
+
+def _note_pod_restarts(
+    pods: clients.PodRestarts, source: HostCertificates, options: ReplacementOptions, notes: PlanNotes
+) -> None:
+    """Say which workloads restart, and warn about those that do not."""
     if pods.rollouts:
         when = "when you finish the replacement" if options.keep_old else "one at a time"
         notes.summary.append(f"Restart workloads {when}: {names(pods.rollouts)}")
     if pods.not_restarted:
-        notes.warnings.append(
-            clients.describe_not_restarted(pods.not_restarted, old_is_trusted=Phase.DROP not in phase_starts)
-        )
+        old_is_trusted = Phase.DROP not in source.replacement.phase_starts
+        notes.warnings.append(clients.describe_not_restarted(pods.not_restarted, old_is_trusted=old_is_trusted))
     if pods.with_empty_dir:
         notes.warnings.append(f"--delete-emptydir-data would also restart {names(pods.with_empty_dir, 10)}")
-    notes.warnings += [*pods.warnings, *clients.describe_copies(app, source, cas)]
+    notes.warnings += pods.warnings
+
+
+def _warnings_about_other_clients(
+    app: Connection, source: HostCertificates, cas: Sequence[CaKind], options: ReplacementOptions
+) -> list[str]:
+    """Say who else loses access when the old CAs are removed."""
+    warnings = list(clients.describe_copies(app, source, cas))
     if CaKind.CLUSTER in cas:
-        notes.warnings.append(clients.describe_users(app, source))
-    if not phase_starts and not options.keep_old:
-        notes.warnings.append("to get time to update clients, use --keep-old: it pauses while both CAs are trusted")
-    return pods
+        warnings.append(clients.describe_users(app, source))
+    has_begun = bool(source.replacement.phase_starts)
+    if not has_begun and not options.keep_old:
+        warnings.append("to get time to update clients, use --keep-old: it pauses while both CAs are trusted")
+    return warnings
 
 
 def _refuse_stale_infrastructure(pods: clients.PodRestarts, phase_starts: Mapping[str, str]) -> NoReturn:

@@ -77,6 +77,7 @@ PEER_WAIT_S = 60.0
 API_SERVER_STEADY_S = 10
 #: How long a restarted kubelet has to stay up.
 KUBELET_STEADY_S = 2
+_DEFAULT_RESTART_TIMEOUT_S = 600.0
 
 _GOALS = {
     Phase.TRUST: "trust the old and the new CAs",
@@ -102,16 +103,23 @@ class CertificateParams(StepParams, frozen=True, kw_only=True):
     policy: IssuingPolicy = IssuingPolicy()
 
     @property
+    def is_renewal(self) -> bool:
+        """Whether the step belongs to a renewal, and not to a CA replacement."""
+        return self.phase is None
+
+    @property
     def replacement_phase(self) -> Phase:
-        """The phase, for code that a renewal never reaches."""
+        """The phase of a step that belongs to a CA replacement; by default, the first."""
         return self.phase or Phase.TRUST
 
 
 def read_host(reader: ClusterReader, node: str) -> HostCertificates:
     """Read the certificates of a host."""
-    pods = (pod for pod in read_pods(reader, node) if pod.path.endswith((".yaml", ".yml", ".json")))
-    uses = [f"{pod.name}={path}" for pod in pods for path in paths_in(pod)]
-    return parse_host_certificates(node, reader.ask(node, queries.CERTIFICATES, *uses))
+    # The kubelet also reads files with other extensions, but those are mostly backup copies of manifests.
+    static_pods = (pod for pod in read_pods(reader, node) if pod.path.endswith((".yaml", ".yml", ".json")))
+    # With these `COMPONENT=PATH` arguments, the query reports which components use each certificate.
+    component_paths = [f"{pod.name}={path}" for pod in static_pods for path in paths_in(pod)]
+    return parse_host_certificates(node, reader.ask(node, queries.CERTIFICATES, *component_paths))
 
 
 def read_replacement(reader: ClusterReader, node: str) -> StagedReplacement:
@@ -172,28 +180,32 @@ class BeginPhase(Converge):
         create: tuple[CaKind, ...] = ()  # the CAs that this step creates
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        began: list[str]  # the phases that have begun on the node
-        staged: bool  # the source node has the new CAs
-        same: bool  # the node has the same ones, or none
+        begun_phases: list[str] = msgspec.field(name="began")  # on the step's node
+        source_has_new_cas: bool = msgspec.field(name="staged")
+        matches_source: bool = msgspec.field(name="same")  # the step's node has the same new CAs, or none
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         on_node = read_replacement(reader, step.node)
         on_source = read_replacement(reader, step.params.source)
         matches_source = not on_node.key_hashes or on_node.key_hashes == on_source.key_hashes
-        return self.Facts(began=sorted(on_node.phase_starts), staged=bool(on_source.cas), same=matches_source)
+        return self.Facts(
+            begun_phases=sorted(on_node.phase_starts),
+            source_has_new_cas=bool(on_source.cas),
+            matches_source=matches_source,
+        )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the host has recorded the phase."""
         phase = step.params.replacement_phase
         create = step.params.create
-        if not facts.same:
+        if not facts.matches_source:
             return Blocked(
                 f"the new CAs on {step.node} differ from those on {step.params.source}",
                 f"if no run has used them, on {step.node}: rm -r {STAGE_DIRECTORY}",
             )
-        if phase in facts.began:
+        if phase in facts.begun_phases:
             return Done(_GOALS[phase])
-        if history.has_started and not facts.staged and not create:
+        if history.has_started and not facts.source_has_new_cas and not create:
             return superseded()
         return Needed(f"create {', '.join(create)}" if create else _GOALS[phase])
 
@@ -201,12 +213,12 @@ class BeginPhase(Converge):
         run.guard()
         source = step.params.source
         files = {}
-        if not facts.staged:
+        if not facts.source_has_new_cas:
             if not step.params.create:
                 blocked = superseded()
                 raise Refused(blocked.why, remedy=blocked.remedy)
             files = self._create_cas(writer, step.params, run.clock.wall())
-        elif not facts.began:  # this node's first phase: copy the CAs from the source
+        elif not facts.begun_phases:  # this node's first phase: copy the CAs from the source
             staged = read_replacement(writer, source)
             files = {name: text.encode() for name, text in staged.pems.items()}
             files |= {name: _read_file(writer, source, f"{STAGE_DIRECTORY}/{name}") for name in staged.key_hashes}
@@ -261,7 +273,8 @@ class WriteFiles(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when no file is left to change."""
-        if facts.files is None:
+        is_in_other_phase = facts.files is None
+        if is_in_other_phase:
             return superseded() if history.has_started else Needed(_GOALS[step.params.replacement_phase])
         if facts.files:
             return Needed(names(facts.files, 20), again=True)
@@ -309,25 +322,29 @@ class _Reissuer:
         if params.phase is Phase.SWITCH:
             self._cross_signed_pem = read_replacement(writer, params.source).pems.get("cluster.cross", "")
 
-    def issue(self, file: CertificateFile, ca: str) -> tuple[bytes, bytes]:
-        """Return a new certificate for the file, followed by its chain, and the new key."""
+    def issue(self, file: CertificateFile, ca_path_or_kind: str) -> tuple[bytes, bytes]:
+        """Return a new certificate for the file, followed by its chain, and the new key.
+
+        A renewal identifies the issuing CA by its path on the source node, and a replacement by its `CaKind`.
+        """
         # kubeadm's settings do not apply to the certificates that the controller manager signs for kubelets.
         policy = IssuingPolicy() if file.rotates else self._params.policy
         added_sans = dict(self._params.added_names).get(file.path, ())
-        if ca not in self._issuers:
-            self._issuers[ca] = self._read_issuer(ca)
-        certificate, key = self._issuers[ca].reissue(file.first, self._clock.wall(), policy, added_sans=added_sans)
-        return certificate + self._chain_for(file, ca).encode(), key
+        if ca_path_or_kind not in self._issuers:
+            self._issuers[ca_path_or_kind] = self._read_issuer(ca_path_or_kind)
+        issuer = self._issuers[ca_path_or_kind]
+        certificate, key = issuer.reissue(file.first, self._clock.wall(), policy, added_sans=added_sans)
+        return certificate + self._chain_for(file, ca_path_or_kind).encode(), key
 
-    def _read_issuer(self, ca: str) -> issuing.Issuer:
-        if self._params.phase is None:  # a renewal
-            return _read_current_ca(self._writer, self._params.source, path=ca)
-        return _read_staged_ca(self._writer, self._params.source, CaKind(ca))
+    def _read_issuer(self, ca_path_or_kind: str) -> issuing.Issuer:
+        if self._params.is_renewal:
+            return _read_current_ca(self._writer, self._params.source, path=ca_path_or_kind)
+        return _read_staged_ca(self._writer, self._params.source, CaKind(ca_path_or_kind))
 
-    def _chain_for(self, file: CertificateFile, ca: str) -> str:
-        if self._params.phase is None:  # a renewal keeps the CA, and so the rest of the chain
+    def _chain_for(self, file: CertificateFile, ca_path_or_kind: str) -> str:
+        if self._params.is_renewal:  # a renewal keeps the CA, and so the rest of the chain
             return "".join(link.pem for link in file.chain[1:])
-        if self._params.phase is Phase.SWITCH and ca == CaKind.CLUSTER and file.first.is_serving:
+        if self._params.phase is Phase.SWITCH and ca_path_or_kind == CaKind.CLUSTER and file.first.is_serving:
             return self._cross_signed_pem  # for clients that only trust the old CA
         return ""
 
@@ -372,20 +389,16 @@ class RestartComponents(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         params = step.params
-        is_restarting = facts.job_state == "running"  # an interrupted run has left the job running
+        job_is_running = facts.job_state == "running"  # an interrupted run has started it
         peer_address = ""
-        if params.peers and not is_restarting:
+        if params.peers and not job_is_running:
             peer_address = self._wait_until_safe_to_restart(writer, step, facts, run)
         run.guard()
-        is_control_plane = step.node in params.control_planes or bool(params.peers)  # workers have no peers
-        if is_control_plane:
-            steady_s = API_SERVER_STEADY_S if params.peers else 0  # only a rolling restart waits for load balancers
+        if _restarts_control_plane(step):
             run.emit("step.progress", doing="restarting the control plane", api_down=True)
-        else:
-            steady_s = KUBELET_STEADY_S
-        if not is_restarting:
+        if not job_is_running:
             self._write_job_input(writer, step.node, redirect_to=peer_address if params.detour else "")
-        self._run_restart_job(writer, step, run, steady_s)
+        self._run_restart_job(writer, step, run)
 
     def _wait_until_safe_to_restart(
         self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext
@@ -398,21 +411,23 @@ class RestartComponents(Converge):
         return self._wait_for_peer(writer, step, run)
 
     def _write_job_input(self, writer: ClusterWriter, node: str, *, redirect_to: str) -> None:
-        """Write the peer and the pods to a file.
+        """Save on the host where to redirect clients, and which static pods to restart in addition to kubeadm's.
 
-        They may change, so they cannot be arguments: a resumed run must start the job with identical ones.
+        Both may change, so they cannot be arguments of the job: a resumed run must pass the same arguments.
         """
         pods = certificate_readers(read_pods(writer, node), writer.layout(node).pki)
         pod_names = " ".join(f"{pod.namespace}_{pod.pod_name}" for pod in pods)
         run_script(writer, node, "note_peer.sh", peer=redirect_to, site_pods=pod_names)
 
-    def _run_restart_job(self, writer: ClusterWriter, step: Step[Params], run: StepContext, steady_s: int) -> None:
+    def _run_restart_job(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
         """Start the job, or wait for the one that is already running."""
         params = step.params
         spare_etcd = ["spare"] if params.spare_etcd else []
-        restart = script(__file__, "restart.sh")
-        argv = invocation(restart, service=params.service, steady_s=str(steady_s), spare_etcd=spare_etcd)
-        done = writer.run_to_completion(step.node, argv, _job(step), timeout_s=step.timeout_s or 600.0, restart=True)
+        restart_script = script(__file__, "restart.sh")
+        argv = invocation(restart_script, service=params.service, steady_s=str(_steady_s(step)), spare_etcd=spare_etcd)
+        timeout_s = step.timeout_s or _DEFAULT_RESTART_TIMEOUT_S
+        # `restart=True` runs the job again even if it has succeeded before.
+        done = writer.run_to_completion(step.node, argv, _job(step), timeout_s=timeout_s, restart=True)
         if "no detour" in done.text:
             why = "cannot redirect clients with iptables; requests may have failed until the load balancer noticed"
             run.emit("step.waiting", level="warning", why=why)
@@ -432,6 +447,17 @@ class RestartComponents(Converge):
                 remedy="repair another control plane node, then resume",
             )
         return peer
+
+
+def _restarts_control_plane(step: Step[RestartComponents.Params]) -> bool:
+    return step.node in step.params.control_planes or bool(step.params.peers)  # workers have no peers
+
+
+def _steady_s(step: Step[RestartComponents.Params]) -> int:
+    """Return how long the restarted components have to stay up before the next host may follow."""
+    if not _restarts_control_plane(step):
+        return KUBELET_STEADY_S
+    return API_SERVER_STEADY_S if step.params.peers else 0  # only a rolling restart waits for load balancers
 
 
 def _serving_peer(reader: ClusterReader, params: RestartComponents.Params) -> str:
@@ -465,8 +491,7 @@ class UpdateKubeconfig(Converge):
         new_cas = self._new_cas(reader, step.params, user_config)
         has_old_certificate = bool(user_config.client and user_config.client.fingerprint == step.params.fingerprint)
         paths = []
-        is_replacement = step.params.phase is not None
-        if is_replacement:
+        if not step.params.is_renewal:
             paths.append(user_config.ca.path)
         if has_old_certificate:
             paths.append(user_config.certificate.path)
@@ -476,7 +501,7 @@ class UpdateKubeconfig(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the context has the CAs of the phase, and no longer the old certificate."""
-        previews_replacement = step.params.phase is not None and not history.has_started
+        previews_replacement = not step.params.is_renewal and not history.has_started
         if facts.new_cas or facts.has_old_certificate or previews_replacement:
             return Needed(f"{', '.join(facts.paths)} on this machine; a backup is kept next to it")
         return Done(f"context {step.params.context}")
@@ -504,7 +529,7 @@ class UpdateKubeconfig(Converge):
         if old.name == ADMIN and admin_conf and admin_conf.embedded and admin_conf.first.name == ADMIN:
             return admin_conf.first.pem.encode(), embedded_key(_read_file(writer, step.node, ADMIN_CONF))
         source = read_host(writer, params.source)
-        if params.phase is None:  # a renewal
+        if params.is_renewal:
             issuer = _read_current_ca(writer, params.source, source.in_pki(CaKind.CLUSTER.public_file))
             return issuer.reissue(old, run.clock.wall(), params.policy)
         # A CA replacement keeps the user's expiry date, unless it has passed.
@@ -531,17 +556,17 @@ class FinishReplacement(Converge):
         """The end of a replacement."""
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        began: list[str]  # the phases that have begun on the node
+        begun_phases: list[str] = msgspec.field(name="began")  # on the step's node
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        return self.Facts(began=sorted(read_replacement(reader, step.node).phase_starts))
+        return self.Facts(begun_phases=sorted(read_replacement(reader, step.node).phase_starts))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the staging directory is gone."""
-        is_in_earlier_phase = bool(facts.began) and Phase.DROP not in facts.began
+        is_in_earlier_phase = bool(facts.begun_phases) and Phase.DROP not in facts.begun_phases
         if history.has_started and is_in_earlier_phase:
             return superseded()
-        if facts.began or not history.has_started:
+        if facts.begun_phases or not history.has_started:
             return Needed(f"remove {STAGE_DIRECTORY}")
         return Done("no copy of a new key is left")
 
